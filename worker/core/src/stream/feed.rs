@@ -50,14 +50,21 @@ struct FeedOrigin {
     relay: Arc<RelayStatus>,
 }
 
+/// An event after which a feed can continue from the relay log.
+struct SwitchPoint {
+    end_offset: u64,
+    /// The relay log must have the same bytes, which shows that it holds the same binlog.
+    event: Bytes,
+}
+
 /// The state that is needed to switch to the relay log.
 struct RelaySwitch {
     relay: Arc<RelayStatus>,
     /// The identity of the source server.
     server: String,
     file: String,
-    /// The end offset and the bytes of the last event that was read from a binlog file.
-    last: Option<(u64, Bytes)>,
+    /// The last event that was read from a binlog file.
+    last: Option<SwitchPoint>,
     /// The start GTIDs that a MariaDB source has not reached yet. Up to them, it omits transactions that the relay
     /// log would return, and that the reader would reject as out of order.
     unreached_gtids: Option<GtidSet>,
@@ -83,6 +90,7 @@ impl BinlogFeed {
         if is_ignored(&context.subtask, CONTINUITY_ITEM) {
             return None;
         }
+
         Some(match at {
             StartAt::Position(position) => StreamContinuity::at_position(context.identity.flavor, position),
             StartAt::Gtid(omitted) => StreamContinuity::after_gtids(omitted),
@@ -99,6 +107,7 @@ impl BinlogFeed {
             identity: context.identity.clone(),
             relay,
         });
+
         if let Some(log) = relay.as_ref().and_then(|relay| relay.log()) {
             match log.open_reader(&server, &at).await {
                 Ok(Some(reader)) => {
@@ -120,6 +129,7 @@ impl BinlogFeed {
                 }
             }
         }
+
         let relay_switch = relay.map(|relay| RelaySwitch::new(relay, server, &at));
         let continuity = Self::continuity_check(context, &at);
         let client = open_binlog(&context.source, &context.identity, at).await?;
@@ -139,7 +149,9 @@ impl BinlogFeed {
         #[cfg(not(feature = "test-switches"))]
         let event = self.read_next().await?;
 
-        if let Some(Err(gap)) = self.continuity.as_mut().map(|continuity| continuity.check(&event)) {
+        if let Some(continuity) = &mut self.continuity
+            && let Err(gap) = continuity.check(&event)
+        {
             return Err(self.gap_failure(&gap));
         }
         Ok(event)
@@ -158,24 +170,27 @@ impl BinlogFeed {
         let Some(FeedOrigin { source, identity, relay }) = &self.origin else {
             return Err(Failure::internal("a feed without a relay log has read from one"));
         };
+
         warn!(file, "a relay log file is missing or has been truncated; reading it from the source");
         let at = StartAt::beginning_of_file(file);
         self.relay_switch = Some(RelaySwitch::new(Arc::clone(relay), identity.unique_id(), &at));
+
         let client = open_binlog(source, identity, at).await;
         self.input = FeedInput::Source(client.map_err(|error| binlog_failure(&error))?);
         Ok(())
     }
 
     async fn read_next(&mut self) -> Result<Bytes, Failure> {
-        if let Some(change) = &mut self.relay_switch
-            && change.polled_at.elapsed() >= RELAY_POLL_INTERVAL
-            && let Some(reader) = change.try_open_relay().await
+        if let Some(switch) = &mut self.relay_switch
+            && switch.polled_at.elapsed() >= RELAY_POLL_INTERVAL
+            && let Some(reader) = switch.try_open_relay().await
         {
-            info!(file = %change.file, "switching from the source to the relay log");
+            info!(file = %switch.file, "switching from the source to the relay log");
             self.relay_switch = None;
             let previous = std::mem::replace(&mut self.input, FeedInput::Relay(Box::new(reader)));
             previous.close().await;
         }
+
         loop {
             match &mut self.input {
                 FeedInput::Relay(reader) => {
@@ -187,6 +202,7 @@ impl BinlogFeed {
                             continuity.confirm_file_end();
                         }
                     }
+
                     match event {
                         Err(RelayError::FileDamaged(file)) if self.origin.is_some() => {
                             Box::pin(self.return_to_source(&file)).await?
@@ -197,11 +213,16 @@ impl BinlogFeed {
                 FeedInput::Source(client) => {
                     let was_inside_event = client.is_inside_event();
                     let event = next_event_part(client).await?;
-                    match &mut self.relay_switch {
-                        Some(change) if was_inside_event || client.is_inside_event() => change.last = None,
-                        Some(change) => change.record_event(&event),
-                        None => {}
+
+                    if let Some(switch) = &mut self.relay_switch {
+                        let is_part_of_event = was_inside_event || client.is_inside_event();
+                        if is_part_of_event {
+                            switch.last = None;
+                        } else {
+                            switch.record_event(&event);
+                        }
                     }
+
                     return Ok(event);
                 }
             }
@@ -254,8 +275,11 @@ impl RelaySwitch {
         {
             unreached.subtract(&GtidSet::MariaDb(list.position()));
         }
+
         // A heartbeat means that the source is at the end of its binlog.
-        self.unreached_gtids.take_if(|unreached| unreached.is_empty() || kind == type_code::HEARTBEAT);
+        if unreached.is_empty() || kind == type_code::HEARTBEAT {
+            self.unreached_gtids = None;
+        }
     }
 
     /// Tracks the last event, after which the feed can switch to the relay log. A new file, or a logged event
@@ -267,9 +291,10 @@ impl RelaySwitch {
         if matches!(kind, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
             return;
         }
+
         match header.next_position() {
             Some(_) if self.unreached_gtids.is_some() => {}
-            Some(end) => self.last = Some((u64::from(end), event.clone())),
+            Some(end) => self.last = Some(SwitchPoint { end_offset: u64::from(end), event: event.clone() }),
             None if kind == type_code::ROTATE => {
                 // An artificial ROTATE names the next file, or the file in which the stream starts.
                 let mut decoder = Decoder::new(self.relay.log().map_or(Flavor::MySql, |l| l.flavor()));
@@ -287,13 +312,12 @@ impl RelaySwitch {
     /// Opens the relay log directly after the last recorded event. Returns `None` if it does not have that
     /// event.
     async fn try_open_relay(&mut self) -> Option<dm_relay::RelayReader> {
-        let (end, event) = self.last.clone()?;
+        let last = self.last.as_ref()?;
         self.polled_at = Instant::now();
-        let found = self
-            .relay
-            .log()?
-            .open_reader_after(&self.server, &BinlogPosition::new(&self.file, end), event)
-            .await;
+
+        let log = self.relay.log()?;
+        let end = BinlogPosition::new(&self.file, last.end_offset);
+        let found = log.open_reader_after(&self.server, &end, last.event.clone()).await;
         found.unwrap_or_else(|error| {
             warn!(%error, "cannot read the relay log");
             None
@@ -325,7 +349,7 @@ mod tests {
             event[13..17].copy_from_slice(&log_pos.to_le_bytes());
             event[17..].copy_from_slice(&flags.to_le_bytes());
             change.record_event(&event.into());
-            change.last.as_ref().map(|(end, _)| *end)
+            change.last.as_ref().map(|last| last.end_offset)
         };
         assert_eq!(end_after(type_code::MARIA_GTID, 400, 0), Some(400));
         assert_eq!(end_after(type_code::MARIA_GTID_LIST, 400, 0x20), Some(400), "it is not in the file");

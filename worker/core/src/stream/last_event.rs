@@ -17,9 +17,15 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// A new stream starts with fewer header events (ROTATE, FORMAT_DESCRIPTION and the like) than this.
 const MAX_PREAMBLE_EVENTS: usize = 8;
 
-/// The start offset and the bytes of the last event, if its header has a position.
+/// The last event of a stream, if its header has a position.
 #[derive(Debug, Default)]
-pub struct LastEvent(Option<(u64, Bytes)>);
+pub struct LastEvent(Option<ResumePoint>);
+
+#[derive(Debug)]
+struct ResumePoint {
+    start_offset: u64,
+    event: Bytes,
+}
 
 impl LastEvent {
     /// Remembers `event` as the point after which to resume. Heartbeats are ignored, and a ROTATE or an event
@@ -29,9 +35,10 @@ impl LastEvent {
         if header.is_some_and(|h| matches!(h.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2)) {
             return;
         }
-        let placed = header.filter(|h| h.type_code != type_code::ROTATE && !h.is_artificial());
-        let begin = placed.and_then(|h| h.next_position()?.checked_sub(h.event_size));
-        self.0 = begin.map(|begin| (u64::from(begin), event.clone()));
+
+        let in_file = header.filter(|h| h.type_code != type_code::ROTATE && !h.is_artificial());
+        let start = in_file.and_then(|h| h.next_position()?.checked_sub(h.event_size));
+        self.0 = start.map(|start| ResumePoint { start_offset: u64::from(start), event: event.clone() });
     }
 
     /// Reconnects, retrying while the source is unreachable, and returns a reader of the events after the
@@ -40,8 +47,9 @@ impl LastEvent {
     /// Returns `None` unless `file` still has the same bytes at the same position, which shows that it is the
     /// same binlog.
     pub async fn resume_stream(&self, context: &SubtaskContext, file: &str) -> Option<BinlogReader> {
-        let (begin, event) = self.0.as_ref()?;
-        let at = BinlogPosition::new(file, *begin);
+        let ResumePoint { start_offset, event } = self.0.as_ref()?;
+        let at = BinlogPosition::new(file, *start_offset);
+
         loop {
             match open_after_event(context, &at, event).await {
                 Ok(Some(feed)) => {
@@ -69,11 +77,13 @@ async fn open_after_event(
 ) -> Result<Option<BinlogFeed>, Failure> {
     let opened = BinlogFeed::open(context, StartAt::Position(at.clone())).await;
     let mut feed = opened.map_err(|error| binlog_failure(&error))?;
+
     for _ in 0..MAX_PREAMBLE_EVENTS {
         if feed.next().await? == *event {
             return Ok(Some(feed));
         }
     }
+
     feed.close().await;
     Ok(None)
 }

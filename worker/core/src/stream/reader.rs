@@ -22,7 +22,10 @@ const MAX_QUEUED_BYTES: usize = 8 << 20;
 const MAX_QUEUED_EVENTS: usize = 16 << 10;
 
 /// An event with its share of the byte budget, which is released when the event is dequeued.
-type QueuedEvent = (Result<Bytes, Failure>, Option<OwnedSemaphorePermit>);
+struct QueuedEvent {
+    event: Result<Bytes, Failure>,
+    _permit: Option<OwnedSemaphorePermit>,
+}
 
 /// A background task that reads binlog events, and the queue that it fills.
 pub struct BinlogReader {
@@ -40,34 +43,23 @@ impl BinlogReader {
     /// Spawns the task that reads ahead from `feed`.
     pub fn start(mut feed: BinlogFeed) -> Self {
         let (sender, queue) = mpsc::channel(MAX_QUEUED_EVENTS);
-        let budget = Arc::new(Semaphore::new(MAX_QUEUED_BYTES));
         let stop = CancellationToken::new();
         let started_from_relay = feed.is_relayed();
         let relayed = Arc::new(AtomicBool::new(false));
+
         let task = tokio::spawn({
-            let (stop, relayed) = (stop.clone(), Arc::clone(&relayed));
+            let stop = stop.clone();
+            let relayed = Arc::clone(&relayed);
             async move {
-                let reading = async {
-                    loop {
-                        let event = feed.next().await;
-                        relayed.store(feed.is_relayed(), Ordering::Relaxed);
-                        let failed = event.is_err();
-                        let weight = event.as_ref().map_or(1, |b| b.len().clamp(1, MAX_QUEUED_BYTES));
-                        let weight = u32::try_from(weight).unwrap_or(u32::MAX);
-                        let permit = Arc::clone(&budget).acquire_many_owned(weight).await.ok();
-                        if sender.send((event, permit)).await.is_err() || failed {
-                            break;
-                        }
-                    }
-                };
                 tokio::select! {
-                    () = reading => {}
+                    () = fill_queue(&mut feed, &sender, &relayed) => {}
                     () = stop.cancelled() => {}
                 }
                 feed.close().await;
             }
             .in_current_span()
         });
+
         Self { queue, peeked: VecDeque::new(), stop, task: Some(task), relayed, started_from_relay }
     }
 
@@ -78,7 +70,8 @@ impl BinlogReader {
 
     /// Returns the next event if it is already queued.
     pub fn try_next(&mut self) -> Option<Result<Bytes, Failure>> {
-        self.peeked.pop_front().or_else(|| self.queue.try_recv().ok()).map(|(event, _)| event)
+        let queued = self.peeked.pop_front().or_else(|| self.queue.try_recv().ok())?;
+        Some(queued.event)
     }
 
     /// Returns the events that are already queued, without consuming them.
@@ -88,16 +81,16 @@ impl BinlogReader {
         {
             self.peeked.push_back(event);
         }
-        self.peeked.iter().map_while(|(event, _)| event.as_ref().ok())
+        self.peeked.iter().map_while(|queued| queued.event.as_ref().ok())
     }
 
     /// Waits for the next event.
     pub async fn next(&mut self) -> Result<Bytes, Failure> {
-        if let Some((event, _)) = self.peeked.pop_front() {
-            return event;
+        if let Some(queued) = self.peeked.pop_front() {
+            return queued.event;
         }
         match self.queue.recv().await {
-            Some((event, _)) => event,
+            Some(queued) => queued.event,
             None => Err(Failure::internal("the binlog reader exited unexpectedly")),
         }
     }
@@ -109,6 +102,26 @@ impl BinlogReader {
         if let Some(task) = self.task.take() {
             // A panic of the task has been logged by the runtime.
             let _ = task.await;
+        }
+    }
+}
+
+/// Moves events from `feed` into the queue, until the feed fails or the queue is closed.
+async fn fill_queue(feed: &mut BinlogFeed, queue: &mpsc::Sender<QueuedEvent>, relayed: &AtomicBool) {
+    let budget = Arc::new(Semaphore::new(MAX_QUEUED_BYTES));
+    loop {
+        let event = feed.next().await;
+        relayed.store(feed.is_relayed(), Ordering::Relaxed);
+        let failed = event.is_err();
+
+        // An event that is larger than the budget takes all of it. It would otherwise wait forever.
+        let weight = event.as_ref().map_or(1, |bytes| bytes.len().clamp(1, MAX_QUEUED_BYTES));
+        let weight = u32::try_from(weight).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&budget).acquire_many_owned(weight).await.ok();
+
+        let sent = queue.send(QueuedEvent { event, _permit: permit }).await;
+        if sent.is_err() || failed {
+            break;
         }
     }
 }

@@ -14,7 +14,8 @@ pub fn unwritable_table_error(source: &TableName, target: &TableName, error: Wri
                 .workaround(misfit.remedy.clone().unwrap_or_default())
         }
         WriteError::DoesNotFit(misfit) => {
-            let (column, target_column) = (&misfit.column, &misfit.target_column);
+            let column = &misfit.column;
+            let target_column = &misfit.target_column;
             let remedy = format!(
                 "Change column {target_column} of {target} on the target to the type of column {column} \
                  of {source}, or to a wider type, then run `resume-task`."
@@ -87,7 +88,7 @@ pub fn unwritable_event_error(
     error: WriteError,
     map: &TableMap,
 ) -> Failure {
-    let advice = (!logs_charsets(map)).then(|| unlogged_charset_advice(task, source_id, name));
+    let advice = if logs_charsets(map) { None } else { Some(unlogged_charset_advice(task, source_id, name)) };
     unwritable_value_error(name, target, error, advice.as_deref())
 }
 
@@ -118,8 +119,10 @@ pub fn unwritable_value_error(
     let is_charset_mismatch =
         matches!(&error, WriteError::DoesNotFit(misfit) if misfit.kind == MisfitKind::Charset);
     let failure = unwritable_table_error(name, target, error);
-    match advice.filter(|_| is_charset_mismatch) {
-        None => failure,
-        Some(advice) => failure.edit_workaround(|usual| format!("{advice} Otherwise: {usual}")),
+    match advice {
+        Some(advice) if is_charset_mismatch => {
+            failure.edit_workaround(|usual| format!("{advice} Otherwise: {usual}"))
+        }
+        _ => failure,
     }
 }

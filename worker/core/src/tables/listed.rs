@@ -15,7 +15,8 @@ pub struct ListedTables {
 impl ListedTables {
     /// Sets the tables that the source has when the stream starts.
     pub fn initialise(&mut self, names: BTreeSet<TableName>) {
-        (self.names, self.changed) = (Some(names), true);
+        self.names = Some(names);
+        self.changed = true;
     }
 
     /// Adds a table to the list. Does nothing before [`Self::initialise`].
@@ -32,8 +33,11 @@ impl ListedTables {
 
     /// Returns all names if the list has changed since the last call.
     pub fn take_changed(&mut self) -> Option<impl Iterator<Item = &TableName>> {
-        let changed = std::mem::take(&mut self.changed);
-        self.names.as_ref().filter(|_| changed).map(|names| names.iter())
+        if !self.changed {
+            return None;
+        }
+        self.changed = false;
+        self.names.as_ref().map(BTreeSet::iter)
     }
 }
 

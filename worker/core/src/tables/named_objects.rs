@@ -34,13 +34,14 @@ impl NamedObjects {
     }
 
     pub fn of(parts: &[DdlStatement]) -> Self {
-        let parts = parts.iter().filter(|part| !matches!(part.kind, DdlKind::Skip(_)));
-        Self(
-            parts
-                .flat_map(|part| part.tables.iter().chain(part.new_name.as_ref().map(|new| &new.name)))
-                .map(|name| (name.folded(), name.clone()))
-                .collect(),
-        )
+        let mut names = BTreeMap::new();
+        for part in parts.iter().filter(|part| !matches!(part.kind, DdlKind::Skip(_))) {
+            let new_name = part.new_name.as_ref().map(|new| &new.name);
+            for name in part.tables.iter().chain(new_name) {
+                names.insert(name.folded(), name.clone());
+            }
+        }
+        Self(names)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &TableName> {

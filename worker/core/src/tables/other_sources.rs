@@ -86,11 +86,19 @@ enum RecordKind {
     Load,
 }
 
-const RECORD_KINDS: [RecordKind; 4] =
-    [RecordKind::Definitions, RecordKind::GlobalState, RecordKind::Listed, RecordKind::Load];
+/// The meta records of one source. A field is `None` if the source has no such record.
+struct SourceRecords {
+    definitions: Option<Arc<TableRecord>>,
+    global_state: Option<Arc<TableRecord>>,
+    listed: Option<Arc<TableRecord>>,
+    load: Option<Arc<TableRecord>>,
+}
 
-/// A parsed record, with its length and CRC32 on the target.
-type CachedRecord = ((u64, u64), Arc<TableRecord>);
+struct CachedRecord {
+    /// The length and the CRC32 of the stored bytes, as the target computes them.
+    checksum: (u64, u64),
+    record: Arc<TableRecord>,
+}
 
 /// Reads the meta records of the other sources. The records are large and rarely change, so they are cached.
 pub struct OtherSources {
@@ -145,15 +153,20 @@ impl OtherSources {
         // Read all records from one snapshot.
         conn.query_drop("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await.map_err(failed)?;
         conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.map_err(failed)?;
+
         let mut sources = OtherSourcesSnapshot::new();
         for id in self.ids.clone() {
             check_stored_format(conn, &self.subtask, &id).await?;
-            let mut records = Vec::new();
-            for record in RECORD_KINDS {
-                let found = self.read_record(conn, &id, record).await?;
-                let is_optional = self.accepts_partial_lists && record == RecordKind::Load;
-                records.push(found.or_else(|| is_optional.then(Arc::default)));
+            let mut records = SourceRecords {
+                definitions: self.read_record(conn, &id, RecordKind::Definitions).await?,
+                global_state: self.read_record(conn, &id, RecordKind::GlobalState).await?,
+                listed: self.read_record(conn, &id, RecordKind::Listed).await?,
+                load: self.read_record(conn, &id, RecordKind::Load).await?,
+            };
+            if self.accepts_partial_lists && records.load.is_none() {
+                records.load = Some(Arc::default());
             }
+
             let sql = format!(
                 "SELECT schema_name, table_name, definition <> '' FROM {} WHERE source_id = {} AND schema_name <> ''",
                 self.meta_table_name(MetaTable::Definition),
@@ -161,7 +174,8 @@ impl OtherSources {
             );
             let rows: Vec<(String, String, bool)> =
                 allow_missing_table(conn.query(sql).await)?.unwrap_or_default();
-            let rows = rows.into_iter().map(|(schema, table, there)| (TableName::new(schema, table), there));
+            let rows =
+                rows.into_iter().map(|(schema, table, exists)| (TableName::new(schema, table), exists));
             sources.insert(id, combine_records(records, rows));
         }
         Ok(sources)
@@ -194,14 +208,19 @@ impl OtherSources {
         let from =
             format!("FROM {} WHERE source_id = {} AND {row}", self.meta_table_name(table), quote_string(id));
         let key = (id.to_owned(), record);
-        let sum = format!("SELECT LENGTH({column}), CRC32({column}) {from}");
-        let Some(sum) = allow_missing_table(conn.query_first::<(u64, u64), _>(sum).await)?.flatten() else {
+
+        let checksum_sql = format!("SELECT LENGTH({column}), CRC32({column}) {from}");
+        let checksum = allow_missing_table(conn.query_first::<(u64, u64), _>(checksum_sql).await)?.flatten();
+        let Some(checksum) = checksum else {
             self.cache.remove(&key);
             return Ok(None);
         };
-        if let Some((_, text)) = self.cache.get(&key).filter(|(known, _)| *known == sum) {
-            return Ok(Some(Arc::clone(text)));
+        if let Some(cached) = self.cache.get(&key)
+            && cached.checksum == checksum
+        {
+            return Ok(Some(Arc::clone(&cached.record)));
         }
+
         let stored: Option<Vec<u8>> =
             allow_missing_table(conn.query_first(format!("SELECT {column} {from}")).await)?.flatten();
         let broken = |e: &dyn std::fmt::Display| {
@@ -212,10 +231,11 @@ impl OtherSources {
             .cause(e)
         };
         let stored = stored.unwrap_or_default();
-        let text = decompress_if_needed(&stored).map_err(|e| broken(&e))?;
-        let text: Arc<TableRecord> = Arc::new(serde_json::from_slice(&text).map_err(|e| broken(&e))?);
-        self.cache.insert(key, (sum, Arc::clone(&text)));
-        Ok(Some(text))
+        let json = decompress_if_needed(&stored).map_err(|e| broken(&e))?;
+        let record: Arc<TableRecord> = Arc::new(serde_json::from_slice(&json).map_err(|e| broken(&e))?);
+
+        self.cache.insert(key, CachedRecord { checksum, record: Arc::clone(&record) });
+        Ok(Some(record))
     }
 }
 
@@ -224,22 +244,24 @@ fn allow_missing_table<T>(result: mysql_async::Result<T>) -> Result<Option<T>, F
     none_if_missing(result).map_err(|e| from_mysql(&e, Scope::Downstream, READ_ERROR))
 }
 
-/// Combines a source's `records`, in the order of [`RECORD_KINDS`], with its per-table `rows` (name, still
-/// exists). Returns `None` if they do not cover all tables of the source.
+/// Combines a source's `records` with its per-table `rows` (name, still exists). Returns `None` if they do not
+/// cover all tables of the source.
 fn combine_records(
-    records: Vec<Option<Arc<TableRecord>>>,
+    records: SourceRecords,
     rows: impl Iterator<Item = (TableName, bool)>,
 ) -> Option<OtherSource> {
-    let mut records = records.into_iter();
-    let mut next = || records.next().flatten();
-    let (all, rest, listed, load) = (next(), next(), next(), next());
+    let SourceRecords { definitions, global_state, listed, load } = records;
+
     // A load manifest names every table. A stream without a load lists the tables that it has not seen yet.
-    let added = load.clone().filter(|load| load.added.is_some());
-    let others = listed.or(load)?;
+    let remaining = listed.as_ref().or(load.as_ref())?;
+    let added = load.as_ref().filter(|load| load.added.is_some());
     let mut known = OtherSource::default();
-    let pending = rest.as_ref().or(all.as_ref()).and_then(|text| text.pending.clone());
-    let tables = all.iter().chain(&added).flat_map(|text| &text.tables).chain(&others.tables);
-    known.tables.extend(tables.map(|name| TableName::new(name.schema.as_str(), name.table.as_str())));
+    for record in definitions.iter().chain(added).chain([remaining]) {
+        let names =
+            record.tables.iter().map(|name| TableName::new(name.schema.as_str(), name.table.as_str()));
+        known.tables.extend(names);
+    }
+
     for (name, exists) in rows {
         if exists {
             known.tables.insert(name);
@@ -247,6 +269,8 @@ fn combine_records(
             known.tables.remove(&name);
         }
     }
+
+    let pending = global_state.as_ref().or(definitions.as_ref()).and_then(|record| record.pending.as_ref());
     if let Some(pending) = pending {
         known.tables.extend(pending.after.iter().map(crate::checkpoint::stored::StoredTable::name));
         known.removes = pending.removes.iter().map(|(s, t)| TableName::new(s, t)).collect();
@@ -285,14 +309,20 @@ mod tests {
             ))
         };
         let rows = || [(name("b"), false), (name("c"), true)].into_iter();
-        let found = combine_records(vec![all(), rest(), listed(), None], rows()).unwrap();
+        let records = |definitions, global_state, listed, load| SourceRecords {
+            definitions,
+            global_state,
+            listed,
+            load,
+        };
+        let found = combine_records(records(all(), rest(), listed(), None), rows()).unwrap();
         assert_eq!(found.tables, BTreeSet::from(["a", "c", "new", "quiet"].map(name)));
         assert_eq!(found.removes, [name("old")]);
         // Without a list or a manifest, the tables that the stream has not seen are unknown.
-        assert_eq!(combine_records(vec![all(), rest(), None, None], rows()), None);
+        assert_eq!(combine_records(records(all(), rest(), None, None), rows()), None);
         let loading =
             text(r#"{"snapshots":[],"tables":[{"schema":"d","table":"x","create":"..","first":0}]}"#);
-        let found = combine_records(vec![None, None, None, loading], std::iter::empty()).unwrap();
+        let found = combine_records(records(None, None, None, loading), std::iter::empty()).unwrap();
         assert_eq!(found.tables, BTreeSet::from([name("x")]));
     }
 }

@@ -89,21 +89,23 @@ impl PersistedDefinitions {
         base: &[u8],
         definitions: Option<&[Definition]>,
     ) -> Result<(StoredTables, Self), Failure> {
-        let text = StoredTables::decode(base)?;
+        let base = StoredTables::decode(base)?;
         let mut state = Self { needs_upgrade: definitions.is_none(), ..Self::default() };
-        for table in &text.tables {
+        for table in &base.tables {
             let persisted =
                 PersistedTable { table: Some(Arc::clone(table)), in_base_record: true, has_own_row: false };
             state.tables.insert(table.name(), persisted);
         }
         state.global = GlobalState {
-            online: text.online,
-            pending: text.pending,
-            cluster: text.cluster,
-            charsets: text.charsets,
-            excluded_xa: text.excluded_xa,
+            online: base.online,
+            pending: base.pending,
+            cluster: base.cluster,
+            charsets: base.charsets,
+            excluded_xa: base.excluded_xa,
             rows: 0,
         };
+
+        // The rows override the base record. The row without a database holds the global state.
         let mut rows = 0;
         for Definition { schema, table, text } in definitions.unwrap_or_default() {
             let text = text.as_deref().unwrap_or_default();
@@ -111,6 +113,7 @@ impl PersistedDefinitions {
                 state.global = serde_json::from_slice(text).map_err(corrupt_definitions_error)?;
                 continue;
             }
+
             rows += 1;
             let table = TableName::new(schema, table);
             let persisted = state.tables.entry(table).or_default();
@@ -120,6 +123,7 @@ impl PersistedDefinitions {
                 text => Some(Arc::new(serde_json::from_slice(text).map_err(corrupt_definitions_error)?)),
             };
         }
+
         if rows != state.global.rows {
             return Err(corrupt_definitions_error(format!(
                 "found {rows} table definition rows instead of {}",
@@ -144,11 +148,12 @@ impl PersistedDefinitions {
     /// upgrade the layout of an earlier release.
     pub fn changes_to(&self, next: Option<&StoredTables>, max_packet: usize) -> DefinitionChanges {
         let Some(next) = next else {
-            return match self.needs_upgrade {
-                true => self.full_rewrite(self.to_stored(), max_packet),
-                false => DefinitionChanges::default(),
-            };
+            if self.needs_upgrade {
+                return self.full_rewrite(self.to_stored(), max_packet);
+            }
+            return DefinitionChanges::default();
         };
+
         let mut tables = Vec::new();
         let mut rows = self.global.rows;
         let mut bytes = 0;
@@ -158,21 +163,29 @@ impl PersistedDefinitions {
                 name.schema.len() + name.table.len() + text.as_ref().map_or(0, Vec::len) + ROW_OVERHEAD_BYTES;
             definitions.push(Definition { schema: name.schema.clone(), table: name.table.clone(), text });
         };
+
         let mut present = BTreeSet::new();
         for table in &next.tables {
             let name = table.name();
             let persisted = self.tables.get(&name);
-            let same = |previous: &Arc<StoredTable>| Arc::ptr_eq(previous, table) || previous == table;
-            if !persisted.and_then(|k| k.table.as_ref()).is_some_and(same) {
-                rows += usize::from(!persisted.is_some_and(|k| k.has_own_row));
+            let stored = persisted.and_then(|persisted| persisted.table.as_ref());
+            let is_unchanged = stored.is_some_and(|stored| Arc::ptr_eq(stored, table) || stored == table);
+            if !is_unchanged {
+                if !persisted.is_some_and(|persisted| persisted.has_own_row) {
+                    rows += 1;
+                }
                 write(&name, Some(to_json(&**table)));
                 tables.push((name.clone(), Some(Arc::clone(table))));
             }
             present.insert(name);
         }
-        for (name, persisted) in
-            self.tables.iter().filter(|(name, k)| k.table.is_some() && !present.contains(name))
-        {
+
+        for (name, persisted) in &self.tables {
+            let is_dropped = persisted.table.is_some() && !present.contains(name);
+            if !is_dropped {
+                continue;
+            }
+
             // A dropped table that is in the base record needs an empty row as a tombstone.
             match (persisted.in_base_record, persisted.has_own_row) {
                 (true, false) => rows += 1,
@@ -182,6 +195,7 @@ impl PersistedDefinitions {
             write(name, persisted.in_base_record.then(Vec::new));
             tables.push((name.clone(), None));
         }
+
         let global = GlobalState {
             online: next.online.clone(),
             pending: next.pending.clone(),
@@ -195,6 +209,7 @@ impl PersistedDefinitions {
             bytes += text.len() + ROW_OVERHEAD_BYTES;
             definitions.push(Definition { schema: String::new(), table: String::new(), text: Some(text) });
         }
+
         // Leave room for escaping.
         if self.needs_upgrade || bytes > max_packet / 4 {
             return self.full_rewrite(next.clone(), max_packet);
@@ -222,12 +237,14 @@ impl PersistedDefinitions {
         if changes.is_empty() {
             return;
         }
+
         self.global = changes.global;
-        let in_text = changes.schemas.is_some();
-        if in_text {
+        let is_full_rewrite = changes.schemas.is_some();
+        if is_full_rewrite {
             self.tables.clear();
             self.needs_upgrade = false;
         }
+
         for (name, table) in changes.tables {
             match self.tables.entry(name) {
                 Entry::Occupied(persisted) if table.is_none() && !persisted.get().in_base_record => {
@@ -236,8 +253,8 @@ impl PersistedDefinitions {
                 persisted => {
                     let persisted = persisted.or_default();
                     persisted.table = table;
-                    (persisted.in_base_record, persisted.has_own_row) =
-                        (persisted.in_base_record || in_text, !in_text);
+                    persisted.in_base_record |= is_full_rewrite;
+                    persisted.has_own_row = !is_full_rewrite;
                 }
             }
         }

@@ -36,7 +36,11 @@ pub async fn find_other_owners(
     let records = read_records(context, table).await?;
     let history = context.status.verification.history.lock();
     let name = table.folded();
-    let mut owners = Vec::from_iter(history.other_tasks.get(&name).cloned().map(Obstacle::OtherTask));
+
+    let mut owners = Vec::new();
+    if let Some(task) = history.other_tasks.get(&name) {
+        owners.push(Obstacle::OtherTask(task.clone()));
+    }
     if history.has_rows_of_removed_source(table) {
         owners.push(Obstacle::RemovedSource);
     }
@@ -59,6 +63,7 @@ pub async fn read_facts_for_ddl(
     for table in targets {
         let mut facts = TableFacts::new(table);
         facts.extend(origins.get(&table.folded()).cloned());
+
         let records = read_records(context, table).await?;
         facts.extend(records.iter().filter_map(TableRecord::row_obstacle));
         if records.iter().any(TableRecord::has_ignored_deletes) {
@@ -94,6 +99,7 @@ impl Provenance<'_> {
         let filters_rows = !rules.keeps_all_rows(source)
             || !rules.selects_for_load(source)
             || rules.filters_row_removal(source);
+
         let mut facts = self.status.verification.read(|ledger| ledger.facts(target));
         facts.add_if(has_other_writers, Obstacle::SeveralWriters);
         facts.add_if(rules.events.can_filter_table(&source.schema, &source.table), Obstacle::EventFilter);
@@ -114,16 +120,15 @@ impl SchemaTracker {
     ) -> Result<TableFacts, Failure> {
         let rules = &self.rules;
         let folded = target.folded();
+
         let is_routed_here =
             |name: &TableName| matches!(rules.target_of(name), Ok(Some(to)) if to.folded() == folded);
         let has_other_shard =
             rules.routes_to(target) && self.known_names().filter(|name| *name != source).any(is_routed_here);
         let has_other_writers =
             has_other_shard || self.others_write_to(target) || !rules.extracted_columns(source)?.is_empty();
-        Ok(Provenance { status, rules, merges_shards: self.merges_shards }.facts(
-            source,
-            target,
-            has_other_writers,
-        ))
+
+        let provenance = Provenance { status, rules, merges_shards: self.merges_shards };
+        Ok(provenance.facts(source, target, has_other_writers))
     }
 }

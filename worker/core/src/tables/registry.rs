@@ -52,9 +52,10 @@ pub struct TableRegistry {
     task: String,
     profile: Arc<Profile>,
     status: Arc<SubtaskStatus>,
-    /// The time zone in which target-only columns get the current time: as configured, and as resolved on the
-    /// target.
-    time_zone: (Option<String>, Option<String>),
+    /// The configured time zone, in which target-only columns get the current time.
+    configured_time_zone: Option<String>,
+    /// That time zone as resolved on the target, once a table has needed it.
+    resolved_time_zone: Option<String>,
     foreign_keys: ForeignKeys,
     writers: WriterCache,
     unverified: UnverifiedTables,
@@ -76,7 +77,8 @@ impl TableRegistry {
             task: context.task.clone(),
             profile: Arc::clone(&context.profile),
             status: Arc::clone(&context.status),
-            time_zone: (context.subtask.timezone.clone(), None),
+            configured_time_zone: context.subtask.timezone.clone(),
+            resolved_time_zone: None,
             foreign_keys: ForeignKeys::new(checked),
             writers: WriterCache::default(),
             unverified: UnverifiedTables::new(Arc::clone(&context.status)),
@@ -93,13 +95,13 @@ impl TableRegistry {
     pub async fn list_source_tables(&mut self) {
         match self.servers.source.list_tables().await {
             Ok(names) => {
-                let catalog = &mut self.tracker;
+                let tracker = &mut self.tracker;
                 // The other sources must not take an empty list for the absence of tables.
-                if !catalog.others.is_empty() && !self.servers.lacks_select {
-                    let listed = names.iter().filter(|name| catalog.may_be_shared(name)).cloned().collect();
-                    catalog.listed.initialise(listed);
+                if !tracker.others.is_empty() && !self.servers.lacks_select {
+                    let listed = names.iter().filter(|name| tracker.may_be_shared(name)).cloned().collect();
+                    tracker.listed.initialise(listed);
                 }
-                catalog.add_existing(names.into_iter());
+                tracker.add_existing(names.into_iter());
             }
             // Without the list, DROP DATABASE needs the operator's decision for more tables.
             Err(failure) => {
@@ -126,6 +128,7 @@ impl TableRegistry {
         if let Some(table) = self.writers.get_by_map(map) {
             return Ok(table);
         }
+
         let name = TableName::new(map.schema_lossy(), map.table_lossy());
         let filter = RowFilter::new(&self.tracker.rules, &name);
         let table = match self.tracker.rules.target_of(&name)? {
@@ -171,8 +174,15 @@ impl TableRegistry {
                 error.clone(),
             ));
         }
-        let (tracker, servers) = (&mut self.tracker, &mut self.servers);
-        let mut definitions = DefinitionResolver { tracker, servers, map, name: &name, target: &target, at };
+
+        let mut definitions = DefinitionResolver {
+            tracker: &mut self.tracker,
+            servers: &mut self.servers,
+            map,
+            name: &name,
+            target: &target,
+            at,
+        };
         let mut model = definitions.resolve().await?;
         if let Some(table) = self.writers.get(&name) {
             return Ok(Arc::clone(table));
@@ -181,6 +191,7 @@ impl TableRegistry {
             warn!(table = %name, %error, "the column metadata in the binlog does not match the table's columns; decoding rows with the \
              table definition only");
         }
+
         let Some(target_model) = definitions.servers.target.read_model(&target).await? else {
             return Err(Failure::new(
                 Code::TargetTableMissing,
@@ -194,35 +205,23 @@ impl TableRegistry {
         };
         check_replicable(&model, &target_model)?;
         definitions.complete_charsets(&mut model).await?;
-        let compared = definitions.model_for_filters(&model).await?;
-        let rules = &self.tracker.rules;
-        let zone = self.time_zone.0.as_deref();
-        let expressions = rules.expressions.bind_in_zone(&compared, zone, &mut self.servers.source).await;
-        let expressions =
-            expressions.map_err(|failure| match failure.error.is(Code::ExpressionFilterGrammar) {
-                true => failure
-                    .context(format!("rows of {name} at {}", at.text()))
-                    .workaround(STALE_FILTER_ADVICE)
-                    .without_skip(),
-                false => failure,
-            })?;
-        let filter = RowFilter::new(rules, &name).with_expressions(expressions);
-        if let Some(stored) = self.tracker.get(&name).filter(|stored| !stored.merge.renamed.is_empty()) {
+
+        let model_for_filters = definitions.model_for_filters(&model).await?;
+        let filter = self.build_row_filter(&name, &model_for_filters, at).await?;
+
+        if let Some(stored) = self.tracker.get(&name)
+            && !stored.merge.renamed.is_empty()
+        {
             model = model.with_renamed_columns(&stored.merge.renamed);
         }
         let mut writer = self
             .build_row_writer(map, &name, &model, &target_model)
             .map_err(|f| f.with_source_definition(&model))?;
-
         if writer.has_auto_datetimes() {
-            let (wanted, found) = &mut self.time_zone;
-            let zone = match found.take() {
-                Some(zone) => zone,
-                None => self.servers.target.resolve_time_zone(wanted.as_deref()).await?,
-            };
-            writer.set_time_zone(&zone);
-            *found = Some(zone);
+            writer.set_time_zone(self.target_time_zone().await?);
         }
+
+        // Foreign keys and sequences restrict the order in which the changes may be applied.
         let group = self.foreign_keys.group_token(&target, &mut self.servers.target).await?;
         if group.is_some() {
             writer.use_table_token(TableTokenReason::ForeignKeys, group);
@@ -236,18 +235,29 @@ impl TableRegistry {
             // The last value of a sequence must be applied last.
             writer.use_table_token(TableTokenReason::Requested("a sequence"), None);
         }
-        let doubted = !logs_charsets(map) && writer.distrust_charsets();
-        let charset_advice =
-            doubted.then(|| unlogged_charset_advice(&self.task, &self.tracker.rules.source_id, &name));
+
+        let doubts_charsets = !logs_charsets(map) && writer.distrust_charsets();
+        let charset_advice = if doubts_charsets {
+            Some(unlogged_charset_advice(&self.task, &self.tracker.rules.source_id, &name))
+        } else {
+            None
+        };
         self.writers.unify_token_modes(&target, &mut writer);
+
         let referenced = self.foreign_keys.referenced_columns(&model, &target, &self.servers.target).await?;
         if referenced.is_some() {
             writer.keep_child_timestamps(&self.servers.target.cascade_descendants(&target).await?);
         }
+
         let is_own_copy = !self.tracker.is_merged(&target) && !self.tracker.others_write_to(&target);
+        let miss_observer = if self.tracker.rules.explains_missed_rows(&name) {
+            None
+        } else {
+            Some(verification::miss_observer(&self.status, &model, &target_model, is_own_copy))
+        };
+
         let table = Arc::new(ReplicatedTable {
-            miss_observer: (!self.tracker.rules.explains_missed_rows(&name))
-                .then(|| verification::miss_observer(&self.status, &model, &target_model, is_own_copy)),
+            miss_observer,
             source: name,
             hints: model.column_hints(),
             writer,
@@ -266,6 +276,34 @@ impl TableRegistry {
         Ok(table)
     }
 
+    /// Returns the event and expression filters of a table, whose definition at position `at` is `model`.
+    async fn build_row_filter(
+        &mut self,
+        name: &TableName,
+        model: &TableModel,
+        at: &BinlogPosition,
+    ) -> Result<RowFilter, Failure> {
+        let rules = &self.tracker.rules;
+        let zone = self.configured_time_zone.as_deref();
+        match rules.expressions.bind_in_zone(model, zone, &mut self.servers.source).await {
+            Ok(expressions) => Ok(RowFilter::new(rules, name).with_expressions(expressions)),
+            Err(failure) if failure.error.is(Code::ExpressionFilterGrammar) => Err(failure
+                .context(format!("rows of {name} at {}", at.text()))
+                .workaround(STALE_FILTER_ADVICE)
+                .without_skip()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Returns the task's time zone as the target resolves it. Only the first call queries the target.
+    async fn target_time_zone(&mut self) -> Result<&str, Failure> {
+        let zone = match self.resolved_time_zone.take() {
+            Some(zone) => zone,
+            None => self.servers.target.resolve_time_zone(self.configured_time_zone.as_deref()).await?,
+        };
+        Ok(self.resolved_time_zone.insert(zone))
+    }
+
     fn build_row_writer(
         &self,
         map: &TableMap,
@@ -276,15 +314,18 @@ impl TableRegistry {
         let SchemaTracker { rules, others, .. } = &self.tracker;
         let target = &target_model.name;
         let extracted = rules.extracted_columns(name)?;
+
         // If several tables merge into one, only the full row image identifies a row.
         let merged = !others.is_empty() || name != target;
+        let is_merged = self.tracker.is_merged(target);
         let logged = model;
-        let with_text = self.tracker.is_merged(target).then(|| logged.with_enums_as_text(target_model));
+        let with_text = is_merged.then(|| logged.with_enums_as_text(target_model));
         let model = with_text.as_ref().unwrap_or(logged);
         let mut writer =
             RowWriter::with_extracted(model, target_model, RowWriterOptions { merged }, &extracted)
                 .map_err(|e| unwritable_event_error(&self.task, &rules.source_id, name, target, e, map))?;
-        if self.tracker.is_merged(target) {
+
+        if is_merged {
             let expected = writer.anticipate_unique_keys(model, target_model, &extracted);
             expected.map_err(|e| unwritable_table_error(name, target, e))?;
             let merge = self.tracker.get(name).map(|stored| stored.merge.clone()).unwrap_or_default();
@@ -293,6 +334,7 @@ impl TableRegistry {
             writer.tolerate_other_shards(model, target_model);
             writer.exclude_other_shards(target_model, &merge.left);
         }
+
         // TiDB evaluates an expression for many rows at once.
         if self.profile.ddl != DdlTracking::Jobs {
             writer.enable_scans(target_model, self.profile.warns_of_assignments);
@@ -311,8 +353,8 @@ impl TableRegistry {
         table: &ReplicatedTable,
         rows: u64,
     ) -> Result<(), Failure> {
-        let names = (&table.source, table.writer.target());
-        self.unverified.record_write(&self.tracker, &self.servers.target, names, rows).await
+        let target = table.writer.target();
+        self.unverified.record_write(&self.tracker, &self.servers.target, &table.source, target, rows).await
     }
 
     /// Serialises all further changes of a table with one conflict token, because its row images lack unique
@@ -410,7 +452,7 @@ impl TableRegistry {
 
     /// Returns the definitions to store, if they have changed since the last call.
     pub fn take_changed(&mut self) -> Option<StoredTables> {
-        self.tracker.take_changed().then(|| self.to_stored())
+        if self.tracker.take_changed() { Some(self.to_stored()) } else { None }
     }
 
     /// Returns the tracked definitions, with the pending effects of any background DDL, in the checkpoint's

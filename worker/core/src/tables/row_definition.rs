@@ -35,6 +35,7 @@ impl DefinitionResolver<'_> {
     pub async fn resolve(&mut self) -> Result<TableModel, Failure> {
         let Self { map, name, target, at, .. } = *self;
         self.reconcile_given_definition().await?;
+
         let mut misfit = None;
         if let Some(mut stored) = self.tracker.get(name).cloned() {
             if map.columns.iter().any(|c| c.charset.is_some()) {
@@ -61,6 +62,7 @@ impl DefinitionResolver<'_> {
                 Err(error) => misfit = Some(error),
             }
         }
+
         if misfit.is_none()
             && let Some(stored) = self.servers.source_definition(name).await?
         {
@@ -75,6 +77,7 @@ impl DefinitionResolver<'_> {
                 Err(error) => misfit = Some(error),
             }
         }
+
         // The source has altered or dropped the table since, but the target still has the definition of this
         // position.
         if let Some(create) = self.servers.target.read_definition(target).await? {
@@ -85,9 +88,12 @@ impl DefinitionResolver<'_> {
                     self.tracker.confirm(stored);
                     return Ok(model);
                 }
-                Err(error) => misfit = Some(misfit.unwrap_or(error)),
+                Err(error) => {
+                    misfit.get_or_insert(error);
+                }
             }
         }
+
         // Neither server has the definition of this position, but the event may have full metadata.
         if let Some(create) = create_table_from_map(map, charset_of_collation) {
             let stored = StoredTable::from_create(name, create);
@@ -96,6 +102,7 @@ impl DefinitionResolver<'_> {
             self.tracker.confirm(stored);
             return Ok(model);
         }
+
         Err(match misfit {
             Some(error) => definition_mismatch_error(name, at, &error),
             None => Failure::new(
@@ -126,6 +133,7 @@ impl DefinitionResolver<'_> {
             self.tracker.confirm(StoredTable { replaced: None, ..given });
             return Ok(());
         }
+
         let mut references = Vec::from_iter(given.replaced_model()?);
         references.extend(self.servers.source_model(name).await?);
         let is_narrower = |logged: &Column, given: &Column| ColumnFit::between(logged, given).is_ok();
@@ -149,6 +157,7 @@ impl DefinitionResolver<'_> {
         if stored.charset.is_empty() {
             return Ok(None);
         }
+
         let on_source = self.servers.source_model(&stored.name()).await?.and_then(|model| model.charset);
         let on_target = self.servers.target.read_model(self.target).await?.and_then(|model| model.charset);
         for charset in on_source.into_iter().chain(on_target) {
@@ -171,13 +180,15 @@ impl DefinitionResolver<'_> {
         if map.columns.iter().all(|c| c.name.is_some()) {
             return Ok(());
         }
+
         let Some(other) = self.servers.target.read_model(target).await? else { return Ok(()) };
         let other = self.tracker.without_extracted(name, other)?;
-        let same =
+        let has_same_columns =
             other.columns.iter().zip(&model.columns).all(|(a, b)| a.is_named(&b.name) && same_members(a, b));
-        if same || other.verify_against(map).is_err() {
+        if has_same_columns || other.verify_against(map).is_err() {
             return Ok(());
         }
+
         Err(Failure::new(
             Code::ColumnCountMismatch,
             format!(
@@ -198,17 +209,18 @@ impl DefinitionResolver<'_> {
     /// Safe mode needs those to tell whether the target's keys are coarser.
     pub async fn complete_charsets(&mut self, model: &mut TableModel) -> Result<(), Failure> {
         self.add_charsets(model).await?;
-        let is_open = |name: &str| {
+
+        let lacks_collation = |name: &str| {
             model
                 .column(name)
                 .is_some_and(|c| c.collation.is_none() && c.charset.as_deref() == Some("utf8mb4"))
         };
-        let has_open_key = model
+        let needs_collations = model
             .unique_keys()
             .flat_map(|key| &key.parts)
             .filter_map(|part| part.column.as_deref())
-            .any(is_open);
-        if has_open_key {
+            .any(lacks_collation);
+        if needs_collations {
             *model = self.add_collations(model.clone()).await?;
         }
         Ok(())
@@ -220,31 +232,33 @@ impl DefinitionResolver<'_> {
     /// target, which would then misinterpret the bytes.
     async fn add_charsets(&mut self, model: &mut TableModel) -> Result<(), Failure> {
         let Self { map, name, .. } = *self;
-        let logged = |at: usize| map.columns.get(at)?.charset.and_then(charset_of_collation);
-        for (at, column) in model.columns.iter_mut().enumerate().filter(|(_, c)| c.ty.kind.is_text()) {
-            if let Some(charset) = logged(at).filter(|c| *c != "binary") {
+        for (column, logged) in model.columns.iter_mut().zip(&map.columns) {
+            if column.ty.kind.is_text()
+                && let Some(charset) = logged.charset.and_then(charset_of_collation)
+                && charset != "binary"
+            {
                 column.charset = Some(charset.to_owned());
             }
         }
+
         let unknown = |column: &Column| column.ty.kind.is_text() && column.charset.is_none();
         if !model.columns.iter().any(unknown) {
             return Ok(());
         }
+
         let on_source = self.servers.source_model(name).await?;
-        let of_table = |column: &Column| on_source.as_ref()?.column(&column.name)?.charset.clone();
-        let schema = self.tracker.charset(&name.schema).map(str::to_owned);
-        let filled = |first: &dyn Fn(&Column) -> Option<String>,
-                      second: &dyn Fn(&Column) -> Option<String>| {
-            let mut filled = model.clone();
-            // With the character set `binary`, a VARCHAR becomes a VARBINARY.
-            filled.inherit_charsets(|column| first(column).or_else(|| second(column)));
-            filled
-        };
+        let current_charset = |column: &Column| on_source.as_ref()?.column(&column.name)?.charset.clone();
+        let database_charset = || self.tracker.charset(&name.schema).map(str::to_owned);
+
+        // With the character set `binary`, a VARCHAR becomes a VARBINARY.
+        let mut as_current = model.clone();
+        as_current.inherit_charsets(|column| current_charset(column).or_else(database_charset));
+        let mut as_created = model.clone();
+        as_created.inherit_charsets(|column| database_charset().or_else(|| current_charset(column)));
+
         // The table may have been converted since. The column sizes show which character set applies.
-        let as_current = filled(&of_table, &|_| schema.clone());
-        let as_created = filled(&|_| schema.clone(), &of_table);
-        let fits = as_current.verify_against(map).is_ok() || as_created.verify_against(map).is_err();
-        *model = if fits { as_current } else { as_created };
+        let was_converted = as_current.verify_against(map).is_err() && as_created.verify_against(map).is_ok();
+        *model = if was_converted { as_created } else { as_current };
         Ok(())
     }
 
@@ -265,6 +279,7 @@ impl DefinitionResolver<'_> {
         if !model.columns.iter().any(unknown) {
             return Ok(model);
         }
+
         let Some(on_source) = self.servers.source_model(name).await? else { return Ok(model) };
         for column in model.columns.iter_mut().filter(|c| unknown(c)) {
             let Some(shown) = on_source.column(&column.name).filter(|c| c.ty.kind.has_charset()) else {

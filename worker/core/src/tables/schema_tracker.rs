@@ -133,9 +133,14 @@ impl SchemaTracker {
         for table in ddl.after {
             self.tables.insert(table.name(), Arc::new(table));
         }
-        self.online = ddl.online.unwrap_or(std::mem::take(&mut self.online));
+
+        if let Some(online) = ddl.online {
+            self.online = online;
+        }
         self.publish_lookalikes();
-        if ddl.charsets.values().any(String::is_empty)
+
+        let drops_database = ddl.charsets.values().any(String::is_empty);
+        if drops_database
             && self.charsets.values().filter(|charset| charset.is_empty()).count() >= MAX_DROPPED_DATABASES
         {
             self.charsets.retain(|_, charset| !charset.is_empty());

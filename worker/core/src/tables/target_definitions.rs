@@ -27,6 +27,7 @@ pub fn parse_printed(
         let (_, collation) = defaults.find(|(known, _)| Some(normalise_charset(known)) == *charset)?;
         Some(collation.replace("utf8_", "utf8mb3_"))
     };
+
     let mut model = TargetCatalog::new(context).with_server_defaults(parse_definition(create, name)?);
     model.collation = model.collation.take().or_else(|| default_of(&model.charset));
     for column in &mut model.columns {
@@ -84,20 +85,27 @@ impl Alteration {
         if names.is_empty() {
             return Ok(Self::default());
         }
+
         let heals = context.subtask.diff.auto_repair;
         let found =
             if heals { TargetCatalog::new(context).read_definitions(&names).await? } else { Vec::new() };
+
         let begin = |ledger: &mut Ledger| {
             // Recording the result would adopt the parts of an unknown definition that may be the user's.
             if heals && compare_all(context, ledger, tables, &found) {
-                names.iter().for_each(|table| ledger.begin_alteration(table));
+                for table in &names {
+                    ledger.begin_alteration(table);
+                }
                 names.clone()
             } else {
-                names.iter().for_each(|table| ledger.invalidate_definition(table));
+                for table in &names {
+                    ledger.invalidate_definition(table);
+                }
                 Vec::new()
             }
         };
         let tables = verification::update_and_save(context, begin).await?;
+
         let before = tables.iter().zip(&found).filter_map(|(table, create)| observe(context, table, create));
         Ok(Self { before: before.collect(), tables, statements: OwnStatements::default() })
     }
@@ -114,10 +122,17 @@ impl Alteration {
         if self.tables.is_empty() {
             return Ok(());
         }
+
         let found = TargetCatalog::new(context).read_definitions(&self.tables).await?;
-        let changes = Vec::from_iter(self.tables.iter().zip(&found).filter_map(|(table, create)| {
-            Some((table, self.statements.concurrent_change(&self.before, &observe(context, table, create)?)?))
-        }));
+        let mut changes = Vec::new();
+        for (table, create) in self.tables.iter().zip(&found) {
+            if let Some(after) = observe(context, table, create)
+                && let Some(change) = self.statements.concurrent_change(&self.before, &after)
+            {
+                changes.push((table, change));
+            }
+        }
+
         let finish = |ledger: &mut Ledger| {
             record_all(context, ledger, &self.tables, &found);
             for (table, change) in changes {
@@ -140,9 +155,12 @@ pub async fn record_replaced_tables(context: &SubtaskContext, tables: &[TableNam
     if !context.subtask.diff.auto_repair || tables.is_empty() {
         return Ok(());
     }
+
     let found = TargetCatalog::new(context).read_definitions(tables).await?;
     let replace = |ledger: &mut Ledger| {
-        tables.iter().for_each(|table| ledger.forget_table_definition(table));
+        for table in tables {
+            ledger.forget_table_definition(table);
+        }
         record_all(context, ledger, tables, &found);
     };
     verification::update_and_save(context, replace).await

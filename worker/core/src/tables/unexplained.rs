@@ -32,6 +32,7 @@ pub fn unexplained_difference(
     let (Ok(source), Ok(target)) = (tracked.model(), printed.model()) else {
         return Some("its definition cannot be parsed".to_owned());
     };
+
     let comparison = Comparison {
         source: &source,
         target: &target,
@@ -41,16 +42,25 @@ pub fn unexplained_difference(
         has_all_collations: tracked.charset.is_empty(),
     };
     let described = comparison.differences.iter().find_map(|difference| comparison.describe(*difference));
-    described.or_else(|| {
-        let statements = tracked.altered.iter().map(|ddl| &ddl.sql).chain([&tracked.create]);
-        let explained = Vec::from_iter(statements.flat_map(|sql| unmodelled_parts(sql)));
-        let mut own = unmodelled_parts(target_create);
-        for part in explained {
-            own.iter().position(|found| *found == part).map(|index| own.remove(index));
+    described.or_else(|| unexplained_part(tracked, target_create, &target))
+}
+
+/// Describes the first option, comment or CHECK constraint of the target that no statement of the source has.
+fn unexplained_part(tracked: &StoredTable, target_create: &str, target: &TableModel) -> Option<String> {
+    let mut on_target = unmodelled_parts(target_create);
+
+    // Each occurrence on the source explains only one on the target.
+    let statements = tracked.altered.iter().map(|ddl| &ddl.sql).chain([&tracked.create]);
+    for explained in statements.flat_map(|sql| unmodelled_parts(sql)) {
+        if let Some(index) = on_target.iter().position(|part| *part == explained) {
+            on_target.remove(index);
         }
-        own.retain(|part| part.keyword != "INVISIBLE" || !target.columns.iter().any(is_generated_key));
-        own.first().map(|part| format!("only the target has {}", part.description))
-    })
+    }
+    if target.columns.iter().any(is_generated_key) {
+        on_target.retain(|part| part.keyword != "INVISIBLE");
+    }
+
+    on_target.first().map(|part| format!("only the target has {}", part.description))
 }
 
 /// Returns whether MySQL has added the column under `sql_generate_invisible_primary_key`.
@@ -78,6 +88,7 @@ pub(super) fn unmodelled_parts(sql: &str) -> Vec<UnmodelledPart> {
     let options = storage_options(sql).into_iter().chain(explicit);
     let mut parts =
         Vec::from_iter(options.map(|keyword| UnmodelledPart { keyword, description: keyword.to_owned() }));
+
     for (at, token) in tokens.iter().enumerate() {
         let mut following = tokens[at + 1..].iter().take(2);
         // MariaDB adds such a constraint to each JSON column.
@@ -102,7 +113,7 @@ struct Comparison<'a> {
 
 impl Comparison<'_> {
     fn describe(&self, difference: Difference<'_>) -> Option<String> {
-        let (source, target) = (self.source, self.target);
+        let Self { source, target, .. } = *self;
         let (text, name) = match difference {
             Difference::ColumnAdded(column) if !is_generated_key(column) => {
                 ("only the target has column", &column.name)
@@ -115,10 +126,10 @@ impl Comparison<'_> {
             {
                 ("the target has its own definition of column", &old.name)
             }
-            Difference::KeyAdded(key) if !self.is_implied(key) && !self.has_variant(key, true) => {
+            Difference::KeyAdded(key) if !self.is_implied(key) && !self.source_has_variant(key) => {
                 ("only the target has index", &key.name)
             }
-            Difference::KeyRemoved(key) if is_portable(key) && !self.has_variant(key, false) => {
+            Difference::KeyRemoved(key) if is_portable(key) && !self.target_has_variant(key) => {
                 ("the target lacks index", &key.name)
             }
             Difference::KeyRenamed { new, .. } if !self.is_implied(new) => {
@@ -169,6 +180,7 @@ impl Comparison<'_> {
         if charset != own_charset {
             return self.profile.default_collations.keys().any(|known| normalise_charset(known) == *charset);
         }
+
         let wanted = collation.as_deref().or(default_collation(charset));
         let is_supported = self
             .profile
@@ -180,15 +192,18 @@ impl Comparison<'_> {
             && wanted != own_collation.as_deref().or(default_collation(charset))
     }
 
-    /// Returns whether the other table has an unmatched index that differs only in its prefixes or in DESC.
-    fn has_variant(&self, key: &Key, is_on_target: bool) -> bool {
-        self.differences.iter().any(|difference| match (difference, is_on_target) {
-            (Difference::KeyRemoved(other), true) | (Difference::KeyAdded(other), false) => {
-                (other.unique, other.special, column_names(other))
-                    == (key.unique, key.special, column_names(key))
-            }
-            _ => false,
-        })
+    /// Returns whether the source has an unmatched variant of an index of the target.
+    fn source_has_variant(&self, key: &Key) -> bool {
+        self.differences
+            .iter()
+            .any(|difference| matches!(difference, Difference::KeyRemoved(other) if are_variants(key, other)))
+    }
+
+    /// Returns whether the target has an unmatched variant of an index of the source.
+    fn target_has_variant(&self, key: &Key) -> bool {
+        self.differences
+            .iter()
+            .any(|difference| matches!(difference, Difference::KeyAdded(other) if are_variants(key, other)))
     }
 
     /// Returns whether the target has added the index by itself, for a foreign key or for a generated primary key.
@@ -196,11 +211,18 @@ impl Comparison<'_> {
         let names = column_names(key);
         let serves =
             |columns: &[String]| columns.iter().map(|name| name.to_lowercase()).eq(names.iter().cloned());
-        (!key.unique
+        let is_for_foreign_key = !key.unique
             && !key.special
-            && self.source.foreign_keys.iter().any(|foreign| serves(&foreign.columns)))
-            || names.first().and_then(|name| self.target.column(name)).is_some_and(is_generated_key)
+            && self.source.foreign_keys.iter().any(|foreign| serves(&foreign.columns));
+
+        let first_column = names.first().and_then(|name| self.target.column(name));
+        is_for_foreign_key || first_column.is_some_and(is_generated_key)
     }
+}
+
+/// Returns whether two indexes differ at most in their names, their prefixes and DESC.
+fn are_variants(a: &Key, b: &Key) -> bool {
+    a.unique == b.unique && a.special == b.special && column_names(a) == column_names(b)
 }
 
 fn column_names(key: &Key) -> Vec<String> {
@@ -212,24 +234,45 @@ fn is_portable(key: &Key) -> bool {
     !key.special && !key.implicit && key.parts.iter().all(|part| part.column.is_some())
 }
 
-/// Compares the defaults that all servers print alike: none, a number, or a string of letters and digits.
-fn has_other_default(old: &Column, new: &Column) -> bool {
-    let plain = |column: &Column| {
+/// A column's default, as far as it can be compared between servers.
+#[derive(PartialEq)]
+enum ColumnDefault {
+    Absent,
+    /// A number, or a string of letters and digits. All servers print those alike.
+    Plain(String),
+    Incomparable,
+}
+
+impl ColumnDefault {
+    fn of(column: &Column) -> Self {
         let text = column.default.as_deref().filter(|text| !text.eq_ignore_ascii_case("NULL"));
-        let Some(text) = text else { return Some(None) };
+        let Some(text) = text else { return Self::Absent };
+
         let value = text.trim_matches('\'');
+        let is_quoted = value != text;
         match value.parse::<f64>() {
-            Ok(number) => Some(Some(number.to_string())),
-            Err(_) if value != text && value.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
-                Some(Some(value.to_owned()))
+            Ok(number) => Self::Plain(number.to_string()),
+            Err(_) if is_quoted && value.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
+                Self::Plain(value.to_owned())
             }
-            Err(_) => None,
+            Err(_) => Self::Incomparable,
         }
-    };
+    }
+}
+
+/// Returns whether two columns are known to have different defaults.
+fn has_other_default(old: &Column, new: &Column) -> bool {
     // A target may not support the default of a TEXT column.
     let is_comparable = old.ty.kind.is_integer()
         || matches!(old.ty.kind, TypeKind::Decimal | TypeKind::Char | TypeKind::VarChar);
-    is_comparable && plain(old).zip(plain(new)).is_some_and(|(old, new)| old != new)
+    if !is_comparable {
+        return false;
+    }
+
+    match (ColumnDefault::of(old), ColumnDefault::of(new)) {
+        (ColumnDefault::Incomparable, _) | (_, ColumnDefault::Incomparable) => false,
+        (old, new) => old != new,
+    }
 }
 
 #[cfg(test)]

@@ -30,11 +30,17 @@ const MAX_COMPARED_ROWS: u64 = 10_000;
 const MAX_EVENTS: u32 = 100;
 const EVENT_INTERVAL: Duration = Duration::from_secs(3600);
 
+/// The row events of a table in its current [`EVENT_INTERVAL`].
+struct EventCount {
+    since: Instant,
+    count: u32,
+}
+
 /// The target tables to which the stream has written such rows.
 pub struct UnverifiedTables {
     status: Arc<SubtaskStatus>,
-    /// The start of each compared table's interval, and its row events since.
-    events: BTreeMap<TableName, (Instant, u32)>,
+    /// The row events of each compared table.
+    events: BTreeMap<TableName, EventCount>,
     /// The tables of the finding. The pre-check cannot name those that are created or altered later.
     reported: BTreeSet<TableName>,
 }
@@ -49,12 +55,14 @@ impl UnverifiedTables {
         &mut self,
         tracker: &SchemaTracker,
         catalog: &TargetCatalog,
-        (source, target): (&TableName, &TableName),
+        source: &TableName,
+        target: &TableName,
         rows: u64,
     ) -> Result<(), Failure> {
         if self.reported.contains(target) {
             return Ok(());
         }
+
         if may_heal(&self.status, tracker, source, target)?
             && self.count_event(target) <= MAX_EVENTS
             && catalog.count_rows(target, MAX_COMPARED_ROWS).await? + rows <= MAX_COMPARED_ROWS
@@ -69,10 +77,11 @@ impl UnverifiedTables {
     /// Returns the number of the table's events in the current interval, including this event.
     fn count_event(&mut self, table: &TableName) -> u32 {
         let now = Instant::now();
-        self.events.retain(|_, (start, _)| now - *start < EVENT_INTERVAL);
-        let (_, count) = self.events.entry(table.clone()).or_insert((now, 0));
-        *count += 1;
-        *count
+        self.events.retain(|_, events| now - events.since < EVENT_INTERVAL);
+
+        let events = self.events.entry(table.clone()).or_insert(EventCount { since: now, count: 0 });
+        events.count += 1;
+        events.count
     }
 
     fn report(&mut self, table: &TableName) {

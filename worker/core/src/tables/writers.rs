@@ -40,7 +40,8 @@ pub struct TokenSwitch {
 impl WriterCache {
     /// Returns the cached result for a table map. The inner `None` means that the table is filtered out.
     pub fn get_by_map(&self, map: &Arc<TableMap>) -> Option<Option<Arc<ReplicatedTable>>> {
-        self.by_map.get(&map.table_id).filter(|(known, _)| known == map).map(|(_, t)| t.clone())
+        let (known, table) = self.by_map.get(&map.table_id)?;
+        if known == map { Some(table.clone()) } else { None }
     }
 
     pub fn insert_map(&mut self, map: &Arc<TableMap>, table: Option<Arc<ReplicatedTable>>) {
@@ -66,8 +67,9 @@ impl WriterCache {
             TokenAdjustment::Unchanged => {}
             TokenAdjustment::Adopt(token) => writer.use_table_token(REASON, Some(token)),
             TokenAdjustment::SwitchAll(token) => {
-                let same = |table: &ReplicatedTable| table.writer.target().folded() == target.folded();
-                for table in self.by_name.values_mut().filter(|t| same(t)) {
+                let has_same_target =
+                    |table: &ReplicatedTable| table.writer.target().folded() == target.folded();
+                for table in self.by_name.values_mut().filter(|table| has_same_target(table)) {
                     let mut changed = ReplicatedTable::clone(table);
                     changed.writer.use_table_token(REASON, Some(token));
                     *table = Arc::new(changed);
@@ -92,15 +94,16 @@ impl WriterCache {
 
     /// Evicts the tables that write to `targets` (in lower case) or that `ddl` has changed.
     pub fn invalidate_tables(&mut self, targets: &[TableName], ddl: &PendingDdl) {
-        let named = |name: &TableName| {
-            ddl.after.iter().any(|t| t.name() == *name)
-                || ddl.gone.iter().any(|(s, t)| *s == name.schema && *t == name.table)
+        let is_changed = |name: &TableName| {
+            ddl.after.iter().any(|table| table.name() == *name)
+                || ddl.gone.iter().any(|(schema, table)| *schema == name.schema && *table == name.table)
         };
-        let other = |table: &ReplicatedTable| {
-            !targets.contains(&table.writer.target().folded()) && !named(&table.source)
+        let is_unaffected = |table: &ReplicatedTable| {
+            !targets.contains(&table.writer.target().folded()) && !is_changed(&table.source)
         };
-        self.by_map.retain(|_, (_, table)| table.as_deref().is_none_or(other));
-        self.by_name.retain(|_, table| other(table));
+
+        self.by_map.retain(|_, (_, table)| table.as_deref().is_none_or(is_unaffected));
+        self.by_name.retain(|_, table| is_unaffected(table));
         for target in targets {
             self.modes.remove(target);
         }

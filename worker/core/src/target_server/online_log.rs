@@ -22,6 +22,7 @@ impl OnlineLog {
         if context.profile.ddl == DdlTracking::Jobs {
             return Ok(Self { free_entries: u64::MAX });
         }
+
         let message = "cannot read innodb_online_alter_log_max_size from the target";
         let sql = "SELECT @@innodb_online_alter_log_max_size".to_owned();
         let sizes: Vec<u64> = TargetCatalog::new(context).query_all(message, &[sql]).await?;
@@ -30,8 +31,9 @@ impl OnlineLog {
 
     /// Counts the entries of an event, and returns whether they fit.
     pub fn admit(&mut self, rows: &RowsEvent<'_>) -> bool {
-        let entries = rows.count() * if rows.kind == RowsKind::Update { 2 } else { 1 };
-        self.free_entries = self.free_entries.saturating_sub(entries);
+        // An update removes the old entry and adds the new one.
+        let entries_per_row = if rows.kind == RowsKind::Update { 2 } else { 1 };
+        self.free_entries = self.free_entries.saturating_sub(rows.count() * entries_per_row);
         self.free_entries > 0
     }
 }

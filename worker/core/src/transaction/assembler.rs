@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dm_binlog::{
     BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Flavor, Fragment, FragmentAssembler,
-    Gtid, RowsEvent, TableMap,
+    Gtid, QueryEvent, RotateEvent, RowsEvent, TableMap,
     maria_flags::{EXTRA_ROLLBACK_ALTER, EXTRA_START_ALTER},
     position_after,
 };
@@ -31,6 +31,9 @@ use crate::transaction::operators::find_operator;
 /// The workaround for an event that arrives without the start of its transaction.
 const MID_TRANSACTION_WORKAROUND: &str = "Start the task at the first event of a transaction. `SHOW BINLOG \
     EVENTS` on the source lists the positions.";
+
+/// A binlog file starts with a magic number of this size, which its first event follows.
+const FIRST_EVENT_OFFSET: u64 = 4;
 
 /// The upper limit of `max_allowed_packet`. No event is larger.
 const MAX_EVENT_BYTES: u64 = 1 << 30;
@@ -135,25 +138,27 @@ impl Assembler {
     /// Advances the position past an event and returns the event's start. A binlog operator at that start is
     /// attached to the open transaction.
     fn advance_position(&mut self, header: &EventHeader) -> BinlogPosition {
-        let mut before = self.position.clone();
-        let bits = header.end_position_low_bits(before.pos);
-        self.has_end_position = bits == Some(header.log_pos);
-        if let Some(bits) = bits {
-            self.position.pos = position_after(before.pos, bits);
+        let mut start = self.position.clone();
+        let end_bits = header.end_position_low_bits(start.pos);
+        self.has_end_position = end_bits == Some(header.log_pos);
+
+        if let Some(end_bits) = end_bits {
+            self.position.pos = position_after(start.pos, end_bits);
             // Events are not contiguous where the source omits transactions that are already applied.
-            if let Some(start) = self.position.pos.checked_sub(u64::from(header.event_size)) {
-                self.gap |= start > before.pos;
-                before.pos = start;
+            if let Some(offset) = self.position.pos.checked_sub(u64::from(header.event_size)) {
+                self.gap |= offset > start.pos;
+                start.pos = offset;
             }
         }
-        self.event_start.clone_from(&before);
-        if !self.operators.is_empty() && self.open.as_ref().is_some_and(|t| t.operator.is_none()) {
-            let operator = self.find_operator(&before, None);
+        self.event_start.clone_from(&start);
+
+        if !self.operators.is_empty() && self.open.as_ref().is_some_and(|open| open.operator.is_none()) {
+            let operator = self.find_operator(&start, None);
             if let Some(open) = &mut self.open {
                 open.operator = operator;
             }
         }
-        before
+        start
     }
 
     /// Consumes an event that `decoder` has decoded, and returns the transaction if the event completes it.
@@ -191,9 +196,11 @@ impl Assembler {
             // The rows are not needed, and a fragment never ends a transaction.
             return Ok(None);
         }
+
         let broken = |e| corrupt_event_failure("in a fragmented row event", e);
         let whole = self.fragments.push(fragment, self.checksum, MAX_EVENT_BYTES).map_err(broken)?;
         let Some(whole) = whole.map(Bytes::from) else { return Ok(None) };
+
         match decoder.decode(&whole).map_err(broken)? {
             (_, Event::Rows(rows)) => self.handle_rows(&rows, &whole),
             (inner, _) => {
@@ -222,50 +229,37 @@ impl Assembler {
         event: &Event<'_>,
         raw: &Bytes,
     ) -> Result<Option<Transaction>, Failure> {
-        if let Event::Rotate(rotate) = event {
-            let file = String::from_utf8_lossy(rotate.file);
-            if self.position.file != file {
-                self.position = BinlogPosition { file: file.into_owned(), pos: rotate.position };
-                self.gap = false;
+        match event {
+            Event::Rotate(rotate) => {
+                self.handle_rotate(rotate);
+                return Ok(None);
             }
-            return Ok(None);
-        }
-        if let Event::Format(format) = event {
-            self.checksum = Some(format.checksum);
-            if !header.is_artificial() {
-                if let Some(end) = header.next_position().filter(|_| self.position.pos == 4) {
-                    self.position.pos = u64::from(end);
-                }
-                self.discard_unfinished()?;
+            Event::Format(format) => {
+                self.handle_format_description(header, format.checksum)?;
+                return Ok(None);
             }
-            return Ok(None);
+            _ => {}
         }
-        let before = self.advance_position(header);
-        if self.open.is_none()
-            && matches!(event, Event::Query(_))
-            && self.find_operator(&before, None).is_some()
-        {
-            // If the source writes no GTID events, the statement itself starts the transaction.
-            self.current_transaction(header, before.clone());
+
+        let start = self.advance_position(header);
+        if let Event::Query(query) = event {
+            self.record_statement_start(header, query, &start);
         }
-        if let (Event::Query(query), Some(open)) = (event, &mut self.open)
-            && !open.begun
-            && *query.query != *b"BEGIN"
-        {
-            open.statement_start = Some(before.clone());
-        }
-        if self.skips_contents() && !(self.keeps_skipped_rows && matches!(event, Event::Rows(_))) {
+
+        let is_kept_row_event = self.keeps_skipped_rows && matches!(event, Event::Rows(_));
+        if self.skips_contents() && !is_kept_row_event {
             return self.skip_event(header, event);
         }
+
         match event {
             Event::Gtid(gtid) => {
-                self.begin_transaction(gtid.gtid.clone(), header, before, GroupKind::Undetermined)
+                self.begin_transaction(gtid.gtid.clone(), header, start, GroupKind::Undetermined)
             }
-            Event::AnonymousGtid(_) => self.begin_transaction(None, header, before, GroupKind::Undetermined),
+            Event::AnonymousGtid(_) => self.begin_transaction(None, header, start, GroupKind::Undetermined),
             Event::MariaGtid(gtid) => {
-                let head =
+                let kind =
                     if gtid.is_standalone() { GroupKind::Standalone } else { GroupKind::ImplicitBegin };
-                self.begin_transaction(Some(gtid.gtid.clone()), header, before, head)?;
+                self.begin_transaction(Some(gtid.gtid.clone()), header, start, kind)?;
                 if self.skips_contents() {
                     return Ok(None);
                 }
@@ -276,7 +270,7 @@ impl Assembler {
                 }
                 Ok(None)
             }
-            Event::Query(query) | Event::LoadQuery(query) => self.handle_query(header, query, before),
+            Event::Query(query) | Event::LoadQuery(query) => self.handle_query(header, query, start),
             Event::Xid(_) => self.finish_transaction().map(Some),
             Event::TableMap(map) => {
                 // The decoder keeps the table map for the row events that follow.
@@ -291,7 +285,7 @@ impl Assembler {
             }
             Event::Rows(rows) => self.handle_rows(rows, raw),
             Event::Payload(payload) => {
-                self.current_transaction(header, before);
+                self.current_transaction(header, start);
                 self.handle_payload(header, payload)
             }
             Event::XaPrepare(prepare) => self.handle_xa_prepare(prepare),
@@ -310,6 +304,52 @@ impl Assembler {
         }
     }
 
+    fn handle_rotate(&mut self, rotate: &RotateEvent<'_>) {
+        let file = String::from_utf8_lossy(rotate.file);
+        if self.position.file != file {
+            self.position = BinlogPosition { file: file.into_owned(), pos: rotate.position };
+            self.gap = false;
+        }
+    }
+
+    fn handle_format_description(
+        &mut self,
+        header: &EventHeader,
+        checksum: ChecksumAlgorithm,
+    ) -> Result<(), Failure> {
+        self.checksum = Some(checksum);
+        if header.is_artificial() {
+            return Ok(());
+        }
+
+        if self.position.pos == FIRST_EVENT_OFFSET
+            && let Some(end) = header.next_position()
+        {
+            self.position.pos = u64::from(end);
+        }
+        self.discard_unfinished()
+    }
+
+    /// Records where a statement starts, which is the position that errors and binlog operators refer to.
+    fn record_statement_start(
+        &mut self,
+        header: &EventHeader,
+        query: &QueryEvent<'_>,
+        start: &BinlogPosition,
+    ) {
+        // If the source writes no GTID events, the statement itself starts the transaction.
+        if self.open.is_none() && self.find_operator(start, None).is_some() {
+            self.current_transaction(header, start.clone());
+        }
+
+        if let Some(open) = &mut self.open
+            && !open.begun
+            && *query.query != *b"BEGIN"
+        {
+            open.statement_start = Some(start.clone());
+        }
+    }
+
     /// Opens a transaction at its GTID event. Fails if the previous transaction is still open.
     fn begin_transaction(
         &mut self,
@@ -321,6 +361,7 @@ impl Assembler {
         if self.open.is_some() {
             return Err(self.unterminated_transaction_error());
         }
+
         self.open = Some(Transaction {
             operator: self.find_operator(&start, gtid.as_ref()),
             gtid,
@@ -365,35 +406,38 @@ impl Assembler {
         let ends_statement = rows.ends_statement();
         let resets_omitted = self.annotation.resets_omitted(rows);
         let is_excluded = self.is_excluded(&rows.table);
+
         if let Some(open) = &mut self.open {
             open.marker.add_from_event(rows);
             open.writes_checkpoint |= OriginMarker::may_be_in(&rows.table);
             open.has_migrated_rows |= !is_excluded;
         }
-        let held = if is_excluded {
-            let (kind, table) = (rows.kind, Arc::clone(&rows.table));
+
+        let spooled = if is_excluded {
             SpooledEvent::Excluded(ExcludedRows {
-                kind,
+                kind: rows.kind,
                 rows: rows.count(),
                 may_cascade: rows.may_have_unlogged_cascades(),
-                table,
+                table: Arc::clone(&rows.table),
             })
         } else {
-            let end = raw.len().saturating_sub(self.checksum.map_or(0, ChecksumAlgorithm::size));
+            let checksum_bytes = self.checksum.map_or(0, ChecksumAlgorithm::size);
             SpooledEvent::Rows(SpooledRows {
                 table: Arc::clone(&rows.table),
-                event: raw.slice(..end),
+                event: raw.slice(..raw.len().saturating_sub(checksum_bytes)),
                 resets_omitted,
             })
         };
-        self.spool_event(held)?;
-        let ends = self.open.as_ref().is_some_and(|open| open.standalone && !open.begun && ends_statement);
-        if ends { self.finish_transaction().map(Some) } else { Ok(None) }
+        self.spool_event(spooled)?;
+
+        let ends_transaction =
+            ends_statement && self.open.as_ref().is_some_and(Transaction::is_single_statement);
+        if ends_transaction { self.finish_transaction().map(Some) } else { Ok(None) }
     }
 
-    fn spool_event(&mut self, held: SpooledEvent) -> Result<(), Failure> {
+    fn spool_event(&mut self, event: SpooledEvent) -> Result<(), Failure> {
         match &mut self.open {
-            Some(open) => open.events.push(held, &self.space),
+            Some(open) => open.events.push(event, &self.space),
             None => Err(self.rows_outside_transaction_error()),
         }
     }
@@ -428,12 +472,14 @@ impl Assembler {
                 ),
             ));
         }
+
         transaction.end = self.position.clone();
         if transaction.is_noop {
             transaction.events.clear();
             // No rollback brings back the rows of a MEMORY table.
             transaction.ddl.take_if(|ddl| !ddl.is_truncate());
         }
+
         transaction.events.seal()?;
         Ok(transaction)
     }

@@ -64,14 +64,21 @@ impl BinlogRange {
 
     /// Returns the next transaction, or `None` at the end of the range.
     pub async fn next_transaction(&mut self) -> Result<Option<Box<Transaction>>, Failure> {
-        let (mut last_heartbeat, mut idle_heartbeats) = (BinlogPosition::default(), 0);
+        let mut last_heartbeat = BinlogPosition::default();
+        let mut idle_heartbeats = 0;
+
         while self.observer.in_transaction() || self.observer.position().max(&last_heartbeat) < &self.end {
-            match self.observer.push_event(&next_event_part(&mut self.client).await?)? {
+            let event = next_event_part(&mut self.client).await?;
+            match self.observer.push_event(&event)? {
                 Observed::Transaction(transaction) => return Ok(Some(transaction)),
                 Observed::Heartbeat(position) if position == last_heartbeat => idle_heartbeats += 1,
-                Observed::Heartbeat(position) => (last_heartbeat, idle_heartbeats) = (position, 0),
+                Observed::Heartbeat(position) => {
+                    last_heartbeat = position;
+                    idle_heartbeats = 0;
+                }
                 Observed::Other => {}
             }
+
             if idle_heartbeats > MAX_IDLE_HEARTBEATS {
                 let message = format!("the source does not send its binlog up to {}", self.end.text());
                 return Err(Failure::new(Code::BinlogRead, message));

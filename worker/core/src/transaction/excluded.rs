@@ -28,9 +28,11 @@ impl ExcludedTables {
         {
             return *excluded;
         }
+
         let name = TableName::new(map.schema_lossy(), map.table_lossy());
         // The rows of CREATE TABLE ... SELECT arrive before the table is known to be a lookalike.
         let excluded = matches!(self.rules.target_of(&name), Ok(None)) && !self.rules.may_be_lookalike(&name);
+
         if self.cache.len() >= MAX_CACHED_TABLE_MAPS {
             self.cache.clear();
         }
@@ -41,11 +43,11 @@ impl ExcludedTables {
     /// Returns whether `tables` is not empty and each table is either not migrated or has all its row events
     /// filtered.
     pub fn contains_all(&self, tables: &[TableName]) -> bool {
-        let has = |table: &TableName| match self.rules.target_of(table) {
+        let is_excluded = |table: &TableName| match self.rules.target_of(table) {
             Ok(None) => true,
             Ok(Some(_)) => RowFilter::new(&self.rules, table).skips_all(),
             Err(_) => false,
         };
-        !tables.is_empty() && tables.iter().all(has)
+        !tables.is_empty() && tables.iter().all(is_excluded)
     }
 }

@@ -56,6 +56,7 @@ impl GtidOrder {
     pub fn check(&mut self, gtid: &Gtid) -> Result<(), Gtid> {
         let Gtid::MariaDb { domain, server, seq } = *gtid else { return Ok(()) };
         let may_precede_start = self.before_start.remove(&domain) && self.has_events_before_start;
+
         match self.last.last_in_domain(domain) {
             Some(previous @ Gtid::MariaDb { seq: last, .. }) if seq <= last => {
                 if !may_precede_start {

@@ -31,5 +31,9 @@ pub(super) fn truncate_after_restart(
         return None;
     }
     let table = c.eat_identifier()?;
-    c.at_end().then(|| format!("TRUNCATE TABLE {}", TableName::new(schema, table).quoted()))
+    if !c.at_end() {
+        return None;
+    }
+
+    Some(format!("TRUNCATE TABLE {}", TableName::new(schema, table).quoted()))
 }

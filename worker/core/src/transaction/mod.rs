@@ -112,14 +112,24 @@ impl Transaction {
     /// Returns the position that errors and binlog operators refer to. For a standalone statement this is the
     /// start of its QUERY event, as in `SHOW BINLOG EVENTS` and DM.
     pub fn position(&self) -> &BinlogPosition {
-        self.statement_start.as_ref().filter(|_| !self.begun).unwrap_or(&self.start)
+        match &self.statement_start {
+            Some(statement_start) if !self.begun => statement_start,
+            _ => &self.start,
+        }
     }
 
     /// Formats the start, the end and any DDL statement in DM's format, from which scripts extract positions.
     pub fn location(&self) -> String {
-        let origin =
-            self.ddl.as_ref().map(|ddl| format!(", origin SQL: [{}]", text::abbreviate_sql(&ddl.sql)));
-        location_text(self.position(), &self.end, self.gtid.as_ref()) + &origin.unwrap_or_default()
+        let range = location_text(self.position(), &self.end, self.gtid.as_ref());
+        match &self.ddl {
+            Some(ddl) => format!("{range}, origin SQL: [{}]", text::abbreviate_sql(&ddl.sql)),
+            None => range,
+        }
+    }
+
+    /// Returns whether the transaction ends with its only statement, instead of a commit event.
+    fn is_single_statement(&self) -> bool {
+        self.standalone && !self.begun
     }
 
     /// Returns whether an event of this transaction could not be interpreted.
@@ -130,7 +140,9 @@ impl Transaction {
 
 /// Formats a binlog range as DM's `startLocation: [...], endLocation: [...]`.
 fn location_text(start: &BinlogPosition, end: &BinlogPosition, gtid: Option<&Gtid>) -> String {
-    let (start, end, gtid) = (start.text(), end.text(), gtid.map(ToString::to_string).unwrap_or_default());
+    let start = start.text();
+    let end = end.text();
+    let gtid = gtid.map(ToString::to_string).unwrap_or_default();
     format!(
         "startLocation: [position: {start}, gtid-set: {gtid}], endLocation: [position: {end}, gtid-set: {gtid}]"
     )

@@ -35,9 +35,11 @@ impl TransactionObserver {
     /// Creates an observer for a stream that starts `at`. It has its own spool quota, so that it cannot exhaust the
     /// sync unit's.
     pub fn new(process: &Process, identity: &ServerInfo, rules: Rules, at: &StartAt) -> Self {
-        let (directory, limit) = (process.settings.data_dir.clone(), process.settings.spool_limit_bytes);
+        let directory = process.settings.data_dir.clone();
+        let limit = process.settings.spool_limit_bytes;
         let space =
             SpoolSpace::new(directory, limit, SPOOL_MEMORY_LIMIT_BYTES, Arc::default(), Arc::default());
+
         let begin = match at {
             StartAt::Position(position) => position.clone(),
             StartAt::Gtid(_) => BinlogPosition::new("", 4),
@@ -79,6 +81,7 @@ impl TransactionObserver {
                 header.log_pos.into(),
             )));
         }
+
         let finished = match self.assembler.push_event(&mut self.decoder, &header, &event, raw) {
             Err(failure) if is_caused_by_event(&failure) => {
                 self.assembler.defer_failure(failure, &header, &event)?

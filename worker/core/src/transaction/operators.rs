@@ -14,9 +14,12 @@ pub fn find_operator<'a>(
     gtid: Option<&Gtid>,
 ) -> Option<&'a ErrorOperator> {
     let gtid = gtid.map(ToString::to_string);
-    list.iter().find(|o| match o.gtid.is_empty() {
-        true => o.file == at.file && o.pos == at.pos,
-        false => gtid.as_ref() == Some(&o.gtid),
+    list.iter().find(|operator| {
+        if operator.gtid.is_empty() {
+            operator.file == at.file && operator.pos == at.pos
+        } else {
+            gtid.as_ref() == Some(&operator.gtid)
+        }
     })
 }
 
@@ -28,8 +31,9 @@ pub fn replaces_event(operator: &ErrorOperator) -> bool {
 /// Returns whether the contents of one event caused the failure, rather than the stream, the source server or
 /// the target.
 pub fn is_caused_by_event(failure: &Failure) -> bool {
-    let others = [Code::BinlogCorrupt, Code::BinlogRead, Code::SourceIdentityChanged, Code::PacketRefused];
-    !others.iter().any(|c| failure.error.is(*c))
+    let other_causes =
+        [Code::BinlogCorrupt, Code::BinlogRead, Code::SourceIdentityChanged, Code::PacketRefused];
+    !other_causes.iter().any(|code| failure.error.is(*code))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use dm_target::TxnId;
 use dm_worker_db::failure::Failure;
 
 use super::{
-    assembler::Transaction,
+    Transaction,
     spool_space::SpoolSpace,
     xid::{XaStep, Xid},
 };
@@ -59,17 +59,20 @@ impl PreparedXa {
                 "{MAX_PREPARED} XA transactions are prepared, and neither committed nor rolled back"
             )));
         }
+
         let held: u64 = self.waiting.iter().map(|p| p.transaction.events.memory_bytes()).sum();
         let bytes = transaction.events.memory_bytes();
         if bytes > SPILL_THRESHOLD_BYTES || held + bytes > self.space.memory_limit_bytes() {
             transaction.events.spill(&self.space)?;
         }
+
         let files = self.waiting.iter().filter(|p| p.transaction.events.is_on_disk()).count();
         if transaction.events.is_on_disk() && files >= MAX_SPILLED {
             return Err(self.limit_exceeded_error(&format!(
                 "{files} XA transactions that are too large for memory are prepared, and neither committed nor rolled back"
             )));
         }
+
         transaction.events.seal()?;
         self.waiting.push(PreparedTransaction { xid, txn, transaction });
         Ok(())
@@ -160,12 +163,14 @@ impl PreparedXa {
     /// Describes the oldest prepared transactions, and how to resolve them, for the task's status.
     pub fn status_text(&self) -> String {
         let each = self.waiting.iter().take(MAX_LISTED_IN_STATUS).map(|p| {
-            let (xid, start) = (&p.xid, p.transaction.start.text());
+            let xid = &p.xid;
+            let start = p.transaction.start.text();
             format!(
                 "XA transaction {xid}, prepared at {start}, waits for `XA COMMIT {xid}` or `XA ROLLBACK \
                  {xid}` on the source"
             )
         });
+
         let mut text = each.collect::<Vec<_>>().join("; ");
         if self.waiting.len() > MAX_LISTED_IN_STATUS {
             text.push_str(&format!("; and {} more", self.waiting.len() - MAX_LISTED_IN_STATUS));

@@ -22,55 +22,67 @@ pub struct OpenDdl {
     pub transaction_start: BinlogPosition,
 }
 
-/// The id, start position and end offset of recent transactions, and the latest background DDL.
+struct RecentTransaction {
+    txn: TxnId,
+    start: BinlogPosition,
+    end_offset: u64,
+}
+
+/// The binlog ranges of recent transactions, and the latest background DDL.
 #[derive(Default)]
-pub struct RecentTransactions(Mutex<VecDeque<(TxnId, BinlogPosition, u64)>>, Mutex<Option<OpenDdl>>);
+pub struct RecentTransactions {
+    /// The oldest transaction comes first.
+    transactions: Mutex<VecDeque<RecentTransaction>>,
+    background_ddl: Mutex<Option<OpenDdl>>,
+}
 
 impl RecentTransactions {
     /// Records the binlog range of a transaction, and evicts the oldest entry if the list is full.
     pub fn record(&self, txn: &TxnId, start: &BinlogPosition, end: u64) {
-        let mut recent = self.0.lock();
+        let mut recent = self.transactions.lock();
         if recent.len() >= MAX_RECENT_TRANSACTIONS {
             recent.pop_front();
         }
-        recent.push_back((txn.clone(), start.clone(), end));
+        recent.push_back(RecentTransaction { txn: txn.clone(), start: start.clone(), end_offset: end });
     }
 
     /// Records `ddl` as the latest background DDL, replacing the previous one.
     pub fn begin_ddl(&self, ddl: OpenDdl) {
-        *self.1.lock() = Some(ddl);
+        *self.background_ddl.lock() = Some(ddl);
     }
 
     /// Returns the latest background DDL if it belongs to `txn`.
     pub fn ddl_of(&self, txn: &TxnId) -> Option<OpenDdl> {
-        self.1.lock().clone().filter(|ddl| ddl.txn == *txn)
+        self.background_ddl.lock().clone().filter(|ddl| ddl.txn == *txn)
     }
 
     /// Returns whether some of the consecutive transactions `txns` may have been evicted.
     pub fn may_have_evicted(&self, txns: &[TxnId]) -> bool {
-        let recent = self.0.lock();
+        let recent = self.transactions.lock();
         recent.len() >= MAX_RECENT_TRANSACTIONS
-            && recent.front().is_some_and(|(oldest, ..)| txns.contains(oldest))
+            && recent.front().is_some_and(|oldest| txns.contains(&oldest.txn))
     }
 
     /// Returns the start position of `txn`, if it is recent or is the latest background DDL.
     pub fn start_of(&self, txn: &TxnId) -> Option<BinlogPosition> {
-        let recent = self.0.lock();
-        let recorded =
-            recent.iter().rev().find(|(known, ..)| known == txn).map(|(_, start, _)| start.clone());
-        recorded.or_else(|| self.ddl_of(txn).map(|ddl| ddl.start))
+        let recent = self.transactions.lock();
+        match recent.iter().rev().find(|known| known.txn == *txn) {
+            Some(known) => Some(known.start.clone()),
+            None => self.ddl_of(txn).map(|ddl| ddl.start),
+        }
     }
 
     /// Returns the binlog range of a recent transaction in DM's format.
     pub fn location_of(&self, txn: &TxnId, gtid: Option<&Gtid>) -> Option<String> {
-        let recent = self.0.lock();
-        let (_, start, end) = recent.iter().rev().find(|(known, ..)| known == txn)?;
-        Some(super::location_text(start, &BinlogPosition::new(&start.file, *end), gtid))
+        let recent = self.transactions.lock();
+        let known = recent.iter().rev().find(|known| known.txn == *txn)?;
+        let end = BinlogPosition::new(&known.start.file, known.end_offset);
+        Some(super::location_text(&known.start, &end, gtid))
     }
 
     /// Returns the start of the latest background DDL's statement, and the start of its transaction.
     pub fn ddl_start(&self) -> Option<[BinlogPosition; 2]> {
-        self.1.lock().as_ref().map(|ddl| [ddl.start.clone(), ddl.transaction_start.clone()])
+        self.background_ddl.lock().as_ref().map(|ddl| [ddl.start.clone(), ddl.transaction_start.clone()])
     }
 }
 

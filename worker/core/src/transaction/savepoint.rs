@@ -41,7 +41,7 @@ impl Savepoints {
         let Some((verb, name)) = parse_savepoint_statement(text, mode) else { return Ok(false) };
         match verb {
             SavepointAction::Set => {
-                self.0.retain(|s| lower(&s.name) != lower(&name));
+                self.0.retain(|earlier| earlier.name.to_lowercase() != name.to_lowercase());
                 self.0.push(Savepoint { name, mark: events.mark() });
             }
             SavepointAction::RollBackTo => {
@@ -59,9 +59,11 @@ impl Savepoints {
     /// MariaDB 11.5 and later distinguish 'é' from 'e' in names, and other servers do not. The source did
     /// find the savepoint, so a name that differs only in accents matches if there is no exact match.
     fn find_by_name(&self, name: &str) -> Option<usize> {
-        let same = self.0.iter().rposition(|s| lower(&s.name) == lower(name));
-        let alike = self.0.iter().rposition(|s| fold_name(&s.name) == fold_name(name));
-        alike.filter(|_| same.is_none() || same == alike)
+        let exact = self.0.iter().rposition(|s| s.name.to_lowercase() == name.to_lowercase());
+        let ignoring_accents = self.0.iter().rposition(|s| fold_name(&s.name) == fold_name(name));
+
+        let is_ambiguous = exact.is_some() && exact != ignoring_accents;
+        if is_ambiguous { None } else { ignoring_accents }
     }
 }
 
@@ -85,12 +87,9 @@ fn parse_savepoint_statement(text: &str, mode: SqlMode) -> Option<(SavepointActi
     } else {
         return None;
     };
+
     let name = c.eat_identifier()?.into_owned();
     c.at_end().then_some((verb, name))
-}
-
-fn lower(name: &str) -> String {
-    name.to_lowercase()
 }
 
 /// Returns a comparison key for `name` that ignores case and accents.

@@ -17,9 +17,15 @@ use super::spool_space::SpoolSpace;
 const BUFFER_BYTES: usize = 256 << 10;
 /// The approximate memory that an event needs in addition to its bytes.
 const OVERHEAD_BYTES: u64 = 64;
+
+// The file is a sequence of frames, each of which starts with one of these bytes.
 const FRAME_ROWS: u8 = 0;
 const FRAME_EXCLUDED_ROWS: u8 = 1;
 const FRAME_RESETTING_ROWS: u8 = 2;
+/// The frame's type, the table's index and the event's length, which the event follows.
+const ROWS_FRAME_HEADER_BYTES: u64 = 1 + 4 + 4;
+/// The frame's type, the kind of rows, the cascade flag, the table's index and the number of rows.
+const EXCLUDED_FRAME_BYTES: u64 = 1 + 1 + 1 + 4 + 8;
 
 /// A buffered row event.
 #[derive(Debug, Clone)]
@@ -61,7 +67,7 @@ impl SpooledEvent {
     fn table_mut(&mut self) -> &mut Arc<TableMap> {
         match self {
             Self::Rows(rows) => &mut rows.table,
-            Self::Excluded(passed) => &mut passed.table,
+            Self::Excluded(excluded) => &mut excluded.table,
         }
     }
 }
@@ -86,6 +92,7 @@ impl SpoolTables {
             table.clone_from(known);
             return number;
         }
+
         let number = u32::try_from(self.all.len()).unwrap_or(u32::MAX);
         self.all.push(Arc::clone(table));
         self.by_name.insert(name, number);
@@ -138,15 +145,17 @@ impl Spool {
     ///
     /// # Errors
     /// Fails if the disk is full or the worker's spool limit is reached.
-    pub fn push(&mut self, mut held: SpooledEvent, space: &Arc<SpoolSpace>) -> Result<(), Failure> {
+    pub fn push(&mut self, mut event: SpooledEvent, space: &Arc<SpoolSpace>) -> Result<(), Failure> {
         self.count += 1;
-        self.framed += size_in_file(&held);
-        self.bytes += size_in_memory(&held);
+        self.framed += size_in_file(&event);
+        self.bytes += size_in_memory(&event);
+
         if let Some(file) = &mut self.file {
-            return file.append(&mut held, &mut self.tables);
+            return file.append(&mut event, &mut self.tables);
         }
-        self.tables.intern(held.table_mut());
-        self.memory.push(held);
+
+        self.tables.intern(event.table_mut());
+        self.memory.push(event);
         if self.bytes > space.memory_limit_bytes() { self.spill(space) } else { Ok(()) }
     }
 
@@ -165,10 +174,12 @@ impl Spool {
         if self.file.is_some() {
             return Ok(());
         }
+
         let mut file = SpoolFile::create(space)?;
-        for mut held in self.memory.drain(..) {
-            file.append(&mut held, &mut self.tables)?;
+        for mut event in self.memory.drain(..) {
+            file.append(&mut event, &mut self.tables)?;
         }
+
         self.memory.shrink_to_fit();
         self.file = Some(file);
         Ok(())
@@ -189,7 +200,10 @@ impl Spool {
 
     /// Discards the events that were appended after `mark`.
     pub fn roll_back_to(&mut self, mark: SpoolMark) -> Result<(), Failure> {
-        (self.count, self.framed, self.bytes) = (mark.count, mark.framed, mark.bytes);
+        self.count = mark.count;
+        self.framed = mark.framed;
+        self.bytes = mark.bytes;
+
         match &mut self.file {
             Some(file) => file.truncate(mark.framed),
             None => {
@@ -230,9 +244,9 @@ impl SpoolFile {
     }
 
     /// Encodes an event as a frame at the end of the file. A large event bypasses the write buffer.
-    fn append(&mut self, held: &mut SpooledEvent, tables: &mut SpoolTables) -> Result<(), Failure> {
-        let table = tables.intern(held.table_mut()).to_le_bytes();
-        match held {
+    fn append(&mut self, spooled: &mut SpooledEvent, tables: &mut SpoolTables) -> Result<(), Failure> {
+        let table = tables.intern(spooled.table_mut()).to_le_bytes();
+        match spooled {
             SpooledEvent::Rows(SpooledRows { event, resets_omitted, .. }) => {
                 self.buffer.push(if *resets_omitted { FRAME_RESETTING_ROWS } else { FRAME_ROWS });
                 self.buffer.extend_from_slice(&table);
@@ -243,20 +257,22 @@ impl SpoolFile {
                 }
                 self.buffer.extend_from_slice(event);
             }
-            SpooledEvent::Excluded(passed) => {
+            SpooledEvent::Excluded(excluded) => {
                 self.buffer.extend_from_slice(&[
                     FRAME_EXCLUDED_ROWS,
-                    passed.kind as u8,
-                    passed.may_cascade.into(),
+                    excluded.kind as u8,
+                    excluded.may_cascade.into(),
                 ]);
                 self.buffer.extend_from_slice(&table);
-                self.buffer.extend_from_slice(&passed.rows.to_le_bytes());
+                self.buffer.extend_from_slice(&excluded.rows.to_le_bytes());
             }
         }
+
         if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
+        // `write` borrows all of `self`. The buffer is put back, so that its allocation is reused.
         let buffer = std::mem::take(&mut self.buffer);
         let written = self.write(&buffer);
         self.buffer = buffer;
@@ -278,8 +294,9 @@ impl SpoolFile {
 
     fn truncate(&mut self, len: u64) -> Result<(), Failure> {
         self.flush()?;
-        let cut = self.file.set_len(len).and_then(|()| self.file.seek(SeekFrom::Start(len)));
-        cut.map_err(|e| self.space.io_failure(&e))?;
+        self.file.set_len(len).map_err(|e| self.space.io_failure(&e))?;
+        self.file.seek(SeekFrom::Start(len)).map_err(|e| self.space.io_failure(&e))?;
+
         self.space.release(self.written.saturating_sub(len));
         self.written = len;
         Ok(())
@@ -310,9 +327,9 @@ impl SpoolReader<'_> {
             SpoolInput::Memory(events) => Ok(events.next().cloned()),
             SpoolInput::File { remaining: 0, .. } => Ok(None),
             SpoolInput::File { stream, remaining, space } => {
-                let held = read_frame(stream, self.tables).map_err(|e| space.io_failure(&e))?;
-                *remaining = remaining.saturating_sub(size_in_file(&held));
-                Ok(Some(held))
+                let event = read_frame(stream, self.tables).map_err(|e| space.io_failure(&e))?;
+                *remaining = remaining.saturating_sub(size_in_file(&event));
+                Ok(Some(event))
             }
         }
     }
@@ -321,6 +338,7 @@ impl SpoolReader<'_> {
 fn read_frame(stream: &mut impl Read, tables: &[Arc<TableMap>]) -> io::Result<SpooledEvent> {
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the spool file is corrupt");
     let table = |number| tables.get(u32::from_le_bytes(number) as usize).map(Arc::clone).ok_or_else(damaged);
+
     match read_array::<1>(stream)? {
         [kind @ (FRAME_ROWS | FRAME_RESETTING_ROWS)] => {
             let table = table(read_array(stream)?)?;
@@ -360,15 +378,15 @@ fn event_length(raw: &Bytes) -> u32 {
     u32::try_from(raw.len()).unwrap_or(u32::MAX)
 }
 
-fn size_in_file(held: &SpooledEvent) -> u64 {
-    match held {
-        SpooledEvent::Rows(rows) => 9 + rows.event.len() as u64,
-        SpooledEvent::Excluded(_) => 15,
+fn size_in_file(event: &SpooledEvent) -> u64 {
+    match event {
+        SpooledEvent::Rows(rows) => ROWS_FRAME_HEADER_BYTES + rows.event.len() as u64,
+        SpooledEvent::Excluded(_) => EXCLUDED_FRAME_BYTES,
     }
 }
 
-fn size_in_memory(held: &SpooledEvent) -> u64 {
-    match held {
+fn size_in_memory(event: &SpooledEvent) -> u64 {
+    match event {
         SpooledEvent::Rows(rows) => OVERHEAD_BYTES + rows.event.len() as u64,
         SpooledEvent::Excluded(_) => OVERHEAD_BYTES,
     }

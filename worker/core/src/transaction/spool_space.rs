@@ -36,9 +36,14 @@ pub struct SpoolSpace {
 impl SpoolSpace {
     /// Creates the spool space of a subtask in the worker's data directory.
     pub fn for_subtask(context: &SubtaskContext) -> Arc<Self> {
-        let (settings, total) = (&context.process.settings, Arc::clone(&context.process.spool_bytes));
-        let (dir, limit) = (settings.data_dir.clone(), settings.spool_limit_bytes);
-        Arc::new(Self::new(dir, limit, SPOOL_MEMORY_LIMIT_BYTES, total, context.status.sync.spool_counter()))
+        let settings = &context.process.settings;
+        Arc::new(Self {
+            dir: settings.data_dir.clone(),
+            limit: settings.spool_limit_bytes,
+            memory: SPOOL_MEMORY_LIMIT_BYTES,
+            total: Arc::clone(&context.process.spool_bytes),
+            own: context.status.sync.spool_counter(),
+        })
     }
 
     /// Creates a spool space with a disk `limit` and a `memory` limit per transaction, in bytes. Usage is
@@ -62,8 +67,8 @@ impl SpoolSpace {
     /// # Errors
     /// Fails if the reservation would exceed the quota.
     pub fn reserve(&self, bytes: u64) -> Result<(), Failure> {
-        let free = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.limit);
-        match self.total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free) {
+        let add_within_limit = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.limit);
+        match self.total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_within_limit) {
             Ok(_) => {
                 self.own.fetch_add(bytes, Ordering::Relaxed);
                 Ok(())

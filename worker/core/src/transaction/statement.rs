@@ -4,7 +4,7 @@ use std::sync::Arc;
 use dm_binlog::{EventHeader, QueryEvent, StatusVars};
 use dm_proto::error::Code;
 use dm_schema::{
-    SqlMode,
+    DefaultCollations, SqlMode,
     ddl::{DdlError, DdlKind, DdlStatement, empty_strings_as_null, parse},
     lex::resolve_executable_comments,
     reset_early_collation, with_portable_types,
@@ -96,12 +96,12 @@ impl PrintedDefinition {
         const OMIT_TABLE_OPTIONS: u64 = (0b1_1111 << 8) | (1 << 14) | (1 << 18);
         /// `MYSQL323` and `MYSQL40`.
         const OMIT_COLUMN_ATTRIBUTES: u64 = 0b11 << 16;
+
         let copies_temporary_table = uses_temporary_table && options.starts_with(" ENGINE=");
+        let may_omit_charset = copies_temporary_table || mode.bits() & OMIT_TABLE_OPTIONS != 0;
         if mode.bits() & OMIT_COLUMN_ATTRIBUTES != 0 {
             Self::WithoutColumnAttributes
-        } else if !options.contains("CHARSET=")
-            && (copies_temporary_table || mode.bits() & OMIT_TABLE_OPTIONS != 0)
-        {
+        } else if may_omit_charset && !options.contains("CHARSET=") {
             Self::WithoutTableCharset
         } else {
             Self::Complete
@@ -122,47 +122,42 @@ pub(crate) fn parse_statement(
     let truncate = truncate_after_restart(query, sql, syntax);
     let sql = truncate.as_deref().unwrap_or(sql);
     let vars: &StatusVars<'_> = &query.vars;
-    let sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).with_mariadb(syntax.mariadb);
+    let mut sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).with_mariadb(syntax.mariadb);
+    let mut explicit_timestamps = vars.explicit_timestamps();
+
     let uses_temporary_table = header.flags & USES_TEMPORARY_TABLE != 0;
     let printed = printed_options(sql)
         .map(|options| PrintedDefinition::classify(options, sql_mode, uses_temporary_table));
     // A client can send a statement that looks printed, and MySQL 5.7 logs CREATE TABLE ... SELECT without a BEGIN.
     let is_certainly_printed = printed.is_some() && (in_transaction || uses_temporary_table);
-    // A server prints with backslash escapes and explicit TIMESTAMP attributes, whatever the session says.
-    let (sql_mode, explicit_timestamps) = match is_certainly_printed {
-        true => (SqlMode::from_bits(sql_mode.bits() & !SqlMode::NO_BACKSLASH_ESCAPES), Some(true)),
+    if is_certainly_printed {
+        // A server prints with backslash escapes and explicit TIMESTAMP attributes, whatever the session says.
+        sql_mode = SqlMode::from_bits(sql_mode.bits() & !SqlMode::NO_BACKSLASH_ESCAPES);
+        explicit_timestamps = Some(true);
+    } else if printed.is_some() && !syntax.mariadb && explicit_timestamps.is_none() {
         // MySQL logs the variable with every TIMESTAMP column that a client has defined.
-        false if printed.is_some() && !syntax.mariadb => {
-            (sql_mode, vars.explicit_timestamps().or(Some(true)))
-        }
-        false => (sql_mode, vars.explicit_timestamps()),
-    };
+        explicit_timestamps = Some(true);
+    }
+
     let schema = String::from_utf8_lossy(query.schema);
-    let opened = resolve_executable_comments(sql, sql_mode, syntax.mariadb).map_err(DdlError::from);
-    // Make the collations explicit: the target may have other defaults, under which other values compare
-    // equal.
-    let unnamed = implicit_collations(vars, &syntax.collations);
-    let is_mysql_57 = !syntax.mariadb && vars.default_collation_for_utf8mb4.is_none();
-    let opened = opened.map(|text| {
-        if is_mysql_57 { reset_early_collation(&text, sql_mode).map_or(text, Into::into) } else { text }
-    });
-    let whole = opened.map(|text| unnamed.make_explicit(&text, sql_mode).into_owned());
-    let plain = whole.map(|text| with_portable_types(&text, sql_mode).into_owned());
-    let plain = plain.map(|text| empty_strings_as_null(&text, sql_mode).into_owned());
-    let plain = plain.map(|text| introduced_strings_as_hex(text, sql_mode, text_collation(query)));
-    let statements = plain.and_then(|text| parse(&text, sql_mode, &schema)).map_err(|e| {
+    let default_collations = implicit_collations(vars, &syntax.collations);
+    let parsed = portable_text(query, sql, sql_mode, syntax, &default_collations)
+        .and_then(|text| parse(&text, sql_mode, &schema));
+    let mut statements = parsed.map_err(|e| {
         Failure::new(
             Code::DdlUnparseable,
             format!("origin SQL: [{}]: cannot parse the statement", abbreviate_sql(sql)),
         )
         .cause(e)
     })?;
-    let in_its_case =
-        |part: DdlStatement| if syntax.lower_case { part.with_lower_case_names() } else { part };
+    if syntax.lower_case {
+        statements = statements.into_iter().map(DdlStatement::with_lower_case_names).collect();
+    }
+
     Ok(Statement {
         sql: sql.to_owned(),
         schema: schema.into_owned(),
-        statements: statements.into_iter().map(in_its_case).collect(),
+        statements,
         sql_mode,
         timestamp: header.timestamp,
         error_code: query.error_code,
@@ -178,9 +173,31 @@ pub(crate) fn parse_statement(
             collation_connection: vars
                 .collation_connection
                 .and_then(|id| syntax.collations.get(&id).cloned()),
-            collation_server: unnamed.database.map(str::to_owned),
+            collation_server: default_collations.database.map(str::to_owned),
             foreign_key_checks_off: vars.foreign_key_checks_off(),
             check_constraint_checks_off: vars.check_constraint_checks_off(),
         },
     })
+}
+
+/// Rewrites a statement so that its meaning depends neither on the source's defaults nor on the client's session.
+fn portable_text(
+    query: &QueryEvent<'_>,
+    sql: &str,
+    mode: SqlMode,
+    syntax: &SourceSyntax,
+    default_collations: &DefaultCollations<'_>,
+) -> Result<String, DdlError> {
+    let mut text = resolve_executable_comments(sql, mode, syntax.mariadb)?;
+
+    let is_mysql_57 = !syntax.mariadb && query.vars.default_collation_for_utf8mb4.is_none();
+    if is_mysql_57 && let Some(reset) = reset_early_collation(&text, mode) {
+        text = reset.into();
+    }
+
+    // The target may have other default collations, under which other values compare equal.
+    let text = default_collations.make_explicit(&text, mode);
+    let text = with_portable_types(&text, mode);
+    let text = empty_strings_as_null(&text, mode).into_owned();
+    Ok(introduced_strings_as_hex(text, mode, text_collation(query)))
 }

@@ -50,10 +50,12 @@ impl StatementDml {
             self.tables.iter().filter(|table| !grants.sees_triggers(table)).cloned().collect();
         let schemas = self.function_schemas.iter().filter(|schema| !grants.sees_routines(schema));
         let schemas: Vec<TableName> = schemas.map(TableName::schema_only).collect();
+
         let hidden = visibility_finding(grants, Scope::Upstream, "the triggers", &["TRIGGER"], &tables)
             .or_else(|| {
                 visibility_finding(grants, Scope::Upstream, "the stored functions", &["EXECUTE"], &schemas)
             })?;
+
         let message = format!(
             "a change was logged as a statement and may have changed migrated tables indirectly: {}, origin SQL: [{}]",
             hidden.error.message,
@@ -73,16 +75,19 @@ impl StatementDml {
 fn function_schemas(tables: &[TableName], default: &str, sql: &str, mode: SqlMode) -> Vec<String> {
     let tokens = tokenize(sql, mode).unwrap_or_default();
     let mut schemas = Vec::new();
-    for at in (1..tokens.len()).filter(|at| tokens[*at].is_punct('(')) {
-        let Some(name) = tokens[at - 1].identifier().filter(|_| !tokens[at - 1].is_word("VALUES")) else {
+    for at in 1..tokens.len() {
+        if !tokens[at].is_punct('(') || tokens[at - 1].is_word("VALUES") {
             continue;
-        };
+        }
+        let Some(name) = tokens[at - 1].identifier() else { continue };
+
         let schema = match &tokens[..at - 1] {
             [.., qualifier, dot] if dot.is_punct('.') => {
                 qualifier.identifier().unwrap_or_default().into_owned()
             }
             _ => default.to_owned(),
         };
+
         // The column list of an INSERT follows the name of its table.
         let is_table = tables.iter().any(|table| table.schema == schema && table.table == name);
         if !is_table && !schema.is_empty() && !is_system_schema(&schema) {
@@ -116,9 +121,12 @@ impl SideEffectChecker {
                 self.functions.insert(name.clone());
             }
         }
+
+        // The name that has a side effect was cached too, and must not pass the next check.
         if found.is_some() || self.tables.len() + self.functions.len() > MAX_CACHED_NAMES {
             *self = Self::default();
         }
+
         match found {
             None => Ok(()),
             Some(what) => Err(Failure::new(

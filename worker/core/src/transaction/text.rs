@@ -26,6 +26,7 @@ fn printed_definition(bytes: &[u8]) -> Option<Cow<'_, str>> {
     if matches!(text, Cow::Borrowed(_)) {
         return Some(text);
     }
+
     // Bytes that are not UTF-8 anywhere else show that a client has sent the text in its own character set.
     let is_binary =
         |line: &str| [" binary(", " varbinary(", " CHARACTER SET binary"].iter().any(|ty| line.contains(ty));
@@ -39,20 +40,25 @@ fn printed_definition(bytes: &[u8]) -> Option<Cow<'_, str>> {
 pub(crate) fn text_collation(query: &QueryEvent<'_>) -> Option<u16> {
     let is_savepoint =
         [&b"SAVEPOINT "[..], b"ROLLBACK TO "].iter().any(|start| query.query.starts_with(start));
-    let is_own = is_savepoint || printed_definition(&query.query).is_some();
-    query.vars.charset_client.filter(|_| !is_own)
+    let is_written_by_server = is_savepoint || printed_definition(&query.query).is_some();
+    if is_written_by_server { None } else { query.vars.charset_client }
 }
 
 /// Returns the table options if this is the definition that a server logs for `CREATE TABLE ... SELECT`, or for `LIKE` a
 /// temporary table.
 pub(crate) fn printed_options(sql: &str) -> Option<&str> {
-    let (head, columns) = sql.split_once(" (\n  ").filter(|_| sql.starts_with("CREATE "))?;
+    if !sql.starts_with("CREATE ") {
+        return None;
+    }
+    let (head, columns) = sql.split_once(" (\n  ")?;
     let (_, options) = columns.rsplit_once("\n)")?;
+
     // A client can send the output of SHOW CREATE TABLE, which always has both options. The server logs only those that
     // the statement had.
     let may_be_dump = options.contains(" ENGINE=") && options.contains(" DEFAULT CHARSET=");
     let is_quoted = head.ends_with(['`', '"']) && columns.starts_with(['`', '"']);
-    (is_quoted && (!may_be_dump || options.ends_with(" START TRANSACTION"))).then_some(options)
+    let is_printed = is_quoted && (!may_be_dump || options.ends_with(" START TRANSACTION"));
+    is_printed.then_some(options)
 }
 
 /// Decodes `bytes` in the character set of `collation` (UTF-8 if `None`). The flag is as in [`decode_query`].
@@ -60,6 +66,7 @@ fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
     if bytes.is_ascii() {
         return (String::from_utf8_lossy(bytes), false);
     }
+
     let encoding = match collation {
         None => Some(encoding_rs::UTF_8),
         Some(number) => charset_of_collation(number).and_then(encoding_of),
@@ -78,17 +85,25 @@ fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
 /// convert them, so the target would take their UTF-8 bytes for other characters.
 pub(crate) fn introduced_strings_as_hex(sql: String, mode: SqlMode, client_collation: Option<u16>) -> String {
     let encoding = client_collation.and_then(charset_of_collation).and_then(encoding_of);
-    let Some(encoding) = encoding.filter(|e| *e != encoding_rs::UTF_8 && !sql.is_ascii()) else { return sql };
+    let Some(encoding) = encoding else { return sql };
+    if encoding == encoding_rs::UTF_8 || sql.is_ascii() {
+        return sql;
+    }
+
+    // The literals are replaced from the end, so that the offsets of the earlier ones stay valid.
     let mut out = sql.clone();
     for pair in tokenize(&sql, mode).unwrap_or_default().windows(2).rev() {
-        let Some(value) = pair[1].string_value().filter(|value| !value.is_ascii()) else { continue };
-        let introducer = match pair[0].kind {
+        let [previous, literal] = pair else { continue };
+        let Some(value) = literal.string_value().filter(|value| !value.is_ascii()) else { continue };
+        let introducer = match previous.kind {
             TokenKind::Introducer => "",
-            _ if pair[1].text.starts_with(['N', 'n']) => " _utf8",
+            _ if literal.text.starts_with(['N', 'n']) => " _utf8",
             _ => continue,
         };
-        let hex = encoding.encode(&value).0.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>();
-        out.replace_range(pair[1].start..pair[1].end, &format!("{introducer} X'{}'", hex.concat()));
+
+        let (bytes, ..) = encoding.encode(&value);
+        let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02X}")).collect();
+        out.replace_range(literal.start..literal.end, &format!("{introducer} X'{}'", hex.concat()));
     }
     out
 }

@@ -59,10 +59,13 @@ impl fmt::Display for Xid {
 pub(crate) fn parse_xa_resolution(text: &str) -> Option<XaStep> {
     let text = text.trim();
     let mut words = text.splitn(3, char::is_whitespace);
-    let (xa, verb, rest) = (words.next()?, words.next()?, words.next()?);
+    let xa = words.next()?;
+    let verb = words.next()?;
+    let rest = words.next()?;
     if !xa.eq_ignore_ascii_case("XA") {
         return None;
     }
+
     let xid = parse_xid(rest)?;
     match verb.to_ascii_uppercase().as_str() {
         "COMMIT" => Some(XaStep::Commit(xid)),
@@ -74,18 +77,26 @@ pub(crate) fn parse_xa_resolution(text: &str) -> Option<XaStep> {
 fn parse_xid(text: &str) -> Option<Xid> {
     let mut parts = text.split(',').map(str::trim);
     let gtrid = parse_hex_literal(parts.next()?)?;
-    let bqual = parts.next().map_or(Some(Vec::new()), parse_hex_literal)?;
-    let format_id = parts.next().map_or(Some(1), |n| n.parse().ok())?;
+    let bqual = match parts.next() {
+        Some(literal) => parse_hex_literal(literal)?,
+        None => Vec::new(),
+    };
+    let format_id = match parts.next() {
+        Some(number) => number.parse().ok()?,
+        None => 1,
+    };
+
     parts.next().is_none().then_some(Xid { format_id, gtrid, bqual })
 }
 
 fn parse_hex_literal(text: &str) -> Option<Vec<u8>> {
     let digits = text.strip_prefix(['X', 'x'])?.strip_prefix('\'')?.strip_suffix('\'')?;
-    let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     if digits.len() % 2 == 1 || !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
     }
-    digits.as_bytes().chunks(2).map(pair).collect()
+
+    let parse_byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+    digits.as_bytes().chunks(2).map(parse_byte).collect()
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ impl Assembler {
         raw: &'a Bytes,
     ) -> Result<Option<(EventHeader, Event<'a>)>, Failure> {
         let corrupt = |error| corrupt_event_failure(self.position.text(), error);
+
         self.payload.take_if(|payload| payload.parts.is_complete());
         if self.payload.is_none()
             && let Some(parts) = PayloadParts::begin(raw, decoder.checksum()).map_err(corrupt)?
@@ -38,11 +39,16 @@ impl Assembler {
             let file = Some(self.space.create_file()?);
             self.payload = Some(Box::new(SpooledPayload { parts, file }));
         }
+
         let Some(SpooledPayload { parts, file: Some(file) }) = self.payload.as_deref_mut() else {
             return decoder.decode(raw).map(Some).map_err(corrupt);
         };
-        file.write_all(parts.push(raw).map_err(corrupt)?).map_err(|error| self.space.io_failure(&error))?;
-        Ok(parts.is_complete().then(|| (parts.header, Event::Payload(parts.event.clone()))))
+        let data = parts.push(raw).map_err(corrupt)?;
+        file.write_all(data).map_err(|error| self.space.io_failure(&error))?;
+        if !parts.is_complete() {
+            return Ok(None);
+        }
+        Ok(Some((parts.header, Event::Payload(parts.event.clone()))))
     }
 
     /// Returns whether the last call of [`Self::decode`] has consumed only a part of an event.
@@ -64,22 +70,21 @@ impl Assembler {
         outer: &EventHeader,
         payload: &PayloadEvent<'_>,
     ) -> Result<Option<Transaction>, Failure> {
-        let inside = |e| corrupt_event_failure("in a compressed transaction", e);
-        let spooled = self
-            .payload
-            .as_mut()
-            .and_then(|spooled| Some((spooled.file.take()?, spooled.parts.data_bytes())));
-        let reader = match spooled {
-            Some((mut file, bytes)) => {
-                file.rewind().map_err(|error| self.space.io_failure(&error))?;
-                let data = Box::new(BufReader::with_capacity(READ_BUFFER_BYTES, file));
-                payload.reader_of(data, bytes, outer, MAX_EVENT_BYTES)
-            }
-            None => payload.reader(outer, MAX_EVENT_BYTES),
+        let corrupt = |error| corrupt_event_failure("in a compressed transaction", error);
+
+        let reader = if let Some(spooled) = &mut self.payload
+            && let Some(mut file) = spooled.file.take()
+        {
+            file.rewind().map_err(|error| self.space.io_failure(&error))?;
+            let data = Box::new(BufReader::with_capacity(READ_BUFFER_BYTES, file));
+            payload.reader_of(data, spooled.parts.data_bytes(), outer, MAX_EVENT_BYTES)
+        } else {
+            payload.reader(outer, MAX_EVENT_BYTES)
         };
-        let mut reader = reader.map_err(inside)?;
+        let mut reader = reader.map_err(corrupt)?;
+
         let mut finished = None;
-        while let Some(item) = reader.advance().map_err(inside)? {
+        while let Some(item) = reader.advance().map_err(corrupt)? {
             if finished.is_some() {
                 return Err(Failure::new(
                     Code::BinlogCorrupt,

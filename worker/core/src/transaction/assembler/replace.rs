@@ -31,6 +31,7 @@ impl Annotation {
         let resets = is_partial
             && replaced_table(&self.0)
                 .is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(&rows.table.table));
+
         if rows.ends_statement() {
             self.0.clear();
         }
@@ -40,13 +41,18 @@ impl Annotation {
 
 /// Returns the table of a REPLACE, or of a LOAD DATA with the REPLACE option, without its database.
 fn replaced_table(head: &[u8]) -> Option<String> {
+    // Most statements lack the keyword, and need not be tokenized.
     const KEYWORD: &[u8] = b"REPLACE";
-    head.windows(KEYWORD.len()).find(|word| word.eq_ignore_ascii_case(KEYWORD))?;
+    if !head.windows(KEYWORD.len()).any(|word| word.eq_ignore_ascii_case(KEYWORD)) {
+        return None;
+    }
+
     let head = String::from_utf8_lossy(head);
     // The head can end inside a literal or a comment, so it is shortened until it consists of complete tokens.
-    let mut ends =
-        [head.len()].into_iter().chain(head.rmatch_indices(['\'', '"', '`', '/']).map(|(at, _)| at));
+    let openings = head.rmatch_indices(['\'', '"', '`', '/']).map(|(at, _)| at);
+    let mut ends = std::iter::once(head.len()).chain(openings);
     let tokens = ends.find_map(|end| tokenize(&head[..end], SqlMode::default()).ok())?;
+
     let mut c = Cursor::new(without_set_statement(&tokens));
     if c.eat_word("LOAD") {
         while !c.is_any_word(&["REPLACE", "INTO"]) {
@@ -56,6 +62,7 @@ fn replaced_table(head: &[u8]) -> Option<String> {
     if !c.eat_word("REPLACE") {
         return None;
     }
+
     while c.eat_any_word(&["LOW_PRIORITY", "DELAYED", "INTO", "TABLE"]) {}
     let mut name = c.take()?;
     if c.eat_punct('.') {

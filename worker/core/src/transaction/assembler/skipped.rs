@@ -1,20 +1,22 @@
 //! Finds the end of a transaction without interpreting its contents. This is enough for a transaction that a
 //! binlog operator skips or replaces, or that may already be applied.
-use dm_binlog::{Event, EventHeader};
+use dm_binlog::{Event, EventHeader, QueryEvent};
 use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 
 use super::{Assembler, Transaction};
 use crate::transaction::{
-    operators::replaces_event, statement::parse_statement, text, xid::parse_xa_resolution,
+    operators::replaces_event,
+    statement::{SourceSyntax, parse_statement},
+    text,
+    xid::parse_xa_resolution,
 };
 
 impl Assembler {
     /// Returns whether the contents of the open transaction are being ignored.
     pub(super) fn skips_contents(&self) -> bool {
-        self.open
-            .as_ref()
-            .is_some_and(|t| t.deferred_failure.is_some() || t.operator.as_ref().is_some_and(replaces_event))
+        let Some(open) = &self.open else { return false };
+        open.deferred_failure.is_some() || open.operator.as_ref().is_some_and(replaces_event)
     }
 
     /// Defers `failure`, which `event` has caused, and skips to the end of the open transaction.
@@ -60,45 +62,22 @@ impl Assembler {
         header: &EventHeader,
         event: &Event<'_>,
     ) -> Result<Option<Transaction>, Failure> {
-        let author = self.author.clone();
         let Some(open) = &mut self.open else { return Ok(None) };
+
         open.skipped_unknown_tables |= !open.events.is_empty() || matches!(event, Event::Payload(_));
         if !self.keeps_skipped_rows {
             // Drop the events that were buffered before the binlog operator matched.
             open.events.clear();
         }
+
         let ends = match event {
             Event::Xid(_) | Event::XaPrepare(_) | Event::Payload(_) => true,
             Event::TableMap(map) => {
                 open.skipped_tables.insert(TableName::new(map.schema_lossy(), map.table_lossy()));
                 false
             }
-            Event::Rows(rows) => open.standalone && !open.begun && rows.ends_statement(),
-            Event::Query(query) => {
-                let (text, garbled) = text::decode_query(query);
-                let upper = text.trim().to_ascii_uppercase();
-                let starts = |words: &[&str]| words.iter().any(|w| upper.starts_with(w));
-                if upper == "BEGIN" || starts(&["XA START", "XA BEGIN"]) {
-                    open.begun = true;
-                    false
-                } else if upper == "COMMIT" || upper == "ROLLBACK" || starts(&["XA COMMIT", "XA ROLLBACK"]) {
-                    // The prepared XA transaction that this statement resolves is skipped with it.
-                    open.xa = parse_xa_resolution(&text);
-                    open.skipped_unknown_tables |= starts(&["XA COMMIT"]);
-                    true
-                } else {
-                    let is_first = open.ddl.is_none();
-                    if is_first {
-                        open.skipped_sql = text.clone().into_owned();
-                        open.schema = String::from_utf8_lossy(query.schema).into_owned();
-                        open.ddl = parse_statement(query, &text, garbled, &author, header, open.begun).ok();
-                    }
-                    let is_parsed = is_first && open.ddl.is_some();
-                    open.skipped_unknown_tables |=
-                        !is_parsed && !starts(&["SAVEPOINT", "ROLLBACK TO", "XA END"]);
-                    !open.begun
-                }
-            }
+            Event::Rows(rows) => open.is_single_statement() && rows.ends_statement(),
+            Event::Query(query) => skip_query(open, header, query, &self.author),
             // Another transaction or file starts before this transaction has ended.
             Event::Gtid(_) | Event::AnonymousGtid(_) | Event::MariaGtid(_) | Event::Format(_) => {
                 return Err(self.unterminated_transaction_error());
@@ -107,6 +86,42 @@ impl Assembler {
         };
         if ends { self.finish_transaction().map(Some) } else { Ok(None) }
     }
+}
+
+/// Consumes a QUERY event of the skipped transaction `open`, and returns whether the event ends it.
+fn skip_query(
+    open: &mut Transaction,
+    header: &EventHeader,
+    query: &QueryEvent<'_>,
+    syntax: &SourceSyntax,
+) -> bool {
+    let (text, garbled) = text::decode_query(query);
+    let upper = text.trim().to_ascii_uppercase();
+    let starts_with_any = |prefixes: &[&str]| prefixes.iter().any(|prefix| upper.starts_with(prefix));
+
+    if upper == "BEGIN" || starts_with_any(&["XA START", "XA BEGIN"]) {
+        open.begun = true;
+        return false;
+    }
+
+    if upper == "COMMIT" || upper == "ROLLBACK" || starts_with_any(&["XA COMMIT", "XA ROLLBACK"]) {
+        // The prepared XA transaction that this statement resolves is skipped with it.
+        open.xa = parse_xa_resolution(&text);
+        open.skipped_unknown_tables |= upper.starts_with("XA COMMIT");
+        return true;
+    }
+
+    let is_first = open.ddl.is_none();
+    if is_first {
+        open.skipped_sql = text.clone().into_owned();
+        open.schema = String::from_utf8_lossy(query.schema).into_owned();
+        open.ddl = parse_statement(query, &text, garbled, syntax, header, open.begun).ok();
+    }
+
+    let is_parsed = is_first && open.ddl.is_some();
+    let changes_no_table = starts_with_any(&["SAVEPOINT", "ROLLBACK TO", "XA END"]);
+    open.skipped_unknown_tables |= !is_parsed && !changes_no_table;
+    !open.begun
 }
 
 #[cfg(test)]

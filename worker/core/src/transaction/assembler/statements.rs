@@ -36,6 +36,7 @@ impl Assembler {
             }
             _ => {}
         }
+
         let author = self.author.clone();
         let current = self.current_transaction(header, start);
         let statement = parse_statement(query, &text, garbled, &author, header, current.begun)?;
@@ -56,20 +57,25 @@ impl Assembler {
             Some(DdlKind::StatementDml) => return self.handle_statement_dml(&statement),
             _ => {}
         }
+
         if current.begun && statement.is_truncate() {
             return self.add_emptied_memory_table(header, statement).map(|()| None);
         }
-        // CREATE TABLE ... SELECT is logged as one transaction: the definition, then the rows.
-        let creates = statement.statements.iter().all(|s| s.rows_follow || s.kind == DdlKind::CreateTable);
-        let first = current.ddl.is_none() && current.events.is_empty();
-        if !current.begun && first {
+
+        let is_first = current.ddl.is_none() && current.events.is_empty();
+        if is_first && !current.begun {
             current.ddl = Some(statement);
             return self.finish_transaction().map(Some);
         }
-        if creates && first {
+
+        // CREATE TABLE ... SELECT is logged as one transaction: the definition, then the rows.
+        let creates_table =
+            statement.statements.iter().all(|s| s.rows_follow || s.kind == DdlKind::CreateTable);
+        if is_first && creates_table {
             current.ddl = Some(statement);
             return Ok(None);
         }
+
         // Any other statement inside a transaction must have no effect on data.
         if matches!(kind, Some(DdlKind::Skip(_))) {
             return Ok(None);
@@ -110,20 +116,14 @@ impl Assembler {
     /// statement for a later check of its side effects, and returns the transaction if the statement ends it.
     fn handle_statement_dml(&mut self, statement: &Statement) -> Result<Option<Transaction>, Failure> {
         let tables = statement.statements.first().map(|s| s.tables.as_slice()).unwrap_or_default();
-        let decoded = !tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER));
-        let skippable =
-            decoded && self.excluded.as_ref().is_some_and(|excluded| excluded.contains_all(tables));
-        let Some(open) = self.open.as_mut().filter(|_| skippable) else {
-            return Err(Failure::new(
-                Code::DmlStatement,
-                format!(
-                    "cannot replicate a change that was logged as a statement instead of rows, origin SQL: [{}]",
-                    abbreviate_sql(&statement.sql)
-                ),
-            ).workaround("Set `binlog_format=ROW` on the source, including in sessions that are already open. This \
-             affects only later transactions, so skip this transaction with `binlog skip`, then run \
-             `dmctl diff --repair` to write its changes."));
+        let are_names_decoded = !tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER));
+        let is_skippable =
+            are_names_decoded && self.excluded.as_ref().is_some_and(|excluded| excluded.contains_all(tables));
+        let open = match &mut self.open {
+            Some(open) if is_skippable => open,
+            _ => return Err(statement_format_error(statement)),
         };
+
         open.statement_changes.add(tables, &statement.schema, &statement.sql, statement.sql_mode);
         if open.begun { Ok(None) } else { self.finish_transaction().map(Some) }
     }
@@ -137,8 +137,9 @@ impl Assembler {
         text: &str,
     ) -> Result<Option<Transaction>, Failure> {
         let begun = self.open.as_ref().is_some_and(|open| open.begun);
-        let open = self.open.as_mut().filter(|open| open.ddl.is_none() && open.events.is_empty());
-        match (verb, open) {
+        let without_changes = self.open.as_mut().filter(|open| open.ddl.is_none() && open.events.is_empty());
+
+        match (verb, without_changes) {
             (XaVerb::Start, Some(open)) => {
                 open.begun = true;
                 return Ok(None);
@@ -177,4 +178,19 @@ impl Assembler {
         }
         Ok(Some(transaction))
     }
+}
+
+fn statement_format_error(statement: &Statement) -> Failure {
+    Failure::new(
+        Code::DmlStatement,
+        format!(
+            "cannot replicate a change that was logged as a statement instead of rows, origin SQL: [{}]",
+            abbreviate_sql(&statement.sql)
+        ),
+    )
+    .workaround(
+        "Set `binlog_format=ROW` on the source, including in sessions that are already open. This \
+         affects only later transactions, so skip this transaction with `binlog skip`, then run \
+         `dmctl diff --repair` to write its changes.",
+    )
 }
