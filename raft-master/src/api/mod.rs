@@ -1,77 +1,34 @@
-//! The gRPC service of the masters. `service` lists all RPCs, and most commands have their own module.
+//! The gRPC service of the masters.
+//!
+//! `service` lists every RPC with its role and its handler, and `forward` takes each call to the leader. The
+//! handlers are grouped by what they act on, and most commands have their own file.
 
-pub(crate) mod access;
-mod audit;
-mod binlog_ends;
-mod binlog_schema;
-mod check;
-mod check_report;
-mod check_task;
+mod binlog;
+mod checks;
 mod cluster;
+mod config;
 mod cutover;
 mod diff;
 mod doctor;
-mod doctor_members;
-mod doctor_requests;
-mod doctor_standbys;
 mod etcd_stub;
-mod export;
-mod failed_transactions;
 mod forward;
-mod get_cfg;
-mod handle_error;
-mod inspect_source;
-mod inspect_task;
-mod limit_load;
-mod list_member;
-mod loop_candidates;
-mod member_readiness;
-mod offline_member;
-mod operate_document;
-mod operate_leader;
-mod operate_source;
-mod operate_task;
-mod operator_statements;
-mod overview;
-mod owner;
-mod query_status;
 mod quorum_loss;
-mod register;
-mod relay;
-pub(crate) mod reload;
 mod roles;
-mod rotate_key;
 mod service;
-mod shard_check;
-mod shared_rules;
-mod show_locks;
-mod snapshot;
-mod source_access;
-mod source_results;
 mod sources;
-mod start_from_file;
-mod start_task;
-mod subtask_toml;
-mod tables;
-mod tasks;
-mod transfer_source;
-mod unlock_lock;
-mod update_source;
-mod update_task;
+mod status;
+pub(crate) mod tasks;
 mod validation;
-mod validation_resolve;
-mod validation_selection;
-mod validation_start_time;
-mod wait;
+pub(crate) mod workers;
 
-pub use binlog_ends::BinlogEnds;
 pub use cutover::unconfirmed_marks;
 pub use diff::{check_diff_workers, normalise_tables};
-pub use doctor_standbys::check_standbys;
+pub use doctor::standbys::check_standbys;
 pub use etcd_stub::EtcdStub;
 pub use forward::MAX_MESSAGE_BYTES;
 pub use service::MasterService;
-pub use transfer_source::{check_destination_worker, lock_source, move_source};
+pub use sources::transfer_source::{check_destination_worker, lock_source, move_source};
+pub use status::binlog_ends::BinlogEnds;
 
 /// The document kind of task templates.
 pub const TASK_TEMPLATE: &str = "task template";

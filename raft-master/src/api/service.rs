@@ -9,13 +9,18 @@ use dm_proto::{
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use super::{
-    audit, binlog_schema, check_task, cluster, cutover, diff, doctor, export, failed_transactions,
+    binlog::{binlog_schema, failed_transactions, handle_error, show_locks, unlock_lock},
+    checks::{check_task, inspect_source, inspect_task},
+    cluster::{audit, list_member, offline_member, operate_cluster, operate_leader, register, snapshot},
+    config::{export, get_cfg, operate_document},
+    cutover, diff,
+    doctor::diagnose,
     forward::{CALL_TIMEOUT, Forwarder, ServiceResponse},
-    get_cfg, handle_error, inspect_source, inspect_task, limit_load, list_member, offline_member,
-    operate_document, operate_leader, operate_source, operate_task, overview, query_status, register, relay,
-    reload,
     roles::{self, authorize},
-    show_locks, snapshot, start_task, transfer_source, unlock_lock, update_task, validation,
+    sources::{operate_source, relay, transfer_source},
+    status::{overview, query_status},
+    tasks::{limit_load, operate_task, reload, start_task, update_task},
+    validation::commands as validation,
 };
 use crate::{alarms::retirement_error, node::Node};
 
@@ -114,7 +119,7 @@ rpcs! {
         inspect_task(InspectTaskRequest) -> InspectTaskResponse, task_inspection("check-task"), inspect_task::handle;
         inspect_source(InspectSourceRequest) -> InspectSourceResponse, source_inspection("checking a source"), inspect_source::handle;
         get_failed_transactions(GetFailedTransactionsRequest) -> GetFailedTransactionsResponse, operator("binlog show"), failed_transactions::handle;
-        diagnose(DiagnoseRequest) -> DiagnoseResponse, operator("doctor"), doctor::handle;
+        diagnose(DiagnoseRequest) -> DiagnoseResponse, operator("doctor"), diagnose::handle;
         operate_task(OperateTaskRequest) -> OperateTaskResponse, operator("stop-task, pause-task, resume-task"), operate_task::handle;
         update_task(UpdateTaskRequest) -> UpdateTaskResponse, operator("update-task"), update_task::handle;
         limit_load(LimitLoadRequest) -> LimitLoadResponse, operator("limit-load"), limit_load::handle;
@@ -140,7 +145,7 @@ rpcs! {
         operate_cutover(OperateCutoverRequest) -> OperateCutoverResponse, cutover("cutover"), cutover::operate;
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
         encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;
-        operate_cluster(OperateClusterRequest) -> OperateClusterResponse, cluster("changing the cluster"), cluster::operate;
+        operate_cluster(OperateClusterRequest) -> OperateClusterResponse, cluster("changing the cluster"), operate_cluster::operate;
         save_snapshot(SaveSnapshotRequest) -> SaveSnapshotResponse, admin("snapshot save"), snapshot::save;
         // These return complete files. Without a secret key, `--with-passwords` reveals the passwords.
         list_task_configs(()) -> ListTaskConfigsResponse, admin("config export"), export::tasks;
@@ -151,7 +156,7 @@ rpcs! {
     }
     at_this_master {
         get_master_cfg(GetMasterCfgRequest) -> GetMasterCfgResponse, viewer("config master"), get_cfg::this_master;
-        get_master_status(GetMasterStatusRequest) -> GetMasterStatusResponse, master_status("connecting"), cluster::master_status;
+        get_master_status(GetMasterStatusRequest) -> GetMasterStatusResponse, master_status("connecting"), operate_cluster::master_status;
         save_local_snapshot(SaveSnapshotRequest) -> SaveSnapshotResponse, admin("snapshot save"), snapshot::save_local;
         operate_leader(OperateLeaderRequest) -> OperateLeaderResponse, admin("operate-leader"), operate_leader::handle;
     }

@@ -20,8 +20,8 @@ use tracing::{info, warn};
 
 use crate::{
     api::{
-        access::{probe, runs_on, subtasks_on},
         check_destination_worker, lock_source, move_source,
+        workers::access::{probe, runs_on, subtasks_on},
     },
     context::LeaderContext,
     handler_error::HandlerError,

@@ -16,7 +16,7 @@ use super::{
     workers::{check_databases, check_queries, check_workers},
 };
 use crate::{
-    api::tasks::lock_task,
+    api::tasks::common::lock_task,
     audit::{caller_display_name, switch_command},
     context::LeaderContext,
     handler_error::HandlerError,

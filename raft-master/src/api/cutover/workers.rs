@@ -13,10 +13,12 @@ use dm_state::{CUTOVERS_SINCE, Cutover};
 
 use crate::{
     api::{
-        check::{wait_for_check, worker_client},
         forward::MAX_MESSAGE_BYTES,
-        owner::wait_for_owner,
-        source_access::SourceAccess,
+        workers::{
+            check::{wait_for_check, worker_client},
+            owner::wait_for_owner,
+            source_access::SourceAccess,
+        },
     },
     context::LeaderContext,
     handler_error::RETRY_WHEN_WORKER_ONLINE,

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::merge::MergedTables;
 use crate::{
-    api::{check::worker_client, owner::wait_for_owner},
+    api::workers::{check::worker_client, owner::wait_for_owner},
     context::LeaderContext,
     diff_status::reported_progress,
     handler_error::RETRY_WHEN_WORKER_ONLINE,

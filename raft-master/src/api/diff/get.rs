@@ -17,7 +17,7 @@ use super::{
     selection::select_sources,
 };
 use crate::{
-    api::query_status::wait_for_first_reports,
+    api::status::query_status::wait_for_first_reports,
     context::LeaderContext,
     diff_status::{observe_diff, overall_stage},
     handler_error::HandlerError,

@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{
     api::{
-        query_status::wait_for_first_reports,
-        tasks::{lock_task, wait_for_owners},
+        status::query_status::wait_for_first_reports,
+        tasks::common::{lock_task, wait_for_owners},
     },
     context::LeaderContext,
     diff_status::unrecorded_end,

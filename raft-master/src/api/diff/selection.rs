@@ -6,7 +6,7 @@ use dm_state::State;
 use futures::{StreamExt as _, stream};
 
 use super::details::MAX_CONCURRENT_REQUESTS;
-use crate::{api::tables::fetch_task_tables, context::LeaderContext};
+use crate::{api::workers::tables::fetch_task_tables, context::LeaderContext};
 
 /// The entries are part of the replicated state and of every assignment.
 const MAX_TABLE_ENTRIES: usize = 1000;

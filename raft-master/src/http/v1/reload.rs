@@ -11,7 +11,7 @@ use super::{
     operations::{OperationInfo, Operations},
     parameters::Parameters,
 };
-use crate::api::reload::reloaded_tables;
+use crate::api::tasks::reload::reloaded_tables;
 
 /// A request to empty tables on the target and copy them again.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]

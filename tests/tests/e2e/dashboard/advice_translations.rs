@@ -21,8 +21,8 @@ const TRANSLATED_PATHS: [&str; 8] = [
     "proto/src/error/codes.rs",
     "raft-master/src/overview",
     "raft-master/src/cutover_advice.rs",
-    "raft-master/src/api/doctor.rs",
-    "raft-master/src/api/doctor_members.rs",
+    "raft-master/src/api/doctor/diagnose.rs",
+    "raft-master/src/api/doctor/members.rs",
     "worker/check/src/doctor",
 ];
 

@@ -1,0 +1,48 @@
+//! Selects the running subtasks with which a new task could close a replication loop.
+use std::collections::BTreeSet;
+
+use dm_proto::worker::{RunningSubtask, Stage};
+
+use crate::{api::workers::source_access::SourceAccess, context::LeaderContext};
+
+/// The limit for all requests of one pre-check together. Each source's request has its own copy of the list, and sending
+/// too much at once delays the leader's heartbeats.
+const MAX_BYTES: usize = 1 << 20;
+
+/// Lists the running subtasks of other tasks, starting with those that write to the address of one of `sources`.
+///
+/// Workers also detect a loop in the stream, so the list can omit subtasks that do not fit or whose files cannot be
+/// decrypted.
+pub fn loop_candidates(ctx: &LeaderContext, task: &str, sources: &[SourceAccess]) -> Vec<RunningSubtask> {
+    let writers = tasks_that_write_to(ctx, sources);
+    let stored = ctx.state(|state| {
+        let mut others: Vec<_> = state.tasks.iter().filter(|(name, _)| *name != task).collect();
+        others.sort_by_key(|(name, _)| !writers.contains(*name));
+        let subtasks = others.into_iter().flat_map(|(_, other)| &other.subtasks);
+        let running = subtasks.filter(|(_, subtask)| subtask.desired == Stage::Running);
+        let with_source = running.filter_map(|(id, subtask)| {
+            Some((id.clone(), state.sources.get(id)?.config.clone(), subtask.config.clone()))
+        });
+        with_source.collect::<Vec<_>>()
+    });
+    let opened = stored.into_iter().filter_map(|(source_id, source, task)| {
+        let (source_config, task_config) = (ctx.open_config(&source).ok()?, ctx.open_config(&task).ok()?);
+        Some(RunningSubtask { source_id, source_config, task_config })
+    });
+    let mut bytes = 0;
+    opened
+        .take_while(|subtask| {
+            bytes += (subtask.source_config.len() + subtask.task_config.len()) * sources.len();
+            bytes <= MAX_BYTES
+        })
+        .collect()
+}
+
+fn tasks_that_write_to(ctx: &LeaderContext, sources: &[SourceAccess]) -> BTreeSet<String> {
+    let summaries = &ctx.leader.config_summaries;
+    let files = ctx.state(|state| summaries.stored_files(state));
+    let (stored_sources, tasks) = summaries.summarise(files, &ctx.node.settings.vault);
+    let addresses: BTreeSet<_> =
+        sources.iter().filter_map(|source| Some(&stored_sources.get(&source.id)?.address)).collect();
+    tasks.into_iter().filter(|(_, task)| addresses.contains(&task.target)).map(|(name, _)| name).collect()
+}

@@ -1,0 +1,61 @@
+//! `operate-source update`: replaces the configuration of a source.
+use dm_proto::{
+    config::{SourceConfig, is_same_config, with_flavor},
+    error::{Code, Error},
+    pb::{CommonWorkerResponse, OperateSourceRequest},
+    raft::{PutSource, command::Body},
+};
+use tracing::info;
+
+use super::common::{UNCHECKED_WARNING, find_worker_for_check, lock_sources};
+use crate::{
+    api::workers::{check, source_access::with_stored_secrets, source_results::source_result},
+    context::LeaderContext,
+    handler_error::HandlerError,
+};
+
+/// The first cluster version that supports the command.
+const MIN_CLUSTER_VERSION: u64 = 5;
+
+/// Checks and stores new source configurations one by one, so a failure leaves the earlier ones updated.
+/// Skips the check if no worker is available. The tasks on each changed source reconnect immediately and
+/// continue.
+pub async fn update(
+    ctx: &LeaderContext,
+    request: &OperateSourceRequest,
+) -> Result<Vec<CommonWorkerResponse>, HandlerError> {
+    ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
+    let _lock = lock_sources(ctx).await?;
+    let mut rows = Vec::new();
+    for yaml in &request.config {
+        let id = SourceConfig::check_yaml(yaml)?.unwrap_or_default();
+        let stored =
+            ctx.state(|state| state.sources.get(&id).map(|s| s.config.clone())).ok_or_else(|| {
+                Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
+            })?;
+        let stored = ctx.open_config(&stored)?;
+        let yaml = with_stored_secrets(ctx, yaml, &stored)?;
+        let mut warnings = SourceConfig::parse(&yaml)?.warnings;
+        let owner = ctx.binding(&id).filter(|b| !ctx.is_dead(b)).map(|b| b.worker);
+        let owner = owner.unwrap_or_default();
+        let yaml = match find_worker_for_check(ctx, &owner).await? {
+            Some(worker) => {
+                let found = check::check_source(ctx, &worker, &id, &yaml).await?;
+                warnings.extend(found.warnings);
+                found.flavor.map_or(yaml.clone(), |flavor| with_flavor(&yaml, flavor))
+            }
+            None => {
+                warnings.push(UNCHECKED_WARNING.to_owned());
+                yaml
+            }
+        };
+        // Skip an unchanged file, or the tasks would reconnect unnecessarily.
+        if !is_same_config(&yaml, &stored)? {
+            let put = PutSource { source_id: id.clone(), config: ctx.seal(&yaml), replaces: true };
+            ctx.propose(Body::PutSource(put)).await?;
+            info!(source = %id, "updated the source configuration");
+        }
+        rows.push(source_result(true, warnings.join("; "), &id, &owner));
+    }
+    Ok(rows)
+}

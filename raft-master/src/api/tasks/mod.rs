@@ -1,0 +1,9 @@
+//! The commands that start, change, pause and stop a task.
+
+pub mod common;
+pub mod limit_load;
+pub mod operate_task;
+pub mod reload;
+mod start_from_file;
+pub mod start_task;
+pub mod update_task;

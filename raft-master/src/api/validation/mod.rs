@@ -1,0 +1,6 @@
+//! `dmctl validation`: the commands of the continuous validator, which runs on the workers.
+
+pub mod commands;
+mod resolve;
+mod selection;
+mod start_time;
