@@ -1,6 +1,6 @@
 //! Converts selected values to bytes that are equal exactly if the values are equal.
 
-use crate::row::{
+use crate::row::values::{
     digits::strip_zerofill,
     json_numbers::{escape_unit_separators, parse_for_comparison, push_canonical_tokens},
 };

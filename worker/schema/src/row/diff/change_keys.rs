@@ -15,7 +15,7 @@ use super::{
 use crate::{
     Column, Generated, RowImage, TableModel, Transcoder, TypeKind,
     charset::is_wide_charset,
-    row::{finder::column_bit, fragments::is_unchanged, literal::zero_padded},
+    row::{lookup::finder::column_bit, values::literal::zero_padded, writer::fragments::is_unchanged},
 };
 
 /// The trailing bytes that the binlog or a server may add to a string or remove from it.

@@ -3,7 +3,7 @@
 use super::{canonical::CanonicalForm, printable::hex_literal};
 use crate::{
     Column, TableModel, Transcoder, TypeKind, charset::default_collation, quote_identifier,
-    row::digits::decode_vector,
+    row::values::digits::decode_vector,
 };
 
 /// The decisions about a column that the shards and the target share.

@@ -15,8 +15,8 @@ use crate::{
     lex::{Token, TokenKind, tokenize},
     model::same_name,
     row::{
-        extracted::{ExtractedValue, append_extracted_columns},
-        finder::column_bit,
+        columns::extracted::{ExtractedValue, append_extracted_columns},
+        lookup::finder::column_bit,
     },
 };
 

@@ -13,7 +13,10 @@ use super::{
 use crate::{
     TypeKind,
     charset::is_wide_charset,
-    row::{literal::shift_timestamp_literal, plan::WARNING_INTRODUCERS, zone_search::collate_clause},
+    row::{
+        columns::plan::WARNING_INTRODUCERS, generated::zone_search::collate_clause,
+        values::literal::shift_timestamp_literal,
+    },
 };
 
 /// A condition compares longer values by their digest.

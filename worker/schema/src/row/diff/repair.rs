@@ -15,12 +15,14 @@ use crate::{
     charset::is_wide_charset,
     quote_identifier,
     row::{
-        extracted::append_extracted_columns,
-        literal::{push_selected, shift_timestamp_literal},
-        load::select_expression,
-        plan::{ColumnPlan, StringEncoding, plan_columns},
-        strict_mode::StrictModePolicy,
-        zone_search::ZoneSearch,
+        columns::{
+            extracted::append_extracted_columns,
+            plan::{ColumnPlan, StringEncoding, plan_columns},
+            strict_mode::StrictModePolicy,
+        },
+        generated::zone_search::ZoneSearch,
+        load::insert::select_expression,
+        values::literal::{push_selected, shift_timestamp_literal},
     },
 };
 

@@ -15,7 +15,7 @@ use crate::{
     lex::{Token, TokenKind, tokenize},
     model::{format_foreign_key, format_key, same_name},
     quote_identifier,
-    row::coarse_keys::SourceComparison,
+    row::lookup::coarse_keys::SourceComparison,
 };
 
 /// Returns a sentence for each part of the target's definition that can reject a row which the source accepts.

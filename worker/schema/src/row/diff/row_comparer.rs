@@ -7,8 +7,9 @@ use super::{ShardDefinition, Side, TableComparison, canonical::CanonicalForm, co
 use crate::{
     ExtractedColumn, TableModel, TypeKind,
     row::{
-        RowFinder, WriteError, extracted::append_extracted_columns, plan::plan_columns,
-        predicate::push_exact_condition,
+        RowFinder, WriteError,
+        columns::{extracted::append_extracted_columns, plan::plan_columns},
+        writer::predicate::push_exact_condition,
     },
 };
 

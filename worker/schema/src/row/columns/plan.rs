@@ -1,0 +1,293 @@
+//! Plans, once per table, how each column is written.
+
+use std::sync::Arc;
+
+use dm_binlog::{Value, inflate_column};
+
+use super::{
+    fit::{ColumnFit, describe_column_type},
+    members::MemberLabels,
+    omitted_value::OmittedValue,
+    value_check::{ValueCheck, has_portable_text},
+};
+use crate::{
+    charset::normalise_charset,
+    model::{Column, TableModel, TypeKind},
+    quote::quote_identifier,
+    row::{
+        error::{Misfit, MisfitKind, WriteError},
+        values::{
+            byte_literal::introducer,
+            digits::{split_at_byte, strip_zerofill, trim_trailing_zeros},
+        },
+    },
+    transcode::Transcoder,
+};
+
+/// How byte strings of a column become literals.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum StringEncoding {
+    /// The stored bytes as they are: the session's charset is binary, and both sides have the same charset.
+    Same,
+    /// Written as `_charset'..'`, which the target converts.
+    Introduced(String),
+    /// Converted here and written as `_utf8mb4'..'`. The mismatch is reported for a value that cannot be
+    /// converted.
+    Transcoded(Transcoder, Arc<Misfit>),
+    /// A vector as `'[1,2]'`.
+    VectorText,
+    /// `_binary'..'`.
+    Binary,
+    /// Written as `_binary'..'`, padded to this length with the zero bytes that the binlog omits.
+    Padded(usize),
+    /// UUID bytes as the server stores them.
+    Uuid,
+    /// IPv4 address bytes.
+    Inet4,
+    /// IPv6 address bytes.
+    Inet6,
+}
+
+/// How one source column is written to the target.
+#[derive(Debug, Clone)]
+pub(crate) struct ColumnPlan {
+    pub name: String,
+    /// The quoted name of the target column.
+    pub quoted: Vec<u8>,
+    pub source_kind: TypeKind,
+    pub target_kind: TypeKind,
+    pub target_charset: Option<String>,
+    pub encoding: StringEncoding,
+    pub fit: ColumnFit,
+    /// The check of each value, if the target column is narrower.
+    pub value_check: Option<Arc<ValueCheck>>,
+    /// The values of an ENUM or SET are written as these labels instead of as numbers.
+    pub labels: Option<Arc<MemberLabels>>,
+    /// The error for a byte above 0x7F in an ascii column, if the target rejects such bytes.
+    pub not_ascii: Option<Arc<Misfit>>,
+    /// The offset from UTC, in minutes, of the session that writes the value. It is 0 except for TIMESTAMP columns.
+    pub offset: i16,
+    /// Whether a numeric or temporal value is written to a text column.
+    pub quoted_value: bool,
+    /// Whether the target computes the value, so that it is never written.
+    pub generated: bool,
+    /// The column is AUTO_INCREMENT on the target.
+    pub auto_increment: bool,
+    /// The value for an INSERT whose image omits the column.
+    pub omitted_value: OmittedValue,
+    /// Whether the target column has `ON UPDATE CURRENT_TIMESTAMP`.
+    pub on_update_now: bool,
+    /// Whether the value on the target may differ. Such a column is not used to match rows, and every change
+    /// sets it.
+    pub unreliable: bool,
+    /// Whether JSON numbers may be written with other digits that denote the same DOUBLE. A dump file keeps the source's.
+    pub respells_numbers: bool,
+    /// The D of a source's DOUBLE(M,D), if the target stores its values differently. MySQL stores 1.14 in such a
+    /// column as 1.1400000000000001, but prints 1.14, which a load copies.
+    pub printed_decimals: Option<usize>,
+    /// Whether the target stores -0 as 0.
+    pub drops_sign_of_zero: bool,
+}
+
+/// Returns the plans of all source columns in order. Fails if a target column is missing or incompatible.
+pub(crate) fn plan_columns(source: &TableModel, target: &TableModel) -> Result<Vec<ColumnPlan>, WriteError> {
+    source.columns.iter().map(|column| plan_column(source, column, target)).collect()
+}
+
+/// Returns an error for each source column that is missing or incompatible on the target. Columns that are
+/// merely narrower there are not included: see [`narrower_columns`].
+pub fn incompatible_columns(source: &TableModel, target: &TableModel) -> Vec<WriteError> {
+    source.columns.iter().filter_map(|column| plan_column(source, column, target).err()).collect()
+}
+
+/// Returns the columns of which the target can hold some values, but not all.
+pub fn narrower_columns(source: &TableModel, target: &TableModel) -> Vec<Misfit> {
+    let plans = source.columns.iter().filter_map(|column| plan_column(source, column, target).ok());
+    plans.filter_map(|plan| Some(plan.value_check?.misfit.clone())).collect()
+}
+
+impl ColumnPlan {
+    /// Sets the session's UTC offset, for which TIMESTAMP literals are written.
+    pub fn set_offset(&mut self, minutes: i16) {
+        if self.target_kind == TypeKind::Timestamp {
+            self.offset = minutes;
+        }
+    }
+
+    /// Rejects a binlog value that the target cannot store unchanged.
+    pub fn check_value(&self, value: &Value<'_>) -> Result<(), WriteError> {
+        match (value, &self.encoding) {
+            (Value::Bytes(bytes), _) => self.check_characters(bytes)?,
+            (Value::CompressedBytes(bytes), form)
+                if self.not_ascii.is_some() || matches!(form, StringEncoding::Transcoded(..)) =>
+            {
+                self.check_characters(&inflate_column(bytes)?)?
+            }
+            _ => {}
+        }
+        fail_on_misfit(self.value_check.as_ref().and_then(|narrow| narrow.value_misfit(value)))
+    }
+
+    /// Rejects a value from SELECT that the target cannot store unchanged.
+    pub fn check_text(&self, text: Option<&[u8]>) -> Result<(), WriteError> {
+        text.map_or(Ok(()), |text| self.check_characters(text))?;
+        let Some(narrow) = &self.value_check else { return Ok(()) };
+        let number = self.source_kind.is_integer() || self.source_kind == TypeKind::Decimal;
+        fail_on_misfit(narrow.text_misfit(if number { text.map(strip_zerofill) } else { text }))
+    }
+
+    /// Rejects a string that is invalid ASCII or cannot be converted to UTF-8, if the target requires either.
+    fn check_characters(&self, stored: &[u8]) -> Result<(), WriteError> {
+        fail_on_misfit(self.not_ascii.as_deref().filter(|_| !stored.is_ascii()).cloned())?;
+        let StringEncoding::Transcoded(transcoder, misfit) = &self.encoding else { return Ok(()) };
+        fail_on_misfit(transcoder.to_utf8(stored).is_none().then(|| Misfit::clone(misfit)))
+    }
+
+    /// Removes trailing fractional zeros, and midnight for a DATE, if the target column is narrower. Some
+    /// servers warn about truncating them.
+    pub fn trim_insignificant_zeros<'t>(&self, text: &'t [u8]) -> &'t [u8] {
+        use TypeKind::*;
+        let digits = matches!(self.source_kind, Decimal | Time | DateTime | Timestamp);
+        if self.value_check.is_none() || !digits || self.target_kind.is_text() {
+            return text;
+        }
+        let (whole, fraction) = split_at_byte(text, b'.');
+        let text = match trim_trailing_zeros(fraction).len() {
+            0 => whole,
+            digits => &text[..whole.len() + 1 + digits],
+        };
+        let day = text.strip_suffix(b" 00:00:00").filter(|_| self.target_kind == Date);
+        day.unwrap_or(text)
+    }
+}
+
+fn fail_on_misfit(misfit: Option<Misfit>) -> Result<(), WriteError> {
+    misfit.map_or(Ok(()), |misfit| Err(WriteError::DoesNotFit(Box::new(misfit))))
+}
+
+/// Plans how a source column is written to the target column with the same name. Fails if that column is
+/// missing or incompatible.
+fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Result<ColumnPlan, WriteError> {
+    let other = target.column(&column.name).ok_or_else(|| WriteError::NoTargetColumn {
+        table: target.name.quoted(),
+        column: column.name.clone(),
+    })?;
+    let misfit = |kind, reason| Misfit {
+        source_table: source.name.quoted(),
+        column: column.name.clone(),
+        source_type: describe_column_type(column),
+        table: target.name.quoted(),
+        target_column: other.name.clone(),
+        target_type: describe_column_type(other),
+        kind,
+        reason,
+        remedy: None,
+    };
+    let is_ascii = column.ty.kind.is_text() && column.charset.as_deref() == Some("ascii");
+    // MySQL 5.7 and MariaDB store any byte in an ascii column.
+    let not_ascii = (is_ascii && target.validates_ascii && other.charset.as_deref() != Some("latin1")).then(|| {
+        let remedy = format!(
+            "Change column {} of {} on the target to CHARACTER SET latin1, which stores the bytes unchanged, then resume the task.",
+            quote_identifier(&other.name),
+            target.name.quoted()
+        );
+        let reason = "the value has a byte above 0x7F, which is not ASCII and which the target rejects";
+        Arc::new(Misfit { remedy: Some(remedy), ..misfit(MisfitKind::Encoding, reason.to_owned()) })
+    });
+    let needs_utf8 = |charset| target.utf8_only || (target.lacks_gb18030 && charset == "gb18030");
+    let encoding = match column.charset.as_deref().unwrap_or("utf8mb4") {
+        charset if needs_utf8(charset) && column.ty.kind.is_text() && !other.ty.kind.is_binary() => {
+            let reason = format!(
+                "the target requires UTF-8 text, and a value in {charset} cannot be converted exactly; \
+                 convert the source column to utf8mb4"
+            );
+            StringEncoding::Transcoded(
+                Transcoder::for_charset(charset),
+                Arc::new(misfit(MisfitKind::Encoding, reason)),
+            )
+        }
+        _ if target.utf8_only && other.ty.kind == TypeKind::Vector => StringEncoding::VectorText,
+        _ => choose_encoding(column, other),
+    };
+    let (fit, value_check) = match ColumnFit::between(column, other) {
+        Ok(fit) => (fit, None),
+        Err(reason) => {
+            let misfit = misfit(reason.kind, reason.text);
+            let value_check = ValueCheck::for_columns(column, other, misfit.clone());
+            let (fit, value_check) = value_check.ok_or_else(|| WriteError::DoesNotFit(Box::new(misfit)))?;
+            (fit, Some(Arc::new(value_check)))
+        }
+    };
+    // TiDB rounds a DOUBLE(M,D) to the number that is closest to its text.
+    let has_other_rounding =
+        column.ty.kind == TypeKind::Double && (other.ty.decimals.is_none() || target.utf8_only);
+    Ok(ColumnPlan {
+        name: column.name.clone(),
+        quoted: quote_identifier(&other.name).into_bytes(),
+        printed_decimals: if has_other_rounding {
+            column.ty.decimals.map(|digits| digits as usize)
+        } else {
+            None
+        },
+        drops_sign_of_zero: target.utf8_only,
+        source_kind: column.ty.kind,
+        target_kind: other.ty.kind,
+        target_charset: other.charset.clone(),
+        encoding,
+        fit,
+        value_check,
+        labels: MemberLabels::for_column(column, other, target.utf8_only).map(Arc::new),
+        not_ascii,
+        offset: 0,
+        quoted_value: !column.ty.kind.is_text()
+            && has_portable_text(column.ty.kind)
+            && other.ty.kind.is_text(),
+        generated: other.is_generated(),
+        auto_increment: other.auto_increment,
+        omitted_value: OmittedValue::for_column(column, other).for_target(target),
+        on_update_now: other.on_update_now,
+        unreliable: false,
+        respells_numbers: false,
+    })
+}
+
+/// Introducers whose use alone causes a warning on some servers.
+pub(crate) const WARNING_INTRODUCERS: [&str; 5] = ["_ucs2", "_macroman", "_macce", "_dec8", "_hp8"];
+
+/// Returns whether statements must be checked for warnings: a column differs on the target, and a warning can
+/// only mean that a value was changed. With identical columns, the check would only cost time.
+pub(crate) fn needs_warning_check(plans: &[ColumnPlan]) -> bool {
+    let written = || plans.iter().filter(|p| !p.generated);
+    written().any(|p| p.fit != ColumnFit::Same)
+        && !written().any(|p| matches!(&p.encoding, StringEncoding::Introduced(i) if WARNING_INTRODUCERS.contains(&i.as_str())))
+}
+
+/// Chooses how the stored bytes of `source` become literals for `target`.
+fn choose_encoding(source: &Column, target: &Column) -> StringEncoding {
+    let kind = source.ty.kind;
+    match kind {
+        TypeKind::Uuid => return StringEncoding::Uuid,
+        TypeKind::Inet4 => return StringEncoding::Inet4,
+        TypeKind::Inet6 => return StringEncoding::Inet6,
+        TypeKind::Binary => return StringEncoding::Padded(source.ty.length.unwrap_or(1) as usize),
+        _ => {}
+    }
+    // Servers reject a binary string as JSON.
+    if kind == TypeKind::Json || target.ty.kind == TypeKind::Json {
+        let charset = source.charset.as_deref().unwrap_or("utf8mb4");
+        return StringEncoding::Introduced(introducer(charset));
+    }
+    if kind.is_text() {
+        return match (&source.charset, &target.charset) {
+            // ASCII needs no conversion, and bytes above 0x7F would not survive one.
+            (Some(from), Some(to)) if from == "ascii" && to == "latin1" => StringEncoding::Same,
+            (Some(from), Some(to)) if normalise_charset(from) != normalise_charset(to) => {
+                StringEncoding::Introduced(introducer(from))
+            }
+            // An unspecified character set is inherited, and both tables were created from the same
+            // definition.
+            _ => StringEncoding::Same,
+        };
+    }
+    StringEncoding::Binary
+}

@@ -1,0 +1,5 @@
+//! Queries and conditions that find a change's row, or the rows that its unique values collide with.
+
+pub(super) mod coarse_keys;
+pub(super) mod finder;
+pub(super) mod unique_keys;

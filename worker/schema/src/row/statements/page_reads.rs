@@ -1,0 +1,282 @@
+//! Queries that make the target read the pages which row changes will need. Their results have no meaning.
+use super::sorted_rows::{push_all, push_list};
+use crate::{
+    ColumnType, Key, TableModel, TypeKind, quote_identifier,
+    row::{
+        EncodedChange, RowKind, RowWriter, SqlFragments,
+        writer::{cascades::ForeignKeyLink, fragments::has_bit},
+    },
+};
+
+/// One connection reads the pages of a query one after the other, so short queries keep more reads in progress.
+const ROWS_PER_QUERY: usize = 8;
+/// A neighbour needs its own statement, because MySQL skips the index dives only outside a UNION.
+const ROWS_PER_NEIGHBOUR_QUERY: usize = 4;
+const PAGE_BYTES: usize = 16 << 10;
+/// The size of a record's header, and of the shortest usual primary key.
+const ENTRY_OVERHEAD_BYTES: usize = 9;
+/// Each row has its own lookup. For a list of keys and stale statistics, MySQL scans a covering index despite the hint.
+const UNION: &[u8] = b" UNION ALL ";
+/// A parent row can have any number of children.
+const MAX_CHILD_ROWS: usize = 256;
+
+/// A secondary index in which a query can find the entry of one row.
+#[derive(Debug, Clone)]
+struct IndexLookup {
+    /// The table with a hint for the index, under the alias `i`.
+    table: String,
+    /// The source positions of the columns. Those of a non-unique index end with the primary key.
+    columns: Vec<usize>,
+    /// The query for the entries that rows have before their change.
+    current_entries: JoinQuery,
+    /// The least size of each column in an entry. `None` if a range condition cannot scan the index in both directions.
+    least_sizes: Option<Vec<StoredSize>>,
+}
+
+/// A lower bound of the bytes that a value takes in an index.
+#[derive(Debug, Clone, Copy)]
+enum StoredSize {
+    Fixed(usize),
+    /// The size follows from the value's literal.
+    Variable,
+}
+
+impl StoredSize {
+    /// Returns `None` for a type whose literals are not compared in the order of its index.
+    fn of_type(ty: &ColumnType) -> Option<Self> {
+        use TypeKind::*;
+        Some(match ty.kind {
+            TinyInt | SmallInt | Year => Self::Fixed(1),
+            MediumInt | Int | Decimal | Date | DateTime | Timestamp => Self::Fixed(3),
+            BigInt => Self::Fixed(8),
+            Char | Binary => Self::Fixed(ty.length.unwrap_or(1) as usize),
+            VarChar | VarBinary => Self::Variable,
+            _ => return None,
+        })
+    }
+
+    fn bytes(self, literal: &[u8]) -> usize {
+        let quote = literal.iter().position(|byte| *byte == b'\'');
+        match (self, quote) {
+            (Self::Fixed(bytes), _) => bytes,
+            (Self::Variable, Some(quote)) => literal.len().saturating_sub(quote + 2),
+            (Self::Variable, None) => 0,
+        }
+    }
+}
+
+impl IndexLookup {
+    fn is_changed_by(&self, fragments: &SqlFragments, change: &EncodedChange) -> bool {
+        change.kind != RowKind::Update
+            || self.columns.iter().any(|&i| has_bit(fragments.get(change.changed), i))
+    }
+}
+
+/// The text before and after the changed table and its condition.
+#[derive(Debug, Clone)]
+struct JoinQuery {
+    prefix: String,
+    suffix: String,
+}
+
+impl JoinQuery {
+    /// Joins the `own` columns of the changed rows to the `other` columns of `table`, whose alias is `i`.
+    fn new(selected: &str, own: &[String], table: &str, other: &[String]) -> Self {
+        let conditions =
+            Vec::from_iter(own.iter().zip(other).map(|(own, other)| format!("i.{other}=r.{own}")));
+        Self {
+            prefix: format!("SELECT {selected} FROM (SELECT {} FROM ", own.join(",")),
+            suffix: format!(
+                ") r STRAIGHT_JOIN {table} ON {} LIMIT {MAX_CHILD_ROWS}",
+                conditions.join(" AND ")
+            ),
+        }
+    }
+}
+
+/// The pages that a change needs in addition to its row.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PageReads {
+    indexes: Vec<IndexLookup>,
+    children: Vec<JoinQuery>,
+}
+
+impl PageReads {
+    pub fn for_table(source: &TableModel, target: &TableModel) -> Self {
+        let lookup = |key: &Key| {
+            let mut columns = target.full_key_columns(key)?;
+            if !key.unique {
+                let mut primary = target.full_key_columns(target.keys.iter().find(|key| key.primary)?)?;
+                primary.retain(|column| !columns.contains(column));
+                columns.extend(primary);
+            }
+            let names = || columns.iter().map(|&i| target.columns[i].name.as_str());
+            let quoted = Vec::from_iter(names().map(quote_identifier));
+            let table = format!("{} i FORCE INDEX ({})", target.name.quoted(), quote_identifier(&key.name));
+            // With a descending part, ORDER BY would sort half of the index.
+            let is_ascending = |key: &Key| key.parts.iter().all(|part| !part.descending);
+            let is_ordered =
+                is_ascending(key) && target.keys.iter().filter(|key| key.primary).all(is_ascending);
+            let sizes = columns.iter().map(|&i| StoredSize::of_type(&target.columns[i].ty));
+            Some(IndexLookup {
+                least_sizes: if is_ordered { sizes.collect() } else { None },
+                columns: names().map(|name| source.column_index(name)).collect::<Option<_>>()?,
+                current_entries: JoinQuery::new("1", &quoted, &table, &quoted),
+                table,
+            })
+        };
+        let secondary = target.keys.iter().filter(|key| !key.primary && !key.special);
+        Self { indexes: secondary.filter_map(lookup).collect(), children: Vec::new() }
+    }
+
+    /// Adds the rows of those `tables` that refer to `parent`.
+    pub fn add_children(&mut self, parent: &TableModel, tables: &[TableModel]) {
+        for child in tables {
+            // Without a column that no index has, the server would not read the rows.
+            let unindexed = child
+                .columns
+                .iter()
+                .find(|column| !child.keys.iter().any(|key| key.has_column(&column.name)));
+            let selected = unindexed.map_or_else(
+                || "i.*".to_owned(),
+                |column| format!("LENGTH(i.{})", quote_identifier(&column.name)),
+            );
+            let table = format!("{} i", child.name.quoted());
+            let links =
+                child.foreign_keys.iter().filter_map(|key| ForeignKeyLink::from_foreign_key(child, key));
+            for link in links.filter(|link| link.refers_to(&parent.name.quoted())) {
+                self.children.push(JoinQuery::new(&selected, &link.referenced, &table, &link.columns));
+            }
+        }
+    }
+}
+
+impl RowWriter {
+    /// Appends the queries for the changes of one statement. `cascades` means that they run foreign key actions.
+    pub fn push_page_reads(
+        &self,
+        queries: &mut Vec<Vec<u8>>,
+        fragments: &SqlFragments,
+        changes: &[EncodedChange],
+        cascades: bool,
+    ) {
+        let mut changes =
+            Vec::from_iter(changes.iter().filter(|change| !fragments.get(change.key).is_empty()));
+        if self.integer_key().is_some() {
+            // The statement visits its rows in this order.
+            changes.sort_by_key(|change| change.number);
+        }
+        // A cascade needs several pages for each row.
+        for changes in changes.chunks(if cascades { 2 } else { ROWS_PER_QUERY }) {
+            let kind = changes[0].kind;
+            let query_rows = |prefix: &str, suffix: &str| {
+                let mut sql = Vec::new();
+                push_list(&mut sql, UNION, changes, |out, change| {
+                    push_all(out, &[b"(", prefix.as_bytes()]);
+                    self.push_table_with_hint(out);
+                    push_all(out, &[b" WHERE ", fragments.get(change.key), suffix.as_bytes(), b")"]);
+                });
+                sql
+            };
+            queries.push(query_rows("SELECT 1 FROM ", ""));
+            for index in &self.page_reads.indexes {
+                if !changes.iter().any(|change| index.is_changed_by(fragments, change)) {
+                    continue;
+                }
+                if kind != RowKind::Insert {
+                    queries.push(query_rows(&index.current_entries.prefix, &index.current_entries.suffix));
+                }
+                queries.extend(self.new_entries_query(index, fragments, changes));
+            }
+            if cascades {
+                queries.extend(
+                    self.page_reads.children.iter().map(|join| query_rows(&join.prefix, &join.suffix)),
+                );
+            }
+        }
+    }
+
+    /// Appends the queries for both neighbours of the index pages into which the changes insert an entry.
+    pub fn push_neighbour_reads(
+        &self,
+        queries: &mut Vec<Vec<u8>>,
+        fragments: &SqlFragments,
+        changes: &[EncodedChange],
+    ) {
+        for index in &self.page_reads.indexes {
+            let Some(sizes) = &index.least_sizes else { continue };
+            let entries = changes
+                .iter()
+                .filter(|change| index.is_changed_by(fragments, change))
+                .filter_map(|change| self.new_entry(index, fragments, change));
+            let scans = Vec::from_iter(entries.map(|entry| neighbour_scans(&index.table, &entry, sizes)));
+            queries.extend(scans.chunks(ROWS_PER_NEIGHBOUR_QUERY).map(|scans| scans.join(&b';')));
+        }
+    }
+
+    /// Returns the query for the positions at which the changes insert index entries, if they have all values.
+    fn new_entries_query(
+        &self,
+        index: &IndexLookup,
+        fragments: &SqlFragments,
+        changes: &[&EncodedChange],
+    ) -> Option<Vec<u8>> {
+        let mut lookups = Vec::new();
+        for change in changes {
+            let mut sql = format!("SELECT 1 FROM {} WHERE ", index.table).into_bytes();
+            push_comparison(&mut sql, &self.new_entry(index, fragments, change)?, b"=");
+            lookups.push(sql);
+        }
+        Some(lookups.join(UNION))
+    }
+
+    /// Returns the entry that a change writes into an index, if the change has all of its values.
+    fn new_entry<'a>(
+        &'a self,
+        index: &IndexLookup,
+        fragments: &'a SqlFragments,
+        change: &EncodedChange,
+    ) -> Option<Vec<EntryPart<'a>>> {
+        let part = |&column: &usize| {
+            let (_, value) = self.written_columns(fragments, change).find(|(i, _)| *i == column)?;
+            Some(EntryPart { column: &self.columns[column].quoted, value: fragments.get(value) })
+        };
+        index.columns.iter().map(part).collect()
+    }
+}
+
+struct EntryPart<'a> {
+    column: &'a [u8],
+    value: &'a [u8],
+}
+
+/// Appends a condition that compares the last of `parts` with `operator`, and all others for equality.
+fn push_comparison(out: &mut Vec<u8>, parts: &[EntryPart<'_>], operator: &[u8]) {
+    let Some((last, equal)) = parts.split_last() else { return };
+    for part in equal {
+        push_all(out, &[part.column, b"=", part.value, b" AND "]);
+    }
+    push_all(out, &[last.column, operator, last.value]);
+}
+
+/// Returns two statements that each pass as many entries as a page can hold, starting at `entry`.
+fn neighbour_scans(table: &str, entry: &[EntryPart<'_>], sizes: &[StoredSize]) -> Vec<u8> {
+    let entry_bytes: usize = entry.iter().zip(sizes).map(|(part, size)| size.bytes(part.value)).sum();
+    let limit = format!(" LIMIT {},1", PAGE_BYTES / (entry_bytes + ENTRY_OVERHEAD_BYTES));
+    let push_scan = |out: &mut Vec<u8>, operator: &[u8]| {
+        push_all(out, &[b"SELECT 1 FROM ", table.as_bytes(), b" WHERE "]);
+        // The range optimizer does not use an index for a comparison of rows.
+        push_list(out, b" OR ", 1..=entry.len(), |out, parts| {
+            push_comparison(out, &entry[..parts], operator)
+        });
+    };
+    let mut sql = Vec::new();
+    // ORDER BY would cause index dives. They are harmless in the second scan, whose range starts at the first page.
+    push_scan(&mut sql, b">");
+    push_all(&mut sql, &[limit.as_bytes(), b";"]);
+    push_scan(&mut sql, b"<");
+    sql.extend_from_slice(b" ORDER BY ");
+    push_list(&mut sql, b",", entry, |out, part| push_all(out, &[part.column, b" DESC"]));
+    sql.extend_from_slice(limit.as_bytes());
+    sql
+}

@@ -1,0 +1,388 @@
+//! Encodes a row change as SQL fragments.
+
+use dm_binlog::Value;
+
+use super::{
+    fragments::{EncodedChange, RowKind, SqlFragments, is_unchanged, push_bitmap},
+    predicate::{push_exact_condition, push_json_value_condition, push_key_condition},
+    row_writer::RowWriter,
+};
+use crate::{
+    quote::quote_identifier,
+    row::{
+        change::{RowChange, RowImage},
+        columns::{
+            omitted_value::OmittedValue,
+            plan::ColumnPlan,
+            strict_mode::{StrictModeNeeds, is_valid_text},
+        },
+        error::WriteError,
+        values::{json_numbers::is_json_expression, literal::push_value},
+    },
+};
+
+/// How a change is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteMode {
+    Normal,
+    /// The change may have been applied before.
+    Replay,
+    /// Like `Replay`, for a DELETE of whichever row has the identity key.
+    ReplayByKey,
+    /// The columns that the after image omits get the source's defaults, as in an INSERT.
+    ResetOmitted,
+}
+
+impl RowWriter {
+    /// Appends the SQL fragments of a change to `out` and returns their indexes. Fails, leaving `out`
+    /// unchanged, if a value does not fit the target or an image lacks a required column.
+    pub fn encode(
+        &self,
+        out: &mut SqlFragments,
+        change: RowChange<'_, '_>,
+    ) -> Result<EncodedChange, WriteError> {
+        self.encode_with_mode(out, change, WriteMode::Normal)
+    }
+
+    /// Encodes an UPDATE that also resets the columns which its after image omits to their defaults.
+    pub fn encode_resetting_omitted(
+        &self,
+        out: &mut SqlFragments,
+        change: RowChange<'_, '_>,
+    ) -> Result<EncodedChange, WriteError> {
+        self.encode_with_mode(out, change, WriteMode::ResetOmitted)
+    }
+
+    /// Encodes a change in the given mode. On an error, `out` is unchanged.
+    pub(crate) fn encode_with_mode(
+        &self,
+        out: &mut SqlFragments,
+        change: RowChange<'_, '_>,
+        mode: WriteMode,
+    ) -> Result<EncodedChange, WriteError> {
+        let (text, fragments) = (out.text.len(), out.ends.len());
+        let written = match change {
+            RowChange::Insert { after } => self.push_fragments(out, RowKind::Insert, None, Some(after), mode),
+            RowChange::Update { before, after } => {
+                self.push_fragments(out, RowKind::Update, Some(before), Some(after), mode)
+            }
+            RowChange::Delete { before } => {
+                self.push_fragments(out, RowKind::Delete, Some(before), None, mode)
+            }
+        };
+        if written.is_err() {
+            out.truncate(text, fragments);
+        }
+        written
+    }
+
+    /// Appends the conditions, column bitmaps, values and auxiliary statements of a change. On an error,
+    /// `out` may contain some of them.
+    fn push_fragments(
+        &self,
+        out: &mut SqlFragments,
+        kind: RowKind,
+        before: Option<RowImage<'_, '_>>,
+        after: Option<RowImage<'_, '_>>,
+        mode: WriteMode,
+    ) -> Result<EncodedChange, WriteError> {
+        for image in [before, after].into_iter().flatten() {
+            self.check_column_count(image)?;
+        }
+        let is_replay = matches!(mode, WriteMode::Replay | WriteMode::ReplayByKey);
+        let resets = mode == WriteMode::ResetOmitted;
+        let begin = out.text.len();
+        let key = out.next_index();
+        self.push_identity_condition(&mut out.text, before, after)?;
+        // The row may already be deleted, and the target's coarser key could then match another row.
+        if let (true, Some(keys), Some(identity), Some(_)) =
+            (is_replay, &self.coarse_keys, &self.identity, before)
+        {
+            keys.push_source_conditions(&mut out.text, identity, |i, plan| {
+                key_literal(plan, column_value(before, i))
+            });
+        }
+        out.end_fragment();
+        let key_bytes = out.text.len() - begin;
+        let extra_condition = out.next_index();
+        if let Some(before) = before
+            && mode != WriteMode::ReplayByKey
+        {
+            match if is_replay { self.nullable_key_condition(before)? } else { None } {
+                Some(condition) => out.text.extend_from_slice(&condition),
+                None => self.push_full_row_condition(&mut out.text, before)?,
+            }
+        }
+        out.end_fragment();
+        let lookup = out.next_index();
+        // A scan must find every row.
+        let number =
+            if is_replay && self.is_keyless() { None } else { self.push_lookup(out, before, after)? };
+        // An INSERT writes the source's defaults for the columns that its image omits.
+        let filled = |i: usize| {
+            (kind == RowKind::Insert || resets) && self.columns[i].omitted_value != OmittedValue::Generated
+        };
+        let written = |i: usize| {
+            let has_value = column_value(after, i).is_some() || filled(i);
+            after.is_some() && has_value && !self.columns[i].generated
+        };
+        let included = out.next_index();
+        let values_written = push_bitmap(&mut out.text, self.columns.len(), written);
+        out.end_fragment();
+        let changed = out.next_index();
+        // A verified generated column has to be computed from the source's values, also where a filter has skipped an
+        // earlier change of the row.
+        let always = |i: usize| {
+            self.columns[i].unreliable || (self.generated_check.is_some() && !self.key_columns.contains(&i))
+        };
+        let differs = |i: usize| {
+            written(i) && (always(i) || !is_unchanged(column_value(before, i), column_value(after, i)))
+        };
+        let changed_count = push_bitmap(&mut out.text, self.columns.len(), differs);
+        out.end_fragment();
+        let values = out.next_index();
+        let mut needs = StrictModeNeeds::default();
+        for (i, (plan, value)) in self.columns.iter().zip(after.unwrap_or_default()).enumerate() {
+            if !written(i) {
+                continue;
+            }
+            match (value, &plan.omitted_value) {
+                (Some(value), _) => {
+                    plan.check_value(value).map_err(|error| error.with_row_key(out.get(key)))?;
+                    needs += self.strict_mode.needs_of_value(plan, value);
+                    push_value(&mut out.text, plan, value)?;
+                }
+                (None, OmittedValue::Null) => out.text.extend_from_slice(b"NULL"),
+                (None, OmittedValue::Default(text)) => out.text.extend_from_slice(text),
+                (None, OmittedValue::Generated | OmittedValue::Unknown) => {
+                    return Err(self.missing_column_error(i));
+                }
+            }
+            out.end_fragment();
+        }
+        let statements = match (before, &self.coarse_keys) {
+            (Some(before), _) => {
+                self.cascade_statements([out.get(key), out.get(extra_condition)], before, after)?
+            }
+            (None, Some(keys)) if is_replay => {
+                keys.deletions(|i, plan| key_literal(plan, column_value(after, i)))
+            }
+            (None, _) => Vec::new(),
+        };
+        let preparations = (out.next_index(), statements.len());
+        for statement in &statements {
+            out.text.extend_from_slice(statement);
+            out.end_fragment();
+        }
+        let checked = match (&self.generated_check, after) {
+            (Some(check), Some(after)) => check.logged_row(&self.columns, before, after)?,
+            _ => None,
+        };
+        let check = checked.as_ref().map(|_| out.next_index());
+        for fragment in checked.iter().flat_map(|row| [&row.key, &row.values]) {
+            out.text.extend_from_slice(fragment);
+            out.end_fragment();
+        }
+        // A multi-row UPDATE sets values with CASE, which warns differently.
+        let needs_plain_update = kind == RowKind::Update && (resets || needs.has_enum_zeros());
+        // A multi-row UPDATE repeats `WHEN key THEN` for each column, or a checksum and a share of its expression.
+        let selection_bytes =
+            self.key_list.as_ref().map_or(0, |key| key.operand().len() / 2) + key_bytes + 16;
+        let repeated = if kind == RowKind::Update { values_written * selection_bytes } else { 0 };
+        let is_changed = |&i: &usize| !is_unchanged(column_value(before, i), column_value(after, i));
+        Ok(EncodedChange {
+            kind,
+            key,
+            extra_condition,
+            number,
+            lookup,
+            has_expression: kind == RowKind::Update
+                && !self.is_keyless()
+                && (values..values + values_written).any(|value| is_json_expression(out.get(value))),
+            changes_unique_key: kind == RowKind::Update && self.key_columns.iter().any(is_changed),
+            values,
+            included,
+            changed,
+            changed_count,
+            preparations,
+            removals: (0, 0),
+            check,
+            standalone: self.needs_own_statement(kind, before, after)
+                || needs_plain_update
+                || (self.is_keyless() && before.is_some() && number.is_none())
+                || !statements.is_empty(),
+            is_replay,
+            needs,
+            bytes: out.text.len() - begin
+                + repeated
+                + self.auto_datetimes.bytes()
+                + checked.map_or(0, |row| row.bytes())
+                + 32,
+        })
+    }
+
+    /// Appends the fragments by which a statement for many rows finds the changed row, and returns the row's number.
+    fn push_lookup(
+        &self,
+        out: &mut SqlFragments,
+        before: Option<RowImage<'_, '_>>,
+        after: Option<RowImage<'_, '_>>,
+    ) -> Result<Option<i128>, WriteError> {
+        if let Some((scan, before)) = self.scan.as_ref().zip(before) {
+            return Ok(scan.encode(out, &self.columns, before)?.map(i128::from));
+        }
+        // Only the check of generated columns has to find an inserted row.
+        let image = if self.generated_check.is_some() { before.or(after) } else { before };
+        let Some((key, image)) = self.key_list.as_ref().zip(image) else { return Ok(None) };
+        let number = key.encode(&mut out.text, &self.columns, image)?;
+        out.end_fragment();
+        Ok(number)
+    }
+
+    /// Returns the foreign key actions that the worker performs for an UPDATE or DELETE of the row with `conditions`.
+    fn cascade_statements(
+        &self,
+        conditions: [&[u8]; 2],
+        before: RowImage<'_, '_>,
+        after: Option<RowImage<'_, '_>>,
+    ) -> Result<Vec<Vec<u8>>, WriteError> {
+        let Some(cascades) = &self.cascades else { return Ok(Vec::new()) };
+        let conditions: Vec<_> = conditions.into_iter().filter(|condition| !condition.is_empty()).collect();
+        let mut assignments = Vec::new();
+        for (i, plan) in self.columns.iter().enumerate() {
+            if let Some(value) = column_value(after, i).filter(|value| !is_unchanged(before[i], Some(*value)))
+            {
+                let mut literal = Vec::new();
+                push_value(&mut literal, plan, &value)?;
+                assignments.push((quote_identifier(&plan.name.to_lowercase()), literal));
+            }
+        }
+        let (table, condition) = (self.target().quoted(), conditions.join(b" AND ".as_slice()));
+        cascades.statements(&table, &condition, after.map(|_| assignments)).ok_or_else(|| WriteError::Value {
+            table,
+            column: "(foreign keys)".to_owned(),
+            reason:
+                "the foreign key cascades have too many paths to preserve the ON UPDATE CURRENT_TIMESTAMP \
+             columns of the child tables; remove that attribute on the target"
+                    .to_owned(),
+        })
+    }
+
+    /// Returns whether a change could interfere with other rows in a multi-row statement.
+    fn needs_own_statement(
+        &self,
+        kind: RowKind,
+        before: Option<RowImage<'_, '_>>,
+        after: Option<RowImage<'_, '_>>,
+    ) -> bool {
+        // Rows of one INSERT are inserted in their order.
+        if kind == RowKind::Insert {
+            return false;
+        }
+
+        let changes = |i: usize| !is_unchanged(column_value(before, i), column_value(after, i));
+        // A statement for several rows sets only changed columns. A generated column may change with the time zone alone.
+        let recomputes = || {
+            self.needs_offsets() && (0..self.columns.len()).any(|i| self.columns[i].generated && changes(i))
+        };
+        kind == RowKind::Update && (self.identity.iter().flatten().any(|&i| changes(i)) || recomputes())
+    }
+
+    /// Appends the condition on the identity key, from the before image or, for an INSERT, the after image.
+    pub(crate) fn push_identity_condition(
+        &self,
+        out: &mut Vec<u8>,
+        before: Option<RowImage<'_, '_>>,
+        after: Option<RowImage<'_, '_>>,
+    ) -> Result<(), WriteError> {
+        let Some(image) = before.or(after) else { return Ok(()) };
+        for (n, &i) in self.identity.as_deref().unwrap_or_default().iter().enumerate() {
+            let value = match &image[i] {
+                Some(value) => value,
+                // The target generates the key, and an INSERT needs no condition.
+                None if before.is_none() => return Ok(()),
+                None => return Err(self.missing_column_error(i)),
+            };
+            if n > 0 {
+                out.extend_from_slice(b" AND ");
+            }
+            push_key_condition(out, &self.columns[i], value)?;
+        }
+        Ok(())
+    }
+
+    /// Appends exact conditions on the columns that the key does not determine, if the writer matches full
+    /// rows. Generated and unreliable columns are skipped. For a table without a key, the text may end with
+    /// ORDER BY.
+    pub(crate) fn push_full_row_condition(
+        &self,
+        out: &mut Vec<u8>,
+        before: RowImage<'_, '_>,
+    ) -> Result<(), WriteError> {
+        if !self.matches_full_row {
+            return Ok(());
+        }
+        let key = self.identity.as_deref().unwrap_or_default();
+        let (mut and, mut preferred) = (false, Vec::new());
+        for (i, (plan, value)) in self.columns.iter().zip(before).enumerate() {
+            // The key condition matches text only by collation, but other key columns exactly.
+            let is_covered_by_key = key.contains(&i) && !plan.target_kind.is_text();
+            // Servers print a document in different ways, and with a key a change that finds no row does not stop the task.
+            let is_printed_json =
+                !key.is_empty() && plan.target_kind.is_text() && matches!(value, Some(Value::Json(_)));
+            if plan.generated || plan.unreliable || is_covered_by_key || is_printed_json {
+                continue;
+            }
+            let value: &Value<'_> = match value {
+                Some(value) => value,
+                // Without this column, the condition might match another shard's row.
+                None => return Err(self.missing_column_error(i)),
+            };
+            if and {
+                out.extend_from_slice(b" AND ");
+            }
+            and = true;
+            // No index supports the exact comparison of text. Invalid text could make the other comparison fail.
+            if plan.target_kind.is_text()
+                && self.scan.as_ref().is_some_and(|scan| scan.is_indexed(i))
+                && matches!(value, Value::Bytes(text) if is_valid_text(plan, text))
+            {
+                push_key_condition(out, plan, value)?;
+                out.extend_from_slice(b" AND ");
+            }
+            if !push_json_value_condition(out, plan, value)? {
+                push_exact_condition(out, plan, value)?;
+            } else if self.is_keyless() {
+                preferred.extend_from_slice(if preferred.is_empty() {
+                    b" ORDER BY ".as_slice()
+                } else {
+                    b","
+                });
+                push_exact_condition(&mut preferred, plan, value)?;
+                preferred.extend_from_slice(b" DESC");
+            }
+        }
+        for condition in &self.default_conditions {
+            if and {
+                out.extend_from_slice(b" AND ");
+            }
+            and = true;
+            out.extend_from_slice(condition.as_bytes());
+        }
+        // Prefer the row with the same JSON text among rows with equal values.
+        out.extend_from_slice(&preferred);
+        Ok(())
+    }
+}
+
+fn column_value<'v>(image: Option<RowImage<'_, 'v>>, column: usize) -> Option<Value<'v>> {
+    image.and_then(|image| image[column])
+}
+
+/// Returns the SQL literal of a key value, or `None` if it is NULL or missing. A corrupt value fails when the
+/// row itself is written.
+fn key_literal(plan: &ColumnPlan, value: Option<Value<'_>>) -> Option<Vec<u8>> {
+    let (value, mut literal) = (value.filter(|value| !matches!(value, Value::Null))?, Vec::new());
+    push_value(&mut literal, plan, &value).ok()?;
+    Some(literal)
+}
