@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_dial::error_number::ER_QUERY_TIMEOUT;
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{TableModel, TableName, quote_identifier, quote_string};
 use dm_worker_core::{
@@ -39,8 +40,6 @@ const MAX_ARRAY_ELEMENTS: usize = 32;
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// No further column is sampled after this time.
 const SAMPLING_TIME_LIMIT: Duration = Duration::from_secs(10);
-/// MySQL's `ER_QUERY_TIMEOUT`.
-const QUERY_TIMEOUT: u16 = 3024;
 
 /// The results of `JSON_TYPE` that JSON text cannot express.
 const SQL_TYPES: [&str; 8] = ["DECIMAL", "DATE", "DATETIME", "TIMESTAMP", "TIME", "BLOB", "BIT", "OPAQUE"];
@@ -113,7 +112,7 @@ async fn sample_columns(conn: &mut Conn, tables: &[TableName]) -> mysql_async::R
         }
         // An account for incremental tasks needs no SELECT, and a table may be locked.
         let types = match none_if_denied(sample_types(conn, table, column).await) {
-            Err(mysql_async::Error::Server(error)) if error.code == QUERY_TIMEOUT => None,
+            Err(mysql_async::Error::Server(error)) if error.code == ER_QUERY_TIMEOUT => None,
             result => result?,
         };
         match types {

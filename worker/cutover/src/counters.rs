@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
+use dm_dial::error_number::TIDB_INVALID_AUTO_RANDOM;
 use dm_schema::{TableName, quote_string};
 use dm_worker_db::failure::Failure;
 use dm_worker_objects::DdlScript;
@@ -17,8 +18,6 @@ use crate::parallel_ddl::run_in_parallel;
 
 /// Marks the statements of this module in the binlog, so that they are not taken for foreign writes.
 pub const OWN_STATEMENT_COMMENT: &str = "/* raft-dm cutover */";
-/// TiDB's `ErrInvalidAutoRandom`.
-const NOT_AUTO_RANDOM: u16 = 8216;
 const READ_ACTION: &str = "read the AUTO_INCREMENT counters";
 
 /// The old side's values for one server of the new side, by the names on that server.
@@ -92,7 +91,7 @@ impl Counters {
                 )
             };
             let rebases = Vec::from_iter(behind.iter().map(|(table, _)| rebase(table)));
-            let tolerated = [MISSING_TABLE.as_slice(), &[NOT_AUTO_RANDOM]].concat();
+            let tolerated = [MISSING_TABLE.as_slice(), &[TIDB_INVALID_AUTO_RANDOM]].concat();
             new.pool[0].execute_tolerating("discard the AUTO_RANDOM caches", &rebases, &tolerated).await?;
         }
         if new.info.flavor == Flavor::MariaDb {

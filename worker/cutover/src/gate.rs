@@ -6,7 +6,15 @@
 use std::time::Duration;
 
 use dm_binlog::Flavor;
-use dm_dial::{Query as _, query_until_error};
+use dm_dial::{
+    Query as _,
+    error_number::{
+        ER_BAD_DB_ERROR, ER_COLUMNACCESS_DENIED_ERROR, ER_DBACCESS_DENIED_ERROR, ER_NO_SUCH_TABLE,
+        ER_NO_SUCH_THREAD, ER_PROCACCESS_DENIED_ERROR, ER_SPECIFIC_ACCESS_DENIED_ERROR,
+        ER_TABLEACCESS_DENIED_ERROR,
+    },
+    query_until_error,
+};
 use dm_proto::error::Code;
 use dm_schema::quote_identifier;
 use dm_worker_db::{
@@ -28,13 +36,17 @@ const CONNECTIONS: usize = 4;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A statement that waits for a metadata lock blocks all later statements on its table.
 pub const SESSION_SETTINGS: &str = "SET SESSION lock_wait_timeout = 5, wait_timeout = 7200";
-/// MySQL's `ER_NO_SUCH_THREAD`.
-pub const NO_SUCH_THREAD: u16 = 1094;
 
 /// The errors for a table that does not exist.
-pub const MISSING_TABLE: [u16; 2] = [connection::NO_SUCH_TABLE, connection::UNKNOWN_DATABASE];
+pub const MISSING_TABLE: [u16; 2] = [ER_NO_SUCH_TABLE, ER_BAD_DB_ERROR];
 /// The errors for a missing privilege: on a database, a table, a column, the server or a routine.
-pub const ACCESS_DENIED: [u16; 5] = [1044, 1142, 1143, 1227, 1370];
+pub const ACCESS_DENIED: [u16; 5] = [
+    ER_DBACCESS_DENIED_ERROR,
+    ER_TABLEACCESS_DENIED_ERROR,
+    ER_COLUMNACCESS_DENIED_ERROR,
+    ER_SPECIFIC_ACCESS_DENIED_ERROR,
+    ER_PROCACCESS_DENIED_ERROR,
+];
 
 /// Returns the statement that must precede DDL, because `replicate-do-db` on a replica goes by the default database.
 pub fn use_sql(schema: &str) -> String {
@@ -175,7 +187,7 @@ impl Link {
         let action = "take over from the previous coordinator";
         let holders = self.rows::<Option<u64>>(action, format!("SELECT IS_USED_LOCK('{name}')")).await?;
         let kills: Vec<String> = holders.into_iter().flatten().map(|id| format!("KILL {id}")).collect();
-        self.execute_tolerating(action, &kills, &[NO_SUCH_THREAD]).await?;
+        self.execute_tolerating(action, &kills, &[ER_NO_SUCH_THREAD]).await?;
         match self.rows::<Option<u8>>(action, format!("SELECT GET_LOCK('{name}', 5)")).await?.as_slice() {
             [Some(1)] => Ok(()),
             _ => Err(self.failure(action, format!("another connection holds the user lock {name}"))),

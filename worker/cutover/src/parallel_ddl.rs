@@ -1,12 +1,12 @@
 //! Spreads DDL over a gate's connections, because it mostly waits for the disk and the network.
 
+use dm_dial::error_number::ER_LOCK_DEADLOCK;
 use dm_worker_db::failure::Failure;
 use dm_worker_objects::{DdlScript, run_scripts};
 use futures::future::try_join_all;
 
 use super::gate::{Gate, Link};
 
-const DEADLOCK: u16 = 1213;
 /// On its own, a statement can deadlock only with other clients.
 const SERIAL_ATTEMPTS: usize = 3;
 /// The scripts that share one timeout.
@@ -68,7 +68,7 @@ async fn run_share(
         share.drain(..outcomes.len());
         match failed.flatten() {
             None => {}
-            Some(error) if retries && error.code == DEADLOCK => break,
+            Some(error) if retries && error.code == ER_LOCK_DEADLOCK => break,
             Some(error) => return Err(link.rejection(&share[0].0, error)),
         }
     }

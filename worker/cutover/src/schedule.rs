@@ -1,6 +1,7 @@
 //! When the events of a server have run, and when they fall due.
 use std::{collections::BTreeMap, time::Duration};
 
+use dm_dial::error_number::ER_EVENTS_DB_ERROR;
 use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 use dm_worker_objects::accounts::Account;
@@ -13,8 +14,6 @@ const SCHEDULES_SQL: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, STATUS = 
     IFNULL(TIMESTAMPDIFF(MICROSECOND, IFNULL(STARTS, EXECUTE_AT), here), 0), IFNULL(TIMESTAMPDIFF(MONTH, STARTS, here), 0), \
     IFNULL(TIMESTAMPDIFF(MICROSECOND, here, STARTS + INTERVAL TIMESTAMPDIFF(MONTH, STARTS, here) + 1 MONTH), 0) \
     FROM (SELECT *, CONVERT_TZ(UTC_TIMESTAMP(6), '+00:00', TIME_ZONE) here FROM information_schema.EVENTS) e";
-/// MySQL's `ER_EVENTS_DB_ERROR`, from a server that runs without events.
-const EVENTS_DISABLED: u16 = 1577;
 const MICROS_PER_SECOND: u64 = 1_000_000;
 
 /// The interval of a recurring event.
@@ -62,8 +61,9 @@ impl Schedule {
     /// Reads the schedules of all visible events.
     pub async fn read_all(link: &Link) -> Result<BTreeMap<TableName, Self>, Failure> {
         type Columns = (String, String, String, bool, bool, String, String, i64, i64, i64);
-        let rows: Vec<Columns> =
-            link.rows_unless("read the schedules of the events", SCHEDULES_SQL, &[EVENTS_DISABLED]).await?;
+        let rows: Vec<Columns> = link
+            .rows_unless("read the schedules of the events", SCHEDULES_SQL, &[ER_EVENTS_DB_ERROR])
+            .await?;
         let mut schedules = BTreeMap::new();
         for (
             schema,

@@ -1,21 +1,22 @@
 //! Ends the sessions and transactions that can still write after their accounts are locked.
 use std::{collections::BTreeSet, time::Duration};
 
+use dm_dial::error_number::{
+    ER_KILL_DENIED_ERROR, ER_LOCK_DEADLOCK, ER_LOCK_WAIT_TIMEOUT, ER_NO_SUCH_THREAD,
+};
 use dm_schema::TableName;
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 use dm_worker_objects::EventState;
 use mysql_async::Row;
 use tokio::time::{Instant, sleep};
 
-use super::gate::{ACCESS_DENIED, Link, NO_SUCH_THREAD, SESSION_SETTINGS};
+use super::gate::{ACCESS_DENIED, Link, SESSION_SETTINGS};
 
 /// How long a stored program, a login or a prepared XA transaction may take to complete.
 pub const GRACE: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A lock wait timeout and a deadlock.
-pub const LOCK_CONFLICTS: [u16; 2] = [1205, 1213];
-/// MySQL's `ER_KILL_DENIED_ERROR`.
-const KILL_DENIED: u16 = 1095;
+pub const LOCK_CONFLICTS: [u16; 2] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK];
 /// How long a running event may take to complete before the pause begins.
 const EVENT_GRACE: Duration = Duration::from_secs(2);
 
@@ -87,7 +88,7 @@ impl WriterSessions {
                 .filter(|session| killed.insert(session.id))
                 .map(|session| self.kill_sql(session.id))
                 .collect();
-            link.execute_tolerating("close the writers' connections", &kills, &[NO_SUCH_THREAD]).await?;
+            link.execute_tolerating("close the writers' connections", &kills, &[ER_NO_SUCH_THREAD]).await?;
             sleep(POLL_INTERVAL.max(started.elapsed() / 10)).await;
             // A later login cannot be a writer's, but an earlier one may have returned from a hidden routine.
             let watched: BTreeSet<u64> = remaining.iter().map(|session| session.id).collect();
@@ -111,7 +112,7 @@ impl WriterSessions {
         );
         let blockers: Vec<u64> = link.rows_unless(action, sql, &ACCESS_DENIED).await?;
         let kills = Vec::from_iter(blockers.into_iter().map(|id| self.kill_sql(id)));
-        link.execute_tolerating(action, &kills, &[NO_SUCH_THREAD, KILL_DENIED]).await.map(drop)
+        link.execute_tolerating(action, &kills, &[ER_NO_SUCH_THREAD, ER_KILL_DENIED_ERROR]).await.map(drop)
     }
 
     fn is_writer(&self, session: &Session) -> bool {

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use dm_dial::error_number::{ER_QUERY_INTERRUPTED, ER_TRG_ALREADY_EXISTS};
 use dm_schema::{TableName, quote_string};
 use dm_worker_db::{catalog::OWN_OBJECT_PREFIX, failure::Failure};
 use dm_worker_objects::LEAVE_DATABASE_SQL;
@@ -22,9 +23,6 @@ use super::{
 };
 
 const ACTION: &str = "change the write barrier";
-const QUERY_INTERRUPTED: u16 = 1317;
-/// An interrupted CREATE TRIGGER may have succeeded.
-const TRIGGER_EXISTS: u16 = 1359;
 const STATEMENTS_PER_REQUEST: usize = 48;
 /// A pass that waits stops after this many busy tables, because each has delayed the application by a second.
 const MAX_BUSY_TABLES: usize = 8;
@@ -163,9 +161,10 @@ impl TriggerWork {
             let (done, error) = execute(gate, batch, waiting).await?;
             rest = &rest[done..];
             let Some((error, (table, _))) = error.zip(rest.first()) else { continue };
-            if error.code == TRIGGER_EXISTS || MISSING_TABLE.contains(&error.code) {
+            // An interrupted CREATE TRIGGER may have succeeded.
+            if error.code == ER_TRG_ALREADY_EXISTS || MISSING_TABLE.contains(&error.code) {
                 rest = &rest[1..];
-            } else if error.code == QUERY_INTERRUPTED || LOCK_CONFLICTS.contains(&error.code) {
+            } else if error.code == ER_QUERY_INTERRUPTED || LOCK_CONFLICTS.contains(&error.code) {
                 let (busy, later) = rest.split_at(rest.partition_point(|(other, _)| other == table));
                 busy.iter().for_each(|(table, sql)| self.add(table, sql.clone()));
                 rest = later;

@@ -2,6 +2,7 @@
 //! to it.
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_dial::error_number::{ER_BAD_DB_ERROR, ER_BAD_FIELD_ERROR};
 use dm_schema::{TableName, quote_identifier, quote_string};
 use dm_target::MetaTable;
 use dm_worker_core::checkpoint::lookalikes::read_lookalikes;
@@ -19,8 +20,6 @@ use super::{
 };
 use crate::parallel_ddl::{run_in_order, run_in_parallel};
 
-/// MySQL's `ER_BAD_FIELD_ERROR`.
-const UNKNOWN_COLUMN: u16 = 1054;
 const SAVED_PER_REQUEST: usize = 16;
 
 /// Creates and verifies triggers, those of different tables concurrently. A table's triggers fire in the order of their creation.
@@ -56,8 +55,7 @@ pub async fn drop_triggers(link: &Link, names: Vec<TableName>) -> Result<(), Fai
             DdlScript::new(&name.schema, [format!("DROP TRIGGER IF EXISTS {name}")]),
         )
     };
-    run_in_order(link, names.into_iter().map(script).collect(), &[dm_worker_db::connection::UNKNOWN_DATABASE])
-        .await
+    run_in_order(link, names.into_iter().map(script).collect(), &[ER_BAD_DB_ERROR]).await
 }
 
 pub fn qualified_name(trigger: &Trigger) -> TableName {
@@ -179,7 +177,7 @@ impl<'a> SavedTriggers<'a> {
                 Box::pin(async move {
                     match trigger.create(conn).await {
                         Err(Error::Server(e))
-                            if is_missing_object_code(e.code) || e.code == UNKNOWN_COLUMN =>
+                            if is_missing_object_code(e.code) || e.code == ER_BAD_FIELD_ERROR =>
                         {
                             Ok(false)
                         }

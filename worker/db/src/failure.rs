@@ -1,7 +1,16 @@
 //! The worker's error type: an error in DM's form, together with a retry policy.
 use std::fmt;
 
-use dm_dial::{ServerErrorClass, classify_server_error, is_unclassified_error};
+use dm_dial::{
+    ServerErrorClass, classify_server_error,
+    error_number::{
+        ER_ACCESS_DENIED_ERROR, ER_BAD_DB_ERROR, ER_COLUMNACCESS_DENIED_ERROR, ER_DBACCESS_DENIED_ERROR,
+        ER_HOST_NOT_PRIVILEGED, ER_NO_SUCH_TABLE, ER_PARSE_ERROR, ER_SECURE_TRANSPORT_REQUIRED,
+        ER_SPECIFIC_ACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR, ER_UNKNOWN_SYSTEM_VARIABLE,
+        ER_WRONG_VALUE_FOR_VAR,
+    },
+    is_unclassified_error,
+};
 use dm_proto::{
     error::{Code, Error, Scope, Verdict},
     pb::MissingGrant,
@@ -330,39 +339,47 @@ pub fn format_mysql_error(error: &mysql_async::Error) -> String {
 /// client certificate with the same error as a wrong password.
 pub fn login_workaround(code: u16) -> Option<&'static str> {
     match code {
-        1045 => Some(
+        ER_ACCESS_DENIED_ERROR => Some(
             "Check the user name and the password. If the server requires TLS or the account has REQUIRE \
              SSL, add a `security` block. If the account has REQUIRE X509, ISSUER or SUBJECT, also set \
              `ssl-cert` and `ssl-key` in that block.",
         ),
-        HOST_NOT_ALLOWED => {
+        ER_HOST_NOT_PRIVILEGED => {
             Some("Create the account for the host that the error names, with the same privileges.")
         }
-        SECURE_TRANSPORT_REQUIRED => Some("The server requires TLS. Add a `security` block with `ssl-ca`."),
+        ER_SECURE_TRANSPORT_REQUIRED => {
+            Some("The server requires TLS. Add a `security` block with `ssl-ca`.")
+        }
         _ => None,
     }
 }
 
-/// MySQL's error for a client whose host matches no account.
-pub const HOST_NOT_ALLOWED: u16 = 1130;
-
-/// MySQL's error for a plaintext connection under `require_secure_transport`. MariaDB returns 1045 instead.
-pub const SECURE_TRANSPORT_REQUIRED: u16 = 3159;
-
 /// MySQL's errors for a missing privilege on a database, a table, a column or the server.
-pub const PRIVILEGE_ERRORS: [u16; 4] = [1044, 1142, 1143, 1227];
+pub const PRIVILEGE_ERRORS: [u16; 4] = [
+    ER_DBACCESS_DENIED_ERROR,
+    ER_TABLEACCESS_DENIED_ERROR,
+    ER_COLUMNACCESS_DENIED_ERROR,
+    ER_SPECIFIC_ACCESS_DENIED_ERROR,
+];
 
 /// Converts a driver error into a failure, and chooses the error code and the retry policy. `message` says
 /// what failed, and `scope` on which server.
 pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<String>) -> Failure {
     let (code, next) = match error {
         mysql_async::Error::Server(e) => match e.code {
-            1044 | 1045 | HOST_NOT_ALLOWED | SECURE_TRANSPORT_REQUIRED => {
-                (Code::DatabaseOpen, RetryPolicy::Manual)
-            }
+            ER_DBACCESS_DENIED_ERROR
+            | ER_ACCESS_DENIED_ERROR
+            | ER_HOST_NOT_PRIVILEGED
+            | ER_SECURE_TRANSPORT_REQUIRED => (Code::DatabaseOpen, RetryPolicy::Manual),
             // A retry cannot fix a missing database or table, a syntax error, a missing privilege or an
             // invalid variable.
-            1049 | 1064 | 1142 | 1146 | 1193 | 1227 | 1231 => (Code::DatabaseQuery, RetryPolicy::Manual),
+            ER_BAD_DB_ERROR
+            | ER_PARSE_ERROR
+            | ER_TABLEACCESS_DENIED_ERROR
+            | ER_NO_SUCH_TABLE
+            | ER_UNKNOWN_SYSTEM_VARIABLE
+            | ER_SPECIFIC_ACCESS_DENIED_ERROR
+            | ER_WRONG_VALUE_FOR_VAR => (Code::DatabaseQuery, RetryPolicy::Manual),
             code if classify_server_error(code, &error.to_string()) != ServerErrorClass::Permanent => {
                 (Code::DatabaseQuery, RetryPolicy::Unreachable)
             }

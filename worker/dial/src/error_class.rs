@@ -1,4 +1,8 @@
 //! Classifies server error numbers. One table covers MySQL, MariaDB and TiDB, as sources and as targets.
+use crate::error_number::{
+    ER_GET_ERRMSG, ER_INTERNAL_ERROR, ER_QUERY_TIMEOUT, ER_UNKNOWN_ERROR, MARIADB_STATEMENT_TIMEOUT,
+    TIDB_QUERY_MEMORY_EXCEEDED, TIDB_TRANSACTION_TOO_LARGE,
+};
 
 /// What a server error implies: whether the statement took effect, and whether a retry can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,19 +82,17 @@ const ERROR_CLASSES: &[(ServerErrorClass, &[u16])] = &[
     ),
 ];
 
-/// `ER_UNKNOWN_ERROR`, which TiDB returns for errors that have no number of their own.
-const UNKNOWN_ERROR: u16 = 1105;
-
 /// Returns whether TiDB rejected a transaction because of its size or memory use. The transaction had no
 /// effect, and smaller transactions may succeed.
 pub fn is_transaction_too_large(code: u16, message: &str) -> bool {
-    matches!(code, 8004 | 8175) || (code == UNKNOWN_ERROR && message.contains("Out Of Memory Quota"))
+    matches!(code, TIDB_TRANSACTION_TOO_LARGE | TIDB_QUERY_MEMORY_EXCEEDED)
+        || (code == ER_UNKNOWN_ERROR && message.contains("Out Of Memory Quota"))
 }
 
 /// Classifies a server error by its number. The server's `message` is used only for TiDB's generic error
 /// 1105.
 pub fn classify_server_error(code: u16, message: &str) -> ServerErrorClass {
-    if code == UNKNOWN_ERROR && message.contains("Information schema is") {
+    if code == ER_UNKNOWN_ERROR && message.contains("Information schema is") {
         return ServerErrorClass::Conflict;
     }
     ERROR_CLASSES
@@ -102,8 +104,8 @@ pub fn classify_server_error(code: u16, message: &str) -> ServerErrorClass {
 /// Returns whether an error says neither what has caused it nor whether the statement took effect. TiDB returns such
 /// errors while its cluster changes a leader, and also for some statements that it will never accept.
 pub fn is_unclassified_error(code: u16, message: &str) -> bool {
-    // 1296 is GET_ERRMSG, 1815 is INTERNAL_ERROR, and from 9000 follow TiDB's storage, proxies and managed services.
-    matches!(code, UNKNOWN_ERROR | 1296 | 1815 | 9000..)
+    // The numbers from 9000 belong to TiDB's storage, proxies and managed services.
+    matches!(code, ER_UNKNOWN_ERROR | ER_GET_ERRMSG | ER_INTERNAL_ERROR | 9000..)
         && classify_server_error(code, message) == ServerErrorClass::Permanent
         && !is_transaction_too_large(code, message)
 }
@@ -111,7 +113,7 @@ pub fn is_unclassified_error(code: u16, message: &str) -> bool {
 /// Returns whether a statement exceeded `max_statement_time` or `max_execution_time`. The statement had no
 /// effect, and may be as slow on every retry.
 pub fn is_statement_timeout(code: u16) -> bool {
-    matches!(code, 1969 | 3024)
+    matches!(code, MARIADB_STATEMENT_TIMEOUT | ER_QUERY_TIMEOUT)
 }
 
 #[cfg(test)]

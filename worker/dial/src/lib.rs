@@ -5,6 +5,7 @@
 
 mod error;
 mod error_class;
+pub mod error_number;
 mod forward;
 mod multi_statement;
 mod packet;

@@ -12,13 +12,12 @@ use tokio::net::{TcpStream, UnixListener, UnixStream};
 
 use crate::{
     DialError, Tls,
+    error_number::{ER_ACCESS_DENIED_ERROR, ER_UNKNOWN_ERROR},
     forward::forward_until_closed,
     packet::{answer, read_packet, send_packet},
     prepare_ssl_request, sha256, signature, upgrade_to_tls,
 };
 
-const ACCESS_DENIED: u16 = 1045;
-const UNKNOWN_ERROR: u16 = 1105;
 /// The largest `max_allowed_packet` of any server. Each server still enforces its own limit.
 const MAX_ALLOWED_PACKET: usize = 1 << 30;
 
@@ -31,7 +30,7 @@ const MAX_ALLOWED_PACKET: usize = 1 << 30;
 pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, Error> {
     match log_in(opts.into(), tls).await {
         // TiProxy answers a login with this code while it has no TiDB server. Callers wait for it as for a closed port.
-        Err(Error::Server(refusal)) if refusal.code == UNKNOWN_ERROR => {
+        Err(Error::Server(refusal)) if refusal.code == ER_UNKNOWN_ERROR => {
             Err(io::Error::new(io::ErrorKind::ConnectionRefused, refusal).into())
         }
         connected => connected,
@@ -62,7 +61,7 @@ fn log_in(opts: Opts, tls: Option<&Tls>) -> BoxFuture<'_, Result<Conn, Error>> {
                 }
                 // The driver may have truncated the nonce (see `signature`). If the retry fails too, return the
                 // original error.
-                Err(Error::Server(refusal)) if refusal.code == ACCESS_DENIED => {
+                Err(Error::Server(refusal)) if refusal.code == ER_ACCESS_DENIED_ERROR => {
                     connect_through_proxy(opts, None).await.map_err(|_| Error::Server(refusal))
                 }
                 connected => connected,

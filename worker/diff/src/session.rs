@@ -1,7 +1,7 @@
 //! The connections on which a diff reads.
 use std::{ops::Range, time::Duration};
 
-use dm_dial::Query as _;
+use dm_dial::{Query as _, error_number::ER_LOCK_WAIT_TIMEOUT};
 use dm_proto::{
     config::Endpoint,
     error::{Code, Scope},
@@ -26,8 +26,6 @@ const BATCH_ROWS: u64 = 500;
 const BATCH_BYTES: u64 = 1 << 20;
 /// The size of the queries in one request, below any usual `max_allowed_packet`.
 const MAX_REQUEST_BYTES: usize = 1 << 20;
-/// MySQL's `ER_LOCK_WAIT_TIMEOUT`.
-const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// The values of a selected row, as the server sent them.
 pub type Values = Vec<Option<Vec<u8>>>;
@@ -97,7 +95,7 @@ impl Server {
         let mut session = self.session().await?;
         let replies = self.receive(dm_dial::query_until_error(session.begin_use()?, &statements)).await?;
         match replies.into_iter().find_map(Result::err) {
-            Some(error) if error.code == LOCK_WAIT_TIMEOUT => return Ok(true),
+            Some(error) if error.code == ER_LOCK_WAIT_TIMEOUT => return Ok(true),
             Some(error) => return Err(self.classify(&error.into())),
             None => session.end_use(),
         }
@@ -122,7 +120,7 @@ impl Server {
         let failure = from_mysql(error, self.scope, format!("cannot read from {}", self.description));
         match error {
             mysql_async::Error::Server(e)
-                if e.code == LOCK_WAIT_TIMEOUT || failure.retry_policy != RetryPolicy::Unreachable =>
+                if e.code == ER_LOCK_WAIT_TIMEOUT || failure.retry_policy != RetryPolicy::Unreachable =>
             {
                 Interruption::Rejected(format!(
                     "the {} returned {}",

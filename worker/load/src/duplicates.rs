@@ -1,4 +1,5 @@
 //! Implements `on-duplicate-logical: ignore`, and the advice for a duplicate key.
+use dm_dial::error_number::ER_DUP_ENTRY;
 use dm_proto::{config::OnDuplicate, error::SHARD_KEY_ADVICE};
 use dm_schema::TableName;
 use dm_target::TargetError;
@@ -10,8 +11,6 @@ use dm_worker_core::{
 use dm_worker_db::failure::Failure;
 use tracing::warn;
 
-/// MySQL's `ER_DUP_ENTRY`.
-const DUPLICATE_KEY: u16 = 1062;
 const KEPT_ROWS_REASON: &str =
     "`on-duplicate-logical: ignore` kept any target row that had the key of a source row";
 
@@ -40,7 +39,7 @@ pub fn with_duplicate_advice(
     failure: Failure,
     error: Option<&TargetError>,
 ) -> Failure {
-    if !matches!(error, Some(TargetError::Sql { code: DUPLICATE_KEY, .. })) {
+    if !matches!(error, Some(TargetError::Sql { code: ER_DUP_ENTRY, .. })) {
         return failure;
     }
     if may_merge_tables(context) && context.subtask.loader.on_duplicate == OnDuplicate::Error {

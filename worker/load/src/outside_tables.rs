@@ -2,6 +2,7 @@
 //!
 //! Such a table keeps its rows and keeps replicating. A task that heals rebuilds it if a count shows that it has no rows of
 //! another client.
+use dm_dial::error_number::ER_NO_REFERENCED_ROW_2;
 use dm_proto::error::{Code, shell_word};
 use dm_schema::TableName;
 use dm_table_state::{Consent, action::DropTable};
@@ -19,9 +20,6 @@ use dm_worker_db::{
 use tracing::warn;
 
 use crate::attempt::Load;
-
-/// MySQL's `ER_NO_REFERENCED_ROW_2`.
-const NO_REFERENCED_ROW: u16 = 1452;
 
 impl Load<'_> {
     /// Returns the failure that has healing rebuild those source `tables` that it may. Healing marks a table that it
@@ -56,7 +54,7 @@ impl Load<'_> {
     /// Adds the remedy to the failure of a row change that the target has rejected because its parent is not copied yet.
     pub async fn explain_missing_parent(&self, failure: Failure) -> Failure {
         let lacks_parent =
-            matches!(self.attachment.failure(), Some(TargetError::Sql { code: NO_REFERENCED_ROW, .. }));
+            matches!(self.attachment.failure(), Some(TargetError::Sql { code: ER_NO_REFERENCED_ROW_2, .. }));
         if !lacks_parent
             || failure.retry_policy != RetryPolicy::Manual
             || self.lacking_parents.lock().is_empty()

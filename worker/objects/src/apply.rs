@@ -1,7 +1,7 @@
 //! Creates, replaces and drops objects on the target.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_dial::Query as _;
+use dm_dial::{Query as _, error_number::ER_WRONG_OBJECT};
 use dm_proto::{
     config::{ObjectGroup, SourceConfig, SubtaskConfig},
     error::Scope,
@@ -286,8 +286,6 @@ impl<'a> ObjectWriter<'a> {
 
 /// Drops an object unless it or its database is already gone.
 pub async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Result<()> {
-    /// A table has taken the name of the view.
-    const WRONG_OBJECT: u16 = 1347;
     let is_package = matches!(key.kind, ObjectKind::Package | ObjectKind::PackageBody);
     if is_package {
         target.query_drop("SET sql_mode = 'ORACLE'").await?;
@@ -300,7 +298,8 @@ pub async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Res
         target.query_drop("SET sql_mode = ''").await?;
     }
     match dropped {
-        Err(Error::Server(e)) if e.code == WRONG_OBJECT => Ok(()),
+        // A table has taken the name of the view.
+        Err(Error::Server(e)) if e.code == ER_WRONG_OBJECT => Ok(()),
         dropped => dropped.map(|_| info!(object = %key, "dropped an object on the target")),
     }
 }

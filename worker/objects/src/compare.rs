@@ -1,6 +1,7 @@
 //! Compares the objects of the source and the target, without changing either.
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_dial::error_number::ER_NOT_SUPPORTED_YET;
 use dm_proto::{
     config::{ObjectGroup, SubtaskConfig},
     error::Scope,
@@ -16,7 +17,7 @@ use super::{
     definers::{TargetAccounts, map_definer},
     definition::{Definition, ObjectKey, ObjectKind},
     privileges::{check_creation, hidden_on_source, unreadable},
-    problem::{NOT_SUPPORTED, Rejection, occupied, untranslatable},
+    problem::{Rejection, occupied, untranslatable},
     read::{ListedObject, ShownDefinition, list_objects, show_definitions},
     records::{Record, read_opposite_records, read_records},
     routes::{Routes, names_object},
@@ -418,7 +419,7 @@ impl Comparer<'_> {
             source_hash: original.fingerprint(),
             wanted_hash: String::new(),
             target_hash: String::new(),
-            rejection: Some(Rejection { code: NOT_SUPPORTED, message: reason.to_owned() }),
+            rejection: Some(Rejection { code: ER_NOT_SUPPORTED_YET, message: reason.to_owned() }),
         })
     }
 

@@ -1,6 +1,7 @@
 //! Enables and disables events without changing them otherwise.
 use std::collections::BTreeSet;
 
+use dm_dial::error_number::ER_EVENTS_DB_ERROR;
 use dm_schema::TableName;
 use dm_worker_db::connection::BatchQuery;
 use mysql_async::{Conn, Error, Result};
@@ -8,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     definition::{StoredName, definer_sql},
-    read::EVENTS_DISABLED,
     routes::mentions_database,
     settings::Settings,
 };
@@ -64,7 +64,7 @@ impl EventState {
 pub async fn read_event_states(conn: &mut Conn, schemas: &BTreeSet<String>) -> Result<Vec<EventState>> {
     type Columns = (String, String, String, String, String, String, Option<Vec<u8>>);
     let rows: Vec<Columns> = match conn.query_rows(EVENTS_SQL.to_owned()).await {
-        Err(Error::Server(e)) if e.code == EVENTS_DISABLED => Vec::new(),
+        Err(Error::Server(e)) if e.code == ER_EVENTS_DB_ERROR => Vec::new(),
         rows => rows?,
     };
     let mut events = Vec::new();

@@ -2,11 +2,12 @@
 //! without its clause has another effect.
 //!
 //! Bodies are not compared, because each server prints them in its own way.
+use dm_dial::error_number::ER_NOT_SUPPORTED_YET;
 use mysql_async::{Conn, Result};
 
 use super::{
     definition::Definition,
-    problem::{NOT_SUPPORTED, Rejection},
+    problem::Rejection,
     read::{ListedObject, show_definitions},
 };
 
@@ -33,7 +34,10 @@ pub fn compare_headers(wanted: &Definition, stored: &Definition) -> Option<Rejec
     if unquoted(&wanted) == unquoted(&stored) {
         return None;
     }
-    Some(Rejection { code: NOT_SUPPORTED, message: format!("the server stores '{wanted}' as '{stored}'") })
+    Some(Rejection {
+        code: ER_NOT_SUPPORTED_YET,
+        message: format!("the server stores '{wanted}' as '{stored}'"),
+    })
 }
 
 /// Reads back objects that were just created, and returns a rejection for each whose header has changed. Plain headers

@@ -1,6 +1,9 @@
 //! The privileges and accounts that reading and creating objects needs.
 use std::collections::BTreeSet;
 
+use dm_dial::error_number::{
+    ER_COLUMNACCESS_DENIED_ERROR, ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR,
+};
 use dm_proto::{
     config::{ObjectGroup, SubtaskConfig},
     error::Scope,
@@ -20,7 +23,8 @@ use super::{
 };
 
 /// The errors for a table or a column that the account may not read.
-pub const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];
+pub const ACCESS_DENIED: [u16; 3] =
+    [ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR, ER_COLUMNACCESS_DENIED_ERROR];
 
 /// Returns the statement that lets the account read the definitions of a group.
 fn read_grant(server: &ServerInfo, group: ObjectGroup, schema: &str) -> String {

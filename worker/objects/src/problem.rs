@@ -1,5 +1,13 @@
 //! Describes why an object is not migrated. A problem is a line of the cutover's checklist.
-use dm_dial::{ServerErrorClass, classify_server_error};
+use dm_dial::{
+    ServerErrorClass, classify_server_error,
+    error_number::{
+        ER_ACCESS_DENIED_ERROR, ER_BINLOG_CREATE_ROUTINE_NEED_SUPER, ER_BINLOG_UNSAFE_ROUTINE,
+        ER_COLUMNACCESS_DENIED_ERROR, ER_DBACCESS_DENIED_ERROR, ER_LOCK_WAIT_TIMEOUT,
+        ER_PROCACCESS_DENIED_ERROR, ER_SPECIFIC_ACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR,
+        ER_UNKNOWN_TIME_ZONE,
+    },
+};
 use dm_proto::error::{Code, Scope, shell_word};
 use dm_worker_db::{
     failure::{Failure, server_role},
@@ -18,11 +26,16 @@ pub const IGNORE_ADVICE: &str = "add `other_objects` to the task's `ignore-check
 /// A syntax error quotes the body from here on, and a body may hold secrets.
 const SYNTAX_ERROR_EXCERPT: &str = " near '";
 /// The errors for a missing privilege.
-const DENIED: [u16; 6] = [1044, 1045, 1142, 1143, 1227, 1370];
+const DENIED: [u16; 6] = [
+    ER_DBACCESS_DENIED_ERROR,
+    ER_ACCESS_DENIED_ERROR,
+    ER_TABLEACCESS_DENIED_ERROR,
+    ER_COLUMNACCESS_DENIED_ERROR,
+    ER_SPECIFIC_ACCESS_DENIED_ERROR,
+    ER_PROCACCESS_DENIED_ERROR,
+];
 /// The errors that `log_bin_trust_function_creators` prevents.
-pub const UNTRUSTED_CREATOR: [u16; 2] = [1418, 1419];
-/// MySQL's `ER_NOT_SUPPORTED_YET`, under which a record stores that an object has no translation, or has lost a clause.
-pub const NOT_SUPPORTED: u16 = 1235;
+pub const UNTRUSTED_CREATOR: [u16; 2] = [ER_BINLOG_UNSAFE_ROUTINE, ER_BINLOG_CREATE_ROUTINE_NEED_SUPER];
 const MAX_MESSAGE_CHARS: usize = 500;
 /// The number of problems that are described one by one.
 const MAX_PROBLEMS: usize = 20;
@@ -30,6 +43,7 @@ const MAX_PROBLEMS: usize = 20;
 /// The error with which the target has rejected a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
+    /// `ER_NOT_SUPPORTED_YET` also records that an object has no translation, or has lost a clause.
     pub code: u16,
     pub message: String,
 }
@@ -74,8 +88,10 @@ impl Rejection {
             code if DENIED.contains(&code) => {
                 "Grant the privilege in the error to the task's account on the target.".to_owned()
             }
-            1205 => "End the transaction that uses the object on the target.".to_owned(),
-            1298 => "Load the time zone tables on the target with mysql_tzinfo_to_sql.".to_owned(),
+            ER_LOCK_WAIT_TIMEOUT => "End the transaction that uses the object on the target.".to_owned(),
+            ER_UNKNOWN_TIME_ZONE => {
+                "Load the time zone tables on the target with mysql_tzinfo_to_sql.".to_owned()
+            }
             code if UNTRUSTED_CREATOR.contains(&code) => {
                 "Enable `log_bin_trust_function_creators` on the target.".to_owned()
             }

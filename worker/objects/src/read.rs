@@ -1,7 +1,14 @@
 //! Reads the views and stored programs of a server.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_dial::{Query as _, ServerErrorClass, classify_server_error, query_until_error};
+use dm_dial::{
+    Query as _, ServerErrorClass, classify_server_error,
+    error_number::{
+        ER_BAD_DB_ERROR, ER_EVENT_DOES_NOT_EXIST, ER_EVENTS_DB_ERROR, ER_NO_SUCH_TABLE, ER_SP_DOES_NOT_EXIST,
+        ER_TRG_DOES_NOT_EXIST, ER_WRONG_OBJECT,
+    },
+    query_until_error,
+};
 use dm_proto::config::ObjectGroup;
 use dm_schema::{TableName, quote_string};
 use dm_worker_db::{
@@ -16,10 +23,15 @@ use super::{
 };
 use crate::accounts::Account;
 
-/// The server was started with the event scheduler disabled.
-pub const EVENTS_DISABLED: u16 = 1577;
 /// The errors for an object that was dropped, or replaced by a table, after it was listed.
-const DROPPED: [u16; 6] = [1049, 1146, 1305, 1347, 1360, 1539];
+const DROPPED: [u16; 6] = [
+    ER_BAD_DB_ERROR,
+    ER_NO_SUCH_TABLE,
+    ER_SP_DOES_NOT_EXIST,
+    ER_WRONG_OBJECT,
+    ER_TRG_DOES_NOT_EXIST,
+    ER_EVENT_DOES_NOT_EXIST,
+];
 const MAX_STATEMENTS_PER_REQUEST: usize = 200;
 
 /// An object as `information_schema` lists it.
@@ -83,7 +95,7 @@ pub async fn list_objects(
         // Without an equality, MySQL 5.7 and MariaDB open the tables of all databases.
         let queries: Vec<String> = schemas.iter().map(|s| format!("{sql} = {}", quote_string(s))).collect();
         let results = match conn.query_batch(&queries).await {
-            Err(Error::Server(e)) if e.code == EVENTS_DISABLED => continue,
+            Err(Error::Server(e)) if e.code == ER_EVENTS_DB_ERROR => continue,
             results => results?,
         };
         let rows: Vec<Columns> = convert_rows(results.into_iter().flatten().flatten().collect())?;

@@ -3,13 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_dial::query_until_error;
+use dm_dial::{
+    error_number::{
+        ER_BAD_DB_ERROR, ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION, ER_EVENTS_DB_ERROR, ER_NO_SUCH_TABLE,
+        ER_NON_UNIQ_ERROR, ER_NONUNIQ_TABLE,
+    },
+    query_until_error,
+};
 use dm_proto::config::ObjectGroup;
 use dm_schema::{TableName, quote_identifier, quote_string};
-use dm_worker_db::{
-    connection::{NO_SUCH_TABLE, UNKNOWN_DATABASE, convert_rows},
-    server::ServerInfo,
-};
+use dm_worker_db::{connection::convert_rows, server::ServerInfo};
 use mysql_async::{Conn, Result, ServerError, prelude::Queryable};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -18,14 +21,14 @@ use super::{
     lost_clauses::find_lost_clauses,
     pipeline::{DdlScript, run_scripts},
     problem::Rejection,
-    read::{EVENTS_DISABLED, list_objects},
+    read::list_objects,
     routes::{DottedName, dotted_names, expects_table, folded},
-    view_trial::{READ_ONLY_TRANSACTION, prepare_views, prevent_early_calls},
+    view_trial::{prepare_views, prevent_early_calls},
 };
 
 const SCRATCH_PREFIX: &str = "raft_dm_trial_";
 /// Tables of two databases can have the same name, which only their scratch copies cannot tell apart.
-const AMBIGUOUS_NAME: [u16; 2] = [1052, 1066];
+const AMBIGUOUS_NAME: [u16; 2] = [ER_NON_UNIQ_ERROR, ER_NONUNIQ_TABLE];
 
 /// The result of trying one definition on the target.
 pub enum Outcome {
@@ -141,7 +144,7 @@ impl Rehearsal {
                 Some(None) => Outcome::Accepted,
                 Some(Some(error))
                     if index >= tables
-                        && error.code != READ_ONLY_TRANSACTION
+                        && error.code != ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION
                         && !AMBIGUOUS_NAME.contains(&error.code)
                         && !uses.iter().any(|used| unavailable.contains(used)) =>
                 {
@@ -335,7 +338,7 @@ impl Rehearsal {
         });
         let mut scripts = Vec::new();
         for reply in query_until_error(conn, &queries).await? {
-            if reply.as_ref().is_err_and(|error| error.code == EVENTS_DISABLED) {
+            if reply.as_ref().is_err_and(|error| error.code == ER_EVENTS_DB_ERROR) {
                 continue;
             }
             for (kind, name) in convert_rows::<(String, String)>(reply?)? {
@@ -366,9 +369,9 @@ fn restore_names(
             let qualified = format!("{}.{}", used.schema, used.table);
             error.message =
                 error.message.replace(&qualified, &format!("{schema}.{table}")).replace(&used.table, table);
-        } else if error.code == UNKNOWN_DATABASE && error.message.contains(&format!("'{}'", used.schema)) {
+        } else if error.code == ER_BAD_DB_ERROR && error.message.contains(&format!("'{}'", used.schema)) {
             // The load may create the database, but it will not create this table.
-            error.code = NO_SUCH_TABLE;
+            error.code = ER_NO_SUCH_TABLE;
             error.message = format!("Table '{}.{}' doesn't exist", used.schema, used.table);
         }
     }

@@ -1,7 +1,7 @@
 //! Replaces a routine or an event. MySQL can only drop it and create it again, which would lose its grants, and would
 //! leave nothing if the server rejects the new definition.
 
-use dm_dial::Query as _;
+use dm_dial::{Query as _, error_number::OTHER_KIND_OF_VIEW};
 use dm_schema::{TableName, quote_identifier, quote_string};
 use dm_worker_db::{catalog::OWN_OBJECT_PREFIX, server::ServerInfo};
 use mysql_async::{Conn, Error, Result};
@@ -14,9 +14,6 @@ use super::{
     privileges::ACCESS_DENIED,
 };
 use crate::accounts::Account;
-
-/// MySQL does not replace a JSON duality view with an ordinary view, or the reverse.
-const OTHER_KIND_OF_VIEW: u16 = 6483;
 
 /// The privileges of one account on a routine.
 struct RoutineGrant {

@@ -1,5 +1,9 @@
 //! Tells the user's substitute for a rejected object from an unrelated object of the same name.
 
+use dm_dial::error_number::{
+    ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION, ER_EVENT_ALREADY_EXISTS, ER_SP_ALREADY_EXISTS,
+    ER_TABLE_EXISTS_ERROR,
+};
 use dm_proto::config::SubtaskConfig;
 use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 use mysql_async::prelude::Queryable;
@@ -11,11 +15,11 @@ use super::{
     problem::{OBJECTS, Rejection},
     records::Record,
     server::{TARGET_TIMEOUT, connect_target},
-    view_trial::{READ_ONLY_TRANSACTION, prepare_views},
+    view_trial::prepare_views,
 };
 
 /// The errors for a view, a routine and an event that exist already.
-const ALREADY_EXISTS: [u16; 3] = [1050, 1304, 1537];
+const ALREADY_EXISTS: [u16; 3] = [ER_TABLE_EXISTS_ERROR, ER_SP_ALREADY_EXISTS, ER_EVENT_ALREADY_EXISTS];
 
 /// Finds the substitutes that the user has created before the task could try the originals. A server checks a definition
 /// before it checks the name, so a CREATE that is bound to fail shows whether the server would accept the definition.
@@ -37,8 +41,9 @@ pub async fn recognise_substitutes(
             conn.query_drop("SET SESSION lock_wait_timeout = 1").await?;
             if target.is_mariadb() && object.key.kind == ObjectKind::View {
                 let error = prepare_views(conn, &[&write.wanted]).await?.pop().flatten();
-                let rejection =
-                    error.filter(|error| error.code != READ_ONLY_TRANSACTION).map(Rejection::from);
+                let rejection = error
+                    .filter(|error| error.code != ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION)
+                    .map(Rejection::from);
                 return Ok(rejection.filter(Rejection::concerns_definition));
             }
             let rejection = Rejection::of(write.wanted.create(conn).await)?;

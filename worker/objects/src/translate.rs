@@ -1,7 +1,7 @@
 //! Adapts a source's definition to the target's names, SQL modes and collations.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_dial::{Query as _, query_until_error};
+use dm_dial::{Query as _, error_number::ER_WRONG_VALUE_FOR_VAR, query_until_error};
 use dm_schema::{
     charset::normalise_collation, collation::KnownCollations, lex::resolve_executable_comments, quote_string,
 };
@@ -18,7 +18,6 @@ use super::{
 
 /// Without one of these modes of MariaDB, a program can be valid but have other results.
 const ESSENTIAL_MODES: [&str; 3] = ["ORACLE", "EMPTY_STRING_IS_NULL", "SIMULTANEOUS_ASSIGNMENT"];
-const WRONG_VALUE_FOR_VARIABLE: u16 = 1231;
 
 const UTF8MB4_DEFAULT_SQL: &str = "SELECT COLLATION(CONVERT('' USING utf8mb4))";
 
@@ -74,7 +73,7 @@ impl<'a> Translator<'a> {
         for mode in defaults.modes.iter().filter(|_| !target.is_tidb()).cloned().collect::<Vec<_>>() {
             let request = [format!("SET sql_mode = {}", quote_string(&mode)), "SET sql_mode = 0".to_owned()];
             match query_until_error(conn, &request).await?.pop() {
-                Some(Err(e)) if e.code == WRONG_VALUE_FOR_VARIABLE => unknown_modes.extend([mode]),
+                Some(Err(e)) if e.code == ER_WRONG_VALUE_FOR_VAR => unknown_modes.extend([mode]),
                 Some(Err(e)) => return Err(e.into()),
                 _ => {}
             }

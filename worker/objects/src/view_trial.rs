@@ -12,8 +12,6 @@ use super::{definition::Definition, pipeline::run_scripts};
 const DETERMINISTIC: &str = "\n    DETERMINISTIC\n";
 /// The second characteristic satisfies a server with a binlog, as DETERMINISTIC does.
 const NOT_DETERMINISTIC: &str = "\n    NOT DETERMINISTIC READS SQL DATA\n";
-/// The error of [`prepare_views`] for a view whose function could write. It says nothing about the view.
-pub const READ_ONLY_TRANSACTION: u16 = 1792;
 
 /// Changes a scratch function so that no CREATE VIEW calls it.
 pub fn prevent_early_calls(function: &mut Definition) {
@@ -27,6 +25,7 @@ pub fn prevent_early_calls(function: &mut Definition) {
 
 /// Tries views that may reach the target's own functions, by preparing their CREATE statements. The session is read-only
 /// meanwhile, because the server calls some functions even for PREPARE. Returns the server's error for each view.
+/// `ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION` means that a function could write, and says nothing about the view.
 pub async fn prepare_views(conn: &mut Conn, views: &[&Definition]) -> Result<Vec<Option<ServerError>>> {
     if views.is_empty() {
         return Ok(Vec::new());

@@ -3,7 +3,18 @@
 use std::fmt;
 
 use dm_binlog::BinlogPosition;
-use dm_dial::{DialError, ServerErrorClass, classify_server_error};
+use dm_dial::{
+    DialError, ServerErrorClass, classify_server_error,
+    error_number::{
+        CR_NOT_IMPLEMENTED, ER_ACCESS_DENIED_ERROR, ER_ACCESS_DENIED_NO_PASSWORD_ERROR,
+        ER_ACCOUNT_HAS_BEEN_LOCKED, ER_DBACCESS_DENIED_ERROR, ER_HOST_NOT_PRIVILEGED,
+        ER_MUST_CHANGE_PASSWORD_LOGIN, ER_NOT_SUPPORTED_AUTH_MODE, ER_PASSWORD_ANONYMOUS_USER,
+        ER_PLUGIN_IS_NOT_LOADED, ER_PROCACCESS_DENIED_ERROR, ER_SECURE_TRANSPORT_REQUIRED,
+        ER_SOURCE_FATAL_ERROR_READING_BINLOG, ER_SPECIFIC_ACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR,
+        ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK, MARIADB_ACCOUNT_HAS_BEEN_LOCKED,
+        MARIADB_SLAVE_SAME_ID,
+    },
+};
 
 /// How the caller should recover from a replication error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -148,12 +159,25 @@ impl From<DialError> for ReplicationError {
 fn classify(code: u16, message: &str) -> ReplicationErrorKind {
     use ReplicationErrorKind as K;
     match code {
-        1044 | 1045 | 1130 | 1131 | 1251 | 1524 | 1698 | 1862 | 2054 | 3118 | 3955 | 4151 => K::Auth,
+        ER_DBACCESS_DENIED_ERROR
+        | ER_ACCESS_DENIED_ERROR
+        | ER_HOST_NOT_PRIVILEGED
+        | ER_PASSWORD_ANONYMOUS_USER
+        | ER_NOT_SUPPORTED_AUTH_MODE
+        | ER_PLUGIN_IS_NOT_LOADED
+        | ER_ACCESS_DENIED_NO_PASSWORD_ERROR
+        | ER_MUST_CHANGE_PASSWORD_LOGIN
+        | CR_NOT_IMPLEMENTED
+        | ER_ACCOUNT_HAS_BEEN_LOCKED
+        | ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK
+        | MARIADB_ACCOUNT_HAS_BEEN_LOCKED => K::Auth,
         // The server rejects plaintext connections.
-        3159 => K::Tls,
-        1142 | 1227 | 1370 => K::Privilege,
-        4052 => K::DuplicateServerId,
-        1236 => {
+        ER_SECURE_TRANSPORT_REQUIRED => K::Tls,
+        ER_TABLEACCESS_DENIED_ERROR | ER_SPECIFIC_ACCESS_DENIED_ERROR | ER_PROCACCESS_DENIED_ERROR => {
+            K::Privilege
+        }
+        MARIADB_SLAVE_SAME_ID => K::DuplicateServerId,
+        ER_SOURCE_FATAL_ERROR_READING_BINLOG => {
             let text = message.to_ascii_lowercase();
             let has = |words: &[&str]| words.iter().any(|w| text.contains(w));
             if has(&["same server_uuid", "same server_id", "same server id"]) {

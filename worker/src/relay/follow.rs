@@ -2,6 +2,7 @@
 use std::{sync::Arc, time::Instant};
 
 use dm_binlog::Flavor;
+use dm_dial::error_number::ER_SOURCE_FATAL_ERROR_READING_BINLOG;
 use dm_proto::{config::SourceConfig, worker::Stage};
 use dm_relay::{RelayAvailability, RelayLog, RelayWriter};
 use dm_replication::{BinlogClient, ReplicationErrorKind};
@@ -175,7 +176,8 @@ async fn verify_continuity(
             // The position was purged or never existed on this server.
             Err(error)
                 if resuming
-                    && (error.kind == ReplicationErrorKind::Purged || error.code == Some(1236))
+                    && (error.kind == ReplicationErrorKind::Purged
+                        || error.code == Some(ER_SOURCE_FATAL_ERROR_READING_BINLOG))
                     && error.kind != ReplicationErrorKind::DuplicateServerId =>
             {
                 return Err(Interruption::diverged(error));

@@ -4,12 +4,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use dm_dial::{ServerErrorClass, classify_server_error};
+use dm_dial::{ServerErrorClass, classify_server_error, error_number::ER_LOCK_WAIT_TIMEOUT};
 use mysql_async::Error;
 use parking_lot::Mutex;
-
-/// MySQL's `ER_LOCK_WAIT_TIMEOUT`.
-const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// The open connections of one subtask. Clones share the list.
 #[derive(Debug, Clone, Default)]
@@ -65,7 +62,7 @@ impl ConnectionActivity {
     pub fn end_request(&self, error: Option<&Error>) {
         let mut pending = self.pending.lock();
         match (error, pending.as_mut()) {
-            (Some(Error::Server(e)), Some(request)) if e.code == LOCK_WAIT_TIMEOUT => {
+            (Some(Error::Server(e)), Some(request)) if e.code == ER_LOCK_WAIT_TIMEOUT => {
                 request.lock_timed_out = true
             }
             (Some(Error::Server(e)), _)

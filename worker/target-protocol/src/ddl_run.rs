@@ -1,6 +1,7 @@
 //! Executes a DDL statement between its intent record and its done record.
 
 use bytes::Bytes;
+use dm_dial::error_number::GUARD_FAILED;
 use dm_failpoints::{Failpoint, hold};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -322,7 +323,7 @@ impl Shared {
             executed += results.as_ref().err().map_or(0, |e| e.statement / results_per_statement);
             match results.map_err(|e| e.error) {
                 Ok(_) => return Ok(()),
-                Err(TargetError::Sql { code: 1242, .. }) if record.jobs.is_some() => {
+                Err(TargetError::Sql { code: GUARD_FAILED, .. }) if record.jobs.is_some() => {
                     return Err(RequestError { statement: executed, error: session_moved_error(link) });
                 }
                 // Another session locks the table, and the statement has changed nothing. With DDL jobs a

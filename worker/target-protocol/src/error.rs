@@ -3,8 +3,9 @@
 use std::{fmt, time::Duration};
 
 use dm_dial::{
-    ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large,
-    is_unclassified_error,
+    ServerErrorClass, classify_server_error,
+    error_number::{ER_INNODB_ONLINE_LOG_TOO_BIG, ER_RUN_HOOK_ERROR},
+    is_statement_timeout, is_transaction_too_large, is_unclassified_error,
 };
 
 use crate::ddl_jobs::DdlJobState;
@@ -408,7 +409,7 @@ impl TargetError {
 
     /// Returns whether concurrent writes have exceeded `innodb_online_alter_log_max_size` during an index build.
     pub fn is_online_log_overflow(&self) -> bool {
-        matches!(self, Self::Sql { code: 1799, .. })
+        matches!(self, Self::Sql { code: ER_INNODB_ONLINE_LOG_TOO_BIG, .. })
     }
 
     /// Returns whether another session or a shutdown has ended the statement.
@@ -442,7 +443,7 @@ impl TargetError {
     /// Returns whether a smaller transaction may succeed. A replication group reports an oversized transaction and a lost
     /// majority with the same error.
     pub fn may_be_too_large(&self) -> bool {
-        self.is_too_large() || matches!(self, Self::Sql { code: 3100, .. })
+        self.is_too_large() || matches!(self, Self::Sql { code: ER_RUN_HOOK_ERROR, .. })
     }
 
     /// Returns whether the error is a conflict, such as a deadlock, after which the request can be retried on

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use dm_dial::error_number::{ER_DUP_ENTRY, GUARD_FAILED};
 use dm_failpoints::{Failpoint, hold};
 use dm_proto::error::with_task;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -21,8 +22,6 @@ use crate::{
 
 /// The number of tables whose missed rows are counted separately.
 const MAX_MISSED_TABLES: usize = 20;
-/// MySQL's `ER_DUP_ENTRY`.
-const DUPLICATE_KEY: u16 = 1062;
 
 /// A batch in a lane's queue. The queue can be unbounded, because each batch holds permits of the byte limit.
 #[derive(Debug)]
@@ -86,7 +85,7 @@ impl Lane {
         let outcome = self.link.rows::<u8>(&guard, time_limit).await;
         self.link.tolerates_errors = false;
         match outcome {
-            Err(TargetError::Sql { code: 1242, .. }) => {
+            Err(TargetError::Sql { code: GUARD_FAILED, .. }) => {
                 Err(TargetError::Refused1242 { connection: self.link.role })
             }
             // A restore drops the table for a moment. The next request reports an error that lasts.
@@ -340,7 +339,7 @@ fn may_need_fallback(error: &TargetError) -> bool {
     match error {
         TargetError::RowsMissed { .. } | TargetError::Warned { .. } => true,
         TargetError::Sql { code, .. } => {
-            *code != DUPLICATE_KEY && error.recovery() == Recovery::Manual && !error.is_unclassified()
+            *code != ER_DUP_ENTRY && error.recovery() == Recovery::Manual && !error.is_unclassified()
         }
         _ => false,
     }

@@ -1,5 +1,6 @@
 //! Creates the meta tables in stage CREATING, and verifies them afterwards.
 
+use dm_dial::error_number::{ER_PARSE_ERROR, ER_TABLE_WITHOUT_PK};
 use dm_failpoints::{Failpoint, hold};
 
 use crate::{
@@ -70,7 +71,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     match results.pop() {
         // The target has `sql_require_primary_key`, or is MySQL 5.6 without JSON. DM could not store its
         // checkpoint here either.
-        Some(Err(TargetError::Sql { code: 1064 | 3750, message, .. })) => {
+        Some(Err(TargetError::Sql { code: ER_PARSE_ERROR | ER_TABLE_WITHOUT_PK, message, .. })) => {
             tracing::warn!(source = %spec.source_id, task = %spec.task, %message, "cannot create DM's checkpoint table on the target");
         }
         Some(Err(error)) => return Err(error),

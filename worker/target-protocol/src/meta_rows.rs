@@ -1,5 +1,6 @@
 //! Queries and encodings for the meta rows of a source.
 
+use dm_dial::error_number::{ER_BAD_DB_ERROR, ER_NO_SUCH_TABLE};
 use mysql_async::{Row, from_value_opt};
 
 use crate::{
@@ -202,7 +203,7 @@ pub(crate) fn find_control_row(rows: &[LaneRow]) -> Result<&LaneRow, TargetError
 /// Converts an "unknown table" or "unknown database" error to [`TargetError::MetaMissing`].
 pub(crate) fn map_missing_table(error: TargetError) -> TargetError {
     match error {
-        TargetError::Sql { code: 1146 | 1049, message, .. } => {
+        TargetError::Sql { code: ER_NO_SUCH_TABLE | ER_BAD_DB_ERROR, message, .. } => {
             TargetError::MetaMissing { what: format!("a meta table ({message})") }
         }
         other => other,

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use dm_dial::error_number::ER_LOCK_WAIT_TIMEOUT;
 use dm_failpoints::{Failpoint, hold};
 use tokio::time::Instant;
 
@@ -20,8 +21,6 @@ use crate::{
 
 /// Batches do not overlap for this long after a lock wait timeout, which an open transaction may have caused.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(60);
-/// MySQL's `ER_LOCK_WAIT_TIMEOUT`.
-const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 impl Shared {
     /// Returns whether a lane may leave a transaction open while it waits.
@@ -36,7 +35,7 @@ impl Shared {
     /// Counts a lock conflict. A timeout makes the waiting lanes release their locks.
     pub(crate) fn record_conflict(&self, error: &TargetError) {
         self.state().stats.retries += 1;
-        if matches!(error, TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. }) {
+        if matches!(error, TargetError::Sql { code: ER_LOCK_WAIT_TIMEOUT, .. }) {
             self.last_lock_timeout.send_replace(Some(Instant::now()));
         }
     }

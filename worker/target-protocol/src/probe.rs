@@ -4,7 +4,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use dm_dial::{Product, ServerIdentity};
+use dm_dial::{
+    Product, ServerIdentity,
+    error_number::{GUARD_FAILED, TIDB_ENTRY_TOO_LARGE},
+};
 use mysql_async::{Row, prelude::FromRow};
 
 use crate::{
@@ -115,7 +118,7 @@ async fn detect_guard(link: &mut Link) -> Result<(Guard, u64), TargetError> {
         let request =
             format!("SET @dm_step = 1;{};SET @dm_step = 2;{};SET @dm_step = 3", guard.rows(0), guard.rows(1));
         let result = link.execute(request.as_bytes(), PROBE_TIMEOUT).await;
-        let aborted = matches!(result, Err(TargetError::Sql { code: 1242, .. }));
+        let aborted = matches!(result, Err(TargetError::Sql { code: GUARD_FAILED, .. }));
         if_supported(result)?;
         if !aborted {
             continue;
@@ -401,7 +404,7 @@ impl Probe {
         self.link.execute(b"ROLLBACK", PROBE_TIMEOUT).await?;
         match result {
             // "entry too large, the max entry size is N, the size of data is M"
-            Err(TargetError::Sql { code: 8025, message, .. }) => {
+            Err(TargetError::Sql { code: TIDB_ENTRY_TOO_LARGE, message, .. }) => {
                 Ok(message.split(|c: char| !c.is_ascii_digit()).find_map(|number| number.parse().ok()))
             }
             result => if_supported(result).map(|_| None),

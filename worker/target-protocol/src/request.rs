@@ -1,6 +1,7 @@
 //! Builds a multi-statement request: the fence, the row statements and COMMIT.
 
 use bytes::Bytes;
+use dm_dial::error_number::GUARD_FAILED;
 use std::time::Duration;
 
 use crate::batch::{Batch, Expected, FOREIGN_KEY_CHECKS_OFF, FOREIGN_KEY_CHECKS_ON};
@@ -280,7 +281,7 @@ impl Request {
         if let TargetError::Sql { context, .. } | TargetError::Unanswered { context, .. } = &mut error {
             context.operation = operation.clone();
         }
-        let TargetError::Sql { code: 1242, .. } = error else { return error };
+        let TargetError::Sql { code: GUARD_FAILED, .. } = error else { return error };
         let context = ErrorContext::new(connection, operation);
         match self.roles.get(index) {
             Some(StatementRole::Fence) => TargetError::Refused1242 { connection },

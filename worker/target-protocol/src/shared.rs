@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use dm_dial::error_number::ER_NET_PACKET_TOO_LARGE;
 use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt as _;
 use tokio::sync::{Semaphore, watch};
@@ -250,7 +251,7 @@ impl Shared {
         if request.text.len() >= self.max_packet {
             // The server would close the connection on every retry.
             return Err(TargetError::Sql {
-                code: 1153,
+                code: ER_NET_PACKET_TOO_LARGE,
                 state: "08S01".to_owned(),
                 message: format!(
                     "a request of {} bytes is larger than max_allowed_packet ({})",

@@ -1,7 +1,14 @@
 //! Creates and drops a scratch table in the meta schema, once for each definition.
 use std::time::Duration;
 
-use dm_dial::{ServerErrorClass, classify_server_error, query_until_error};
+use dm_dial::{
+    ServerErrorClass, classify_server_error,
+    error_number::{
+        ER_BAD_DB_ERROR, ER_DBACCESS_DENIED_ERROR, ER_PARSE_ERROR, ER_TABLE_EXISTS_ERROR,
+        ER_TABLEACCESS_DENIED_ERROR, GUARD_FAILED,
+    },
+    query_until_error,
+};
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier};
 use dm_target::{DdlTracking, Profile, session_statements};
@@ -12,7 +19,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::{
     catalog,
-    connection::{QueryTimeout, UNKNOWN_DATABASE},
+    connection::QueryTimeout,
     failure::{Failure, from_mysql},
 };
 use futures::future::BoxFuture;
@@ -26,10 +33,9 @@ const MAX_BATCH_DEFINITIONS: usize = 8;
 const MAX_BATCH_BYTES: usize = 128 << 10;
 /// After this time a trial closes its connection to a target that hangs.
 const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
-const GUARD_FAILED: u16 = 1242;
-const SYNTAX_ERROR: u16 = 1064;
 /// Errors that say nothing about a definition: no access to the meta schema, or a concurrent check of the same subtask.
-const UNRELATED_ERRORS: [u16; 4] = [1044, UNKNOWN_DATABASE, 1050, 1142];
+const UNRELATED_ERRORS: [u16; 4] =
+    [ER_DBACCESS_DENIED_ERROR, ER_BAD_DB_ERROR, ER_TABLE_EXISTS_ERROR, ER_TABLEACCESS_DENIED_ERROR];
 
 /// The result for the next candidate: the target's error if it rejects the definition. A failure ends the trial.
 pub type TrialResult = Result<Option<ServerError>, Failure>;
@@ -102,7 +108,7 @@ pub fn print_on_target<'a>(
             match replies.pop() {
                 Some(Err(error)) if replies.len() == setup && is_rejection(&error) => Ok(Err(error)),
                 // TiDB parses the whole request first, so the error takes the place of the first result.
-                Some(Err(error)) if error.code == SYNTAX_ERROR => Ok(Err(error)),
+                Some(Err(error)) if error.code == ER_PARSE_ERROR => Ok(Err(error)),
                 Some(Err(error)) => Err(Error::Server(error)),
                 _ => catalog::definition_from_result(replies.pop().and_then(Result::ok))
                     .map(Ok)
@@ -154,7 +160,7 @@ impl ScratchSchema {
         let mut replies = query_until_error(conn, &statements).await?;
         // Create the database only if it is missing: even with IF NOT EXISTS, MySQL waits for the open
         // transactions in it.
-        let is_missing = matches!(replies.last(), Some(Err(error)) if error.code == UNKNOWN_DATABASE);
+        let is_missing = matches!(replies.last(), Some(Err(error)) if error.code == ER_BAD_DB_ERROR);
         if is_missing {
             replies = query_until_error(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
         }
@@ -227,7 +233,7 @@ impl Trial {
                 let rejection = match replies {
                     [Err(error)] if is_rejection(error) => Some(error.clone()),
                     // The check of another source has ended, and has dropped the schema that it had created.
-                    [.., Err(error)] if error.code == UNKNOWN_DATABASE => {
+                    [.., Err(error)] if error.code == ER_BAD_DB_ERROR => {
                         created_schema |= self.schema.prepare(conn).await?;
                         break;
                     }

@@ -1,5 +1,8 @@
 //! The `doctor` checks of a task's target.
-use dm_dial::Query as _;
+use dm_dial::{
+    Query as _,
+    error_number::{ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR},
+};
 use dm_proto::{
     config::{StartPosition, SubtaskConfig},
     error::Scope,
@@ -74,7 +77,11 @@ async fn read_checkpoint_position(
         })),
         Err(e) if is_missing_object(&e) => Ok(None),
         // A missing privilege is reported as a separate finding.
-        Err(mysql_async::Error::Server(e)) if matches!(e.code, 1142 | 1044) => Ok(None),
+        Err(mysql_async::Error::Server(e))
+            if matches!(e.code, ER_TABLEACCESS_DENIED_ERROR | ER_DBACCESS_DENIED_ERROR) =>
+        {
+            Ok(None)
+        }
         Err(e) => Err(from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint on the target")),
     }
 }

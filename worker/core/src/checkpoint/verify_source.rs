@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, Decoder, Event, Gtid, GtidSet};
+use dm_dial::error_number::ER_SOURCE_FATAL_ERROR_READING_BINLOG;
 use dm_proto::error::Code;
 use dm_replication::{ReplicationError, ReplicationErrorKind, StartAt};
 use dm_worker_db::{
@@ -161,7 +162,10 @@ async fn verify_on_same_server(
                 }
             };
         }
-        Err(error) if error.code == Some(1236) && error.kind != ReplicationErrorKind::DuplicateServerId => {
+        Err(error)
+            if error.code == Some(ER_SOURCE_FATAL_ERROR_READING_BINLOG)
+                && error.kind != ReplicationErrorKind::DuplicateServerId =>
+        {
             return Err(
                 binlog_reset_error(expected, "it has no event at the checkpoint's position").cause(error)
             );

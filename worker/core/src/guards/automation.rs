@@ -1,6 +1,7 @@
 //! Triggers and events on the target.
 use std::collections::HashSet;
 
+use dm_dial::error_number::ER_EVENTS_DB_ERROR;
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{SqlMode, TableName, is_system_schema, lex::tokenize};
 use dm_target::{GUARDED_TASK_COMMENT, MetaTable};
@@ -22,8 +23,6 @@ const TRIGGERS_SQL: &str = "SELECT EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE, TRIG
      FROM information_schema.TRIGGERS";
 const EVENTS_SQL: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, EVENT_DEFINITION, LAST_EXECUTED IS NOT NULL \
      FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'";
-/// The server was started with the event scheduler disabled, so no event can run.
-const EVENTS_DISABLED: u16 = 1577;
 const READ_ERROR_MESSAGE: &str = "cannot list the triggers and events of the target";
 
 /// How many statements of each kind the target has executed. TiDB has no such counters and reports zeros.
@@ -102,7 +101,7 @@ impl TriggersAndEvents {
         let statements =
             [COUNTERS_SQL, &comment, LOWER_CASE_NAMES_SQL, TRIGGERS_SQL, EVENTS_SQL].map(str::to_owned);
         let results = match target.query_batch(&statements).await {
-            Err(Error::Server(e)) if e.code == EVENTS_DISABLED => {
+            Err(Error::Server(e)) if e.code == ER_EVENTS_DB_ERROR => {
                 target.query_batch(&statements[..statements.len() - 1]).await
             }
             results => results,

@@ -4,6 +4,9 @@
 //! statement is suspicious only if neither a list nor the Performance Schema reveals the trigger's table.
 use std::{collections::HashSet, time::Duration};
 
+use dm_dial::error_number::{
+    ER_COLUMNACCESS_DENIED_ERROR, ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR,
+};
 use dm_proto::error::{Code, Scope};
 use dm_schema::{
     SqlMode, TableName,
@@ -19,7 +22,8 @@ use tokio::time::Instant;
 use super::{automation::TriggerVersion, migrated::MigratedTables};
 
 /// The account may not read the database, the table or a column.
-const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];
+const ACCESS_DENIED: [u16; 3] =
+    [ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR, ER_COLUMNACCESS_DENIED_ERROR];
 /// Covers the rounding of times to seconds, and the latency of the queries.
 const DIGEST_AGE_MARGIN: Duration = Duration::from_secs(2);
 

@@ -1,5 +1,5 @@
 //! Reads the definitions of source tables and databases in a snapshot.
-use dm_dial::Query as _;
+use dm_dial::{Query as _, error_number::ER_TABLE_DEF_CHANGED};
 use dm_proto::error::{Code, Scope};
 use dm_schema::{TableModel, TableName, quote_identifier};
 use dm_target::strip_auto_increment;
@@ -18,9 +18,6 @@ use crate::{tables::parse_definition, translation::unsupported_table_reason};
 /// The workaround for DDL that ran on the source during a load or a dump.
 pub const CONCURRENT_DDL_WORKAROUND: &str = "Avoid DDL on the migrated tables until they are copied. If the \
     task stays paused, run `resume-task`.";
-
-/// MySQL's `ER_TABLE_DEF_CHANGED`: the table is newer than the snapshot.
-const TABLE_DEFINITION_CHANGED: u16 = 1412;
 
 /// The definition of a source table, as of a snapshot.
 pub struct TableDefinition {
@@ -213,7 +210,7 @@ async fn open_table(conn: &mut Conn, source: &TableName, limit: &str) -> Result<
         match conn.query_first::<u8, _>(sql).await {
             Ok(row) => Ok(row.is_some()),
             Err(mysql_async::Error::Server(e))
-                if is_missing_object_code(e.code) || e.code == TABLE_DEFINITION_CHANGED =>
+                if is_missing_object_code(e.code) || e.code == ER_TABLE_DEF_CHANGED =>
             {
                 Err(table_changed_error(source))
             }

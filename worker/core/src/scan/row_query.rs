@@ -2,6 +2,7 @@
 use std::{pin::Pin, time::Duration};
 
 use dm_binlog::Flavor;
+use dm_dial::error_number::{ER_BAD_FIELD_ERROR, ER_PARSE_ERROR};
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
 use dm_worker_db::{
@@ -18,7 +19,7 @@ use super::{
 /// If no row arrives for this long, the source hangs or the connection is half-open.
 const ROW_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(300));
 /// MySQL's `ER_BAD_FIELD_ERROR` and `ER_PARSE_ERROR`.
-const INVALID_FILTER_ERRORS: [u16; 2] = [1054, 1064];
+const INVALID_FILTER_ERRORS: [u16; 2] = [ER_BAD_FIELD_ERROR, ER_PARSE_ERROR];
 const INVALID_FILTER_WORKAROUND: &str = "Check `where` in the task's `mydumpers`, which applies to every table, and \
      the table's `insert-value-expr`, in which column names may need backticks. Then start the task again.";
 

@@ -1,5 +1,8 @@
 //! Lists the objects in a database on the target.
-use dm_dial::Query as _;
+use dm_dial::{
+    Query as _,
+    error_number::{ER_BAD_DB_ERROR, ER_SP_DOES_NOT_EXIST},
+};
 use dm_schema::{quote_identifier, quote_string};
 use dm_worker_db::{connection, failure::Failure};
 use mysql_async::Conn;
@@ -61,7 +64,7 @@ async fn read_database_contents(
 ) -> mysql_async::Result<Option<DatabaseContents>> {
     let show = format!("SHOW CREATE DATABASE {}", quote_identifier(schema));
     let create = match conn.query_first::<(String, String), _>(show).await {
-        Err(mysql_async::Error::Server(e)) if e.code == connection::UNKNOWN_DATABASE => return Ok(None),
+        Err(mysql_async::Error::Server(e)) if e.code == ER_BAD_DB_ERROR => return Ok(None),
         result => result?.map(|(_, create)| create).unwrap_or_default(),
     };
     conn.query_drop(format!("USE {}", quote_identifier(schema))).await?;
@@ -101,11 +104,10 @@ async fn read_database_contents(
 /// Grants can come from roles and wildcards, so the function probes with a routine that does not exist. The
 /// server checks the privilege before it looks for the routine.
 async fn sees_routines_and_events(conn: &mut Conn) -> mysql_async::Result<bool> {
-    const NO_SUCH_ROUTINE: u16 = 1305;
     const ROUTINE: &str = "`raft-dm privilege probe 5f0c9a7e41d3`";
     Ok(error_code(conn, "SHOW EVENTS".to_owned()).await?.is_none()
-        && (error_code(conn, format!("ALTER PROCEDURE {ROUTINE}")).await? == Some(NO_SUCH_ROUTINE)
-            || error_code(conn, format!("CALL {ROUTINE}()")).await? == Some(NO_SUCH_ROUTINE)))
+        && (error_code(conn, format!("ALTER PROCEDURE {ROUTINE}")).await? == Some(ER_SP_DOES_NOT_EXIST)
+            || error_code(conn, format!("CALL {ROUTINE}()")).await? == Some(ER_SP_DOES_NOT_EXIST)))
 }
 
 /// Runs a statement, and returns the server's error number, or `None` on success.

@@ -1,33 +1,29 @@
 //! Converts errors of the target protocol into failures of a subtask.
+use dm_dial::error_number::{
+    CASCADE_TABLE_LIMIT, ER_ACCESS_DENIED_ERROR, ER_BAD_DB_ERROR, ER_BAD_FIELD_ERROR, ER_BAD_NULL_ERROR,
+    ER_CHECK_CONSTRAINT_VIOLATED, ER_COLUMNACCESS_DENIED_ERROR, ER_DATA_TOO_LONG, ER_DBACCESS_DENIED_ERROR,
+    ER_DISK_FULL, ER_FK_COLUMN_CANNOT_CHANGE, ER_FK_COLUMN_CANNOT_CHANGE_CHILD, ER_HOST_NOT_PRIVILEGED,
+    ER_LOCK_WAIT_TIMEOUT, ER_NET_PACKET_TOO_LARGE, ER_NO_DEFAULT_FOR_FIELD, ER_NO_SUCH_TABLE,
+    ER_OPTION_PREVENTS_STATEMENT, ER_RECORD_FILE_FULL, ER_SECURE_TRANSPORT_REQUIRED,
+    ER_TABLEACCESS_DENIED_ERROR, ER_TRUNCATED_WRONG_VALUE_FOR_FIELD, ER_WARN_DATA_OUT_OF_RANGE,
+    TIDB_ENTRY_TOO_LARGE, WARN_DATA_TRUNCATED,
+};
 use dm_proto::error::{Code, Scope};
 use dm_schema::{quote_identifier, quote_string};
 use dm_target::{DdlJobState, Recovery, TargetError};
-use dm_worker_db::{
-    connection::{NO_SUCH_TABLE, UNKNOWN_DATABASE},
-    failure::{
-        Failure, HOST_NOT_ALLOWED, RetryPolicy, SECURE_TRANSPORT_REQUIRED, TableDefect, login_workaround,
-    },
-};
+use dm_worker_db::failure::{Failure, RetryPolicy, TableDefect, login_workaround};
 use tracing::warn;
 
 use crate::context::Process;
 
-const UNKNOWN_COLUMN: u16 = 1054;
-const LOCK_WAIT_TIMEOUT: u16 = 1205;
-/// MySQL's `ER_OPTION_PREVENTS_STATEMENT`, which a write gets under `read_only` or `super_read_only`.
-const READ_ONLY: u16 = 1290;
-const NO_DEFAULT_VALUE: u16 = 1364;
 /// MySQL's errors for NULL, a number out of range, a truncated value, an incorrect value and a long value.
-const VALUE_ERRORS: [u16; 5] = [1048, 1264, 1265, 1366, 1406];
-const DISK_FULL: u16 = 1021;
-const TABLE_FULL: u16 = 1114;
-const PACKET_TOO_LARGE: u16 = 1153;
-/// MySQL's error for a row that violates a CHECK constraint.
-const CHECK_VIOLATED: u16 = 3819;
-/// MySQL's error for a cascade outside InnoDB that has opened too many tables.
-const CASCADE_TABLE_LIMIT: u16 = 6575;
-/// TiDB's error for a row that exceeds its size limit.
-const ROW_TOO_LARGE: u16 = 8025;
+const VALUE_ERRORS: [u16; 5] = [
+    ER_BAD_NULL_ERROR,
+    ER_WARN_DATA_OUT_OF_RANGE,
+    WARN_DATA_TRUNCATED,
+    ER_TRUNCATED_WRONG_VALUE_FOR_FIELD,
+    ER_DATA_TOO_LONG,
+];
 
 /// The workaround for a change that exceeds the target's `max_allowed_packet`.
 pub const RAISE_PACKET_LIMIT_WORKAROUND: &str = "Run \"SET GLOBAL max_allowed_packet = 1073741824;\" on the target, or set that parameter of a managed \
@@ -68,9 +64,11 @@ pub fn classify_target_error(error: &TargetError) -> Failure {
 fn mark_repair(failure: Failure, error: &TargetError) -> Failure {
     let (context, defect) = match error {
         TargetError::Sql { code, context, .. } => match *code {
-            1044 | 1142 | 1143 => return failure.missing_privilege(),
-            NO_SUCH_TABLE | UNKNOWN_DATABASE | UNKNOWN_COLUMN => (context, TableDefect::Missing),
-            NO_DEFAULT_VALUE => (context, TableDefect::RequiredColumn),
+            ER_DBACCESS_DENIED_ERROR | ER_TABLEACCESS_DENIED_ERROR | ER_COLUMNACCESS_DENIED_ERROR => {
+                return failure.missing_privilege();
+            }
+            ER_NO_SUCH_TABLE | ER_BAD_DB_ERROR | ER_BAD_FIELD_ERROR => (context, TableDefect::Missing),
+            ER_NO_DEFAULT_FOR_FIELD => (context, TableDefect::RequiredColumn),
             code if VALUE_ERRORS.contains(&code) => (context, TableDefect::Narrow(None)),
             _ => return failure,
         },
@@ -117,13 +115,19 @@ fn error_code(error: &TargetError) -> Code {
         | TargetError::DdlStillRunning { .. }
         | TargetError::DdlJob { .. } => Code::DatabaseInvalidConnection,
         TargetError::NoTls { .. }
-        | TargetError::Sql { code: 1044 | 1045 | HOST_NOT_ALLOWED | SECURE_TRANSPORT_REQUIRED, .. } => {
-            Code::DatabaseOpen
-        }
-        TargetError::Sql { code: NO_SUCH_TABLE, .. } => Code::TargetTableMissing,
-        TargetError::Sql { code: DISK_FULL | TABLE_FULL | PACKET_TOO_LARGE | ROW_TOO_LARGE, .. } => {
-            Code::TargetFull
-        }
+        | TargetError::Sql {
+            code:
+                ER_DBACCESS_DENIED_ERROR
+                | ER_ACCESS_DENIED_ERROR
+                | ER_HOST_NOT_PRIVILEGED
+                | ER_SECURE_TRANSPORT_REQUIRED,
+            ..
+        } => Code::DatabaseOpen,
+        TargetError::Sql { code: ER_NO_SUCH_TABLE, .. } => Code::TargetTableMissing,
+        TargetError::Sql {
+            code: ER_DISK_FULL | ER_RECORD_FILE_FULL | ER_NET_PACKET_TOO_LARGE | TIDB_ENTRY_TOO_LARGE,
+            ..
+        } => Code::TargetFull,
         error if error.is_too_large() => Code::TargetFull,
         TargetError::Sql { .. } | TargetError::Unanswered { .. } => Code::DatabaseExecute,
         TargetError::Later { .. } => Code::LaterFormat,
@@ -137,11 +141,14 @@ fn error_message(error: &TargetError) -> String {
     let message = error.user_message();
     let TargetError::Sql { code, .. } = error else { return message };
     let diagnosis = match *code {
-        1044 | 1045 | HOST_NOT_ALLOWED | SECURE_TRANSPORT_REQUIRED => "access is denied",
-        NO_SUCH_TABLE => "a table does not exist",
-        DISK_FULL | TABLE_FULL => "the disk or the table is full",
-        PACKET_TOO_LARGE => "the request exceeds max_allowed_packet",
-        ROW_TOO_LARGE => "a row exceeds the target's size limit",
+        ER_DBACCESS_DENIED_ERROR
+        | ER_ACCESS_DENIED_ERROR
+        | ER_HOST_NOT_PRIVILEGED
+        | ER_SECURE_TRANSPORT_REQUIRED => "access is denied",
+        ER_NO_SUCH_TABLE => "a table does not exist",
+        ER_DISK_FULL | ER_RECORD_FILE_FULL => "the disk or the table is full",
+        ER_NET_PACKET_TOO_LARGE => "the request exceeds max_allowed_packet",
+        TIDB_ENTRY_TOO_LARGE => "a row exceeds the target's size limit",
         _ if error.is_too_large() => "the transaction exceeds the target's size limit",
         _ if error.is_transient() => "the target is temporarily rejecting writes",
         // Scripts that were written for DM search for this prefix.
@@ -154,11 +161,11 @@ fn error_message(error: &TargetError) -> String {
 fn specific_workaround(error: &TargetError) -> Option<String> {
     let text = match error {
         // MySQL can alter the columns of a foreign key one table at a time, but MariaDB cannot.
-        TargetError::Sql { code: 1832 | 1833, .. } => {
+        TargetError::Sql { code: ER_FK_COLUMN_CANNOT_CHANGE | ER_FK_COLUMN_CANNOT_CHANGE_CHILD, .. } => {
             "On the target, drop the foreign key that the error names (ALTER TABLE .. DROP FOREIGN KEY ..), \
              then run `resume-task`. Add the key again after both of its tables have been altered."
         }
-        TargetError::Sql { code: CHECK_VIOLATED, message, .. } => {
+        TargetError::Sql { code: ER_CHECK_CONSTRAINT_VIOLATED, message, .. } => {
             return Some(check_constraint_workaround(message));
         }
         TargetError::Unsupported { remedy, .. } | TargetError::CheckFailed { remedy, .. } => remedy.as_str(),
@@ -178,26 +185,29 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
             "Check the `security` block of `target-database`, and that TLS is enabled on the target."
         }
         // Group Replication and failover tools set this variable on the servers that must not be written.
-        TargetError::Sql { code: READ_ONLY, message, .. } if message.contains("super-read-only") => {
+        TargetError::Sql { code: ER_OPTION_PREVENTS_STATEMENT, message, .. }
+            if message.contains("super-read-only") =>
+        {
             "If the target is a replica or a cluster's secondary, set `target-database` to its primary."
         }
-        TargetError::Sql { code: READ_ONLY, .. } => {
+        TargetError::Sql { code: ER_OPTION_PREVENTS_STATEMENT, .. } => {
             "If the target is a replica or a cluster's secondary, set `target-database` to its primary. Only if it is \
              the primary, run \"SET GLOBAL read_only = OFF;\" on the target, or clear that parameter of a managed service."
         }
         TargetError::Sql { code: CASCADE_TABLE_LIMIT, .. } => {
             "Restart the target with innodb_native_foreign_keys = ON, then run `resume-task`."
         }
-        TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. } => Code::TargetLocked.entry().workaround,
-        TargetError::Sql { code: PACKET_TOO_LARGE, .. } => RAISE_PACKET_LIMIT_WORKAROUND,
-        TargetError::Sql { code: code @ (1045 | HOST_NOT_ALLOWED | SECURE_TRANSPORT_REQUIRED), .. } => {
-            login_workaround(*code)?
-        }
+        TargetError::Sql { code: ER_LOCK_WAIT_TIMEOUT, .. } => Code::TargetLocked.entry().workaround,
+        TargetError::Sql { code: ER_NET_PACKET_TOO_LARGE, .. } => RAISE_PACKET_LIMIT_WORKAROUND,
+        TargetError::Sql {
+            code: code @ (ER_ACCESS_DENIED_ERROR | ER_HOST_NOT_PRIVILEGED | ER_SECURE_TRANSPORT_REQUIRED),
+            ..
+        } => login_workaround(*code)?,
         TargetError::Unanswered { .. } => {
             "Check that the table on the target has a primary key or another index that identifies its rows. \
              If the task has paused, run `resume-task`."
         }
-        TargetError::Sql { code: ROW_TOO_LARGE, .. } => {
+        TargetError::Sql { code: TIDB_ENTRY_TOO_LARGE, .. } => {
             "Raise `txn-entry-size-limit` on the TiDB servers and `raft-entry-max-size` on TiKV above the \
              size of the row, then run `resume-task`."
         }

@@ -1,6 +1,7 @@
 //! Hands the events over to the new side, so that each execution takes place on one side only.
 use std::{collections::BTreeSet, time::Duration};
 
+use dm_dial::error_number::ER_EVENT_DOES_NOT_EXIST;
 use dm_proto::config::ObjectGroup;
 use dm_worker_db::failure::Failure;
 use dm_worker_objects::LEAVE_DATABASE_SQL;
@@ -15,8 +16,6 @@ use crate::{
     topology::Side,
 };
 
-/// MySQL's `ER_EVENT_DOES_NOT_EXIST`. An event can drop itself after its last execution.
-const UNKNOWN_EVENT: u16 = 1539;
 /// A more frequent event runs again before anybody could act on a warning.
 const MIN_REPORTED_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -85,7 +84,8 @@ pub async fn start_events(gate: &Gate, mut plan: ServerPlan) -> Result<(), Failu
 
 /// Enables or disables the plan's events. A failure for one event does not skip the others.
 pub async fn set_events(gate: &Gate, plan: &ServerPlan, enabled: bool) -> Result<(), Failure> {
-    let tolerated = [&MISSING_TABLE[..], &[UNKNOWN_EVENT]].concat();
+    // An event can drop itself after its last execution.
+    let tolerated = [&MISSING_TABLE[..], &[ER_EVENT_DOES_NOT_EXIST]].concat();
     let mut result = Ok(true);
     for event in &plan.events {
         let action = format!("{} event {}", if enabled { "enable" } else { "disable" }, event.name);

@@ -1,21 +1,20 @@
 //! The collations that a server supports, and those that its objects use.
 use std::collections::BTreeSet;
 
-use dm_dial::Query as _;
+use dm_dial::{Query as _, error_number::ER_BAD_FIELD_ERROR};
 use mysql_async::{Conn, Error, Result};
 
 use super::tables::query_each_database;
 
 /// Lists the id and the name of every collation that the server supports.
 pub async fn list_collations(conn: &mut Conn) -> Result<Vec<(u16, String)>> {
-    const UNKNOWN_COLUMN: u16 = 1054;
     // Since MariaDB 10.10 a collation can apply to several character sets, and only this table has the full names.
     let full_names =
         "SELECT ID, FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY";
     let names =
         "SELECT ID, COLLATION_NAME FROM information_schema.COLLATIONS WHERE COLLATION_NAME IS NOT NULL";
     match conn.query(full_names).await {
-        Err(Error::Server(e)) if e.code == UNKNOWN_COLUMN => conn.query(names).await,
+        Err(Error::Server(e)) if e.code == ER_BAD_FIELD_ERROR => conn.query(names).await,
         result => result,
     }
 }

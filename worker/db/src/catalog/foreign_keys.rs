@@ -1,11 +1,12 @@
 //! The foreign keys of a server.
 use std::collections::{BTreeMap, HashSet};
 
+use dm_dial::error_number::{ER_NO_SUCH_TABLE, ER_TABLEACCESS_DENIED_ERROR};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize};
 use mysql_async::Conn;
 
 use super::{definition_from_result, show_create_table_sql, tables::is_user_database};
-use crate::connection::{BatchQuery, NO_SUCH_TABLE};
+use crate::connection::BatchQuery;
 
 const FOREIGN_KEYS_SQL: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
      NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
@@ -155,14 +156,13 @@ async fn read_definitions(
     conn: &mut Conn,
     names: &[&TableName],
 ) -> mysql_async::Result<Vec<Option<TableModel>>> {
-    const TABLE_ACCESS_DENIED: u16 = 1142;
     const STATEMENTS_PER_REQUEST: usize = 200;
     let mut models = Vec::with_capacity(names.len());
     while let Some(batch) = names[models.len()..].chunks(STATEMENTS_PER_REQUEST).next() {
         let statements: Vec<String> = batch.iter().copied().map(show_create_table_sql).collect();
         for (name, reply) in batch.iter().zip(dm_dial::query_until_error(conn, &statements).await?) {
             let rows = match reply {
-                Err(e) if matches!(e.code, TABLE_ACCESS_DENIED | NO_SUCH_TABLE) => Vec::new(),
+                Err(e) if matches!(e.code, ER_TABLEACCESS_DENIED_ERROR | ER_NO_SUCH_TABLE) => Vec::new(),
                 reply => reply?,
             };
             models.push(definition_from_result(Some(rows)).and_then(|create| {

@@ -6,6 +6,7 @@ mod usage;
 
 use std::time::Duration;
 
+use dm_dial::error_number::{ER_BAD_DB_ERROR, ER_NO_SUCH_TABLE};
 use dm_proto::{
     config::{DatabaseTls, Endpoint},
     error::{Code, Scope},
@@ -93,14 +94,9 @@ fn open_with<'a>(
     })
 }
 
-/// MySQL's `ER_BAD_DB_ERROR`.
-pub const UNKNOWN_DATABASE: u16 = 1049;
-/// MySQL's `ER_NO_SUCH_TABLE`.
-pub const NO_SUCH_TABLE: u16 = 1146;
-
 /// Returns whether a MySQL error number means that a table or its database does not exist.
 pub fn is_missing_object_code(code: u16) -> bool {
-    matches!(code, UNKNOWN_DATABASE | NO_SUCH_TABLE)
+    matches!(code, ER_BAD_DB_ERROR | ER_NO_SUCH_TABLE)
 }
 
 /// Returns whether a query failed because a table or its database does not exist.

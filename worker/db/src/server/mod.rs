@@ -10,7 +10,7 @@ mod start_time;
 use std::collections::BTreeMap;
 
 use dm_binlog::Flavor;
-use dm_dial::{Product, ServerIdentity, query_until_error};
+use dm_dial::{Product, ServerIdentity, error_number::ER_OPTION_PREVENTS_STATEMENT, query_until_error};
 use dm_proto::{config::SourceConfig, error::Scope};
 use dm_schema::quote_string;
 use futures::future::BoxFuture;
@@ -41,8 +41,6 @@ const VARIABLES: &str = "aurora_version auto_increment_increment auto_increment_
     sql_require_primary_key tx_isolation wsrep_gtid_mode wsrep_on";
 /// The variables that must be 1 for every commit to survive a power failure.
 pub const DURABILITY_SETTINGS: [&str; 2] = ["innodb_flush_log_at_trx_commit", "sync_binlog"];
-/// The error of SHOW GRANTS under `skip-grant-tables`.
-const NO_GRANT_TABLES: u16 = 1290;
 
 /// A source or a target as the connected account sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,7 +74,8 @@ impl ServerInfo {
                 Self::from_variables(convert_rows(replies.next().transpose()?.unwrap_or_default())?);
             // A line may contain a password hash, which is not always valid UTF-8.
             let lines: Vec<Vec<u8>> = match replies.next().transpose() {
-                Err(error) if error.code == NO_GRANT_TABLES => Vec::new(),
+                // SHOW GRANTS fails under `skip-grant-tables`.
+                Err(error) if error.code == ER_OPTION_PREVENTS_STATEMENT => Vec::new(),
                 rows => convert_rows(rows?.unwrap_or_default())?,
             };
             server.set_grants(lines.iter().map(|line| String::from_utf8_lossy(line).into_owned()).collect());

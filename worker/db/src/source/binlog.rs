@@ -3,6 +3,7 @@ use std::{fmt::Display, time::Duration};
 
 use bytes::Bytes;
 use dm_binlog::DecodeError;
+use dm_dial::error_number::ER_SOURCE_FATAL_ERROR_READING_BINLOG;
 use dm_proto::{
     config::{DatabaseTls, SourceConfig},
     error::{Code, Scope},
@@ -115,7 +116,8 @@ pub fn corrupt_event_failure(position: impl Display, error: DecodeError) -> Fail
 pub fn binlog_failure(error: &ReplicationError) -> Failure {
     // With gtid_mode=ON, MySQL does not send anonymous transactions to any replica. A permissive mode lets a
     // position-based task continue until none are left.
-    let anonymous = error.code == Some(1236) && error.message.contains("anonymous transaction");
+    let anonymous = error.code == Some(ER_SOURCE_FATAL_ERROR_READING_BINLOG)
+        && error.message.contains("anonymous transaction");
     let (code, next) = match error.kind {
         ReplicationErrorKind::DuplicateServerId => (Code::BinlogRead, RetryPolicy::Displaced),
         _ if error.recovery_action() == RecoveryAction::Retry => (Code::BinlogRead, RetryPolicy::Unreachable),
@@ -124,7 +126,9 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
         }
         // The server cannot read its binlog file. If the binlog was reset during the stream, the retry
         // detects that.
-        ReplicationErrorKind::Server if error.code == Some(1236) && !anonymous => {
+        ReplicationErrorKind::Server
+            if error.code == Some(ER_SOURCE_FATAL_ERROR_READING_BINLOG) && !anonymous =>
+        {
             (Code::BinlogRead, RetryPolicy::Retry)
         }
         _ => (Code::BinlogRead, RetryPolicy::Manual),

@@ -1,6 +1,6 @@
 //! Queries for a server's current binlog position, binlog filters and binlog files.
 use dm_binlog::{BinlogLocation, BinlogPosition};
-use dm_dial::Query as _;
+use dm_dial::{Query as _, error_number::ER_PARSE_ERROR};
 use dm_proto::error::{Code, Scope};
 use dm_schema::quote_string;
 use mysql_async::{Conn, Row};
@@ -29,7 +29,7 @@ pub async fn read_binlog_status(conn: &mut Conn) -> Result<Option<BinlogStatus>,
     let renamed = ((8, 2, 0)..(10, 0, 0)).contains(&conn.server_version());
     let names = ["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"];
     let row: Option<Row> = match conn.query_first(names[usize::from(!renamed)]).await {
-        Err(mysql_async::Error::Server(e)) if e.code == 1064 => {
+        Err(mysql_async::Error::Server(e)) if e.code == ER_PARSE_ERROR => {
             conn.query_first(names[usize::from(renamed)]).await
         }
         other => other,

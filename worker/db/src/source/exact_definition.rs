@@ -6,7 +6,7 @@
 //! The queries here need only the SELECT privilege, and write nothing.
 use std::{collections::BTreeMap, ops::Range};
 
-use dm_dial::Query as _;
+use dm_dial::{Query as _, error_number::ER_PARSE_ERROR};
 use dm_schema::{
     Column, SqlMode, TableDefaults, TableModel, TableName, TypeKind,
     lex::{Token, TokenKind, tokenize},
@@ -18,7 +18,6 @@ use mysql_async::{Conn, Error, Result};
 const LOSSY_CHARSETS: [&str; 6] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030", "binary"];
 /// The number of rows that are searched for members on MySQL 5.7.
 const MAX_SAMPLED_ROWS: u32 = 1_000_000;
-const SYNTAX_ERROR: u16 = 1064;
 
 /// A table's definition with the true values in place of `?`.
 pub struct ExactDefinition {
@@ -216,7 +215,7 @@ impl ColumnReader {
              SELECT n, {value} FROM members WHERE v IS NOT NULL"
         );
         match conn.query::<(u32, Vec<u8>), _>(sql).await {
-            Err(Error::Server(error)) if error.code == SYNTAX_ERROR => Ok(BTreeMap::new()),
+            Err(Error::Server(error)) if error.code == ER_PARSE_ERROR => Ok(BTreeMap::new()),
             rows => Ok(rows?.into_iter().collect()),
         }
     }

@@ -4,6 +4,7 @@ mod sequences;
 use std::collections::HashSet;
 
 use dm_binlog::Flavor;
+use dm_dial::error_number::{ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR};
 use dm_proto::error::{Code, Scope};
 use dm_schema::{TableName, quote_identifier};
 use dm_target::{Attachment, DdlClass, DdlObject, DdlPool, DdlStep, DdlTracking, Recovery, TargetError};
@@ -30,7 +31,7 @@ const MAX_BATCH_BYTES: usize = 128 << 10;
 /// For fewer tables, extra connections cost more than they save.
 pub const MIN_POOLED_TABLES: usize = 100;
 /// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR, which say nothing about a definition.
-const ACCESS_DENIED: [u16; 2] = [1044, 1142];
+const ACCESS_DENIED: [u16; 2] = [ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR];
 
 /// Creates the databases, sequences and tables that the target lacks, without their deferred indexes.
 /// Existing tables are not changed.

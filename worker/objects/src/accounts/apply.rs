@@ -1,7 +1,13 @@
 //! Runs the planned steps on the target.
 use std::collections::BTreeMap;
 
-use dm_dial::{Query, ServerErrorClass, classify_server_error};
+use dm_dial::{
+    Query, ServerErrorClass, classify_server_error,
+    error_number::{
+        ER_NOT_VALID_PASSWORD, ER_OPTION_PREVENTS_STATEMENT, ER_PASSWD_LENGTH, ER_PASSWORD_FORMAT,
+        ER_PLUGIN_IS_NOT_LOADED, ER_SPECIFIC_ACCESS_DENIED_ERROR, ER_WRONG_STRING_LENGTH,
+    },
+};
 use dm_worker_db::failure::Failure;
 use mysql_async::{Conn, Error, ServerError};
 use tracing::info;
@@ -18,8 +24,6 @@ use super::{
 /// The first pass creates accounts, and the second changes them. The third repairs side effects: for example, revoking
 /// a privilege on a table also revokes it on the columns.
 const MAX_PASSES: usize = 3;
-/// Usually a temporary error, but also how MariaDB rejects every hash while it validates passwords.
-const OPTION_PREVENTS_STATEMENT: u16 = 1290;
 
 /// The target's error for each step that it has rejected. No message contains a hash.
 pub type Refusals = BTreeMap<(Account, Step), ServerError>;
@@ -146,7 +150,8 @@ impl StepRunner<'_> {
             };
             let is_permanent = classify_server_error(error.code, &error.message)
                 == ServerErrorClass::Permanent
-                || (secret.is_some() && error.code == OPTION_PREVENTS_STATEMENT);
+                // This error is usually temporary, but MariaDB also rejects every hash with it while it validates passwords.
+                || (secret.is_some() && error.code == ER_OPTION_PREVENTS_STATEMENT);
             if secret.is_some() {
                 error.message = explain_without_secret(error.code).to_owned();
             }
@@ -164,14 +169,14 @@ impl StepRunner<'_> {
 /// Returns a replacement for the server's message, which can quote any part of the statement.
 fn explain_without_secret(code: u16) -> &'static str {
     match code {
-        1227 => "the task's account lacks a privilege",
-        OPTION_PREVENTS_STATEMENT => {
+        ER_SPECIFIC_ACCESS_DENIED_ERROR => "the task's account lacks a privilege",
+        ER_OPTION_PREVENTS_STATEMENT => {
             "a server option such as `read_only` or `strict_password_validation` prevents the statement"
         }
-        1372 | 1827 => "the password hash has an unsupported format",
-        1470 => "the user name or the host name is too long",
-        1524 => "the authentication plugin is not loaded",
-        1819 => "the password policy rejects the password",
+        ER_PASSWD_LENGTH | ER_PASSWORD_FORMAT => "the password hash has an unsupported format",
+        ER_WRONG_STRING_LENGTH => "the user name or the host name is too long",
+        ER_PLUGIN_IS_NOT_LOADED => "the authentication plugin is not loaded",
+        ER_NOT_VALID_PASSWORD => "the password policy rejects the password",
         _ => "the message is omitted because it could contain a password hash",
     }
 }

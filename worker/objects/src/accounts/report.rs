@@ -1,6 +1,7 @@
 //! Describes the differences of accounts, as lines of the checklist and as results of the diff.
 use std::collections::BTreeSet;
 
+use dm_dial::error_number::{ER_BAD_DB_ERROR, ER_BAD_FIELD_ERROR, ER_NO_SUCH_TABLE, ER_SP_DOES_NOT_EXIST};
 use dm_proto::{
     error::{Code, Scope},
     pb::{DiffObject, DiffObjectState},
@@ -22,7 +23,8 @@ use crate::definers::advise_mapping;
 const CHECK_NAME: &str = "accounts";
 const MAX_LISTED_DIFFERENCES: usize = 5;
 /// The errors of a GRANT on a missing database, column, table or routine.
-const MISSING_OBJECT: [u16; 4] = [1049, 1054, 1146, 1305];
+const MISSING_OBJECT: [u16; 4] =
+    [ER_BAD_DB_ERROR, ER_BAD_FIELD_ERROR, ER_NO_SUCH_TABLE, ER_SP_DOES_NOT_EXIST];
 const FILL_IN_PASSWORD: &str = "Replace <password> with the account's password.";
 
 /// Whether the task has attempted the steps that remain.

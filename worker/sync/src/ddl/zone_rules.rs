@@ -4,7 +4,7 @@
 //! tables have versions.
 use std::ops::RangeInclusive;
 
-use dm_dial::Query as _;
+use dm_dial::{Query as _, error_number::ER_UNKNOWN_TIME_ZONE};
 use dm_schema::quote_string;
 use mysql_async::{Conn, Error, Result};
 
@@ -63,9 +63,8 @@ const SEARCH_STEPS: [i64; 3] = [4 * 86_400, 3600, 60];
 /// Reads the rules of a time zone from a server, or returns `None` if the server does not know the name.
 /// Needs no privilege, and leaves the connection in that time zone.
 pub async fn read_zone_rules(conn: &mut Conn, name: &str) -> Result<Option<ZoneRules>> {
-    const UNKNOWN_TIME_ZONE: u16 = 1298;
     match conn.query_drop(format!("SET time_zone = {}", quote_string(name))).await {
-        Err(Error::Server(e)) if e.code == UNKNOWN_TIME_ZONE => return Ok(None),
+        Err(Error::Server(e)) if e.code == ER_UNKNOWN_TIME_ZONE => return Ok(None),
         set => set?,
     }
     let initial: Vec<i64> = conn.query(format!("SELECT {}", offset_expression("0"))).await?;

@@ -8,6 +8,7 @@ mod reread;
 
 use std::collections::BTreeSet;
 
+use dm_dial::error_number::ER_DUP_ENTRY;
 use dm_proto::{error::Code, pb::FailedTransaction, worker::StopPoint};
 use dm_schema::TableName;
 use dm_target::{Attachment, TargetError};
@@ -20,9 +21,6 @@ use tracing::warn;
 
 use crate::{stop_point::with_failed_transaction, validate::explain_duplicate_key};
 
-/// MySQL's error number `ER_DUP_ENTRY`.
-const DUPLICATE_KEY: u16 = 1062;
-
 /// Adds the transaction to a failure that has a stop point. `tables` are those of the failed pipeline. If the
 /// transaction cannot be read, its counts are marked as incomplete.
 pub async fn describe_failed_transaction(
@@ -33,7 +31,7 @@ pub async fn describe_failed_transaction(
 ) -> Failure {
     let Some(stop) = &failure.stop_point else { return failure };
     let error = attachment.failure();
-    let is_duplicate = matches!(error, Some(TargetError::Sql { code: DUPLICATE_KEY, .. }));
+    let is_duplicate = matches!(error, Some(TargetError::Sql { code: ER_DUP_ENTRY, .. }));
     let statement_rejected = error.as_ref().is_some_and(|error| error.is_ddl_error());
     let mut failed = FailedTransaction {
         can_overwrite: is_duplicate && !statement_rejected,

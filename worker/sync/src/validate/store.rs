@@ -1,7 +1,10 @@
 //! The validator's tables in the target's meta schema. Their rows are written only with the sync unit's
 //! checkpoints.
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
-use dm_dial::Query as _;
+use dm_dial::{
+    Query as _,
+    error_number::{ER_DUP_FIELDNAME, ER_TABLEACCESS_DENIED_ERROR},
+};
 use dm_proto::{
     error::Scope,
     worker::{RowCounts, RowError, RowErrorKind, RowErrorState, RowVerdict, RowVerdictKind},
@@ -19,9 +22,6 @@ use super::{row_key::RowKey, watermark::Watermark};
 const MAX_REPORTED_ERRORS: usize = 200;
 const MAX_STORED_ROW_CHARS: usize = 1000;
 const ERRORS_PER_PAGE: usize = 200;
-/// MySQL's `ER_DUP_FIELDNAME` and `ER_TABLEACCESS_DENIED_ERROR`.
-const DUPLICATE_COLUMN: u16 = 1060;
-const ACCESS_DENIED: u16 = 1142;
 
 /// The progress that an earlier attempt has stored.
 #[derive(Debug, Clone)]
@@ -130,8 +130,8 @@ impl ValidationStore {
         }
         match conn.query_drop(format!("ALTER TABLE {} ADD COLUMN `row_key` BLOB", self.errors)).await {
             // The worker of another source was faster.
-            Err(mysql_async::Error::Server(error)) if error.code == DUPLICATE_COLUMN => Ok(()),
-            Err(mysql_async::Error::Server(error)) if error.code == ACCESS_DENIED => {
+            Err(mysql_async::Error::Server(error)) if error.code == ER_DUP_FIELDNAME => Ok(()),
+            Err(mysql_async::Error::Server(error)) if error.code == ER_TABLEACCESS_DENIED_ERROR => {
                 warn!(table = %self.errors, "the account lacks ALTER on the table, so validation errors are resolved without a comparison");
                 self.stores_keys = false;
                 Ok(())

@@ -6,6 +6,7 @@
 
 use std::iter;
 
+use dm_dial::error_number::GUARD_FAILED;
 use futures::future::{join_all, try_join_all};
 use tokio::sync::Barrier;
 
@@ -178,7 +179,7 @@ impl Shared {
         }
         let errors = try_join_all(running).await?.into_iter().flatten();
         // An error closes the DDL connection, after which the guards fail too. Report the cause.
-        let is_guard = |e: &RequestError| matches!(e.error, TargetError::Sql { code: 1242, .. });
+        let is_guard = |e: &RequestError| matches!(e.error, TargetError::Sql { code: GUARD_FAILED, .. });
         let Some(first) = errors.min_by_key(|e| (is_guard(e), e.statement)) else { return Ok(()) };
         self.state().rejected_statement = first.statement;
         Err(match is_guard(&first) {

@@ -1,6 +1,7 @@
 //! Verifies that the target aborts a request after a failed compare-and-swap.
 
 use bytes::Bytes;
+use dm_dial::error_number::{ER_COLUMNACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR, GUARD_FAILED};
 
 use crate::error::TargetError;
 use crate::link::Link;
@@ -36,9 +37,12 @@ pub(super) async fn verify_fence(
             return Err(not_held("the self-test continued after a statement that had to fail".to_owned()));
         }
         Err(e) => match e.error {
-            TargetError::Sql { code: 1242, .. } if e.statement == 7 => {}
+            TargetError::Sql { code: GUARD_FAILED, .. } if e.statement == 7 => {}
             // A missing privilege, a lock or a read-only server says nothing about the fence.
-            error @ TargetError::Sql { code: 1142 | 1143, .. } => return Err(error),
+            error @ TargetError::Sql {
+                code: ER_TABLEACCESS_DENIED_ERROR | ER_COLUMNACCESS_DENIED_ERROR,
+                ..
+            } => return Err(error),
             error if error.is_transient() => return Err(error),
             TargetError::Sql { .. } if e.statement >= 3 => {
                 return Err(not_held(format!(

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use dm_dial::error_number::{ER_KILL_DENIED_ERROR, ER_NO_SUCH_THREAD, ER_SPECIFIC_ACCESS_DENIED_ERROR};
 use tokio::time::Instant;
 
 use crate::{
@@ -169,10 +170,14 @@ async fn kill_connections(spec: &TargetSpec, ids: &[u64]) -> Result<(), TargetEr
     link.close().await;
     for (id, outcome) in ids.iter().zip(outcomes?) {
         match outcome {
-            Ok(_) | Err(TargetError::Sql { code: 1094, .. }) => {}
+            Ok(_) | Err(TargetError::Sql { code: ER_NO_SUCH_THREAD, .. }) => {}
             // The account may not kill this connection. The fence still holds, but the row locks are released
             // later.
-            Err(TargetError::Sql { code: 1095 | 1227, message, .. }) => {
+            Err(TargetError::Sql {
+                code: ER_KILL_DENIED_ERROR | ER_SPECIFIC_ACCESS_DENIED_ERROR,
+                message,
+                ..
+            }) => {
                 tracing::warn!(source = %spec.source_id, id, %message, "cannot kill a target connection of the previous owner");
             }
             Err(e) => return Err(e),

@@ -7,6 +7,8 @@ mod script;
 use std::time::{Duration, Instant};
 
 pub use self::script::{SCRIPT_IS_CURRENT, ScriptSection, read_script_page};
+use dm_dial::error_number::GUARD_FAILED;
+
 use crate::{
     AppliedState, Batch, ConnectionRole, MAIN_STREAM, SEAL_ROW, TargetError, TargetSpec,
     link::Link,
@@ -84,7 +86,7 @@ impl DiffWriter {
         let mut link = Link::open(&spec, ConnectionRole::Meta).await?.tolerating_errors();
         let mut results = match link.query_many(&[&claim[..], &queries].concat(), spec.limits.statement).await
         {
-            Err(TargetError::Sql { code: 1242, .. }) => {
+            Err(TargetError::Sql { code: GUARD_FAILED, .. }) => {
                 return Err(TargetError::Refused1242 { connection: link.role });
             }
             results => results?.skip(claim.len()),

@@ -4,6 +4,7 @@
 //! application. The guard queries the tables itself, and notices that it has to queue. That needs only SELECT.
 use std::{sync::Arc, time::Duration};
 
+use dm_dial::error_number::{ER_LOCK_DEADLOCK, ER_LOCK_WAIT_TIMEOUT, ER_NO_SUCH_THREAD};
 use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 use futures::future::try_join_all;
@@ -23,9 +24,6 @@ const PROBE_BACKOFF: u32 = 20;
 /// After this time without a response, the guard checks whether its probe is waiting for a lock.
 const PROBE_RESPONSE_TIME: Duration = Duration::from_millis(100);
 const TABLES_PER_PROBE: usize = 100;
-const LOCK_WAIT_TIMEOUT: u16 = 1205;
-const DEADLOCK: u16 = 1213;
-const NO_SUCH_THREAD: u16 = 1094;
 const PROBE_ERROR: &str = "cannot check whether a statement on the source is waiting for the copy";
 
 /// The connections of a [`SnapshotGuard`].
@@ -118,7 +116,7 @@ impl GuardConnections {
         loop {
             match timeout(PROBE_RESPONSE_TIME, &mut probing).await {
                 Ok(Err(mysql_async::Error::Server(error)))
-                    if matches!(error.code, LOCK_WAIT_TIMEOUT | DEADLOCK) =>
+                    if matches!(error.code, ER_LOCK_WAIT_TIMEOUT | ER_LOCK_DEADLOCK) =>
                 {
                     return Ok(!waits_for_rows);
                 }
@@ -174,7 +172,7 @@ impl Drop for SnapshotGuard {
 pub(super) async fn kill_connection(conn: &mut Conn, id: u32) -> Result<(), Failure> {
     let killing = async {
         match conn.query_drop(format!("KILL {id}")).await {
-            Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_THREAD => Ok(()),
+            Err(mysql_async::Error::Server(error)) if error.code == ER_NO_SUCH_THREAD => Ok(()),
             result => result,
         }
     };

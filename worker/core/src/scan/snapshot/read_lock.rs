@@ -2,7 +2,13 @@
 //! tables.
 use std::{collections::BTreeSet, time::Duration};
 
-use dm_dial::Query as _;
+use dm_dial::{
+    Query as _,
+    error_number::{
+        ER_ACCESS_DENIED_ERROR, ER_DBACCESS_DENIED_ERROR, ER_LOCK_WAIT_TIMEOUT,
+        ER_SPECIFIC_ACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR,
+    },
+};
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
@@ -168,7 +174,10 @@ fn lock_lost_error(cause: &str) -> Failure {
 fn classify_lock_error(error: &mysql_async::Error, message: &str) -> Failure {
     let mysql_async::Error::Server(e) = error else { return from_mysql(error, Scope::Upstream, message) };
     match e.code {
-        1044 | 1045 | 1142 | 1227 => Failure::new(Code::DumpLockRefused, message)
+        ER_DBACCESS_DENIED_ERROR
+        | ER_ACCESS_DENIED_ERROR
+        | ER_TABLEACCESS_DENIED_ERROR
+        | ER_SPECIFIC_ACCESS_DENIED_ERROR => Failure::new(Code::DumpLockRefused, message)
             .scope(Scope::Upstream)
             .cause(format!("Error {} ({}): {}", e.code, e.state, e.message))
             .retry_policy(RetryPolicy::Manual)
@@ -176,7 +185,7 @@ fn classify_lock_error(error: &mysql_async::Error, message: &str) -> Failure {
                 "Grant LOCK TABLES to the source account, or convert the tables with `ALTER TABLE ... \
                  ENGINE=InnoDB` on the source. Then run `resume-task`.",
             ),
-        code if code == 1205 || is_missing_object_code(code) => {
+        code if code == ER_LOCK_WAIT_TIMEOUT || is_missing_object_code(code) => {
             from_mysql(error, Scope::Upstream, message).retry_policy(RetryPolicy::Retry)
         }
         _ => from_mysql(error, Scope::Upstream, message),

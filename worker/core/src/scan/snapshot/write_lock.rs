@@ -5,6 +5,10 @@
 //! while no long statement is running.
 use std::{collections::BTreeSet, time::Duration};
 
+use dm_dial::error_number::{
+    ER_ACCESS_DENIED_ERROR, ER_DBACCESS_DENIED_ERROR, ER_LOCK_DEADLOCK, ER_LOCK_WAIT_TIMEOUT,
+    ER_SPECIFIC_ACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR, ER_UNKNOWN_ERROR,
+};
 use dm_proto::{
     config::Consistency,
     error::{Code, Scope},
@@ -36,8 +40,6 @@ const LOCK_ATTEMPTS: u32 = 6;
 /// If the worker is frozen or disconnected for this long, the source closes the session, which releases the lock.
 const SESSION_TIMEOUT_SECONDS: u32 = 5;
 const STATEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Percona XtraDB Cluster has no error number of its own for `pxc_strict_mode`.
-const FORBIDDEN_BY_STRICT_MODE: u16 = 1105;
 
 /// A statement that blocks writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -187,12 +189,13 @@ impl LockMethod {
         };
         match &result {
             Ok(()) => Ok(LockReply::Granted(conn)),
-            Err(mysql_async::Error::Server(e)) if matches!(e.code, 1205 | 1213) => Ok(LockReply::Busy),
-            Err(error @ mysql_async::Error::Server(e)) if matches!(e.code, 1044 | 1045 | 1142 | 1227) => {
+            Err(mysql_async::Error::Server(e)) if matches!(e.code, ER_LOCK_WAIT_TIMEOUT | ER_LOCK_DEADLOCK) => Ok(LockReply::Busy),
+            Err(error @ mysql_async::Error::Server(e)) if matches!(e.code, ER_DBACCESS_DENIED_ERROR | ER_ACCESS_DENIED_ERROR | ER_TABLEACCESS_DENIED_ERROR | ER_SPECIFIC_ACCESS_DENIED_ERROR) => {
                 Ok(LockReply::Denied(format_mysql_error(error)))
             }
             Err(error @ mysql_async::Error::Server(e))
-                if e.code == FORBIDDEN_BY_STRICT_MODE && context.identity.forbids_explicit_locks() =>
+                // Percona XtraDB Cluster has no error number of its own for `pxc_strict_mode`.
+                if e.code == ER_UNKNOWN_ERROR && context.identity.forbids_explicit_locks() =>
             {
                 Ok(LockReply::Denied(format_mysql_error(error)))
             }

@@ -1,6 +1,7 @@
 //! Finds the differences between the servers that change a statement's meaning, and that no trial may reveal.
 use std::collections::BTreeSet;
 
+use dm_dial::error_number::ER_PARSE_ERROR;
 use dm_schema::{TableName, quote_identifier};
 use dm_worker_db::{catalog, failure::Failure, problem::Problem};
 
@@ -96,7 +97,7 @@ pub async fn find_reserved_words(
         }
         for name in batch.chunks(1) {
             let is_rejected =
-                trial.new.prepare(&as_aliases(name)).await?.is_some_and(|error| error.code == 1064);
+                trial.new.prepare(&as_aliases(name)).await?.is_some_and(|error| error.code == ER_PARSE_ERROR);
             if is_rejected && trial.old.prepare(&as_aliases(name)).await?.is_none() {
                 reserved.push(quote_identifier(&name[0]));
             }

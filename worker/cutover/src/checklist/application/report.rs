@@ -1,13 +1,14 @@
 //! Turns the verdicts into lines of the checklist, and counts how much of the workload they cover.
 use std::collections::BTreeSet;
 
+use dm_dial::error_number::ER_PARSE_ERROR;
 use dm_schema::quote_identifier;
 use dm_worker_db::problem::{Impact, Problem};
 
 use super::{
     NAME, Sides,
     text::redact,
-    trial::{SYNTAX_ERROR, Verdict},
+    trial::Verdict,
     workload::{Origin, Statement, Workload},
 };
 
@@ -45,7 +46,7 @@ impl Report {
             }
             // A failing trigger makes the application's own statement fail, unless it cannot even be created.
             let is_omitted =
-                sides.omits_rejected_objects && matches!(verdict, Verdict::Fails(SYNTAX_ERROR, _));
+                sides.omits_rejected_objects && matches!(verdict, Verdict::Fails(ER_PARSE_ERROR, _));
             if matches!(statement.origin, Origin::Trigger(_)) && !is_omitted {
                 line.impact = Impact::Blocker;
             }

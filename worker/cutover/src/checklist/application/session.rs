@@ -4,17 +4,13 @@
 //! read-only mode, which also holds for the stored functions that a query calls.
 use std::time::Duration;
 
-use dm_dial::Query as _;
+use dm_dial::{Query as _, error_number::ER_NO_SUCH_THREAD};
 use dm_schema::{TableName, quote_identifier, quote_string};
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 use mysql_async::{Error, Row, ServerError, Value};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{
-    gate::{Link, NO_SUCH_THREAD},
-    sessions::TRIAL_LOCK_PREFIX,
-    topology::Server,
-};
+use crate::{gate::Link, sessions::TRIAL_LOCK_PREFIX, topology::Server};
 
 const ACTION: &str = "try the application's statements";
 const EXECUTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -160,7 +156,7 @@ impl TrialSession {
             let kill = format!("KILL {}", self.link.id);
             let previous = std::mem::replace(self, Box::pin(Self::open(&self.link.server)).await?);
             if !self.info.is_tidb() && self.info.is(&previous.info.server()) {
-                self.link.execute_tolerating(ACTION, &[kill], &[NO_SUCH_THREAD]).await?;
+                self.link.execute_tolerating(ACTION, &[kill], &[ER_NO_SUCH_THREAD]).await?;
             }
             return Ok(None);
         };

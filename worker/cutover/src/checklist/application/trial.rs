@@ -3,6 +3,16 @@
 //! The old side is the control: a statement that it rejects too is stale or was restored wrongly, and is not reported.
 use std::time::Duration;
 
+use dm_dial::error_number::{
+    ER_BAD_DB_ERROR, ER_BAD_FIELD_ERROR, ER_CANT_AGGREGATE_2COLLATIONS, ER_CANT_AGGREGATE_3COLLATIONS,
+    ER_CANT_AGGREGATE_NCOLLATIONS, ER_FIELD_IN_ORDER_NOT_SELECT, ER_FT_MATCHING_KEY_NOT_FOUND,
+    ER_FUNC_INEXISTENT_NAME_COLLISION, ER_LOCK_DEADLOCK, ER_LOCK_WAIT_TIMEOUT,
+    ER_MAX_PREPARED_STMT_COUNT_REACHED, ER_MIX_OF_GROUP_FUNC_AND_FIELDS, ER_NO_SUCH_TABLE,
+    ER_NON_INSERTABLE_TABLE, ER_NON_UNIQ_ERROR, ER_NON_UPDATABLE_TABLE, ER_NOT_SUPPORTED_YET,
+    ER_OPTION_PREVENTS_STATEMENT, ER_PARSE_ERROR, ER_READ_ONLY_MODE, ER_SP_DOES_NOT_EXIST,
+    ER_UNKNOWN_COLLATION, ER_UNKNOWN_SYSTEM_VARIABLE, ER_UNSUPPORTED_PS, ER_WRONG_FIELD_WITH_GROUP,
+    ER_WRONG_PARAMCOUNT_TO_NATIVE_FCT,
+};
 use dm_schema::{TableName, lex::tokenize};
 use dm_worker_db::{connection::is_missing_object_code, failure::Failure};
 use mysql_async::ServerError;
@@ -16,15 +26,43 @@ use super::{
 };
 use crate::gate::ACCESS_DENIED;
 
-pub const SYNTAX_ERROR: u16 = 1064;
 /// The errors about a missing database, table, variable, collation or routine, about mixed collations, and about a view
 /// that cannot be updated. Their messages quote only names.
-const NAME_ERRORS: [u16; 11] = [1049, 1146, 1193, 1267, 1270, 1271, 1273, 1288, 1305, 1471, 1630];
-const MIXED_COLLATIONS: [u16; 3] = [1267, 1270, 1271];
+const NAME_ERRORS: [u16; 11] = [
+    ER_BAD_DB_ERROR,
+    ER_NO_SUCH_TABLE,
+    ER_UNKNOWN_SYSTEM_VARIABLE,
+    ER_CANT_AGGREGATE_2COLLATIONS,
+    ER_CANT_AGGREGATE_3COLLATIONS,
+    ER_CANT_AGGREGATE_NCOLLATIONS,
+    ER_UNKNOWN_COLLATION,
+    ER_NON_UPDATABLE_TABLE,
+    ER_SP_DOES_NOT_EXIST,
+    ER_NON_INSERTABLE_TABLE,
+    ER_FUNC_INEXISTENT_NAME_COLLISION,
+];
+const MIXED_COLLATIONS: [u16; 3] =
+    [ER_CANT_AGGREGATE_2COLLATIONS, ER_CANT_AGGREGATE_3COLLATIONS, ER_CANT_AGGREGATE_NCOLLATIONS];
 /// The same holds for these errors about columns, indexes, grouping and arguments, but an obsolete statement can cause them.
-const USAGE_ERRORS: [u16; 8] = [1052, 1054, 1055, 1140, 1191, 1235, 1582, 3065];
+const USAGE_ERRORS: [u16; 8] = [
+    ER_NON_UNIQ_ERROR,
+    ER_BAD_FIELD_ERROR,
+    ER_WRONG_FIELD_WITH_GROUP,
+    ER_MIX_OF_GROUP_FUNC_AND_FIELDS,
+    ER_FT_MATCHING_KEY_NOT_FOUND,
+    ER_NOT_SUPPORTED_YET,
+    ER_WRONG_PARAMCOUNT_TO_NATIVE_FCT,
+    ER_FIELD_IN_ORDER_NOT_SELECT,
+];
 /// Lock conflicts, `read_only`, and the limits of prepared statements say nothing about the statement.
-const UNRELATED_ERRORS: [u16; 6] = [1205, 1213, 1290, 1295, 1461, 1836];
+const UNRELATED_ERRORS: [u16; 6] = [
+    ER_LOCK_WAIT_TIMEOUT,
+    ER_LOCK_DEADLOCK,
+    ER_OPTION_PREVENTS_STATEMENT,
+    ER_UNSUPPORTED_PS,
+    ER_MAX_PREPARED_STMT_COUNT_REACHED,
+    ER_READ_ONLY_MODE,
+];
 /// An optimizer may prefer a scan of a smaller table to a usable index.
 const MIN_COSTLY_ROWS: u64 = 10_000;
 /// The waits for replication before each further comparison of two results.
@@ -117,7 +155,7 @@ impl Trial {
                 Some(_) => {}
             }
         }
-        let is_certain = code == SYNTAX_ERROR || NAME_ERRORS.contains(&code);
+        let is_certain = code == ER_PARSE_ERROR || NAME_ERRORS.contains(&code);
         let fails = match self.old.prepare(&statement.old).await? {
             None => {
                 is_certain
@@ -199,7 +237,7 @@ fn describe_error(statement: &Statement, ServerError { code, message, .. }: &Ser
     // Under ANSI_QUOTES, the new side takes a string for a name.
     let may_quote_string = statement.tokens().iter().any(|token| token.text.starts_with('"'));
     match *code {
-        SYNTAX_ERROR => format!("error {code}: invalid syntax"),
+        ER_PARSE_ERROR => format!("error {code}: invalid syntax"),
         _ if (NAME_ERRORS.contains(code) || USAGE_ERRORS.contains(code)) && !may_quote_string => {
             format!("error {code}: {message}")
         }

@@ -1,6 +1,7 @@
 //! Runs the statements of a repair on the target, behind the fence.
 use std::sync::Arc;
 
+use dm_dial::error_number::ER_DUP_ENTRY;
 use dm_proto::error::Code;
 use dm_target::{AppliedState, Batch, Recovery, ScriptSection, TargetError};
 use dm_worker_core::{
@@ -29,8 +30,6 @@ const MAX_REQUEST_BYTES: usize = 4 << 20;
 const STATEMENT_OVERHEAD_BYTES: usize = 256;
 /// After this many errors, a rejected request is no longer split to find the rows that are acceptable.
 const MAX_ISOLATED_ERRORS: usize = 200;
-/// MySQL's `ER_DUP_ENTRY`.
-const DUPLICATE_KEY: u16 = 1062;
 
 /// The statements for one identity, which commit together.
 struct Fix {
@@ -234,7 +233,7 @@ fn rejection(error: &TargetError) -> Option<RepairOutcome> {
         }
         TargetError::Warned { .. } => "the target would store another value than the source has".into(),
         // The server's message would reveal the value to users who may not see rows.
-        TargetError::Sql { code: DUPLICATE_KEY, .. } => {
+        TargetError::Sql { code: ER_DUP_ENTRY, .. } => {
             "another row on the target has the same value in a unique key".into()
         }
         TargetError::Sql { .. } if error.recovery() == Recovery::Manual => {
@@ -244,6 +243,6 @@ fn rejection(error: &TargetError) -> Option<RepairOutcome> {
     };
     Some(RepairOutcome::Rejected {
         reason,
-        is_collision: matches!(error, TargetError::Sql { code: DUPLICATE_KEY, .. }),
+        is_collision: matches!(error, TargetError::Sql { code: ER_DUP_ENTRY, .. }),
     })
 }

@@ -1,4 +1,5 @@
 //! Plans one DDL event: normalises it, routes it, and checks that the target will get the source's result.
+use dm_dial::error_number::ER_BAD_TABLE_ERROR;
 use dm_proto::error::Code;
 use dm_schema::{
     TableName,
@@ -153,9 +154,8 @@ pub fn normalise_statement(facts: &Facts<'_>, statement: &Statement) -> Result<S
 /// tables of a DROP TABLE, including one that a foreign key has kept. The event does not record which part
 /// took effect.
 fn reject_if_failed_on_source(statement: &Statement) -> Result<(), RuleError> {
-    /// A DROP TABLE with this error has dropped all of its tables that existed.
-    const UNKNOWN_TABLE: u16 = 1051;
-    if matches!(statement.error_code, 0 | UNKNOWN_TABLE) {
+    // A DROP TABLE that failed on an unknown table has dropped all of its tables that existed.
+    if matches!(statement.error_code, 0 | ER_BAD_TABLE_ERROR) {
         return Ok(());
     }
     let reason = format!(
