@@ -7,7 +7,7 @@ use dm_proto::worker::ShardDdl;
 use dm_schema::TableName;
 use dm_target::DdlStep;
 use dm_worker_core::{
-    checkpoint::stored::PendingDdl,
+    checkpoint::stored::{PendingDdl, StoredTable},
     context::SubtaskContext,
     status::StreamWait,
     tables::{registry::TableRegistry, schema_tracker::SchemaTracker, target_definitions::Alteration},
@@ -22,6 +22,12 @@ use super::{
 };
 use crate::pending_operators::is_operator_step;
 
+/// A running DDL statement's changes to target tables, and its effects on their verification state.
+struct RunningTableEvents {
+    events: Vec<TableEvent>,
+    effects: PendingEvents,
+}
+
 /// Owns the open batch and the table definitions of one attempt, and passes changed definitions on to the
 /// checkpoint and the masters.
 pub struct ApplyState<'a> {
@@ -31,8 +37,7 @@ pub struct ApplyState<'a> {
     tables: TableRegistry,
     batcher: Batcher<'a>,
     shards: ShardReporter<'a>,
-    /// The running DDL statement's changes to target tables, and its effects on their verification state.
-    table_events: Option<(Vec<TableEvent>, PendingEvents)>,
+    table_events: Option<RunningTableEvents>,
     /// The target tables whose definitions are recorded after the running DDL statement.
     alteration: Alteration,
     /// A load writes without regard to the stream, so the stream cannot promise a pause during it.
@@ -97,7 +102,7 @@ impl<'a> ApplyState<'a> {
     /// Submits the open batch and waits until the target has applied every batch.
     pub async fn drain(&mut self) -> Result<(), Failure> {
         self.batcher.flush().await?;
-        let _wait = self.has_concurrent_ddl().then(|| self.begin_ddl_wait());
+        let _wait = if self.has_concurrent_ddl() { Some(self.begin_ddl_wait()) } else { None };
         self.target.drain().await
     }
 
@@ -133,6 +138,7 @@ impl<'a> ApplyState<'a> {
         if !self.has_concurrent_ddl() || self.target.is_ddl_running() {
             return Ok(());
         }
+
         self.tables.end_ddl();
         self.context.status.sync.set_blocking_ddl("");
         self.finish_ddl().await
@@ -153,32 +159,31 @@ impl<'a> ApplyState<'a> {
         if steps.iter().any(|step| is_operator_step(step.ordinal)) {
             return Ok(());
         }
+
         let objects = steps.iter().flat_map(|step| &step.objects);
         let names = objects.filter_map(|object| Some(TableName::new(&object.schema, object.table.as_ref()?)));
-        let catalog = &self.tables.tracker;
-        let needs_source = |target: &TableName| {
-            self.context.status.verification.read(|ledger| {
-                ledger.heals && (!ledger.has_definition(target) || ledger.has_interrupted_alteration(target))
-            })
-        };
-        let with_source = |target: TableName| {
-            let is_routed_here =
-                |name: &&TableName| matches!(catalog.rules.target_of(name), Ok(Some(to)) if to == target);
-            // Searching the routes of all tables is slow, and the table of the same name is usually the right one.
-            let mut candidates = [&target].into_iter().chain(catalog.names());
-            let tracked = if needs_source(&target) {
-                candidates.find(is_routed_here).and_then(|name| catalog.get(name))
+
+        let mut tables = Vec::new();
+        for target in BTreeSet::from_iter(names) {
+            let source = if self.needs_source_definition(&target) {
+                find_source_of(&self.tables.tracker, &target)
             } else {
                 None
             };
-            (target.clone(), tracked)
-        };
-        let tables = Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(with_source));
+            tables.push((target, source));
+        }
+
         self.alteration = Box::pin(Alteration::begin(self.context, &tables)).await?;
         for step in steps {
             self.alteration.add_statement(&String::from_utf8_lossy(&step.sql));
         }
         Ok(())
+    }
+
+    fn needs_source_definition(&self, target: &TableName) -> bool {
+        self.context.status.verification.read(|ledger| {
+            ledger.heals && (!ledger.has_definition(target) || ledger.has_interrupted_alteration(target))
+        })
     }
 
     /// Records the definitions that the steps of [`Self::begin_alteration`] have left.
@@ -189,8 +194,8 @@ impl<'a> ApplyState<'a> {
     /// Stores what the next DDL statement does to the rows of target tables. [`Self::finish_ddl`] completes the record.
     pub async fn begin_table_events(&mut self, events: &[TableEvent]) -> Result<(), Failure> {
         if !events.is_empty() {
-            self.table_events =
-                Some((events.to_vec(), verification::begin_events(self.context, events).await?));
+            let effects = verification::begin_events(self.context, events).await?;
+            self.table_events = Some(RunningTableEvents { events: events.to_vec(), effects });
         }
         Ok(())
     }
@@ -198,10 +203,11 @@ impl<'a> ApplyState<'a> {
     /// Stages the definitions after a DDL statement for the next checkpoint, and reports the statement as
     /// finished, so that other shards may run their DDL.
     pub async fn finish_ddl(&mut self) -> Result<(), Failure> {
-        if let Some((events, effects)) = self.table_events.take() {
+        if let Some(RunningTableEvents { events, effects }) = self.table_events.take() {
             verification::finish_events(&self.context.status, effects);
             self.tables.forget_removed_targets(&events);
         }
+
         // Each table that has had rows has a definition, until the source drops or renames it.
         let exists = |table: &TableName| self.tables.tracker.get(table).is_some();
         self.context.process.metrics.sync.retain_tables(&self.context.task, &self.context.source_id, exists);
@@ -210,6 +216,7 @@ impl<'a> ApplyState<'a> {
             // Such a task lists the target's tables, which show the statement only now.
             verification::request_table_list(&self.context.status);
         }
+
         self.finish_alteration().await?;
         self.stage_changed_definitions().await;
         self.publish_shards(None)
@@ -243,4 +250,14 @@ impl<'a> ApplyState<'a> {
         }
         self.publish_shards(self.context.status.shard_ddl())
     }
+}
+
+/// Returns the definition of a source table that is routed to `target`.
+fn find_source_of<'c>(catalog: &'c SchemaTracker, target: &TableName) -> Option<&'c StoredTable> {
+    let is_routed_here =
+        |name: &&TableName| matches!(catalog.rules.target_of(name), Ok(Some(to)) if to == *target);
+
+    // Searching the routes of all tables is slow, and the table of the same name is usually the right one.
+    let name = [target].into_iter().chain(catalog.names()).find(is_routed_here)?;
+    catalog.get(name)
 }

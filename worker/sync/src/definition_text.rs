@@ -21,6 +21,7 @@ pub fn format_stored_definition(stored: &StoredTables, name: &TableName) -> Resu
              arrives.",
         ));
     };
+
     let model = table.model()?;
     let mode = SqlMode::from_bits(table.mode);
     let as_created = table.altered.is_empty()

@@ -21,15 +21,21 @@ const MAX_HOLD_TIME: Duration = Duration::from_secs(3);
 /// transaction is therefore reported as unapplied for at least this long.
 const XA_VISIBILITY_DELAY: Duration = Duration::from_millis(500);
 
+/// A period with XA events.
+struct XaPeriod {
+    began: Instant,
+    /// The earliest XA PREPARE that the period's events concern.
+    earliest_prepare: BinlogPosition,
+}
+
 /// Serves the requests of the subtask's [`ApplyGate`](dm_worker_core::context::ApplyGate) during one attempt.
 pub struct HoldPoint<'a> {
     context: &'a SubtaskContext,
-
     requests: watch::Receiver<Option<Arc<HoldRequest>>>,
     /// The position up to which the source has sent or omitted complete transactions, as of the last idle moment.
     idle_position: BinlogPosition,
-    /// For the last two periods with XA events: when the period began, and the earliest XA PREPARE that they concern.
-    recent_xa: VecDeque<(Instant, BinlogPosition)>,
+    /// The last two periods with XA events.
+    recent_xa: VecDeque<XaPeriod>,
 }
 
 impl<'a> HoldPoint<'a> {
@@ -62,7 +68,9 @@ impl<'a> HoldPoint<'a> {
         state: &mut ApplyState<'_>,
         position: Option<&BinlogPosition>,
     ) -> Result<(), Failure> {
-        let (Some(request), Some(position)) = (self.current_request(), position) else { return Ok(()) };
+        let Some(request) = self.current_request() else { return Ok(()) };
+        let Some(position) = position else { return Ok(()) };
+
         self.record_idle_position(position);
         if request.after.as_ref().is_none_or(|snapshot| self.idle_position >= snapshot.upper) {
             self.confirm(&request, state, &self.idle_position).await?;
@@ -77,20 +85,26 @@ impl<'a> HoldPoint<'a> {
         state: &mut ApplyState<'_>,
         xa: &PreparedXa,
     ) -> Result<(), Failure> {
-        while let Some(request) = self.current_request()
-            && !request
+        while let Some(request) = self.current_request() {
+            let is_in_snapshot = request
                 .after
                 .as_ref()
-                .is_some_and(|snapshot| snapshot.contains(next.gtid.as_ref(), &next.end))
-        {
+                .is_some_and(|snapshot| snapshot.contains(next.gtid.as_ref(), &next.end));
+            if is_in_snapshot {
+                break;
+            }
             self.confirm(&request, state, &next.start).await?;
+
             let context = self.context;
-            match tokio::time::timeout(MAX_HOLD_TIME, context.drain.run_until_cancelled(self.changed())).await
-            {
+            let changed =
+                tokio::time::timeout(MAX_HOLD_TIME, context.drain.run_until_cancelled(self.changed())).await;
+            match changed {
                 Ok(Some(())) => {}
+                // The subtask is stopping, or the hold has lasted too long.
                 Ok(None) | Err(_) => context.apply_gate.open(),
             }
         }
+
         match &next.xa {
             Some(XaStep::Prepare(_)) => self.record_xa(&next.start),
             Some(XaStep::Commit(xid)) => self.record_xa(xa.start_of(xid).unwrap_or(&next.start)),
@@ -101,11 +115,14 @@ impl<'a> HoldPoint<'a> {
 
     /// Keeps the reported position at or before an XA PREPARE for at least [`XA_VISIBILITY_DELAY`].
     fn record_xa(&mut self, prepare: &BinlogPosition) {
-        match self.recent_xa.back_mut().filter(|(began, _)| began.elapsed() < XA_VISIBILITY_DELAY) {
-            Some((_, earliest)) => *earliest = prepare.min(earliest).clone(),
-            None => {
+        match self.recent_xa.back_mut() {
+            Some(period) if period.began.elapsed() < XA_VISIBILITY_DELAY => {
+                period.earliest_prepare = prepare.min(&period.earliest_prepare).clone();
+            }
+            _ => {
                 self.recent_xa.drain(..self.recent_xa.len().saturating_sub(1));
-                self.recent_xa.push_back((Instant::now(), prepare.clone()));
+                self.recent_xa
+                    .push_back(XaPeriod { began: Instant::now(), earliest_prepare: prepare.clone() });
             }
         }
     }
@@ -124,13 +141,15 @@ impl<'a> HoldPoint<'a> {
         state.flush().await?;
         state.target().drain_rows().await?;
         state.poll_concurrent_ddl().await?;
-        let recent = self.recent_xa.iter().filter(|(at, _)| at.elapsed() < 2 * XA_VISIBILITY_DELAY);
-        let applied = recent.map(|(_, start)| start).fold(position, Ord::min);
+
+        let recent = self.recent_xa.iter().filter(|period| period.began.elapsed() < 2 * XA_VISIBILITY_DELAY);
+        let applied = recent.map(|period| &period.earliest_prepare).fold(position, Ord::min);
         // A relay log may still hold the events of a previous server, whose positions mean nothing on this one.
         let is_known = !applied.file.is_empty() && !self.context.status.sync.is_relayed();
+
         let held = HeldAt {
             server: self.context.identity.unique_id(),
-            applied: is_known.then(|| applied.clone()),
+            applied: if is_known { Some(applied.clone()) } else { None },
             altering: state.tables_mut().running_ddl_targets().to_vec(),
         };
         // The diff needs only the first reply, and may have stopped waiting.

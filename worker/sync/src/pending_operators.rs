@@ -47,7 +47,10 @@ impl<'a> PendingOperators<'a> {
     /// Returns the new list if the assignment has changed, and leaves the change for [`Self::refresh`] to report.
     pub fn peek_changed(&self) -> Option<Arc<[ErrorOperator]>> {
         let desired = self.desired.borrow();
-        desired.as_ref().filter(|_| desired.has_changed()).map(|desired| Arc::clone(&desired.operators))
+        if !desired.has_changed() {
+            return None;
+        }
+        desired.as_ref().map(|desired| Arc::clone(&desired.operators))
     }
 
     /// Returns the binlog operators as of the last refresh.

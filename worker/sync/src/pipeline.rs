@@ -21,7 +21,7 @@ mod source_restarts;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dm_binlog::{BinlogPosition, Decoder, Event, GtidSet};
+use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, FormatDescription, GtidSet};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
 use dm_table_state::Shutdown;
@@ -52,7 +52,10 @@ use tracing::{info, warn};
 use self::{mariadb_gtids::PositionSwitch, source_restarts::SourceRuns};
 use super::{
     apply_state::ApplyState,
-    checkpoint::{fingerprint_candidates::FingerprintCandidates, writer::CheckpointWriter},
+    checkpoint::{
+        fingerprint_candidates::{FinalEvent, FingerprintCandidates},
+        writer::CheckpointWriter,
+    },
     ddl::{DdlExecutor, DdlOrigins, register_shards},
     hold::HoldPoint,
     pending_operators::PendingOperators,
@@ -68,6 +71,12 @@ const SHARD_DDL_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// After skipping this many applied transactions, an attempt stores its position at once. Otherwise each of several
 /// failovers in quick succession would read more of the binlog again than the previous one.
 const SKIPS_BEFORE_EARLY_CHECKPOINT: u64 = 1000;
+
+/// A transaction that waits for the end of a round of the load.
+struct BlockedTransaction {
+    transaction: Transaction,
+    final_event: FinalEvent,
+}
 
 /// Reads and applies the binlog during one attempt of the sync unit.
 pub struct Pipeline<'a> {
@@ -101,8 +110,7 @@ pub struct Pipeline<'a> {
     heartbeats: u32,
     /// The event after which a lost stream resumes. It is tracked only while a concurrent DDL statement runs.
     last_event: LastEvent,
-    /// The transaction that waits for the end of a round of the load, with the offset and the hash of its last event.
-    blocked: Option<Box<(Transaction, (u64, u64))>>,
+    blocked: Option<Box<BlockedTransaction>>,
     /// Whether the current binlog file belongs to the attempt's server. A relay log may begin with another server's.
     reads_own_file: bool,
     source_runs: SourceRuns,
@@ -136,14 +144,17 @@ impl<'a> Pipeline<'a> {
             StartAt::Gtid(GtidSet::MariaDb(gtids)) => Some(GtidOrder::starting_after(gtids.clone())),
             _ => start.gtids_at_start.map(GtidOrder::starting_at),
         };
+
         let space = SpoolSpace::for_subtask(context);
         let mut assembler = Assembler::new(begin.clone(), Arc::clone(&space));
         assembler.set_source(&context.identity);
         assembler.set_excluded_tables(ExcludedTables::new(Rules::for_attempt(context)?));
+
         let batcher = Batcher::new(target, context, resume);
         let operators = PendingOperators::new(context);
         assembler.set_operators(operators.list().clone());
         let source_runs = SourceRuns::new(context, start.fingerprint.as_ref());
+
         Ok(Self {
             context,
             metrics,
@@ -192,57 +203,79 @@ impl<'a> Pipeline<'a> {
             self.allow_events_before_start();
         }
         self.operators.consume_executed(&self.target.executed());
-        self.assembler.author.collations =
-            Arc::new(self.state.tables_mut().source_catalog().collations().await?);
-        self.source_runs.current_start = self.state.tables_mut().source_catalog().start_time().await?;
-        self.state.tables_mut().list_source_tables().await;
-        self.state.tables_mut().read_charsets().await?;
+        self.read_source_settings().await?;
+
+        match self.apply_stream(reader, load).await {
+            Ok(()) => Ok(()),
+            Err(failure) => Err(self.wind_down_after(failure).await),
+        }
+    }
+
+    /// Reads what the attempt must know before its first event, and stores the definitions that this has changed.
+    async fn read_source_settings(&mut self) -> Result<(), Failure> {
+        let tables = self.state.tables_mut();
+        self.assembler.author.collations = Arc::new(tables.source_catalog().collations().await?);
+        self.source_runs.current_start = tables.source_catalog().start_time().await?;
+        tables.list_source_tables().await;
+        tables.read_charsets().await?;
+
         if self.state.stage_changed_definitions().await {
             self.checkpoint.write().await?;
         }
-        let mut result = match register_shards(self.context, &mut self.state).await {
-            Ok(()) => match load {
-                Some(load) => self.run_load(reader, load).await,
-                None => Box::pin(self.event_loop(reader, None)).await,
-            },
-            failed => failed,
-        };
-        if result.is_ok() && self.surviving_gtids.is_some() {
+        Ok(())
+    }
+
+    /// Runs the event loop, under the control of the `load` if there is one. Then waits for a concurrent DDL statement
+    /// that should not be aborted.
+    async fn apply_stream(
+        &mut self,
+        reader: &mut BinlogReader,
+        load: Option<&'a dyn OnlineLoad>,
+    ) -> Result<(), Failure> {
+        register_shards(self.context, &mut self.state).await?;
+        match load {
+            Some(load) => self.run_load(reader, load).await?,
+            None => Box::pin(self.event_loop(reader, None)).await?,
+        }
+
+        if self.surviving_gtids.is_some() {
             // The end of the log is no reason to abort a running DDL statement.
             let ended = self.context.drain.run_until_cancelled(self.state.wait_for_concurrent_ddl()).await;
-            result = ended.unwrap_or(Ok(()));
+            ended.unwrap_or(Ok(()))?;
         }
-        if result.is_ok() && self.state.catalog().merges_shards {
+        if self.state.catalog().merges_shards {
             // Other shards are blocked until a running DDL statement has released its turn.
             let ended =
                 tokio::time::timeout(SHARD_DDL_STOP_TIMEOUT, self.state.wait_for_concurrent_ddl()).await;
-            result = ended.unwrap_or(Ok(()));
+            ended.unwrap_or(Ok(()))?;
         }
-        if let Err(failure) = &mut result
-            && failure.error.is(Code::SourceLacksTransactions)
-        {
+        Ok(())
+    }
+
+    /// Submits the transactions that were read before a failure, and lets a running DDL statement finish if the task
+    /// will retry. Returns the failure to report.
+    async fn wind_down_after(&mut self, mut failure: Failure) -> Failure {
+        if failure.error.is(Code::SourceLacksTransactions) {
             let position = format!(
                 "executed set {}, binlog read up to {}",
                 self.target.low_watermark(),
                 self.assembler.position().text()
             );
-            *failure = with_detail(failure.clone(), &position);
+            failure = with_detail(failure, &position);
         }
-        if let Err(failure) = &result
-            && let Err(error) = self.state.flush().await
-        {
+
+        if let Err(error) = self.state.flush().await {
             tracing::debug!(%failure, %error, "cannot send the transactions read before the error to the target; the next attempt reads \
              them again");
         }
-        if let Err(failure) = &result
-            && matches!(failure.retry_policy, RetryPolicy::Retry | RetryPolicy::Unreachable)
-            && self.target.is_ddl_running()
-        {
+
+        let will_retry = matches!(failure.retry_policy, RetryPolicy::Retry | RetryPolicy::Unreachable);
+        if will_retry && self.target.is_ddl_running() {
             warn!(%failure, "waiting for the running DDL on the target before retrying");
             // The result can be ignored, because the unit receives errors of the target from the attachment.
             self.context.drain.run_until_cancelled(self.target.wait_for_ddl()).await;
         }
-        result
+        failure
     }
 
     /// Releases everything but the table definitions.
@@ -261,27 +294,35 @@ impl<'a> Pipeline<'a> {
             Some(Until::Cancelled(token)) => token,
             _ => &self.context.drain,
         };
+
         let mut desired = self.context.desired.clone();
         loop {
             // Checkpoints and progress reports run in this task too. While events are always ready, nothing else here yields.
             tokio::task::consume_budget().await;
+
             if until.is_some_and(|until| self.has_reached(until)) {
                 return self.state.flush().await;
             }
-            if std::mem::take(&mut self.should_look_ahead)
-                && let Some(load) = self.rows.load
-            {
-                key_look_ahead::announce_queued_rows(load, self.decoder.clone(), reader);
-                load.compare_announced_keys().await?;
+
+            if self.should_look_ahead {
+                self.should_look_ahead = false;
+                if let Some(load) = self.rows.load {
+                    key_look_ahead::announce_queued_rows(load, self.decoder.clone(), reader);
+                    load.compare_announced_keys().await?;
+                }
             }
+
             let event = match reader.try_next() {
                 Some(event) => event,
                 None if !self.state.has_open_batch() => {
                     // The stream is not drained while the rest of a transaction has yet to arrive.
-                    self.context.status.sync.set_drained(!self.assembler.in_transaction());
-                    let position = (!self.assembler.in_transaction()).then(|| self.assembler.position());
+                    let is_between_transactions = !self.assembler.in_transaction();
+                    self.context.status.sync.set_drained(is_between_transactions);
+                    let position =
+                        if is_between_transactions { Some(self.assembler.position()) } else { None };
                     self.hold.confirm_while_idle(&mut self.state, position).await?;
                     self.state.follow_pauses().await?;
+
                     let _waiting = self.metrics.read_duration.start_timer();
                     tokio::select! {
                         event = reader.next() => event,
@@ -308,6 +349,7 @@ impl<'a> Pipeline<'a> {
                     () = self.context.drain.cancelled() => return self.state.flush().await,
                 },
             };
+
             let event = match event {
                 Ok(event) => event,
                 Err(end) if self.surviving_gtids.is_some() => {
@@ -319,19 +361,24 @@ impl<'a> Pipeline<'a> {
                     continue;
                 }
             };
+
             if self.context.drain.is_cancelled() {
                 return self.state.flush().await;
             }
+
             self.context.status.sync.set_relayed(reader.is_relayed());
             self.handle_event(&event).await?;
+
             // A stop can interrupt a transaction, such as DDL that waits for other shards. Another round would
             // report the stream as drained, and so that transaction as applied.
             if self.must_stop() {
                 return self.state.flush().await;
             }
-            match self.state.has_concurrent_ddl() && !self.assembler.is_event_split() {
-                true => self.last_event.record_event(&event),
-                false => self.last_event = LastEvent::default(),
+
+            if self.state.has_concurrent_ddl() && !self.assembler.is_event_split() {
+                self.last_event.record_event(&event);
+            } else {
+                self.last_event = LastEvent::default();
             }
         }
     }
@@ -347,15 +394,19 @@ impl<'a> Pipeline<'a> {
         if !self.state.has_concurrent_ddl() || lost.retry_policy != RetryPolicy::Unreachable {
             return Err(lost);
         }
+
         warn!(failure = %lost, "lost the binlog connection; reconnecting while the DDL on the target continues");
         self.state.flush().await?;
         self.context.status.sync.set_drained(false);
+
         let continued = tokio::select! {
             continued = self.last_event.resume_stream(self.context, &self.assembler.position().file) => continued,
             ended = self.target.wait_for_ddl() => ended.map(|()| None)?,
             () = self.context.drain.cancelled() => None,
         };
-        std::mem::replace(reader, continued.ok_or(lost)?).stop().await;
+
+        let lost_reader = std::mem::replace(reader, continued.ok_or(lost)?);
+        lost_reader.stop().await;
         // The new stream starts at a file position, so the source does not omit the applied transactions.
         self.allow_events_before_start();
         Ok(())
@@ -368,20 +419,17 @@ impl<'a> Pipeline<'a> {
         let Some((header, event)) = decoded.map_err(|failure| self.assembler.add_location(failure))? else {
             return Ok(());
         };
+
         self.metrics.event_size.observe(header.event_size.into());
         self.fingerprint_candidates.record_times(&header, &event);
+
         if let Event::MariaGtidList(list) = &event
             && let Some(order) = &mut self.gtid_order
         {
             order.record_gtid_list(&list.gtids);
         }
         if let Event::Format(format) = &event {
-            self.reads_own_file =
-                header.server_id == self.context.identity.server_id || !self.context.status.sync.is_relayed();
-            Box::pin(self.check_for_source_restart(&header, format)).await?;
-            self.checkpoint.echoes.lock().record_rotation();
-            Box::pin(self.release_excluded_xa()).await?;
-            Box::pin(self.check_for_renamed_binlog()).await?;
+            Box::pin(self.handle_file_start(&header, format)).await?;
         }
         if matches!(event, Event::Stop) {
             self.source_runs.end_so_far = Shutdown::Clean;
@@ -389,19 +437,14 @@ impl<'a> Pipeline<'a> {
         if let Event::Heartbeat(file) = &event {
             return self.handle_heartbeat(file, header.log_pos.into()).await;
         }
+
         if let Some(list) = self.operators.refresh() {
             self.assembler.set_operators(list.clone());
             self.operators.consume_executed(&self.target.executed());
         }
+
         let read = match self.assembler.push_event(&mut self.decoder, &header, &event, raw) {
-            Err(failure)
-                if is_caused_by_event(&failure)
-                    && self
-                        .assembler
-                        .open
-                        .as_ref()
-                        .is_some_and(|open| open.may_be_in(&self.executed_at_start)) =>
-            {
+            Err(failure) if is_caused_by_event(&failure) && self.may_have_applied_open_transaction() => {
                 self.assembler.defer_failure(failure, &header, &event)
             }
             read => read,
@@ -410,20 +453,44 @@ impl<'a> Pipeline<'a> {
             let (at, gtid) = self.assembler.current_start();
             with_stop_point(failure, self.context, at, gtid)
         })?;
+
         if finished.is_some() {
             // Clear the flag before the position advances. A status report would otherwise show this
             // transaction as applied.
             self.context.status.sync.set_drained(false);
         }
         self.context.status.sync.record_event(header.timestamp, self.assembler.position());
+
         let Some(transaction) = finished else { return Ok(()) };
-        let end = (begin, self.assembler.hash_event(&self.decoder, &header, raw));
-        self.handle_transaction(transaction, end).await
+        let final_event = FinalEvent { begin, hash: self.assembler.hash_event(&self.decoder, &header, raw) };
+        self.handle_transaction(transaction, final_event).await
     }
 
-    /// Applies a completely read transaction, and offers it to the checkpoint. `end` is the offset and the hash
-    /// of its last event.
-    async fn handle_transaction(&mut self, transaction: Transaction, end: (u64, u64)) -> Result<(), Failure> {
+    /// Handles the first event of a binlog file.
+    async fn handle_file_start(
+        &mut self,
+        header: &EventHeader,
+        format: &FormatDescription,
+    ) -> Result<(), Failure> {
+        self.reads_own_file =
+            header.server_id == self.context.identity.server_id || !self.context.status.sync.is_relayed();
+        self.check_for_source_restart(header, format).await?;
+        self.checkpoint.echoes.lock().record_rotation();
+        self.release_excluded_xa().await?;
+        self.check_for_renamed_binlog().await
+    }
+
+    /// Returns whether the transaction that is being read may turn out to be in the executed set.
+    fn may_have_applied_open_transaction(&self) -> bool {
+        self.assembler.open.as_ref().is_some_and(|open| open.may_be_in(&self.executed_at_start))
+    }
+
+    /// Applies a completely read transaction, and offers it to the checkpoint.
+    async fn handle_transaction(
+        &mut self,
+        transaction: Transaction,
+        final_event: FinalEvent,
+    ) -> Result<(), Failure> {
         if let (Some(surviving), Some(gtid)) = (&self.surviving_gtids, &transaction.gtid)
             && !surviving.contains(gtid)
         {
@@ -431,14 +498,16 @@ impl<'a> Pipeline<'a> {
             self.has_finished_previous_server = true;
             return Ok(());
         }
+
         if let Some(load) = self.rows.load {
             if self.rows.deferred.is_full() || load.blocks(&transaction, self.state.tables_mut()).await? {
-                self.blocked = Some(Box::new((transaction, end)));
+                self.blocked = Some(Box::new(BlockedTransaction { transaction, final_event }));
                 return Ok(());
             }
             self.should_look_ahead = load.compares_keys_on_source()
                 && key_look_ahead::compare_own_keys(load, &transaction).await?;
         }
+
         self.context.status.sync.begin_transaction(transaction.timestamp);
         self.hold.wait_before(&transaction, &mut self.state, &self.prepared_xa).await?;
         if self.gtid_order.is_some() && transaction.gtid.is_none() && transaction.start == self.begin {
@@ -446,26 +515,31 @@ impl<'a> Pipeline<'a> {
             self.context.status.sync.end_transaction();
             return Ok(());
         }
+
         if transaction.start.file != self.transaction_file {
             Box::pin(self.enter_file(&transaction.start)).await?;
         }
+
         let txn = transaction.txn_id(&self.executed_at_start)?;
         if let (Some(order), Some(gtid)) = (&mut self.gtid_order, &transaction.gtid)
             && let Err(previous) = order.check(gtid)
         {
             return Box::pin(self.prepare_position_switch(&transaction, gtid, &previous)).await;
         }
+
         let source = self.state.tables_mut().source_catalog();
         let candidate = self
             .fingerprint_candidates
-            .candidate_for(&transaction, &txn, end, &mut self.assembler, source)
+            .candidate_for(&transaction, &txn, final_event, &mut self.assembler, source)
             .await?;
+
         let is_executed = self.executed_at_start.contains(&txn);
         self.checkpoint.echoes.lock().record_transaction(&txn, &transaction);
         self.skipped += u64::from(is_executed);
         self.apply_transaction(txn, transaction, is_executed).await?;
         self.context.status.sync.end_transaction();
         self.state.refresh_shard_report()?;
+
         // A submitted transaction becomes the source fingerprint once it is applied. A concurrent DDL
         // statement is no candidate: it can take hours, and would hold back the later candidates.
         if let Some(candidate) = candidate

@@ -40,10 +40,12 @@ impl<'a> ShardReporter<'a> {
         if !catalog.merges_shards {
             return Ok(());
         }
+
         let (_, applied) = self.context.status.sync.positions();
         let (report, withheld_until) = build_shard_report(catalog, &applied, &self.target.executed())?;
         self.withheld_until = withheld_until;
         self.context.status.set_staging_columns(&staging_findings(&self.context.task, catalog)?);
+
         let digest =
             xxh3_64(format!("{:?}{:?}{:?}", report.texts, report.tables, self.pauses).as_bytes()).max(1);
         self.context.status.set_shards(ShardReport { ddl, digest, pauses: self.pauses.clone(), ..report });
@@ -69,8 +71,10 @@ fn staging_findings(task: &str, catalog: &SchemaTracker) -> Result<Vec<Failure>,
             }
         }
     }
+
     let findings = staged.into_iter().take(MAX_FINDINGS).map(|((target, staging), (shard, column))| {
-        let [staging, column] = [staging, column].map(|name| quote_identifier(name));
+let staging = quote_identifier(staging);
+let column = quote_identifier(column);
         let message = format!(
             "shard {shard} has dropped column {column} and added it again; until all shards have done so, its new \
              values are in column {staging} of {target}, and the task is not synced"
@@ -95,6 +99,7 @@ fn build_shard_report(
 ) -> Result<(ShardReport, Option<BinlogPosition>), Failure> {
     let mut report = ShardReport { whole: true, ..ShardReport::default() };
     let mut numbers: HashMap<String, u32> = HashMap::new();
+    // Equal texts are sent once. A table refers to a text by its number, which starts at 1; 0 is the empty text.
     let mut number = |texts: &mut Vec<String>, text: String| {
         if text.is_empty() {
             return 0;
@@ -104,19 +109,23 @@ fn build_shard_report(
             u32::try_from(texts.len()).unwrap_or(0)
         })
     };
+
     let mut withheld_until: Option<BinlogPosition> = None;
     for name in catalog.names().cloned() {
         let Some(target) = catalog.rules.target_of(&name)?.filter(|t| catalog.is_merged(t)) else { continue };
         let Some(stored) = catalog.get(&name) else { continue };
+
         let known = BinlogPosition { file: stored.known_file.clone(), pos: stored.known_pos };
-        let newer = is_ahead_of_stream(stored, applied, executed);
-        if newer && withheld_until.as_ref().is_none_or(|until| *until < known) {
+        let is_ahead = is_ahead_of_stream(stored, applied, executed);
+        if is_ahead && withheld_until.as_ref().is_none_or(|until| *until < known) {
             withheld_until = Some(known);
         }
-        let shape = if newer { String::new() } else { reported_definition(stored) };
+
+        let shape = if is_ahead { String::new() } else { reported_definition(stored) };
         let mut drops = stored.merge.drops.clone();
         // The size of a report is limited, and other shards need only the counts of columns that exist again.
         drops.retain(|column, _| shape.contains(&quote_identifier(column)));
+
         report.tables.push(ShardTable {
             schema: name.schema,
             table: name.table,
@@ -145,6 +154,7 @@ pub fn is_ahead_of_stream(stored: &StoredTable, applied: &BinlogPosition, execut
     if known.file.is_empty() || *applied >= known {
         return false;
     }
+
     // Compare GTIDs too, because the position may belong to another server after a failover.
     let executed = match executed {
         ExecutedSet::MySql(set) => set.clone(),

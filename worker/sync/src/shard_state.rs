@@ -22,9 +22,11 @@ pub fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
 pub fn store_merge_state(table: &mut StoredTable, state: ShardMergeState) {
     let merge = &mut table.merge;
     merge.left = state.dropped_columns.keys().cloned().collect();
-    (merge.loose, merge.left_when) = (state.unreliable_columns, state.dropped_columns);
+    merge.loose = state.unreliable_columns;
+    merge.left_when = state.dropped_columns;
     merge.drops = state.drop_counts;
-    (merge.made, merge.renamed) = (state.created_columns, state.renamed);
+    merge.made = state.created_columns;
+    merge.renamed = state.renamed;
 }
 
 /// Makes a shard that writes to the staging column `staging` write to `column`.

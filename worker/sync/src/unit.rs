@@ -112,27 +112,34 @@ fn run_pipeline<'a>(
 ) -> BoxFuture<'a, Result<UnitEnd, Failure>> {
     Box::pin(async move {
         context.status.sync.restart(context.identity.unique_id());
+
         let metrics = context.process.metrics.sync.for_subtask(&context.task, &context.source_id);
-        let target = |e| target_failure(&context.process, &context.task, &context.source_id, &e);
+        let to_failure = |e| target_failure(&context.process, &context.task, &context.source_id, &e);
         let checkpoint = CheckpointWriter::new(SyncTarget::new(attachment, context), &context.identity);
-        let counted = AtomicU64::new(0);
+        let reported_transactions = AtomicU64::new(0);
         let recent = RecentTransactions::default();
+
         // The validator would report the rows that are not copied yet, and cannot read a previous server's binlog.
         let validates = load.is_none() && previous_server.is_none();
-        let validation =
-            validates.then(|| ValidationTask::start(context, Arc::clone(&checkpoint.validation)));
+        let validation = if validates {
+            Some(ValidationTask::start(context, Arc::clone(&checkpoint.validation)))
+        } else {
+            None
+        };
         let mut slot = PipelineSlot { load, previous_server, ..PipelineSlot::default() };
-        let report = || report_progress(context, attachment, &checkpoint, &metrics, &counted);
+
+        let report = || report_progress(context, attachment, &checkpoint, &metrics, &reported_transactions);
         let report_on_request = async {
             loop {
                 context.status.sync.progress_requested().await;
                 report();
             }
         };
+
         let end = tokio::select! {
             biased;
             never = report_on_request => never,
-            error = attachment.failed() => Err(target(error)),
+            error = attachment.failed() => Err(to_failure(error)),
             error = checkpoint.run(&metrics.flush_interval, report) => Err(error),
             end = Box::pin(async {
                 let end =
@@ -142,27 +149,33 @@ fn run_pipeline<'a>(
                 end
             }) => end,
         };
+
         let switch = slot.pipeline.as_mut().and_then(|pipeline| pipeline.take_position_switch());
         let tables = slot.pipeline.take().map(|pipeline| pipeline.into_tables());
+
         if let Some(validation) = validation {
             validation.stop().await;
         }
+
         match end {
             Ok(()) => {
                 // The DM-compatible checkpoint can record a clean stop only after everything is applied.
                 if let Ok(drained) = tokio::time::timeout(DRAIN_TIMEOUT, attachment.drain()).await {
-                    drained.map_err(target)?;
+                    drained.map_err(to_failure)?;
                 }
                 checkpoint.write().await?;
+
                 if let Some(switch) = &switch {
                     attachment
                         .replace_executed(&switch.executed, &switch.fingerprint)
                         .await
-                        .map_err(target)?;
+                        .map_err(to_failure)?;
                 }
-                attachment.close().await.map_err(target)?;
+
+                attachment.close().await.map_err(to_failure)?;
                 verification::flush(context).await;
                 report();
+
                 Ok(match switch {
                     Some(_) => UnitEnd::Restart,
                     None if context.drain.is_cancelled() => UnitEnd::Drained,
@@ -170,30 +183,17 @@ fn run_pipeline<'a>(
                 })
             }
             Err(failure) => {
-                if let Ok(Err(error)) =
-                    tokio::time::timeout(CLOSE_AFTER_ERROR_TIMEOUT, attachment.close()).await
-                {
+                let closed = tokio::time::timeout(CLOSE_AFTER_ERROR_TIMEOUT, attachment.close()).await;
+                if let Ok(Err(error)) = closed {
                     warn!(%error, "cannot close the connections to the target gracefully after an error");
                 }
-                if attachment.failure().is_some_and(|error| error.is_ddl_error() && error.is_transient()) {
-                    context.retry_hints.record_rejected_ddl(context.epoch);
-                }
-                if attachment.failure().is_some_and(|error| error.is_online_log_overflow())
-                    && context.retry_hints.stop_writes_during_ddl()
-                {
+
+                if adapt_next_attempt(context, attachment) {
                     return Err(failure.retry_policy(RetryPolicy::Retry));
                 }
-                if attachment.failure().is_some_and(|error| error.may_be_too_large())
-                    && context.retry_hints.shrink_batches()
-                {
-                    return Err(failure.retry_policy(RetryPolicy::Retry));
-                }
-                let failure = locate_rejected_transaction(
-                    slot.failure.take().unwrap_or(failure),
-                    context,
-                    attachment,
-                    &recent,
-                );
+
+                let failure = slot.failure.take().unwrap_or(failure);
+                let failure = locate_rejected_transaction(failure, context, attachment, &recent);
                 let failure =
                     Box::pin(describe_failed_transaction(context, attachment, tables, failure)).await;
                 if failure.retry_policy == RetryPolicy::Manual {
@@ -203,6 +203,21 @@ fn run_pipeline<'a>(
             }
         }
     })
+}
+
+/// Records what the next attempt should do differently after the target's error. Returns whether that may avoid the
+/// error, so that the task retries whatever the error's own policy is.
+fn adapt_next_attempt(context: &SubtaskContext, attachment: &Attachment) -> bool {
+    let Some(error) = attachment.failure() else { return false };
+    let hints = &context.retry_hints;
+
+    if error.is_ddl_error() && error.is_transient() {
+        hints.record_rejected_ddl(context.epoch);
+    }
+    if error.is_online_log_overflow() && hints.stop_writes_during_ddl() {
+        return true;
+    }
+    error.may_be_too_large() && hints.shrink_batches()
 }
 
 /// Returns the failure with the position of the transaction that the target has rejected. If the rejected
@@ -217,18 +232,24 @@ fn locate_rejected_transaction(
     let rejected: Vec<_> = attachment.rejected_transactions();
     let known: Vec<_> = rejected.iter().filter(|txn| recent.start_of(txn).is_some()).cloned().collect();
     let rejected = if known.is_empty() || recent.may_have_evicted(&rejected) { rejected } else { known };
-    let Some(error) = attachment.failure().filter(|_| !rejected.is_empty()) else { return failure };
+    let Some(error) = attachment.failure() else { return failure };
+    if rejected.is_empty() {
+        return failure;
+    }
+
     // Rebuild the failure: the pipeline has attributed it to the later transaction that it was working on.
     let mut failure = target_failure(&context.process, &context.task, &context.source_id, &error);
     let ddl = rejected.first().and_then(|txn| recent.ddl_of(txn));
     if let Some(ddl) = &ddl {
         failure = with_detail(failure, &format!("execute SQL: [{}]", ddl.sql));
     }
+
     // A statement that has timed out may do so on every retry, so it is isolated as well.
     let timed_out = matches!(error, TargetError::Unanswered { .. });
     if failure.retry_policy != RetryPolicy::Manual && !timed_out {
         return failure;
     }
+
     match rejected.as_slice() {
         [] => failure,
         [txn] => {
@@ -272,7 +293,8 @@ async fn open_binlog(context: &SubtaskContext, start: &mut StreamStart) -> Resul
     {
         info!(place = %position.text(), "reading the binlog from the last applied position");
         start.at = StartAt::Position(position.clone());
-        (start.position, start.gtids_at_start) = (Some(position), Some(gtids));
+        start.position = Some(position);
+        start.gtids_at_start = Some(gtids);
     } else if let Some(known) = start.applied_up_to.take() {
         let at = StartAt::at_or_before(known.clone());
         // The error can be ignored: opening by the executed set reports any real problem.
@@ -280,14 +302,17 @@ async fn open_binlog(context: &SubtaskContext, start: &mut StreamStart) -> Resul
             let (reader, verified) = start_verified_reader(context, start, feed).await?;
             if verified == SourceVerification::PositionConfirmed {
                 info!(place = %known.text(), "reading the binlog from the last applied position");
-                (start.at, start.position) = (at, Some(known));
+                start.at = at;
+                start.position = Some(known);
                 return Ok(reader);
             }
             reader.stop().await;
         }
     }
+
     let feed = BinlogFeed::open(context, start.at.clone()).await.map_err(|e| binlog_failure(&e))?;
-    start_verified_reader(context, start, feed).await.map(|(reader, _)| reader)
+    let (reader, _) = start_verified_reader(context, start, feed).await?;
+    Ok(reader)
 }
 
 /// Starts a reader on an open stream and verifies the source fingerprint. The stream must be opened first, or
@@ -299,6 +324,7 @@ async fn start_verified_reader(
 ) -> Result<(BinlogReader, SourceVerification), Failure> {
     let reader = BinlogReader::start(feed);
     let by_position = matches!(start.executed, ExecutedSet::Position(_));
+
     match verify_source_fingerprint(context, start.fingerprint.as_ref(), by_position).await {
         Ok(verified) => Ok((reader, verified)),
         Err(failure) => {
@@ -320,6 +346,7 @@ async fn replicate<'a>(
     slot: &mut PipelineSlot<'a>,
 ) -> Result<(), Failure> {
     let previous_server = slot.previous_server.take();
+
     let beginning = async {
         let mut start = prepare_stream_start(context, attachment, resume).await?;
         let server = context.identity.unique_id();
@@ -337,31 +364,33 @@ async fn replicate<'a>(
         begun = beginning => begun?,
         () = context.drain.cancelled() => return Ok(()),
     };
+
     checkpoint.initialise(std::mem::take(&mut start.persisted)).await;
     checkpoint.positions.set_start(start.position.clone().unwrap_or_default());
-    checkpoint.fingerprint.initialise(
-        start.fingerprint.clone().filter(|fingerprint| context.identity.has_binlog_of(&fingerprint.server)),
-    );
+    let own_fingerprint =
+        start.fingerprint.clone().filter(|fingerprint| context.identity.has_binlog_of(&fingerprint.server));
+    checkpoint.fingerprint.initialise(own_fingerprint);
     checkpoint.fingerprint.follow_identity(&context.identity.unique_id());
+
     let origin = validation_origin(&start);
     if slot.load.is_some() && Box::pin(queue_validation_start(context, &checkpoint.validation, &origin)).await
     {
         checkpoint.write().await?;
     }
     checkpoint.validation.set_origin(origin);
+
     if slot.load.is_some() {
         // DM would take its checkpoint as proof of a finished load.
     } else if start.dm_table {
         // On the first start, nothing after the start position has been applied.
-        let until = match start.fresh {
-            true => None,
-            false => {
-                let mut end = start.tables.source_catalog().binlog_end().await?;
-                if matches!(start.executed, ExecutedSet::Position(_)) {
-                    end.gtids.clear();
-                }
-                Some(end)
+        let until = if start.fresh {
+            None
+        } else {
+            let mut end = start.tables.source_catalog().binlog_end().await?;
+            if matches!(start.executed, ExecutedSet::Position(_)) {
+                end.gtids.clear();
             }
+            Some(end)
         };
         checkpoint.positions.enable_dm_row(context, until);
     } else {
@@ -370,15 +399,18 @@ async fn replicate<'a>(
              require a new load"
         );
     }
+
     let identity = context.identity.unique_id();
-    if resume.checkpoint.as_ref().is_some_and(|c| c.source_identity != identity) {
+    if resume.checkpoint.as_ref().is_some_and(|stored| stored.source_identity != identity) {
         checkpoint.set_identity(identity).await;
     }
+
     let target = SyncTarget::new(attachment, context);
     let result = match Pipeline::new(context, metrics, target, checkpoint, recent, start, resume) {
         Ok(pipeline) => slot.pipeline.insert(Box::new(pipeline)).run(&mut reader, slot.load).await,
         Err(failure) => Err(failure),
     };
+
     // The caller may notice a failed attachment and cancel this future while the reader stops. Save the error
     // first, because only this one names the operation that failed.
     slot.failure = result.as_ref().err().cloned();
@@ -396,19 +428,20 @@ fn validation_origin(start: &StreamStart) -> SyncOrigin {
 }
 
 /// Copies the attachment's statistics into the subtask's status and metrics, and updates the position from
-/// which the subtask still needs the binlog. `counted` is the number of transactions that earlier calls have
-/// reported.
+/// which the subtask still needs the binlog. `reported_transactions` is the number of transactions that earlier
+/// calls have reported.
 fn report_progress(
     context: &SubtaskContext,
     attachment: &Attachment,
     checkpoint: &CheckpointWriter<'_>,
     metrics: &SubtaskSyncMetrics,
-    counted: &AtomicU64,
+    reported_transactions: &AtomicU64,
 ) {
     let stats = attachment.stats();
     let sync = &context.status.sync;
     sync.set_rows_missed_by_table(&stats.rows_missed_by_table);
     sync.record_acknowledged(&attachment.executed(), stats.transactions, stats.rows_missed);
+
     let low = attachment.low_watermark();
     if let need @ NeededBinlog::From { .. } = NeededBinlog::after(&low, &context.identity.unique_id()) {
         context.status.set_needed_binlog(need);
@@ -416,15 +449,22 @@ fn report_progress(
     sync.set_applied_position(checkpoint.positions.applied_position(&low));
     metrics.rows.count_applied(&low);
     sync.set_low(low);
+
     metrics.set_positions(sync);
     metrics.lag.observe(sync.lag_seconds() as f64);
     metrics.spool_bytes.set(i64::try_from(sync.spool_bytes()).unwrap_or(i64::MAX));
     metrics.rows_filtered.set(i64::try_from(sync.rows_filtered()).unwrap_or(i64::MAX));
     metrics.rows_missed.set(i64::try_from(stats.rows_missed).unwrap_or(i64::MAX));
+
     let times = attachment.take_times();
-    times.rows.iter().for_each(|took| metrics.transaction_duration.observe(took.as_secs_f64()));
-    times.ddl.iter().for_each(|took| metrics.ddl_duration.observe(took.as_secs_f64()));
+    for took in &times.rows {
+        metrics.transaction_duration.observe(took.as_secs_f64());
+    }
+    for took in &times.ddl {
+        metrics.ddl_duration.observe(took.as_secs_f64());
+    }
     sync.record_table_times(times.tables);
-    let before = counted.swap(stats.transactions, Ordering::Relaxed);
+
+    let before = reported_transactions.swap(stats.transactions, Ordering::Relaxed);
     metrics.finished_transactions.inc_by(stats.transactions.saturating_sub(before));
 }

@@ -22,9 +22,11 @@ impl ApplyState<'_> {
         if !self.catalog().merges_shards || self.is_loading {
             return Ok(());
         }
+
         let order = self.context.desired.borrow().as_ref().and_then(|desired| desired.shards.clone());
         // A withdrawn assignment stops the subtask. The pauses last until then.
         let Some(order) = order.filter(|order| order.pauses != self.shards.pauses) else { return Ok(()) };
+
         let tables = Vec::from_iter(self.shards.pauses.iter().chain(&order.pauses).map(paused_table));
         for table in &tables {
             self.drain_table(table_number(table)).await?;
@@ -35,6 +37,7 @@ impl ApplyState<'_> {
             // The user's statement may have replaced a column by its staging column during the pause.
             Box::pin(self.follow_removed_staging_columns(open.as_ref())).await?;
         }
+
         self.tables.apply_ddl_to_tables(&tables, PendingDdl::default());
         self.shards.pauses.clone_from(&order.pauses);
         self.publish_shards(open)
@@ -70,6 +73,7 @@ impl ApplyState<'_> {
                 }
                 self.tables.tracker.insert(shard);
             }
+
             if let Some(risk) = risk {
                 let events = verification::begin_events(self.context, &[risk]).await?;
                 verification::finish_events(&self.context.status, events);
@@ -85,20 +89,25 @@ impl ApplyState<'_> {
         if self.blocking_statement(transaction)?.is_none() {
             return Ok(true);
         }
+
         // The other source may in turn be paused for a statement of this one.
         self.wait_for_concurrent_ddl().await?;
         self.flush().await?;
+
         let mut desired = self.context.desired.clone();
         let has_ended = loop {
             desired.mark_unchanged();
             self.follow_pauses().await?;
             let Some(ddl) = self.blocking_statement(transaction)? else { break true };
             self.context.status.sync.set_blocking_ddl(ddl);
-            if !matches!(self.context.drain.run_until_cancelled(desired.changed()).await, Some(Ok(()))) {
+
+            let changed = self.context.drain.run_until_cancelled(desired.changed()).await;
+            if !matches!(changed, Some(Ok(()))) {
                 self.context.drain.cancelled().await;
                 break false;
             }
         };
+
         self.context.status.sync.set_blocking_ddl("");
         Ok(has_ended)
     }
@@ -107,8 +116,8 @@ impl ApplyState<'_> {
     fn blocking_statement(&self, transaction: &Transaction) -> Result<Option<&str>, Failure> {
         for pause in &self.shards.pauses {
             for map in transaction.events.table_maps() {
-                let target =
-                    self.catalog().rules.target_of(&TableName::new(map.schema_lossy(), map.table_lossy()))?;
+                let source = TableName::new(map.schema_lossy(), map.table_lossy());
+                let target = self.catalog().rules.target_of(&source)?;
                 if target.is_some_and(|target| target.folded() == paused_table(pause)) {
                     return Ok(Some(&pause.ddl));
                 }

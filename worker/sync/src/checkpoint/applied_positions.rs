@@ -43,17 +43,20 @@ struct PositionState {
     low: BinlogPosition,
     /// Whether `low` was read in this stream, rather than being its assumed start.
     low_confirmed: bool,
+    /// The assignments of the last written row, or empty before the first.
     written: String,
+    /// Whether the log already says that the position does not fit into DM's row.
     warned: bool,
 }
 
 impl PositionState {
     /// Drops the leading ends that are in `low`, and advances the applied position past them.
     fn trim(&mut self, low: &ExecutedSet) {
-        let below = |end: &TransactionEnd| end.txn.as_ref().is_none_or(|txn| low.contains(txn));
-        while self.ends.front().is_some_and(below) {
+        let is_applied = |end: &TransactionEnd| end.txn.as_ref().is_none_or(|txn| low.contains(txn));
+        while self.ends.front().is_some_and(is_applied) {
             if let Some(end) = self.ends.pop_front() {
-                (self.low, self.low_confirmed) = (end.position, true);
+                self.low = end.position;
+                self.low_confirmed = true;
             }
         }
     }
@@ -87,7 +90,8 @@ impl AppliedPositions {
     /// Records the end of a transaction. The caller must pass every transaction, in binlog order and before
     /// applying it.
     pub fn record_end(&self, txn: &TxnId, end: &BinlogPosition, already_applied: bool) {
-        self.push((!already_applied).then(|| txn.clone()), end);
+        let unapplied = if already_applied { None } else { Some(txn.clone()) };
+        self.push(unapplied, end);
     }
 
     /// Marks a recorded transaction as a hole: one that may stay unapplied while later transactions are
@@ -122,14 +126,14 @@ impl AppliedPositions {
         fingerprint
     }
 
-    /// Records that the source has sent everything up to `position`. `skips` is true if the source omits
+    /// Records that the source has sent everything up to `position`. `omits_applied` is true if the source omits
     /// applied transactions, as in GTID mode. Does nothing once the stream has passed the `until` of
     /// [`Self::enable_dm_row`].
-    pub fn record_sent_up_to(&self, position: &BinlogPosition, skips: bool) {
+    pub fn record_sent_up_to(&self, position: &BinlogPosition, omits_applied: bool) {
         if self.lock().until.is_none() {
             return;
         }
-        if skips {
+        if omits_applied {
             self.push(None, position);
         } else {
             self.clear_until_if_reached(position);
@@ -160,10 +164,14 @@ impl AppliedPositions {
         if end.file.is_empty() {
             return;
         }
+
         let full = state.ends.len() >= MAX_TRACKED_ENDS;
         match state.ends.back_mut() {
             // An applied transaction hides no hole, so its end is reached together with the previous entry.
-            Some(last) if full && txn.is_none() => (last.position, last.merged) = (end.clone(), true),
+            Some(last) if full && txn.is_none() => {
+                last.position = end.clone();
+                last.merged = true;
+            }
             // Once the later end is before every hole, so is the earlier end, unless that is a hole itself.
             // Holes are few.
             Some(last) if full && !last.hole => {
@@ -190,6 +198,7 @@ impl AppliedPositions {
         if state.table.is_empty() || state.low.file.is_empty() {
             return Vec::new();
         }
+
         let may_be_applied =
             |end: &&TransactionEnd| end.merged || end.txn.as_ref().is_none_or(|txn| applied.contains(txn));
         let highest = state.ends.iter().rev().find(may_be_applied);
@@ -203,6 +212,7 @@ impl AppliedPositions {
             // The highest applied position is unknown, but this is an upper bound.
             Some(until) => (&until.position, until.gtids.clone()),
         };
+
         if !fits_dm_columns(&state.source, &[&state.low, exit], &[&gtids, &exit_gtids]) {
             if !state.warned {
                 warn!(
@@ -213,6 +223,7 @@ impl AppliedPositions {
             }
             return Vec::new();
         }
+
         let text = |value: &str| format!("_utf8mb4{}", quote_string(value));
         let values = format!(
             "binlog_name = {}, binlog_pos = {}, binlog_gtid = {}, exit_safe_binlog_name = {}, \
@@ -228,7 +239,9 @@ impl AppliedPositions {
         if state.written == values {
             return Vec::new();
         }
-        let (table, id) = (&state.table, text(&state.source));
+
+        let table = &state.table;
+        let id = text(&state.source);
         let mut statements = Vec::new();
         if state.written.is_empty() {
             // DM's per-table rows hold outdated definitions. Without them, DM reads the definitions from the

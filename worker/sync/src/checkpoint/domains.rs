@@ -30,7 +30,9 @@ impl DomainTracker {
     pub fn new(executed: &ExecutedSet) -> Self {
         let mut domains = Self::default();
         if let ExecutedSet::MariaDb(set) = executed {
-            set.last().for_each(|gtid| drop(domains.record(&gtid)));
+            for gtid in set.last() {
+                domains.record(&gtid);
+            }
         }
         domains
     }
@@ -46,13 +48,16 @@ impl DomainTracker {
     pub fn check_and_record(&mut self, gtid: &Gtid) -> Result<GtidOccurrence, Failure> {
         let Gtid::MariaDb { domain, seq, .. } = *gtid else { return Ok(GtidOccurrence::New(None)) };
         let Some(last) = self.last.get(&domain) else { return Ok(GtidOccurrence::New(self.record(gtid))) };
+
         let last_seq = if let Gtid::MariaDb { seq, .. } = *last { seq } else { 0 };
         if seq < last_seq {
             self.replaying.insert(domain);
             return Ok(GtidOccurrence::AlreadyApplied);
         }
+
         let was_replaying = self.replaying.remove(&domain);
-        if if seq == last_seq { gtid != last } else { was_replaying } {
+        let has_diverged = if seq == last_seq { gtid != last } else { was_replaying };
+        if has_diverged {
             return Err(Failure::new(
                 Code::SourceLacksTransactions,
                 format!(
@@ -61,11 +66,12 @@ impl DomainTracker {
                 ),
             ));
         }
-        Ok(if seq == last_seq {
-            GtidOccurrence::AlreadyApplied
+
+        if seq == last_seq {
+            Ok(GtidOccurrence::AlreadyApplied)
         } else {
-            GtidOccurrence::New(self.record(gtid))
-        })
+            Ok(GtidOccurrence::New(self.record(gtid)))
+        }
     }
 }
 

@@ -16,6 +16,14 @@ use super::{
     latest_fingerprint::FingerprintCandidate,
 };
 
+/// The event that completes a transaction.
+#[derive(Clone, Copy)]
+pub struct FinalEvent {
+    /// The offset of the event in its binlog file.
+    pub begin: u64,
+    pub hash: u64,
+}
+
 /// Creates a fingerprint candidate for each transaction that can be requested from the source by position.
 pub struct FingerprintCandidates {
     /// The identity of the source server.
@@ -72,19 +80,20 @@ impl FingerprintCandidates {
         }
     }
 
-    /// Returns the fingerprint candidate for the transaction that was just read, if it is suitable. `begin`
-    /// and `hash` are the offset and hash of its last event. Fails if the source has another GTID in place of
-    /// an applied one.
+    /// Returns the fingerprint candidate for the transaction that was just read, if it is suitable. Fails if the
+    /// source has another GTID in place of an applied one.
     pub async fn candidate_for(
         &mut self,
         transaction: &Transaction,
         txn: &TxnId,
-        (begin, hash): (u64, u64),
+        FinalEvent { begin, hash }: FinalEvent,
         assembler: &mut Assembler,
         source: &mut SourceCatalog,
     ) -> Result<Option<FingerprintCandidate>, Failure> {
-        let (gtid, end) = (transaction.gtid.clone(), &transaction.end);
+        let gtid = transaction.gtid.clone();
+        let end = &transaction.end;
         let committed = std::mem::take(&mut self.committed);
+
         let before = match &gtid {
             Some(gtid) if self.by_position => self.domains.record(gtid),
             Some(gtid) => match self.domains.check_and_record(gtid)? {
@@ -93,12 +102,14 @@ impl FingerprintCandidates {
             },
             None => None,
         };
+
         if matches!(transaction.xa, Some(XaStep::Prepare(_))) {
             return Ok(None);
         }
         // An event that cannot be requested by position is useless, so the previous fingerprint stays.
-        let whole = transaction.start.file == end.file && transaction.start.pos <= begin && begin < end.pos;
-        if !whole
+        let contains_event =
+            transaction.start.file == end.file && transaction.start.pos <= begin && begin < end.pos;
+        if !contains_event
             || end.pos > LAST_32_BIT_POSITION
             || end.file.is_empty()
             || self.created == 0
@@ -106,6 +117,7 @@ impl FingerprintCandidates {
         {
             return Ok(None);
         }
+
         Ok(Some(FingerprintCandidate {
             txn: txn.clone(),
             gtid,
@@ -134,6 +146,7 @@ impl FingerprintCandidates {
         if self.ambiguous_file == file {
             return Ok(false);
         }
+
         match source.binlog_file_size(file).await? {
             Some(size) if size <= LAST_32_BIT_POSITION => {
                 assembler.confirm_position();

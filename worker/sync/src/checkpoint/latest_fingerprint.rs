@@ -96,6 +96,7 @@ impl LatestFingerprint {
         let mut slots = self.lock();
         let Some(last) = &mut slots.last else { return };
         let known = last.reached.as_ref().map_or(&last.file, |reached| &reached.file);
+
         // A resumed stream may read earlier files again.
         if known != file && !is_later_file(known, file) && created > 0 {
             last.reached = Some(ReachedFile { file: file.to_owned(), created });
@@ -129,7 +130,7 @@ impl LatestFingerprint {
     /// merely read.
     pub fn take_update(&self, executed: &ExecutedSet) -> Option<SourceFingerprint> {
         let mut slots = self.lock();
-        while let Some(waiting) = slots.waiting.take_if(|c| executed.contains(&c.txn)) {
+        while let Some(waiting) = slots.waiting.take_if(|candidate| executed.contains(&candidate.txn)) {
             let SourceFingerprint { resume_at, reached, .. } = slots.last.take().unwrap_or_default();
             let reached = reached.filter(|reached| is_later_file(&reached.file, &waiting.file));
             slots.last = Some(SourceFingerprint { resume_at, reached, ..waiting.into_fingerprint() });
@@ -137,8 +138,12 @@ impl LatestFingerprint {
             slots.waiting = slots.newest.take();
         }
         slots.promote_location(executed);
-        let changed = std::mem::take(&mut slots.changed);
-        slots.last.clone().filter(|_| changed)
+
+        if !slots.changed {
+            return None;
+        }
+        slots.changed = false;
+        slots.last.clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, Slots> {

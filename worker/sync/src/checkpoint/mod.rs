@@ -1,7 +1,7 @@
 //! Writes the checkpoints of the sync unit.
-pub(super) mod applied_positions;
-pub(super) mod domains;
+mod applied_positions;
+mod domains;
 mod echoes;
 pub(super) mod fingerprint_candidates;
-pub(super) mod latest_fingerprint;
+mod latest_fingerprint;
 pub(super) mod writer;

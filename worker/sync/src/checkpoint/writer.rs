@@ -83,6 +83,7 @@ impl<'a> CheckpointWriter<'a> {
     /// Writes a checkpoint immediately, with everything that is queued.
     pub async fn write(&self) -> Result<(), Failure> {
         let mut state = self.state.lock().await;
+
         // Read the set first, so that the fingerprint is never ahead of the executed set that is written with
         // it.
         let low = self.target.low_watermark();
@@ -91,10 +92,11 @@ impl<'a> CheckpointWriter<'a> {
             .take_update(&low)
             .map(|fingerprint| self.positions.mark_if_contiguous(fingerprint, &low));
         let executed = self.target.executed();
-        let (validated, count) = self.validation.take_batch();
+        let (validation_statements, validation_count) = self.validation.take_batch();
         let mut extra_statements =
             self.positions.dm_row_statements(&self.target.low_watermark(), &self.target.executed());
-        extra_statements.extend(validated);
+        extra_statements.extend(validation_statements);
+
         let changes = state.persisted.changes_to(state.definitions.as_ref(), self.target.max_packet());
         let mut update = CheckpointUpdate {
             source_identity: state.identity.clone(),
@@ -106,9 +108,12 @@ impl<'a> CheckpointWriter<'a> {
         };
         changes.add_to(&mut update);
         self.target.write_checkpoint(update).await?;
-        self.validation.mark_committed(count);
+
+        self.validation.mark_committed(validation_count);
         state.persisted.mark_written(changes);
-        (state.definitions, state.identity, state.tables) = (None, None, None);
+        state.definitions = None;
+        state.identity = None;
+        state.tables = None;
         self.echoes.lock().record_checkpoint(&executed);
         Ok(())
     }
@@ -138,6 +143,7 @@ impl<'a> CheckpointWriter<'a> {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut progress_ticks = tokio::time::interval(PROGRESS_INTERVAL);
         progress_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let mut written = None;
         loop {
             tokio::select! {

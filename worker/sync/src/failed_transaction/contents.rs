@@ -32,7 +32,8 @@ pub async fn describe_contents(
     transaction: &Transaction,
     failed: &mut FailedTransaction,
 ) -> Result<(), Failure> {
-    (failed.statement, failed.statement_schema) = ddl_statement(transaction).unwrap_or_default();
+    set_ddl_statement(transaction, failed);
+
     let (counts, is_decoded) = count_rows(transaction).await?;
     failed.tables = counts.values().take(MAX_TABLES).cloned().collect();
     failed.omitted_tables = counts.len().saturating_sub(MAX_TABLES) as u64;
@@ -43,6 +44,13 @@ pub async fn describe_contents(
         && (transaction.ddl.is_none() || !failed.statement.is_empty())
         && !may_cascade(context, &counts).await?;
     Ok(())
+}
+
+/// Sets the DDL statement of `failed` and its default database, if the transaction has a statement to show.
+pub fn set_ddl_statement(transaction: &Transaction, failed: &mut FailedTransaction) {
+    let (statement, schema) = ddl_statement(transaction).unwrap_or_default();
+    failed.statement = statement;
+    failed.statement_schema = schema;
 }
 
 /// Returns the DDL statement and its default database. Viewers can read the statement, so it is omitted if it has
@@ -60,13 +68,16 @@ pub fn ddl_statement(transaction: &Transaction) -> Option<(String, String)> {
         }
         _ => return None,
     };
+
     let text = editable_statement(sql, mode).ok().filter(|text| text.len() <= MAX_STATEMENT_BYTES)?;
-    mask_passwords(&text).is_ok_and(|masked| masked == text).then(|| (text, schema.clone()))
+    let has_no_password = mask_passwords(&text).is_ok_and(|masked| masked == text);
+    if has_no_password { Some((text, schema.clone())) } else { None }
 }
 
 /// Counts the row changes of each migrated table, and returns whether all rows could be decoded.
 async fn count_rows(transaction: &Transaction) -> Result<(RowCounts, bool), Failure> {
-    let (mut counts, mut is_decoded) = (RowCounts::new(), true);
+    let mut counts = RowCounts::new();
+    let mut is_decoded = true;
     let mut events = transaction.events.read()?;
     while let Some(event) = events.next_event()? {
         tokio::task::consume_budget().await;
@@ -75,6 +86,7 @@ async fn count_rows(transaction: &Transaction) -> Result<(RowCounts, bool), Fail
         let table = counts
             .entry(TableName::new(rows.table.schema_lossy(), rows.table.table_lossy()))
             .or_insert_with_key(|name| ChangedTable { table: name.quoted(), ..ChangedTable::default() });
+
         let count = match rows.kind {
             RowsKind::Write => &mut table.inserted,
             RowsKind::Update => &mut table.updated,
@@ -94,13 +106,15 @@ async fn count_rows(transaction: &Transaction) -> Result<(RowCounts, bool), Fail
 
 /// Returns whether foreign key actions may have changed further rows, which the binlog lacks.
 async fn may_cascade(context: &SubtaskContext, counts: &RowCounts) -> Result<bool, Failure> {
-    let (rules, mut changed) = (Rules::for_attempt(context)?, Vec::new());
+    let rules = Rules::for_attempt(context)?;
+    let mut changed = Vec::new();
     for (name, _) in counts.iter().filter(|(_, table)| table.updated + table.deleted > 0) {
         changed.extend(rules.target_of(name)?.as_ref().map(TableName::folded));
     }
-    if changed.is_empty()
-        || (context.identity.logs_cascades() && !context.status.guards.has_seen_unlogged_cascades())
-    {
+
+    let logs_cascades =
+        context.identity.logs_cascades() && !context.status.guards.has_seen_unlogged_cascades();
+    if changed.is_empty() || logs_cascades {
         return Ok(false);
     }
     let keys = QueryTimeout::target(FOREIGN_KEYS_TIMEOUT)

@@ -57,10 +57,15 @@ pub async fn add_duplicates(
         displayed_bytes: 0,
         failed,
     };
-    let run = async { search.run(transaction, applied_rows(context, transaction).await?).await };
+
+    let run = async {
+        let applied = applied_rows(context, transaction).await?;
+        search.run(transaction, applied).await
+    };
     QueryTimeout::target(SEARCH_TIMEOUT)
         .run("cannot find all conflicting rows on the target", Box::pin(run))
         .await?;
+
     failed.can_overwrite &= !failed.duplicates.is_empty() || transaction.has_deferred_failure();
     Ok(())
 }
@@ -71,6 +76,7 @@ async fn applied_rows(context: &SubtaskContext, transaction: &Transaction) -> Re
     let queries = AppliedState::queries(&target_spec(context));
     let results = context.target_connection.clone().query_batch(&queries).await;
     let results = results.map_err(|error| from_mysql(&error, Scope::Downstream, message))?;
+
     let broken = || Failure::new(Code::CheckpointBroken, message);
     let state = AppliedState::parse(results.into_iter().map(Option::unwrap_or_default).collect());
     let state = state.map_err(|error| broken().cause(error))?.ok_or_else(broken)?;
@@ -105,6 +111,7 @@ impl DuplicateSearch<'_> {
                 applied = applied.saturating_sub(rows.count());
                 continue;
             }
+
             let Some(table) = self.tables.resolve(&rows.table, &transaction.start).await? else { continue };
             let model = match models.entry(table.number) {
                 Entry::Occupied(known) => known.into_mut(),
@@ -117,6 +124,7 @@ impl DuplicateSearch<'_> {
             {
                 self.probes.add_event(&table, model, &rows, event.resets_omitted)?;
             }
+
             if self.probes.sql.len() >= MAX_REQUEST_BYTES {
                 self.send_probes().await?;
             }
@@ -125,10 +133,12 @@ impl DuplicateSearch<'_> {
     }
 
     async fn send_probes(&mut self) -> Result<(), Failure> {
-        let (sql, rows) = (std::mem::take(&mut self.probes.sql), std::mem::take(&mut self.probes.rows));
+        let sql = std::mem::take(&mut self.probes.sql);
+        let rows = std::mem::take(&mut self.probes.rows);
         if rows.is_empty() {
             return Ok(());
         }
+
         let count = rows.iter().map(|row| row.indexes.len()).sum();
         let mut results = self.connections.query_rows(Server::Target, sql, count).await?.into_iter();
         for row in rows {
@@ -153,8 +163,10 @@ impl DuplicateSearch<'_> {
             self.failed.omitted_duplicates += 1;
             return;
         }
+
         let writer = &row.table.writer;
-        let (columns, target_row) = (writer.column_names(), writer.display_target_row(target_values));
+        let columns = writer.column_names();
+        let target_row = writer.display_target_row(target_values);
         self.displayed_bytes +=
             columns.iter().chain(&row.values).chain(&target_row).map(String::len).sum::<usize>();
         self.failed.duplicates.push(DuplicateKey {
@@ -200,7 +212,7 @@ impl Probes {
             if !table.filter.skips_row(change, &table.source)? {
                 let before = row.before.as_deref().map(|image| table.writer.convert_image(image));
                 let after = row.after.as_deref().map(|image| table.writer.convert_image(image));
-                self.add_change(table, target, [before.as_deref(), after.as_deref()], resets_omitted)
+                self.add_change(table, target, before.as_deref(), after.as_deref(), resets_omitted)
                     .map_err(|error| row_write_failure(table, error))?;
             }
         }
@@ -211,7 +223,8 @@ impl Probes {
         &mut self,
         table: &Arc<ReplicatedTable>,
         target: &TableModel,
-        [before, after]: [Option<RowImage<'_, '_>>; 2],
+        before: Option<RowImage<'_, '_>>,
+        after: Option<RowImage<'_, '_>>,
         resets_omitted: bool,
     ) -> Result<(), WriteError> {
         let Some(change) = change_from_images(before, after) else { return Ok(()) };
@@ -219,15 +232,20 @@ impl Probes {
         let mut indexes = Vec::new();
         for conflict in table.writer.key_conflicts(change, resets_omitted)? {
             if self.seen.insert(hash(&conflict.key_condition)) {
-                self.sql.extend((!self.sql.is_empty()).then_some(b';'));
+                if !self.sql.is_empty() {
+                    self.sql.push(b';');
+                }
                 self.sql.extend(table.writer.conflict_query(&conflict));
                 indexes.push(conflict.index);
             }
         }
+
         if let Some(before) = before {
             self.seen.extend(table.writer.key_conditions(before)?.iter().map(hash));
         }
-        if let Some(after) = after.filter(|_| !indexes.is_empty()) {
+        if !indexes.is_empty()
+            && let Some(after) = after
+        {
             // The after image of an UPDATE may omit the columns that it does not change.
             let image: Vec<_> =
                 after.iter().enumerate().map(|(i, value)| value.or_else(|| before?[i])).collect();

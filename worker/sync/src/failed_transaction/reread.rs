@@ -35,6 +35,7 @@ pub async fn read_transaction(
         ResumePoint::Gtid(set) => StartAt::Gtid(set),
         ResumePoint::Position(at) => at.map_or_else(|| direct.clone(), StartAt::at_or_before),
     };
+
     let search = Search { context, position, gtid: &stop.gtid, deadline: Instant::now() + READ_TIMEOUT };
     let transaction = match search.read_from(direct, None).await {
         Ok(transaction) => transaction,
@@ -45,6 +46,7 @@ pub async fn read_transaction(
         }
         Err(error) => return Err(error),
     };
+
     match &transaction.xa {
         Some(XaStep::Commit(xid)) => search.read_from(unapplied, Some(xid)).await,
         _ => Ok(transaction),
@@ -70,16 +72,20 @@ impl Search<'_> {
         let SubtaskContext { process, identity, subtask, .. } = self.context;
         let mut observer = TransactionObserver::new(process, identity, Rules::new(subtask)?, &at);
         observer.keep_rows_of_unreadable_transactions();
-        let result = timeout_at(self.deadline, Box::pin(self.scan(&mut observer, at, prepared))).await;
-        result.unwrap_or_else(|_| Err(self.unreadable("reading it has timed out"))).or_else(|failure| {
-            let Some(mut partial) = observer.into_open_transaction().filter(|open| self.is_wanted(open))
-            else {
-                return Err(failure);
-            };
-            partial.events.seal()?;
-            partial.deferred_failure = Some(Box::new(failure));
-            Ok(partial)
-        })
+        let failure = match timeout_at(self.deadline, Box::pin(self.scan(&mut observer, at, prepared))).await
+        {
+            Ok(Ok(transaction)) => return Ok(transaction),
+            Ok(Err(failure)) => failure,
+            Err(_) => self.unreadable("reading it has timed out"),
+        };
+
+        // The events that were read before the failure still describe a part of the transaction.
+        let Some(mut partial) = observer.into_open_transaction().filter(|open| self.is_wanted(open)) else {
+            return Err(failure);
+        };
+        partial.events.seal()?;
+        partial.deferred_failure = Some(Box::new(failure));
+        Ok(partial)
     }
 
     /// Reads up to the wanted transaction, and moves the rows of the XA transaction `prepared` into it.
@@ -91,6 +97,7 @@ impl Search<'_> {
     ) -> Result<Transaction, Failure> {
         let by_position = matches!(at, StartAt::Position(_));
         let mut feed = BinlogFeed::open(self.context, at).await.map_err(|error| binlog_failure(&error))?;
+
         let mut prepared_rows = None;
         let mut wanted = loop {
             tokio::task::consume_budget().await;
@@ -106,6 +113,7 @@ impl Search<'_> {
             }
         };
         feed.close().await;
+
         if prepared.is_some() {
             wanted.events = prepared_rows.ok_or_else(|| self.unreadable("its XA PREPARE is unknown"))?;
         }

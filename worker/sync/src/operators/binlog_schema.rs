@@ -6,9 +6,9 @@ use dm_proto::{
     worker::{DefinitionOp, DefinitionRequest},
 };
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
-use dm_target::{Attachment, CheckpointUpdate, ResumeState};
+use dm_target::{Attachment, CheckpointUpdate, ExecutedSet, ResumeState};
 use dm_worker_core::{
-    checkpoint::stored::{StoredMerge, StoredTable},
+    checkpoint::stored::{StoredMerge, StoredTable, StoredTables},
     context::SubtaskContext,
     rules::Rules,
     tables::persisted::PersistedDefinitions,
@@ -39,42 +39,19 @@ pub fn edit_definition<'a>(
             )
             .workaround("Retry the command after the task has started to replicate the binlog."));
         };
+
         let (before, at_target) = PersistedDefinitions::from_checkpoint(checkpoint)?;
         let pending = before.pending.clone();
-        let (mut stored, ran) = resolve_pending_definitions(before, &resume.executed);
-        stored.pending = pending.filter(|_| !ran);
+        let (mut stored, has_run) = resolve_pending_definitions(before, &resume.executed);
+        if !has_run {
+            stored.pending = pending;
+        }
+
         let name = TableName::new(&request.schema, &request.table);
         let text = match request.op() {
             DefinitionOp::DefinitionShow => return format_stored_definition(&stored, &name),
             DefinitionOp::DefinitionSet => {
-                let create = requested_definition(context, request, &name).await?;
-                let mut given = StoredTable::from_create(&name, create);
-                let tracked = stored.tables.iter().find(|t| t.name() == name).map(Arc::as_ref);
-                if !request.from_source {
-                    let (executed, is_from_target) = (&resume.executed, request.from_target);
-                    given = Box::pin(
-                        GivenDefinition { context, executed, tracked, given, is_from_target }.check(),
-                    )
-                    .await?;
-                }
-                if let Some(tracked) = tracked {
-                    // A shard must keep writing to its renamed columns and staging columns.
-                    given.merge = StoredMerge { unchecked: false, ..tracked.merge.clone() };
-                }
-                let is_from_file = !request.from_source && !request.from_target;
-                let warning = if is_from_file {
-                    Box::pin(unknown_columns_warning(context, &given)).await?
-                } else {
-                    None
-                };
-
-                stored.tables.retain(|t| t.name() != name);
-                stored.tables.push(Arc::new(given));
-                let definition = format_stored_definition(&stored, &name)?;
-                match warning {
-                    Some(warning) => format!("{definition}\n{warning}"),
-                    None => definition,
-                }
+                set_definition(context, &resume.executed, request, &name, &mut stored).await?
             }
             DefinitionOp::DefinitionRemove => {
                 // A missing definition is not an error: in both cases it is read from the source when the next
@@ -96,6 +73,7 @@ pub fn edit_definition<'a>(
                 ));
             }
         };
+
         let mut update = CheckpointUpdate::default();
         at_target.changes_to(Some(&stored), attachment.max_packet()).add_to(&mut update);
         attachment
@@ -103,6 +81,39 @@ pub fn edit_definition<'a>(
             .await
             .map_err(|e| target_failure(&context.process, &context.task, &context.source_id, &e))?;
         Ok(text)
+    })
+}
+
+/// Replaces a table's definition in `stored`, and returns the text to show to the user.
+async fn set_definition(
+    context: &SubtaskContext,
+    executed: &ExecutedSet,
+    request: &DefinitionRequest,
+    name: &TableName,
+    stored: &mut StoredTables,
+) -> Result<String, Failure> {
+    let create = requested_definition(context, request, name).await?;
+    let mut given = StoredTable::from_create(name, create);
+    let tracked = stored.tables.iter().find(|table| table.name() == *name).map(Arc::as_ref);
+    if !request.from_source {
+        let unchecked =
+            GivenDefinition { context, executed, tracked, given, is_from_target: request.from_target };
+        given = Box::pin(unchecked.check()).await?;
+    }
+    if let Some(tracked) = tracked {
+        // A shard must keep writing to its renamed columns and staging columns.
+        given.merge = StoredMerge { unchecked: false, ..tracked.merge.clone() };
+    }
+
+    let is_from_file = !request.from_source && !request.from_target;
+    let warning = if is_from_file { Box::pin(unknown_columns_warning(context, &given)).await? } else { None };
+
+    stored.tables.retain(|table| table.name() != *name);
+    stored.tables.push(Arc::new(given));
+    let definition = format_stored_definition(stored, name)?;
+    Ok(match warning {
+        Some(warning) => format!("{definition}\n{warning}"),
+        None => definition,
     })
 }
 
@@ -120,6 +131,7 @@ async fn requested_definition(
         )
         .workaround("Check the database name and the table name.")
     };
+
     let create = if request.from_source {
         let definition = SourceCatalog::new(Arc::clone(&context.source)).read_definition(name).await?;
         definition.ok_or_else(|| missing("source"))?.create
@@ -130,6 +142,7 @@ async fn requested_definition(
     } else {
         request.create.trim().trim_end_matches(';').to_owned()
     };
+
     let from_user = !request.from_source && !request.from_target;
     let invalid = |cause: &dyn std::fmt::Display| {
         Failure::new(Code::DdlUnparseable, format!("cannot parse the definition given for table {name}"))
@@ -145,11 +158,13 @@ async fn requested_definition(
     if model.columns.is_empty() {
         return Err(invalid(&"the table has no columns"));
     }
+
     let table = StoredTable {
         schema: name.schema.clone(),
         table: name.table.clone(),
         create: create.clone(),
         ..StoredTable::default()
     };
-    table.model().map(|_| create)
+    table.model()?;
+    Ok(create)
 }

@@ -1,7 +1,6 @@
 //! Executes the binlog operators skip, replace, inject and overwrite.
-use dm_proto::error::with_task;
 use dm_proto::{
-    error::Code,
+    error::{Code, with_task},
     worker::{ErrorOperator, OperatorKind},
 };
 use dm_schema::{
@@ -35,6 +34,15 @@ use crate::{
 /// The `sql_mode` flag for the user's statements if the event has no `sql_mode` of its own.
 const STRICT_TRANS_TABLES: u64 = 1 << 21;
 
+/// The statements that the user has given to `binlog replace` or `binlog inject`.
+#[derive(Default)]
+struct UserStatements {
+    /// What the target executes.
+    steps: Vec<DdlStep>,
+    /// The parsed statements, with the source's table names.
+    parts: Vec<DdlStatement>,
+}
+
 /// Applies one transaction for which a binlog operator is set.
 pub struct OperatorExecutor<'s, 'a> {
     context: &'a SubtaskContext,
@@ -65,7 +73,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         transaction: &Transaction,
     ) -> Result<(), Failure> {
         self.state.wait_for_concurrent_ddl().await?;
-        let (steps, parts) = match operator.kind() {
+        let statements = match operator.kind() {
             OperatorKind::OperatorReplace | OperatorKind::OperatorInject => {
                 self.plan_statements(operator, txn, transaction).await?
             }
@@ -77,19 +85,23 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 .workaround("Run `binlog revert`, then `resume-task`."));
             }
             OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite | OperatorKind::OperatorInvalid => {
-                (Vec::new(), Vec::new())
+                UserStatements::default()
             }
         };
+
         // The risks are stored first, because a transaction in the executed set is never read again.
         let risks =
-            operator_risks(self.state.tables_mut(), operator.kind(), txn, transaction, &steps).await?;
+            operator_risks(self.state.tables_mut(), operator.kind(), txn, transaction, &statements.steps)
+                .await?;
         let risks = verification::begin_events(self.context, &risks).await?;
-        self.execute(operator.kind(), txn, transaction, (steps, &parts)).await?;
+        self.execute(operator.kind(), txn, transaction, statements).await?;
         verification::finish_events(&self.context.status, risks);
+
         if self.context.drain.is_cancelled() && !self.state.target().executed().contains(txn) {
             // The subtask has stopped while it waited for other shards. Its next attempt needs the binlog operator.
             return Ok(());
         }
+
         if let Some(ddl) = &transaction.ddl {
             verification::refresh_table_list(
                 &self.context.status,
@@ -106,7 +118,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         kind: OperatorKind,
         txn: &TxnId,
         transaction: &Transaction,
-        (steps, parts): (Vec<DdlStep>, &[DdlStatement]),
+        UserStatements { steps, parts }: UserStatements,
     ) -> Result<(), Failure> {
         match kind {
             OperatorKind::OperatorSkip => self.skip_transaction(txn, transaction).await?,
@@ -116,7 +128,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 });
                 self.log_intervention("binlog operator: replacing an event", txn, transaction);
                 if let Some(plan) =
-                    self.coordinate(Plan::new(steps, pending), parts, txn, transaction).await?
+                    self.coordinate(Plan::new(steps, pending), &parts, txn, transaction).await?
                 {
                     self.ddl.execute_plan(self.state, plan, txn, transaction, None).await?;
                 }
@@ -135,7 +147,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                     }
                     None => {
                         let plan = Plan::new(steps, no_catalog_changes(txn));
-                        if let Some(plan) = self.coordinate(plan, parts, txn, transaction).await? {
+                        if let Some(plan) = self.coordinate(plan, &parts, txn, transaction).await? {
                             self.ddl
                                 .execute_plan(self.state, plan, txn, transaction, Some(self.rows))
                                 .await?;
@@ -171,7 +183,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
     ) -> Result<Option<Plan>, Failure> {
         let mut coordinator = self.ddl.shard_coordinator(self.state, self.operators);
         let outcome = Box::pin(coordinator.coordinate_operator(&mut plan, parts, txn, transaction)).await?;
-        Ok((outcome == Coordination::Ready).then_some(plan))
+        if outcome == Coordination::Ready { Ok(Some(plan)) } else { Ok(None) }
     }
 
     /// Adds the transaction to the executed set without applying it. The stored definitions still follow its
@@ -184,6 +196,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         });
         let plan = self.coordinate(Plan::new(Vec::new(), pending), &[], txn, transaction).await?;
         let Some(Plan { mut pending, .. }) = plan else { return Ok(()) };
+
         set_event_position(&mut pending, transaction);
         self.state.record_ddl_intent(&pending).await?;
         self.state.target().skip_transaction(txn).await?;
@@ -191,15 +204,16 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         self.state.finish_ddl().await
     }
 
-    /// Returns the steps for a binlog operator's statements, and the parsed statements. They use the source's table
-    /// names, and are filtered and routed like those of the binlog.
+    /// Parses and plans a binlog operator's statements. They use the source's table names, and are filtered and routed
+    /// like those of the binlog.
     async fn plan_statements(
         &mut self,
         operator: &ErrorOperator,
         txn: &TxnId,
         transaction: &Transaction,
-    ) -> Result<(Vec<DdlStep>, Vec<DdlStatement>), Failure> {
-        let (mut steps, mut parts) = (Vec::new(), Vec::new());
+    ) -> Result<UserStatements, Failure> {
+        let mut steps = Vec::new();
+        let mut parts = Vec::new();
         for sql in &operator.sqls {
             let invalid = |reason: &dyn std::fmt::Display| {
                 Failure::new(
@@ -222,6 +236,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
             steps.extend(self.ddl.plan_user_statement(self.state, event, invalid).await?);
             parts.extend_from_slice(&statement.statements);
         }
+
         for (number, step) in steps.iter_mut().enumerate() {
             step.ordinal = operator_step_ordinal(operator, number);
             // The steps must block the stream, because the binlog operator may be consumed only after they
@@ -238,7 +253,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                  statements.",
             ));
         }
-        Ok((steps, parts))
+        Ok(UserStatements { steps, parts })
     }
 
     /// Parses a binlog operator's statement in the event's default database. A copy of the event's own
@@ -253,6 +268,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         if let Some(own) = event.filter(is_copy) {
             return Ok(own.clone());
         }
+
         let mode = SqlMode::from_bits(STRICT_TRANS_TABLES);
         let schema = event.map_or(&transaction.schema, |event| &event.schema);
         let mut statements = parse(sql, mode, schema).map_err(|e| e.to_string())?;
@@ -264,6 +280,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 "the event has no default database, so every table name must be qualified with its database";
             return Err(reason.to_owned());
         }
+
         Ok(Statement {
             sql: sql.to_owned(),
             schema: schema.clone(),

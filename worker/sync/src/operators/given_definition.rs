@@ -22,6 +22,12 @@ use dm_worker_db::{failure::Failure, source::SourceCatalog};
 /// The limit leaves time for the rest of the request.
 const BINLOG_SCAN_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// Whether the source has logged DDL for the table since the task's position.
+enum SourceTable {
+    Unchanged,
+    MayHaveChanged,
+}
+
 /// A definition that is to replace the tracked one.
 pub struct GivenDefinition<'a> {
     pub context: &'a SubtaskContext,
@@ -40,54 +46,66 @@ impl GivenDefinition<'_> {
             Some(_) => table.replaced_model().ok()?,
             None => table.model().ok(),
         });
-        let create = self
-            .corrected_model(tracked.as_ref())
-            .await?
-            .map_or(self.given.create.clone(), |model| model.to_create());
+        let create = match self.corrected_model(tracked.as_ref()).await? {
+            Some(model) => model.to_create(),
+            None => self.given.create.clone(),
+        };
         let replaced = Some(tracked.as_ref().map(TableModel::to_create).unwrap_or_default());
         Ok(StoredTable { create, replaced, ..self.given })
     }
 
     /// Returns `None` if the given definition needs no correction.
     async fn corrected_model(&self, tracked: Option<&TableModel>) -> Result<Option<TableModel>, Failure> {
-        let (name, given) = (self.given.name(), self.given.model()?);
-        if !tracked.map_or(self.is_from_target, |tracked| self.conflict(&given, tracked).is_some()) {
+        let name = self.given.name();
+        let given = self.given.model()?;
+        let is_suspect = match tracked {
+            Some(tracked) => self.conflict(&given, tracked).is_some(),
+            None => self.is_from_target,
+        };
+        if !is_suspect {
             return Ok(None);
         }
+
         let mut source = SourceCatalog::new(Arc::clone(&self.context.source));
         let Some(definition) = source.read_definition(&name).await? else {
             return self.with_source_types(&given, tracked, |_| None);
         };
         let current = StoredTable::from_create(&name, definition.create).model()?;
         let Some(conflict) = self.conflict(&given, &current) else { return Ok(None) };
+
         let Some(unapplied) = self.unapplied_ddl(&mut source, &name).await? else {
-            return match hidden_conflict(&given, &current).filter(|_| self.is_from_target) {
-                Some(_) => {
-                    Err(self
-                        .rejection(&format!("{conflict}, and the search for unapplied DDL timed out"), false))
-                }
-                None => Ok(None),
-            };
+            if self.is_from_target && hidden_conflict(&given, &current).is_some() {
+                let reason = format!("{conflict}, and the search for unapplied DDL timed out");
+                return Err(self.rejection(&reason, SourceTable::MayHaveChanged));
+            }
+            return Ok(None);
         };
         if !unapplied.is_empty() {
             let unchanged = |name: &str| {
-                current.column(name).filter(|_| !unapplied.iter().any(|ddl| may_change(ddl, name)))
+                let may_have_changed = unapplied.iter().any(|ddl| may_change(ddl, name));
+                if may_have_changed { None } else { current.column(name) }
             };
             return self.with_source_types(&given, tracked, unchanged);
         }
+
         // The source's current definition is also that of the task's position.
-        match self.is_from_target && has_all_columns(&given, &current) {
-            true => Ok(Some(current)),
-            false => Err(self.rejection(&conflict, true)),
+        if self.is_from_target && has_all_columns(&given, &current) {
+            Ok(Some(current))
+        } else {
+            Err(self.rejection(&conflict, SourceTable::Unchanged))
         }
     }
 
     /// Describes why `given` cannot decode the rows of `actual`. A file may describe columns that were changed without
     /// logging, so only their order is compared.
     fn conflict(&self, given: &TableModel, actual: &TableModel) -> Option<String> {
-        let has_other_columns = self.is_from_target && !has_same_columns(given, actual);
-        hidden_conflict(given, actual)
-            .or_else(|| has_other_columns.then(|| "the source has other columns".to_owned()))
+        if let Some(conflict) = hidden_conflict(given, actual) {
+            return Some(conflict);
+        }
+        if self.is_from_target && !has_same_columns(given, actual) {
+            return Some("the source has other columns".to_owned());
+        }
+        None
     }
 
     /// Corrects the target's columns for a table that the source has changed since. `unchanged` returns the source's
@@ -101,19 +119,24 @@ impl GivenDefinition<'_> {
         if !self.is_from_target {
             return Ok(None);
         }
+
         let mut model = given.clone();
         for column in &mut model.columns {
             if let Some(actual) = unchanged(&column.name).filter(|actual| column.misreads(actual)) {
                 *column = column.with_type_of(actual);
             }
         }
+
         // A tracked definition that was read from the source may be newer than the task's position.
         let is_from_binlog =
             self.tracked.is_some_and(|t| t.known_gtids.is_empty() && t.known_file.is_empty());
-        match tracked.filter(|_| is_from_binlog).and_then(|tracked| hidden_conflict(&model, tracked)) {
-            Some(conflict) => Err(self.rejection(&conflict, false)),
-            None => Ok((model != *given).then_some(model)),
+        if is_from_binlog
+            && let Some(tracked) = tracked
+            && let Some(conflict) = hidden_conflict(&model, tracked)
+        {
+            return Err(self.rejection(&conflict, SourceTable::MayHaveChanged));
         }
+        if model == *given { Ok(None) } else { Ok(Some(model)) }
     }
 
     /// Returns the table's DDL statements that the task has not applied, or `None` after a timeout.
@@ -122,7 +145,10 @@ impl GivenDefinition<'_> {
         source: &mut SourceCatalog,
         name: &TableName,
     ) -> Result<Option<Vec<DdlStatement>>, Failure> {
-        let (context, until, mut found) = (self.context, source.binlog_end().await?.position, Vec::new());
+        let context = self.context;
+        let until = source.binlog_end().await?.position;
+
+        let mut found = Vec::new();
         let scan =
             scan_unapplied_ddl(&context.source, &context.identity, self.executed, &until, |parts, _| {
                 let changes = |part: &&DdlStatement| {
@@ -130,23 +156,23 @@ impl GivenDefinition<'_> {
                 };
                 found.extend(parts.iter().filter(changes).cloned());
             });
-        let scanned = tokio::time::timeout(BINLOG_SCAN_TIMEOUT, scan).await;
-        Ok(scanned.ok().transpose()?.map(|()| found))
+        let Ok(scanned) = tokio::time::timeout(BINLOG_SCAN_TIMEOUT, scan).await else { return Ok(None) };
+        scanned?;
+        Ok(Some(found))
     }
 
-    /// `is_source_unchanged` means that the source has logged no DDL for the table since the task's position.
-    fn rejection(&self, reason: &str, is_source_unchanged: bool) -> Failure {
+    fn rejection(&self, reason: &str, source_table: SourceTable) -> Failure {
         let name = self.given.name();
         let [task, source, schema, table] =
             [self.context.task.as_str(), &self.context.source_id, name.schema.as_str(), &name.table]
                 .map(shell_word);
         let update = format!("dmctl binlog-schema update {task} {schema} {table}");
-        let advice = match is_source_unchanged {
-            true => format!(
+        let advice = match source_table {
+            SourceTable::Unchanged => format!(
                 "Run `{update} --from-source -s {source}`. If the table was altered without logging, remove the \
                  tracked definition with binlog-schema delete instead, then specify the earlier one in a file."
             ),
-            false => format!(
+            SourceTable::MayHaveChanged => format!(
                 "Save the source's CREATE TABLE statement as of the task's position in a file, then run \
                  `{update} FILE -s {source}`."
             ),

@@ -32,12 +32,12 @@ pub async fn operator_risks(
     let Some(mut targets) = target_tables(&tables.tracker.rules, transaction) else {
         return Ok(vec![TableEvent::Risk(ALL_TABLES.clone(), reason)]);
     };
+
     if kind == OperatorKind::OperatorOverwrite {
         // A conflict shows that something else has written to the target, possibly to other rows too.
         for map in transaction.events.table_maps() {
-            targets.extend(
-                tables.tracker.rules.target_of(&TableName::new(map.schema_lossy(), map.table_lossy()))?,
-            );
+            let source = TableName::new(map.schema_lossy(), map.table_lossy());
+            targets.extend(tables.tracker.rules.target_of(&source)?);
         }
     }
     if !transaction.skipped_tables.is_empty() {
@@ -54,6 +54,7 @@ pub async fn operator_risks(
             }
         }
     }
+
     let objects = steps.iter().flat_map(|step| &step.objects);
     targets.extend(objects.filter_map(|object| Some(TableName::new(&object.schema, object.table.as_ref()?))));
     Ok(targets.into_iter().map(|table| TableEvent::Risk(table, reason.clone())).collect())
@@ -78,12 +79,17 @@ fn target_tables(rules: &Rules, transaction: &Transaction) -> Option<BTreeSet<Ta
             _ => sources.extend(&part.tables),
         }
     }
+
     let mut targets = BTreeSet::new();
     for source in &sources {
         targets.extend(rules.target_of(source).ok()?);
     }
+
     let alters_shadow_table = targets.is_empty()
         && transaction.ddl.is_some()
         && sources.iter().any(|table| rules.online_ddl_role(table) != OnlineDdlRole::Ordinary);
-    (!alters_shadow_table && !targets.iter().any(TableName::is_schema)).then_some(targets)
+    if alters_shadow_table || targets.iter().any(TableName::is_schema) {
+        return None;
+    }
+    Some(targets)
 }

@@ -12,6 +12,15 @@ use dm_worker_db::failure::Failure;
 use super::Pipeline;
 use crate::{ddl::DdlEvent, operators::executor::OperatorExecutor, stop_point::with_stop_point};
 
+/// What the commit or rollback of an XA transaction leaves to do.
+#[derive(Default)]
+struct XaResolution {
+    /// The transaction of the XA PREPARE, which must enter the executed set too.
+    prepare_txn: Option<TxnId>,
+    /// The XID, if the checkpoint has a record of it that must be removed.
+    excluded_xid: Option<Xid>,
+}
+
 impl Pipeline<'_> {
     /// Checks a complete transaction and applies it as rows, as DDL or through its binlog operator. Skips a
     /// transaction that is already in the executed set, and holds an XA PREPARE until its commit or rollback.
@@ -29,6 +38,7 @@ impl Pipeline<'_> {
             }
             return Ok(());
         }
+
         let replaced = operator.as_ref().is_some_and(replaces_event);
         if let Some(failure) = transaction.deferred_failure.take()
             && !replaced
@@ -40,12 +50,15 @@ impl Pipeline<'_> {
                 transaction.gtid.as_ref(),
             ));
         }
+
         self.state.poll_concurrent_ddl().await?;
         let location = TransactionLocation::from_transaction(&transaction);
-        let (start, gtid) = (transaction.position().clone(), transaction.gtid.clone());
+        let start = transaction.position().clone();
+        let gtid = transaction.gtid.clone();
         let context = self.context;
         let stop =
             |failure: Failure| with_stop_point(location.locate(failure), context, &start, gtid.as_ref());
+
         if let Some(statement) = &transaction.ddl {
             self.ddl.admit_lookalikes(&mut self.state, statement).await.map_err(stop)?;
         }
@@ -56,11 +69,12 @@ impl Pipeline<'_> {
             .check_statement_writes(self.state.tables_mut(), &transaction)
             .await
             .map_err(stop)?;
+
         if let Some(load) = self.rows.load {
             load.begin_transaction(&transaction);
         }
-        let mut resolved_excluded_xa = None;
-        let prepare_txn = match transaction.xa.take() {
+
+        let XaResolution { prepare_txn, excluded_xid } = match transaction.xa.take() {
             // A skipped or replaced XA PREPARE is not held: it enters the executed set at once.
             Some(XaStep::Prepare(xid)) if !replaced => {
                 return match operator {
@@ -68,25 +82,15 @@ impl Pipeline<'_> {
                     Some(operator) => Err(stop(xa_prepare_operator_error(operator.kind()))),
                 };
             }
-            Some(XaStep::Prepare(_)) | None => None,
-            Some(xa) => {
-                let is_unknown =
-                    matches!(&xa, XaStep::Commit(xid) if self.prepared_xa.start_of(xid).is_none());
-                let is_absorbed =
-                    is_unknown && self.rows.load.is_some_and(|load| load.absorbs_unknown_commit());
-                let needs_no_rows = replaced || is_absorbed || self.is_excluded_xa(xa.xid());
-                let decided = self.prepared_xa.resolve(&xa, &mut transaction, needs_no_rows);
-                if self.state.catalog().excluded_xa(&xa.xid().to_string()).is_some() {
-                    resolved_excluded_xa = Some(xa.xid().clone());
-                }
-                self.context.status.sync.set_prepared_xa(self.prepared_xa.status_text());
-                decided.map_err(stop)?
-            }
+            Some(XaStep::Prepare(_)) | None => XaResolution::default(),
+            Some(step) => self.resolve_xa(&step, &mut transaction, replaced).map_err(stop)?,
         };
+
         if self.state.catalog().merges_shards && !Box::pin(self.state.wait_while_paused(&transaction)).await?
         {
             return Ok(());
         }
+
         self.recent.record(&txn, &start, transaction.end.pos);
         if let Some(prepare_txn) = prepare_txn {
             if replaced {
@@ -99,6 +103,7 @@ impl Pipeline<'_> {
                 self.state.batcher_mut().attach_to_next(prepare_txn);
             }
         }
+
         if replaced {
             // The transaction still took effect on the source, and may have been DDL.
             self.side_effects.clear_caches(self.state.tables_mut());
@@ -108,6 +113,7 @@ impl Pipeline<'_> {
                 .await
                 .map_err(stop)?;
         }
+
         let affects_load =
             transaction.ddl.is_some() && Box::pin(self.before_load_ddl(&txn, &transaction)).await?;
         let Self { state, rows, ddl, operators, .. } = self;
@@ -122,19 +128,40 @@ impl Pipeline<'_> {
             }
             (None, None) => rows.apply_rows(state, &txn, &transaction).await,
         };
+
         if !self.operators.list().is_empty() {
-            let ddl = self.recent.ddl_start().filter(|_| self.target.is_ddl_running());
-            let open = ddl.iter().flatten().chain(self.prepared_xa.start_positions());
+            let running_ddl = if self.target.is_ddl_running() { self.recent.ddl_start() } else { None };
+            let open = running_ddl.iter().flatten().chain(self.prepared_xa.start_positions());
             self.operators.consume_passed(&transaction.end, operator.as_ref(), open);
         }
         result.map_err(stop)?;
-        if let Some(xid) = resolved_excluded_xa {
+
+        if let Some(xid) = excluded_xid {
             Box::pin(self.forget_excluded_xa(&xid)).await?;
         }
         if affects_load {
             Box::pin(self.after_load_ddl(&transaction)).await?;
         }
         Ok(())
+    }
+
+    /// Handles the XA COMMIT or XA ROLLBACK of `transaction`, which receives the prepared rows if it commits them.
+    /// `replaced` means that a binlog operator skips or replaces the transaction.
+    fn resolve_xa(
+        &mut self,
+        step: &XaStep,
+        transaction: &mut Transaction,
+        replaced: bool,
+    ) -> Result<XaResolution, Failure> {
+        let is_unknown = matches!(step, XaStep::Commit(xid) if self.prepared_xa.start_of(xid).is_none());
+        let is_absorbed = is_unknown && self.rows.load.is_some_and(|load| load.absorbs_unknown_commit());
+        let needs_no_rows = replaced || is_absorbed || self.is_excluded_xa(step.xid());
+        let resolved = self.prepared_xa.resolve(step, transaction, needs_no_rows);
+
+        let has_record = self.state.catalog().excluded_xa(&step.xid().to_string()).is_some();
+        let excluded_xid = if has_record { Some(step.xid().clone()) } else { None };
+        self.context.status.sync.set_prepared_xa(self.prepared_xa.status_text());
+        Ok(XaResolution { prepare_txn: resolved?, excluded_xid })
     }
 
     /// Keeps a prepared XA transaction until its commit or rollback. It remains a gap in the executed set

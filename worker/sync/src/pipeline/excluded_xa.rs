@@ -18,6 +18,7 @@ impl Pipeline<'_> {
             if self.side_effects.check_side_effects(self.state.tables_mut(), transaction).await.is_err() {
                 continue;
             }
+
             let maps = transaction.events.table_maps();
             let tables =
                 maps.iter().map(|map| (map.schema_lossy().into_owned(), map.table_lossy().into_owned()));
@@ -33,6 +34,7 @@ impl Pipeline<'_> {
         self.state.flush().await?;
         self.state.stage_changed_definitions().await;
         self.checkpoint.write().await?;
+
         for xid in released {
             info!(%xid, "a prepared XA transaction changes no migrated table, so the task no longer needs its binlog");
             if let Some(txn) = self.prepared_xa.remove(&xid) {
@@ -56,6 +58,7 @@ impl Pipeline<'_> {
         // No checkpoint may lack both the record and the commit.
         self.state.flush().await?;
         self.target.drain_rows().await?;
+
         self.state.tables_mut().tracker.remove_excluded_xa(&xid.to_string());
         self.state.stage_changed_definitions().await;
         Ok(())

@@ -21,6 +21,7 @@ impl Pipeline<'_> {
             self.hold.record_idle_position(&position);
             self.offer_idle_location(&position);
         }
+
         self.context.status.sync.record_event(0, &position);
         self.state.refresh_shard_report()?;
         self.check_for_binlog_reset().await
@@ -30,9 +31,9 @@ impl Pipeline<'_> {
     /// even if no transaction arrives.
     pub(super) fn advance_idle_position(&self, position: &BinlogPosition) {
         let checkpoint = self.checkpoint;
-        checkpoint
-            .positions
-            .record_sent_up_to(position, !matches!(self.executed_at_start, ExecutedSet::Position(_)));
+        let by_gtid = !matches!(self.executed_at_start, ExecutedSet::Position(_));
+        checkpoint.positions.record_sent_up_to(position, by_gtid);
+
         let read = BinlogPosition::new(&position.file, self.assembler.position().pos);
         if !self.state.has_open_batch() && self.target.advance_resume_position(&read) {
             checkpoint.positions.record_idle_position(position);
@@ -51,11 +52,13 @@ impl Pipeline<'_> {
             return Ok(());
         }
         self.heartbeats = 0;
+
         let end = self.state.tables_mut().source_catalog().binlog_end().await?.position;
         let read_position = self.assembler.position();
         if end >= *read_position {
             return Ok(());
         }
+
         // The next attempt checks whether the source still has the applied transactions.
         Err(Failure::new(
             Code::BinlogRead,

@@ -1,7 +1,7 @@
 //! Announces row events to a load before they are applied, so that it can compare all their keys at once.
 //!
 //! An event that cannot be decoded ends the look-ahead. The stream reports it when it gets there.
-use dm_binlog::{Decoder, Event};
+use dm_binlog::{Decoder, Event, EventHeader, PayloadEvent};
 use dm_worker_core::{
     online_load::OnlineLoad,
     stream::BinlogReader,
@@ -28,31 +28,44 @@ pub(super) async fn compare_own_keys(
     load.compare_announced_keys().await
 }
 
-pub(super) fn announce_queued_rows(
-    load: &dyn OnlineLoad,
-    mut decoder: Decoder,
-    reader: &mut BinlogReader,
-) -> Option<()> {
-    let announce = |event: &Event<'_>| match event {
-        Event::Rows(rows) => load.announce_rows(rows).then_some(()),
-        // After DDL, other bytes could be taken for a key, and would then reach the source as a literal.
-        Event::Query(query) => ["BEGIN", "COMMIT", "SAVEPOINT"]
-            .iter()
-            .any(|word| query.query.starts_with(word.as_bytes()))
-            .then_some(()),
-        _ => Some(()),
-    };
+/// Announces the row events that the reader has received but not yet returned.
+pub(super) fn announce_queued_rows(load: &dyn OnlineLoad, mut decoder: Decoder, reader: &mut BinlogReader) {
     for raw in reader.peek() {
-        match decoder.decode(raw).ok()? {
-            (header, Event::Payload(payload)) => {
-                (payload.uncompressed_size <= MAX_PAYLOAD_BYTES).then_some(())?;
-                let mut events = payload.reader(&header, MAX_PAYLOAD_BYTES).ok()?;
-                while let Some(item) = events.advance().ok()? {
-                    announce(&item.event)?;
-                }
-            }
-            (_, event) => announce(&event)?,
+        let continues = match decoder.decode(raw) {
+            Ok((header, Event::Payload(payload))) => announce_payload(load, &header, &payload),
+            Ok((_, event)) => announce_event(load, &event),
+            Err(_) => false,
+        };
+        if !continues {
+            return;
         }
     }
-    Some(())
+}
+
+/// Announces the events of a compressed transaction. Returns whether the look-ahead continues.
+fn announce_payload(load: &dyn OnlineLoad, header: &EventHeader, payload: &PayloadEvent<'_>) -> bool {
+    if payload.uncompressed_size > MAX_PAYLOAD_BYTES {
+        return false;
+    }
+    let Ok(mut events) = payload.reader(header, MAX_PAYLOAD_BYTES) else { return false };
+
+    loop {
+        let Ok(next) = events.advance() else { return false };
+        let Some(item) = next else { return true };
+        if !announce_event(load, &item.event) {
+            return false;
+        }
+    }
+}
+
+/// Announces an event if it has rows. Returns whether the look-ahead continues.
+fn announce_event(load: &dyn OnlineLoad, event: &Event<'_>) -> bool {
+    match event {
+        Event::Rows(rows) => load.announce_rows(rows),
+        // After DDL, other bytes could be taken for a key, and would then reach the source as a literal.
+        Event::Query(query) => {
+            ["BEGIN", "COMMIT", "SAVEPOINT"].iter().any(|word| query.query.starts_with(word.as_bytes()))
+        }
+        _ => true,
+    }
 }

@@ -22,7 +22,7 @@ impl LoadStream for ControlledPipeline<'_, '_> {
     async fn apply(&mut self, until: Until<'_>) -> Result<(), LoadHalt> {
         let pipeline = &mut *self.pipeline;
         if let Some(blocked) = pipeline.blocked.take() {
-            pipeline.handle_transaction(blocked.0, blocked.1).await?;
+            pipeline.handle_transaction(blocked.transaction, blocked.final_event).await?;
         }
         if !pipeline.must_stop() {
             Box::pin(pipeline.event_loop(self.reader, Some(until))).await?;
@@ -39,6 +39,7 @@ impl LoadStream for ControlledPipeline<'_, '_> {
             pipeline.offer_idle_location(&position);
         }
         self.pipeline.commit().await?;
+
         let gtids = match self.pipeline.target.executed().resume_point() {
             ResumePoint::Gtid(set) => set.to_string(),
             ResumePoint::Position(_) => String::new(),
@@ -87,7 +88,8 @@ impl Pipeline<'_> {
 
     /// Returns the position up to which the source has sent its events, or has omitted them as applied.
     fn read_position(&self) -> &BinlogPosition {
-        let (read, idle) = (self.assembler.position(), self.hold.idle_position());
+        let read = self.assembler.position();
+        let idle = self.hold.idle_position();
         if idle.file == read.file { read.max(idle) } else { read }
     }
 
@@ -107,6 +109,7 @@ impl Pipeline<'_> {
         transaction: &Transaction,
     ) -> Result<bool, Failure> {
         let (Some(load), Some(statement)) = (self.rows.load, &transaction.ddl) else { return Ok(false) };
+
         // The executor reports a statement whose result the load has only in part, unless an operator skips it.
         let is_included =
             self.rows.safe_mode().load_includes_ddl(statement, transaction, &self.state.catalog().rules);
@@ -118,6 +121,7 @@ impl Pipeline<'_> {
         {
             return Ok(false);
         }
+
         self.commit().await?;
         load.before_ddl(txn, statement, self.state.catalog()).await?;
         Ok(true)

@@ -44,6 +44,7 @@ impl Pipeline<'_> {
     /// Offers the `position` of a heartbeat as the resume location.
     pub(super) fn offer_idle_location(&mut self, position: &BinlogPosition) {
         let Some(order) = &mut self.gtid_order else { return };
+
         // An idle relay log may be behind the source.
         if !self.context.status.sync.is_relayed() {
             order.record_binlog_end();
@@ -70,12 +71,14 @@ impl Pipeline<'_> {
             "GTIDs are out of order: the source has logged transaction {gtid} after {previous}, at {}",
             start.text()
         );
+
         let source = self.state.tables_mut().source_catalog();
         let is_exact =
             self.fingerprint_candidates.has_exact_positions(&start.file, &mut self.assembler, source).await?;
         if !is_exact || !self.has_passed_applied_transactions() {
             return Err(out_of_order_error(message, start).context(transaction.location()));
         }
+
         self.state.flush().await?;
         let Some(drained) = self.context.drain.run_until_cancelled(self.target.drain()).await else {
             return Ok(());
@@ -84,12 +87,14 @@ impl Pipeline<'_> {
         self.state.wait_for_concurrent_ddl().await?;
         // A stored pending DDL statement is identified by its GTID, which the new set does not contain.
         self.state.stage_changed_definitions().await;
+
         // The target assigns the real generation.
         let mut executed = ExecutedSet::up_to_position(0, start.clone());
         for prepared in self.prepared_xa.transactions() {
             let txn = TxnId::Position { generation: 0, end: prepared.end.clone() };
             executed.mark_hole(&txn, &prepared.start).map_err(|e| Failure::internal(e.to_string()))?;
         }
+
         warn!("{message}; continuing by binlog position");
         let fingerprint =
             self.checkpoint.fingerprint_text(self.fingerprint_candidates.file_fingerprint(&start.file));

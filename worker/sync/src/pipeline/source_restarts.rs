@@ -56,8 +56,13 @@ impl Pipeline<'_> {
 
         // The source erases `created` for some clients, so the time of the file has to identify the current run.
         let current_start = runs.current_start.filter(|started_at| header.timestamp >= *started_at);
-        let Some(started_at) = current_start.or(is_startup.then_some(format.created)) else { return Ok(()) };
+        let started_at = match current_start {
+            Some(started_at) => started_at,
+            None if is_startup => format.created,
+            None => return Ok(()),
+        };
         runs.has_reached_current_run = current_start.is_some();
+
         let previous_end = match previous_end {
             // This can also be an ordinary rotation, or the file in which a stream reconnects.
             Shutdown::Crash(_) if !is_startup => Shutdown::Unknown,
@@ -90,11 +95,14 @@ impl Pipeline<'_> {
             }
         };
 
-        let find = |wanted| ends.iter().rfind(|(_, end)| *end == wanted).map(|(file, _)| file.clone());
-        match (find(FileEnd::Abrupt), find(FileEnd::Unknown), find(FileEnd::Stop)) {
-            (Some(file), ..) => Shutdown::Crash(file),
-            (None, None, Some(_)) => Shutdown::Clean,
-            _ => Shutdown::Unknown,
+        let last_file_with =
+            |wanted| ends.iter().rfind(|(_, end)| *end == wanted).map(|(file, _)| file.clone());
+        if let Some(file) = last_file_with(FileEnd::Abrupt) {
+            Shutdown::Crash(file)
+        } else if last_file_with(FileEnd::Unknown).is_none() && last_file_with(FileEnd::Stop).is_some() {
+            Shutdown::Clean
+        } else {
+            Shutdown::Unknown
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Applies the row events of a transaction.
+use std::sync::Arc;
+
 use dm_binlog::{BinlogPosition, EventHeader, RowsEvent, RowsKind, position_before};
 use dm_schema::TableName;
 use dm_target::TxnId;
@@ -23,7 +25,7 @@ use tracing::info;
 
 use super::{
     batcher::check_applied_part,
-    changes::{TransactionChanges, row_write_failure},
+    changes::{EncodedRows, TransactionChanges, row_write_failure},
     deferred::DeferredRows,
     overwrite::OverwritableTables,
     replay::ReplayMode,
@@ -79,14 +81,16 @@ impl<'a> RowApplier<'a> {
     ) -> Result<(), Failure> {
         self.safe_mode.begin_transaction(transaction);
         self.metrics.rows.begin(txn);
+
         let mut changes = TransactionChanges::default();
-        let applied = state.batcher_mut().applied_part(txn).cloned();
-        let mut total = 0;
+        let applied_part = state.batcher_mut().applied_part(txn).cloned();
+        let mut total_rows = 0;
         // A transaction that was spooled to disk does not fit into one request either.
         let mut is_split = transaction.events.is_on_disk();
+
         let mut events = transaction.events.read()?;
         while let Some(held) = events.next_event()? {
-            let skip = applied.as_ref().is_some_and(|p| changes.ordinal < p.ordinal);
+            let already_applied = applied_part.as_ref().is_some_and(|part| changes.ordinal < part.ordinal);
             match held {
                 SpooledEvent::Rows(rows) => {
                     if state.batcher_mut().may_exceed_packet(&changes, rows.event.len()) {
@@ -95,9 +99,10 @@ impl<'a> RowApplier<'a> {
                     }
                     for rows in as_applied(rows) {
                         let table = || TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
-                        let converted =
-                            self.convert_row_event(state, &rows, txn, transaction, &mut changes, skip).await;
-                        total += converted.map_err(|failure| match failure.tables {
+                        let converted = self
+                            .convert_row_event(state, &rows, txn, transaction, &mut changes, already_applied)
+                            .await;
+                        total_rows += converted.map_err(|failure| match failure.tables {
                             Some(_) => failure,
                             None => failure.concerning(TableFault::Rows, vec![table()]),
                         })?;
@@ -105,7 +110,11 @@ impl<'a> RowApplier<'a> {
                 }
                 SpooledEvent::Excluded(passed) => changes.count_discarded(&passed),
             }
-            if let Some(part) = applied.as_ref().filter(|p| skip && changes.ordinal >= p.ordinal) {
+
+            if already_applied
+                && let Some(part) = &applied_part
+                && changes.ordinal >= part.ordinal
+            {
                 check_applied_part(part, &changes)?;
             }
             if state.batcher_mut().exceeds_batch_size(&changes, is_split) {
@@ -114,8 +123,9 @@ impl<'a> RowApplier<'a> {
                 state.batcher_mut().submit_part(txn, &mut changes).await?;
             }
         }
-        self.metrics.batch_rows.observe(total as f64);
-        state.batcher_mut().add_transaction(txn.clone(), &mut changes, total).await?;
+
+        self.metrics.batch_rows.observe(total_rows as f64);
+        state.batcher_mut().add_transaction(txn.clone(), &mut changes, total_rows).await?;
         if state.stage_changed_definitions().await {
             // The new definition may belong to a shard that the other sources do not know yet.
             state.publish_shards(self.context.status.shard_ddl())?;
@@ -166,22 +176,21 @@ impl<'a> RowApplier<'a> {
         changes: &mut TransactionChanges,
         already_applied: bool,
     ) -> Result<u64, Failure> {
-        let ends = || describe_event_end(&transaction.end, &held.event);
-        let rows = held.decode().map_err(|e| corrupt_event_failure(ends(), e))?;
+        let event_end = || describe_event_end(&transaction.end, &held.event);
+        let rows = held.decode().map_err(|e| corrupt_event_failure(event_end(), e))?;
         let Some(replay) = self.safe_mode.replay_mode(&rows.table) else {
             // The load has already copied the result of these changes, possibly with a later definition.
             changes.skip_event(&rows);
             return Ok(0);
         };
+
         if rows.may_have_unlogged_cascades() {
-            if self.expects_logged_cascades {
-                self.expects_logged_cascades = false;
-                self.context.status.guards.record_unlogged_cascades();
-            }
+            self.record_unlogged_cascades();
             if let Some(load) = self.load {
                 load.before_cascading_rows(&rows.table, state.catalog()).await?;
             }
         }
+
         let is_deferred = self.load.is_some_and(|load| load.defers(&rows.table));
         if is_deferred {
             self.deferred.push(held, txn, transaction)?;
@@ -190,8 +199,10 @@ impl<'a> RowApplier<'a> {
             changes.skip_event(&rows);
             return Ok(0);
         }
+
         changes.replay = replay;
         changes.resets_omitted = held.resets_omitted;
+
         if state.tables_mut().is_blocked_by_ddl(&rows.table)?
             && !is_ddl_ordering_disabled()
             && !state.online_log.admit(&rows)
@@ -199,73 +210,114 @@ impl<'a> RowApplier<'a> {
             info!(table = %rows.table.table_lossy(), "row changes are waiting for the running DDL on their table");
             state.wait_for_concurrent_ddl().await?;
         }
-        let mut table = match state.tables_mut().cached_resolution(&rows.table) {
-            Some(table) => table,
-            None => state.tables_mut().resolve(&rows.table, &transaction.start).await?,
-        };
-        drain_after_token_switch(state, changes).await?;
-        let (before, after) = (rows.columns_before.as_ref(), rows.columns_after.as_ref());
-        if let Some(known) = table.as_ref().filter(|t| !t.writer.has_key_columns(before, after)) {
-            state.tables_mut().switch_to_table_token(known);
-            drain_after_token_switch(state, changes).await?;
-            table = state.tables_mut().resolve(&rows.table, &transaction.start).await?;
-        }
-        if let Some(table) = table.as_ref().filter(|table| table.filter.uses_current_time()) {
-            let at = EventHeader::parse(&held.event).map_err(|e| corrupt_event_failure(ends(), e))?.timestamp;
+
+        let table = resolve_table(state, &rows, transaction, changes).await?;
+        if let Some(table) = &table
+            && table.filter.uses_current_time()
+        {
+            let at =
+                EventHeader::parse(&held.event).map_err(|e| corrupt_event_failure(event_end(), e))?.timestamp;
             let zone = self.context.subtask.timezone.as_deref();
             table.filter.set_now(at, state.tables_mut().source_catalog().utc_offset_seconds(zone, at).await?);
         }
-        match table {
-            Some(table) if !already_applied && !table.filter.skips_event(&rows, &table.source)? => {
-                if let Some(load) = self.load {
-                    changes.routings = Box::pin(route_rows(load, state, txn, changes, &rows, &table)).await?;
-                }
-                let origin = self.loops.check(&table.source, table.writer.target(), &transaction.marker)?;
-                if changes.origins.is_empty() {
-                    changes.origins.extend(&transaction.marker.origins);
-                }
-                changes.origins.insert(origin);
-                if table.writer.needs_offsets() {
-                    let found =
-                        Box::pin(row_utc_offsets(&rows, &table, &state.tables_mut().servers.target)).await;
-                    changes.offsets = found.map_err(|f| with_detail(f, &ends()))?;
-                }
-                changes.protects_other_rows =
-                    replay != ReplayMode::Off && self.safe_mode.protects_other_rows(&table, state.catalog());
-                changes.overwrites =
-                    self.overwritable.as_mut().is_some_and(|tables| tables.contains(&table, state.catalog()));
-                let (count, skipped) =
-                    changes.encode_event(&rows, &table).map_err(|f| with_detail(f, &ends()))?;
-                if let Some(load) = self.load
-                    && !changes.window_rows.is_empty()
-                {
-                    load.record_window_rows(&table.source, std::mem::take(&mut changes.window_rows));
-                }
-                if table.has_unchecked_columns && rows.columns_after.is_some() && count > 0 {
-                    Box::pin(state.tables_mut().record_unchecked_write(&table, count)).await?;
-                }
-                if skipped > 0 {
-                    self.context.status.sync.count_filtered(skipped);
-                    record_skipped_rows(self.context, &table, rows.kind).await?;
-                }
-                self.metrics.event_rows.observe(count as f64);
-                self.metrics.rows.count_read(&table.source, table.writer.target(), rows.kind, count);
-                Ok(count)
-            }
+
+        let table = match table {
+            Some(table) if !already_applied && !table.filter.skips_event(&rows, &table.source)? => table,
             table => {
                 let count = changes.skip_event(&rows);
-                if !already_applied && state.tables_mut().counts_as_filtered(&rows.table, table.as_deref()) {
-                    self.context.status.sync.count_filtered(count);
+                if !already_applied {
+                    self.record_filtered_event(state, &rows, table.as_deref(), count).await?;
                 }
-                if let Some(table) = &table
-                    && !already_applied
-                {
-                    record_skipped_rows(self.context, table, rows.kind).await?;
-                }
-                Ok(0)
+                return Ok(0);
             }
+        };
+
+        // Tell `changes` how to write this event's rows.
+        if let Some(load) = self.load {
+            changes.routings = Box::pin(route_rows(load, state, txn, changes, &rows, &table)).await?;
+        }
+        let origin = self.loops.check(&table.source, table.writer.target(), &transaction.marker)?;
+        if changes.origins.is_empty() {
+            changes.origins.extend(&transaction.marker.origins);
+        }
+        changes.origins.insert(origin);
+        if table.writer.needs_offsets() {
+            let found = Box::pin(row_utc_offsets(&rows, &table, &state.tables_mut().servers.target)).await;
+            changes.offsets = found.map_err(|f| with_detail(f, &event_end()))?;
+        }
+        changes.protects_other_rows =
+            replay != ReplayMode::Off && self.safe_mode.protects_other_rows(&table, state.catalog());
+        changes.overwrites =
+            self.overwritable.as_mut().is_some_and(|tables| tables.contains(&table, state.catalog()));
+
+        let EncodedRows { written, filtered } =
+            changes.encode_event(&rows, &table).map_err(|f| with_detail(f, &event_end()))?;
+
+        if let Some(load) = self.load
+            && !changes.window_rows.is_empty()
+        {
+            load.record_window_rows(&table.source, std::mem::take(&mut changes.window_rows));
+        }
+        if table.has_unchecked_columns && rows.columns_after.is_some() && written > 0 {
+            Box::pin(state.tables_mut().record_unchecked_write(&table, written)).await?;
+        }
+        if filtered > 0 {
+            self.context.status.sync.count_filtered(filtered);
+            record_skipped_rows(self.context, &table, rows.kind).await?;
+        }
+        self.metrics.event_rows.observe(written as f64);
+        self.metrics.rows.count_read(&table.source, table.writer.target(), rows.kind, written);
+        Ok(written)
+    }
+
+    /// Notes in the status, once, that the source has not logged its cascades although its version can.
+    fn record_unlogged_cascades(&mut self) {
+        if self.expects_logged_cascades {
+            self.expects_logged_cascades = false;
+            self.context.status.guards.record_unlogged_cascades();
         }
     }
+
+    /// Accounts for an event with `count` rows that the task's rules skip. `table` is `None` if it is not migrated.
+    async fn record_filtered_event(
+        &self,
+        state: &mut ApplyState<'_>,
+        rows: &RowsEvent<'_>,
+        table: Option<&ReplicatedTable>,
+        count: u64,
+    ) -> Result<(), Failure> {
+        if state.tables_mut().counts_as_filtered(&rows.table, table) {
+            self.context.status.sync.count_filtered(count);
+        }
+        if let Some(table) = table {
+            record_skipped_rows(self.context, table, rows.kind).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the table of an event, or `None` if its rows are not replicated.
+async fn resolve_table(
+    state: &mut ApplyState<'_>,
+    rows: &RowsEvent<'_>,
+    transaction: &Transaction,
+    changes: &mut TransactionChanges,
+) -> Result<Option<Arc<ReplicatedTable>>, Failure> {
+    let mut table = match state.tables_mut().cached_resolution(&rows.table) {
+        Some(table) => table,
+        None => state.tables_mut().resolve(&rows.table, &transaction.start).await?,
+    };
+    drain_after_token_switch(state, changes).await?;
+
+    // Conflict tokens per key need the values of the keys, which a partial row image may lack.
+    if let Some(known) = &table
+        && !known.writer.has_key_columns(rows.columns_before.as_ref(), rows.columns_after.as_ref())
+    {
+        state.tables_mut().switch_to_table_token(known);
+        drain_after_token_switch(state, changes).await?;
+        table = state.tables_mut().resolve(&rows.table, &transaction.start).await?;
+    }
+    Ok(table)
 }
 
 /// Marks a table that an ignored DELETE makes an archive, so that replicated DDL does not destroy it.
@@ -352,24 +404,25 @@ async fn row_utc_offsets(
     target: &TargetCatalog,
 ) -> Result<Vec<Option<i16>>, Failure> {
     const MAX_QUERY_ROWS: usize = 200;
-    let (writer, mut offsets, mut unknown) = (&table.writer, Vec::new(), Vec::new());
+    let writer = &table.writer;
+
+    let mut offsets = Vec::new();
+    let mut unknown = Vec::new();
     let mut cursor = rows.cursor(&table.hints);
     while let Some(row) = cursor.advance().map_err(|error| row_write_failure(table, error.into()))? {
-        let (before, after) =
-            (row.before.as_deref().unwrap_or_default(), row.after.as_deref().unwrap_or_default());
+        let before = row.before.as_deref().unwrap_or_default();
+        let after = row.after.as_deref().unwrap_or_default();
         // An UPDATE's after image may omit what it does not change. A DELETE has none, and needs no offset.
         let image: Vec<_> =
             after.iter().enumerate().map(|(i, value)| value.or_else(|| *before.get(i)?)).collect();
         let offset = writer.known_offset(&image);
         if offset.is_none() {
-            unknown.push(
-                writer
-                    .offset_query_row(offsets.len(), &image)
-                    .map_err(|error| row_write_failure(table, error))?,
-            );
+            let query_row = writer.offset_query_row(offsets.len(), &image);
+            unknown.push(query_row.map_err(|error| row_write_failure(table, error))?);
         }
         offsets.push(offset);
     }
+
     if !unknown.is_empty() {
         let queries: Vec<String> =
             unknown.chunks(MAX_QUERY_ROWS).map(|rows| writer.offset_query(rows)).collect();

@@ -48,6 +48,13 @@ pub fn base_row_limit(context: &SubtaskContext) -> u64 {
     u64::from(context.subtask.syncer.batch).max(MIN_ROW_LIMIT)
 }
 
+/// The sizes at which a batch is full.
+struct BatchLimits {
+    transactions: u64,
+    rows: u64,
+    bytes: usize,
+}
+
 /// Collects transactions into batches. A batch holds one transaction while the task is caught up, and grows
 /// to its limits while the task lags.
 pub struct Batcher<'a> {
@@ -78,16 +85,18 @@ pub struct Batcher<'a> {
 
 impl<'a> Batcher<'a> {
     pub fn new(target: SyncTarget<'a>, context: &'a SubtaskContext, resume: &ResumeState) -> Self {
-        let (stats, syncer) = (&context.status.sync, &context.subtask.syncer);
+        let syncer = &context.subtask.syncer;
         let max_allowed_packet = resume.max_allowed_packet;
+        let max_bytes = (max_allowed_packet / 2).min(MAX_BATCH_BYTES).min(context.profile.max_batch_bytes());
+
         Self {
             target,
-            stats,
+            stats: &context.status.sync,
             txns: Vec::new(),
             merger: Merger::default(),
             marker: OriginMarker::default(),
             strict: syncer.strict,
-            max_in_flight: BATCHES_PER_LANE * u64::from(lane_count(context.subtask.syncer.worker_count)),
+            max_in_flight: BATCHES_PER_LANE * u64::from(lane_count(syncer.worker_count)),
             max_rows: base_row_limit(context),
             distance: target.distance(),
             base_size_remaining: if context.retry_hints.take_usual_batches() {
@@ -95,11 +104,9 @@ impl<'a> Batcher<'a> {
             } else {
                 0
             },
-            max_bytes: context.retry_hints.batch_bytes(
-                (max_allowed_packet / 2).min(MAX_BATCH_BYTES).min(context.profile.max_batch_bytes()),
-            ),
+            max_bytes: context.retry_hints.batch_bytes(max_bytes),
             max_allowed_packet,
-            applied_parts: resume.parts.iter().map(|p| (p.txn.clone(), p.clone())).collect(),
+            applied_parts: resume.parts.iter().map(|part| (part.txn.clone(), part.clone())).collect(),
             unbatched_remaining: if context.retry_hints.take_one_by_one() {
                 UNBATCHED_RETRY_TRANSACTIONS
             } else {
@@ -122,8 +129,9 @@ impl<'a> Batcher<'a> {
     /// the transaction `is_split`, because each part is held in several copies, unless each part costs a table scan.
     pub fn exceeds_batch_size(&self, changes: &TransactionChanges, is_split: bool) -> bool {
         let part_bytes = COLLECT_BYTES.min(PART_BYTES * self.distance.size_factor());
-        changes.sql_bytes()
-            > if is_split && !changes.has_scans { self.max_bytes.min(part_bytes) } else { self.max_bytes }
+        let limit =
+            if is_split && !changes.has_scans { self.max_bytes.min(part_bytes) } else { self.max_bytes };
+        changes.sql_bytes() > limit
     }
 
     /// Returns whether the changes so far must be submitted before an event of `event_bytes` is added to them. Escaping
@@ -160,6 +168,7 @@ impl<'a> Batcher<'a> {
     ) -> Result<(), Failure> {
         self.flush().await?;
         self.target.wait_for_in_flight_below(PARTS_IN_FLIGHT).await;
+
         let mut batch = Batch::new();
         batch.part =
             Some(PartMark { txn: txn.clone(), ordinal: changes.ordinal, checksum: changes.checksum });
@@ -182,37 +191,51 @@ impl<'a> Batcher<'a> {
         changes: &mut TransactionChanges,
         rows: u64,
     ) -> Result<(), Failure> {
-        let distance = if self.base_size_remaining > 0 { RoundTripTime::default() } else { self.distance };
+        let limits = self.current_limits();
         self.base_size_remaining = self.base_size_remaining.saturating_sub(1);
-        // An overloaded target also has a long round trip, but cannot apply large batches quickly.
-        let affordable_rows = self.target.rows_per_request();
-        let max_txns = self.max_rows.max(distance.batch_rows().min(affordable_rows));
-        let max_rows = max_txns.max(FAST_ROW_LIMIT.min(affordable_rows));
-        // Small batches would cost a distant target more than the pages that it has to read twice.
-        let max_read_rows = self.target.max_read_ahead_rows().unwrap_or(u64::MAX).max(distance.batch_rows());
-        let max_rows = max_rows.min(max_read_rows);
-        if self.merger.sql_bytes() + changes.sql_bytes()
-            > self.max_bytes.min(COLLECT_BYTES * distance.size_factor())
-        {
+        if self.merger.sql_bytes() + changes.sql_bytes() > limits.bytes {
             self.flush().await?;
         }
+
         self.txns.append(&mut self.attached_txns);
         self.marker.origins.extend(&changes.origins);
         self.merger.add_changes(changes, self.txns.len());
-        let large = self.applied_parts.remove(&txn).is_some();
+        let was_applied_in_part = self.applied_parts.remove(&txn).is_some();
         self.txns.push(txn);
         self.stats.add_to_batch(rows);
-        let alone = self.unbatched_remaining > 0;
+
+        let is_sent_alone = self.unbatched_remaining > 0;
         self.unbatched_remaining = self.unbatched_remaining.saturating_sub(1);
-        let is_full = self.merger.row_count() >= max_rows || self.txns.len() as u64 >= max_txns;
+
+        let is_full = self.merger.row_count() >= limits.rows || self.txns.len() as u64 >= limits.transactions;
         if is_full && self.merger.row_count() > 0 {
-            let is_enlarged = self.merger.row_count() > max_txns;
-            self.target.wait_for_in_flight_below(self.max_in_flight >> u8::from(is_enlarged)).await;
+            let is_enlarged = self.merger.row_count() > limits.transactions;
+            let max_in_flight = if is_enlarged { self.max_in_flight / 2 } else { self.max_in_flight };
+            self.target.wait_for_in_flight_below(max_in_flight).await;
         }
-        if alone || large || is_full {
+        if is_sent_alone || was_applied_in_part || is_full {
             self.flush().await?;
         }
         Ok(())
+    }
+
+    /// Returns the limits that suit the target's latency and its recent speed.
+    fn current_limits(&self) -> BatchLimits {
+        let distance = if self.base_size_remaining > 0 { RoundTripTime::default() } else { self.distance };
+
+        // An overloaded target also has a long round trip, but cannot apply large batches quickly.
+        let affordable_rows = self.target.rows_per_request();
+        let transactions = self.max_rows.max(distance.batch_rows().min(affordable_rows));
+        let rows = transactions.max(FAST_ROW_LIMIT.min(affordable_rows));
+
+        // Small batches would cost a distant target more than the pages that it has to read twice.
+        let max_read_rows = self.target.max_read_ahead_rows().unwrap_or(u64::MAX).max(distance.batch_rows());
+
+        BatchLimits {
+            transactions,
+            rows: rows.min(max_read_rows),
+            bytes: self.max_bytes.min(COLLECT_BYTES * distance.size_factor()),
+        }
     }
 
     /// Adds changes whose transactions were submitted without them.
@@ -223,6 +246,7 @@ impl<'a> Batcher<'a> {
         {
             self.flush().await?;
         }
+
         self.marker.origins.extend(&changes.origins);
         self.merger.add_changes(changes, 0);
         Ok(())
@@ -233,9 +257,12 @@ impl<'a> Batcher<'a> {
         if self.is_empty() {
             return Ok(());
         }
+
         let mut batch = Batch::new();
         batch.txns = std::mem::take(&mut self.txns);
-        batch.txns.first().into_iter().for_each(|txn| self.stats.record_batch_submitted(txn));
+        if let Some(first) = batch.txns.first() {
+            self.stats.record_batch_submitted(first);
+        }
         batch.origins = std::mem::take(&mut self.marker).encode();
         self.submit(batch).await
     }
@@ -248,6 +275,7 @@ impl<'a> Batcher<'a> {
         if self.target.wants_reads(self.merger.row_count()) {
             batch.reads = self.merger.page_reads();
         }
+
         self.merger.move_into(&mut batch, self.strict);
         self.target.submit(batch).await
     }

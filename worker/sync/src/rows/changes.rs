@@ -28,6 +28,18 @@ pub struct TableChange {
     pub cascades: bool,
 }
 
+/// The numbers of an event's rows that were encoded, and that an expression filter has skipped.
+pub struct EncodedRows {
+    pub written: u64,
+    pub filtered: u64,
+}
+
+/// A copy of a table that writes its rows with an offset from UTC.
+struct ZonedTable {
+    original: Arc<ReplicatedTable>,
+    copy: Arc<ReplicatedTable>,
+}
+
 /// The changes of one transaction, or of one part, before they are added to a batch.
 #[derive(Default)]
 pub struct TransactionChanges {
@@ -50,7 +62,7 @@ pub struct TransactionChanges {
     /// The rows of the last event that the load has asked for.
     pub(super) window_rows: Vec<WindowRow>,
     /// Tables, and their copies that write with an offset. Changes merge only within one copy.
-    zoned: Vec<(Arc<ReplicatedTable>, Arc<ReplicatedTable>)>,
+    zoned: Vec<ZonedTable>,
     pub rows: u64,
     bytes: usize,
     /// Whether the next changes may have been applied before.
@@ -103,40 +115,44 @@ impl TransactionChanges {
         self.count_rows(passed.kind, &passed.table, passed.rows);
     }
 
-    /// Encodes an event's rows as SQL. Returns the number of encoded rows and the number that an expression
-    /// filter has skipped.
+    /// Encodes an event's rows as SQL.
     pub fn encode_event(
         &mut self,
         rows: &RowsEvent<'_>,
         table: &Arc<ReplicatedTable>,
-    ) -> Result<(u64, u64), Failure> {
+    ) -> Result<EncodedRows, Failure> {
         self.replay.check_table(table)?;
         self.logs_cascades = rows.logs_cascades();
-        let before = self.rows;
+
+        let rows_before = self.rows;
         let routed = self.routings.len() as u64;
-        let skipped = self.encode_rows(rows, table)?;
-        let written = self.rows - before;
+        let filtered = self.encode_rows(rows, table)?;
+        let written = self.rows - rows_before;
+
         // Filtered rows count too, so that a part is still recognised after the filters have changed.
-        self.count_event(rows, routed.max(written + skipped));
-        Ok((written, skipped))
+        self.count_event(rows, routed.max(written + filtered));
+        Ok(EncodedRows { written, filtered })
     }
 
     /// Decodes, filters and encodes each row of an event. Returns the number of filtered rows.
     fn encode_rows(&mut self, rows: &RowsEvent<'_>, table: &Arc<ReplicatedTable>) -> Result<u64, Failure> {
-        let mut skipped = 0;
+        let mut filtered = 0;
         let mut cursor = rows.cursor(&table.hints);
         let mut offsets = std::mem::take(&mut self.offsets).into_iter();
         let mut routings = std::mem::take(&mut self.routings).into_iter();
+
         while let Some(row) = cursor.advance().map_err(|error| row_decode_failure(table, error))? {
             let offset = offsets.next().unwrap_or(Some(0));
             let routing = routings.next();
-            let Some(change) = change_from_images(row.before.as_deref(), row.after.as_deref()) else {
-                continue;
-            };
+            let before = row.before.as_deref();
+            let after = row.after.as_deref();
+            let Some(change) = change_from_images(before, after) else { continue };
+
             if table.filter.skips_row(change, &table.source)? {
-                skipped += 1;
+                filtered += 1;
                 continue;
             }
+
             let zoned;
             let table = match offset {
                 Some(0) => table,
@@ -145,21 +161,19 @@ impl TransactionChanges {
                     &zoned
                 }
                 None => {
-                    return Err(row_write_failure(
-                        table,
-                        table.writer.no_offset_error(row.after.as_deref().unwrap_or_default()),
-                    ));
+                    let error = table.writer.no_offset_error(after.unwrap_or_default());
+                    return Err(row_write_failure(table, error));
                 }
             };
+
             let cascades = rows.may_have_unlogged_cascades() && table.triggers_cascade(change);
-            let (before, after) = (row.before.as_deref(), row.after.as_deref());
             let written = match routing {
                 Some(routing) => self.encode_routed(routing, before, after, table, cascades),
                 None => self.encode_images(before, after, table, cascades),
             };
             written.map_err(|error| row_write_failure(table, error))?;
         }
-        Ok(skipped)
+        Ok(filtered)
     }
 
     /// Encodes the part of a change that concerns copied rows, and keeps the images that the load needs.
@@ -172,7 +186,10 @@ impl TransactionChanges {
         cascades: bool,
     ) -> Result<(), WriteError> {
         let replay = if routing.replaces { ReplayMode::Requested } else { self.replay };
-        self.window_rows.extend(routing.window_before.map(|key| (key, None)));
+
+        if let Some(key) = routing.window_before {
+            self.window_rows.push((key, None));
+        }
         if let Some(key) = routing.window_after {
             let mut insert = Self { replay, ..Self::default() };
             insert.encode_images(None, after, table, false)?;
@@ -182,10 +199,12 @@ impl TransactionChanges {
             merger.move_into(&mut batch, false);
             self.window_rows.push((key, Some(batch)));
         }
+
         // A row that only leaves the copied ranges still exists, so its deletion triggers no foreign key action.
         let cascades = cascades && routing.needs_after == after.is_some();
         let before = if routing.has_before { before } else { None };
         let after = if routing.needs_after { after } else { None };
+
         let usual = std::mem::replace(&mut self.replay, replay);
         let encoded = self.encode_images(before, after, table, cascades);
         self.replay = usual;
@@ -204,6 +223,7 @@ impl TransactionChanges {
             return change_from_images(before, after)
                 .map_or(Ok(()), |change| self.encode_change(change, table, cascades));
         }
+
         let before = before.map(|image| table.writer.convert_image(image));
         let after = after.map(|image| table.writer.convert_image(image));
         change_from_images(before.as_deref(), after.as_deref())
@@ -212,17 +232,18 @@ impl TransactionChanges {
 
     /// Returns a cached copy of a table whose rows are written in a time zone `minutes` ahead of UTC.
     fn table_with_offset(&mut self, table: &Arc<ReplicatedTable>, minutes: i16) -> Arc<ReplicatedTable> {
-        let mut known = self.zoned.iter();
-        if let Some((_, zoned)) =
-            known.find(|(of, zoned)| Arc::ptr_eq(of, table) && zoned.writer.offset() == minutes)
-        {
-            return Arc::clone(zoned);
+        let is_wanted = |zoned: &&ZonedTable| {
+            Arc::ptr_eq(&zoned.original, table) && zoned.copy.writer.offset() == minutes
+        };
+        if let Some(zoned) = self.zoned.iter().find(is_wanted) {
+            return Arc::clone(&zoned.copy);
         }
+
         let zoned = Arc::new(ReplicatedTable {
             writer: table.writer.with_offset(minutes),
             ..ReplicatedTable::clone(table)
         });
-        self.zoned.push((Arc::clone(table), Arc::clone(&zoned)));
+        self.zoned.push(ZonedTable { original: Arc::clone(table), copy: Arc::clone(&zoned) });
         zoned
     }
 
@@ -239,12 +260,15 @@ impl TransactionChanges {
         self.current_tokens.clear();
         table.writer.conflict_tokens(change, &mut self.current_tokens)?;
         self.rows += 1;
+
         if self.replay.rewrites(table, change) {
             return self.encode_idempotent(change, table, cascades);
         }
-        let mut encoded = match self.resets_omitted {
-            true => table.writer.encode_resetting_omitted(&mut self.fragments, change)?,
-            false => table.writer.encode(&mut self.fragments, change)?,
+
+        let mut encoded = if self.resets_omitted {
+            table.writer.encode_resetting_omitted(&mut self.fragments, change)?
+        } else {
+            table.writer.encode(&mut self.fragments, change)?
         };
         if self.overwrites {
             let conflicts = table.writer.key_conflicts(change, self.resets_omitted)?;
@@ -262,7 +286,7 @@ impl TransactionChanges {
         table: &Arc<ReplicatedTable>,
         cascades: bool,
     ) -> Result<(), WriteError> {
-        let (deleted, row) = match change {
+        let (deleted, inserted) = match change {
             RowChange::Insert { after } => (None, Some(after)),
             RowChange::Delete { before } => (Some(before), None),
             RowChange::Update { before, after }
@@ -278,12 +302,14 @@ impl TransactionChanges {
             }
             RowChange::Update { before, after } => (Some(before), Some(after)),
         };
+
         if let Some(before) = deleted {
             let encoded = table.writer.encode_replay(&mut self.fragments, RowChange::Delete { before })?;
             // Foreign key actions must not run if a new row replaces the deleted one.
-            self.push(table, change, encoded, cascades && row.is_none());
+            self.push(table, change, encoded, cascades && inserted.is_none());
         }
-        let Some(after) = row else { return Ok(()) };
+
+        let Some(after) = inserted else { return Ok(()) };
         if self.protects_other_rows {
             for encoded in table.writer.encode_replay_by_identity(&mut self.fragments, after)? {
                 self.push(table, change, encoded, false);
@@ -313,6 +339,7 @@ impl TransactionChanges {
             &mut self.current_tokens,
             &mut self.rules,
         );
+
         self.tokens.extend_from_slice(&self.current_tokens);
         self.bytes += change.bytes() + STATEMENT_OVERHEAD_BYTES;
         self.has_scans |= table.writer.is_keyless() && change.kind != RowKind::Insert;

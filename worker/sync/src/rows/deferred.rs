@@ -29,6 +29,7 @@ impl DeferredRows {
         self.transaction.start.clone_from(&from.start);
         self.transaction.end.clone_from(&from.end);
         self.transaction.marker.origins.extend(&from.marker.origins);
+
         // A small event would keep the entire network buffer from which it was cut.
         let rows = SpooledRows { event: rows.event.to_vec().into(), ..rows.clone() };
         self.transaction.events.push(SpooledEvent::Rows(rows), &self.space)

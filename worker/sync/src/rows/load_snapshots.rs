@@ -38,9 +38,16 @@ enum CopyState {
     Obsolete,
 }
 
+/// The binlog location of one snapshot.
+struct SnapshotPoint {
+    location: ServerLocation,
+    /// The location's GTID set, unless the snapshot is compared by position.
+    gtids: Option<GtidSet>,
+}
+
 /// The snapshots of one load, and the range of snapshots from which each table was copied.
 pub struct LoadSnapshots {
-    points: Vec<(ServerLocation, Option<GtidSet>)>,
+    points: Vec<SnapshotPoint>,
     tables: BTreeMap<TableName, LoadedTable>,
     added: Option<RuleChange>,
     server: String,
@@ -54,18 +61,20 @@ impl LoadSnapshots {
             if context.identity.has_binlog_of(&point.server) {
                 point.server.clone_from(&server);
             }
-            let gtids = match point.at.gtids.as_str() {
-                _ if !point.is_compared_by_gtid(&context.identity) => None,
-                text => Some(GtidSet::parse(context.identity.flavor, text).map_err(|e| {
+            let gtids = if point.is_compared_by_gtid(&context.identity) {
+                Some(GtidSet::parse(context.identity.flavor, &point.at.gtids).map_err(|e| {
                     Failure::new(
                         Code::CheckpointBroken,
                         "cannot parse the GTID set of a load snapshot in the checkpoint",
                     )
                     .cause(e)
-                })?),
+                })?)
+            } else {
+                None
             };
-            points.push((point, gtids));
+            points.push(SnapshotPoint { location: point, gtids });
         }
+
         let tables = loaded.tables.into_iter().map(|t| (TableName::new(&t.schema, &t.table), t)).collect();
         let added = loaded.added.map(|rules| RuleChange::parse(&rules.former, &rules.newer)).transpose()?;
         let added = added.map(|change| change.with_lookalikes(&context.status.lookalikes));
@@ -74,15 +83,18 @@ impl LoadSnapshots {
 
     /// Returns the index of the first snapshot that contains a transaction.
     pub fn first_snapshot_containing(&self, transaction: &Transaction) -> Option<usize> {
-        let has = |(point, gtids): &(ServerLocation, Option<GtidSet>)| {
+        let has_transaction = |SnapshotPoint { location, gtids }: &SnapshotPoint| {
             if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
                 return gtids.contains(gtid);
             }
-            point.server == self.server && point.at.position.is_after(&transaction.start)
+            location.server == self.server && location.at.position.is_after(&transaction.start)
         };
+
         // Check the last snapshot first, because the stream has usually passed all of them.
-        self.points.last().filter(|last| has(last))?;
-        self.points.iter().position(has)
+        if !has_transaction(self.points.last()?) {
+            return None;
+        }
+        self.points.iter().position(has_transaction)
     }
 
     /// Returns how to apply a table's rows in a transaction that first appears in `snapshot`, or `None` to
@@ -118,35 +130,44 @@ impl LoadSnapshots {
         rules: &Rules,
     ) -> Result<bool, Failure> {
         let Some(snapshot) = self.first_snapshot_containing(transaction) else { return Ok(false) };
-        if let Some(added) = self.added.as_ref().filter(|_| snapshot == 0) {
+        if snapshot == 0
+            && let Some(added) = &self.added
+        {
             return match added.affected_tables(&statement.statements, rules, self.tables.keys()) {
                 AffectedTables::Others => Ok(false),
                 AffectedTables::Added => Ok(true),
                 AffectedTables::Both(name) => Err(ddl_between_snapshots_error(name)),
             };
         }
+
         let is_auxiliary = |name: &TableName| rules.online_ddl_role(name) != OnlineDdlRole::Ordinary;
-        let (mut copied, mut others) = (None, false);
+        let mut copied = None;
+        let mut changes_others = false;
         for part in &statement.statements {
             let names = self.changed_tables(part);
             let names: Vec<&TableName> = names.into_iter().filter(|name| !is_auxiliary(name)).collect();
             let states: Vec<CopyState> = names.iter().map(|name| self.copy_state(name, snapshot)).collect();
-            let drops = part.kind == DdlKind::DropDatabase;
-            if !states.is_empty() && !drops && states.iter().all(|p| *p == CopyState::Copied) {
+
+            let drops_database = part.kind == DdlKind::DropDatabase;
+            if !states.is_empty() && !drops_database && states.iter().all(|state| *state == CopyState::Copied)
+            {
                 copied = names.first().copied();
                 continue;
             }
-            let moved = match drops {
-                true => states.contains(&CopyState::Copied),
-                false => states.len() > 1 && states.iter().any(|p| *p != CopyState::NotCopied),
+
+            let is_partly_copied = if drops_database {
+                states.contains(&CopyState::Copied)
+            } else {
+                states.len() > 1 && states.iter().any(|state| *state != CopyState::NotCopied)
             };
-            if let Some(name) = names.first().filter(|_| moved) {
+            if is_partly_copied && let Some(name) = names.first() {
                 return Err(ddl_between_snapshots_error(name));
             }
-            others |= !matches!(part.kind, DdlKind::Skip(_));
+            changes_others |= !matches!(part.kind, DdlKind::Skip(_));
         }
+
         match copied {
-            Some(name) if others => Err(ddl_between_snapshots_error(name)),
+            Some(name) if changes_others => Err(ddl_between_snapshots_error(name)),
             copied => Ok(copied.is_some()),
         }
     }

@@ -1,22 +1,19 @@
 //! Merges the row changes of a batch into as few statements as possible without changing the result.
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use dm_schema::{EncodedChange, OrderRule, RowKind, SqlFragments, TokenMode};
+use dm_schema::{EncodedChange, OrderRule, RowKind, SqlFragments};
 use dm_target::{Batch, PageReads};
 use dm_worker_core::tables::table::ReplicatedTable;
 use nohash_hasher::{IntMap, IntSet};
 
 use super::{
     changes::{TableChange, TransactionChanges},
+    statement_group::StatementGroup,
     statements::StatementWriter,
 };
 
-/// The approximate maximum size of a statement, unless it scans a table without a key.
-const MAX_STATEMENT_BYTES: usize = 256 << 10;
 /// The approximate size of a statement's keywords and row count check.
 const STATEMENT_OVERHEAD_BYTES: usize = 200;
-/// Each cascading DELETE may reach many rows, and extends the statement's timeout.
-const MAX_CASCADING_ROWS: usize = 32;
 /// Fewer independent changes are not worth a second request.
 const MIN_INDEPENDENT_CHANGES: usize = 100;
 
@@ -25,37 +22,6 @@ const MIN_INDEPENDENT_CHANGES: usize = 100;
 struct TokenUse {
     group: usize,
     change: usize,
-}
-
-/// Changes that can share a statement.
-pub struct StatementGroup {
-    pub table: Arc<ReplicatedTable>,
-    /// Whether the target must run foreign key actions, as the source has.
-    pub cascades: bool,
-    /// The indexes of the group's first and last transaction in the batch.
-    pub txns: (usize, usize),
-    first: EncodedChange,
-    /// Whether the table has one token, and no change with that token may pass this group.
-    is_barrier: bool,
-    /// Indices into [`Merger::changes`].
-    changes: Vec<usize>,
-    bytes: usize,
-}
-
-impl StatementGroup {
-    fn table_token(&self) -> Option<u64> {
-        match self.table.writer.token_mode() {
-            TokenMode::Table { token, .. } => Some(*token),
-            TokenMode::Keys => None,
-        }
-    }
-
-    fn has_room_for(&self, change: &EncodedChange) -> bool {
-        let writer = &self.table.writer;
-        let max_rows = if self.cascades { MAX_CASCADING_ROWS } else { writer.max_rows_per_statement(change) };
-        let is_scan = writer.is_keyless() && change.kind != RowKind::Insert;
-        self.changes.len() < max_rows && (is_scan || self.bytes + change.bytes() <= MAX_STATEMENT_BYTES)
-    }
 }
 
 /// Returns the token of the batches that have a barrier for the tables of `table_token`, such as a cascading change.
@@ -118,18 +84,17 @@ impl Merger {
 
     /// Moves the changes of one transaction or part into the merger. `txn` is the transaction's index in the batch.
     pub fn add_changes(&mut self, changes: &mut TransactionChanges, txn: usize) {
-        let by = self.fragments.append(&mut changes.fragments);
+        let text_offset = self.fragments.append(&mut changes.fragments);
         self.rows += changes.rows;
         self.last_use.reserve(changes.tokens.len());
+
         for mut added in changes.encoded.drain(..) {
-            added.change = added.change.shifted(by);
-            self.add_change(
-                &added,
-                &changes.tokens[added.tokens.clone()],
-                &changes.rules[added.rules.clone()],
-                txn,
-            );
+            added.change = added.change.shifted(text_offset);
+            let tokens = &changes.tokens[added.tokens.clone()];
+            let rules = &changes.rules[added.rules.clone()];
+            self.add_change(&added, tokens, rules, txn);
         }
+
         changes.reset_after_move();
         self.batch_tokens.append(&mut changes.extra_tokens);
     }
@@ -142,6 +107,7 @@ impl Merger {
             OrderRule::Mark(_) => None,
         });
         let earliest = limits.max().unwrap_or(0);
+
         let group = match self.take_previous(added, tokens, earliest) {
             Some((previous, combined)) if combined.kind == self.groups[previous.group].first.kind => {
                 self.changes[previous.change].encoded = Some(combined);
@@ -150,8 +116,8 @@ impl Merger {
             Some((_, combined)) => self.append(added, combined, tokens, earliest),
             None => self.append(added, added.change, tokens, earliest),
         };
-        let txns = &mut self.groups[group].txns;
-        *txns = (txns.0.min(txn), txn);
+        self.groups[group].include_transaction(txn);
+
         for rule in rules {
             if let OrderRule::Mark(mark) = rule {
                 let last = self.marks.entry(*mark).or_default();
@@ -179,6 +145,7 @@ impl Merger {
         {
             return None;
         }
+
         let previous = self.changes[last.change].encoded?;
         let combined = previous.compact_with(&added.change, &mut self.fragments)?;
         self.changes[last.change].encoded = None;
@@ -197,7 +164,9 @@ impl Merger {
         // The rows of an INSERT keep their order, and the order of deletions does not matter.
         let distance = usize::from(change.kind == RowKind::Update);
         let conflicts = tokens.iter().filter_map(|token| Some(self.last_use.get(token)?.group + distance));
-        let group = self.find_or_create_group(added, &change, conflicts.fold(earliest, usize::max));
+        let earliest = conflicts.fold(earliest, usize::max);
+        let group = self.find_or_create_group(added, &change, earliest);
+
         let number = self.changes.len();
         let first_token = self.change_tokens.len();
         self.change_tokens.extend_from_slice(tokens);
@@ -206,6 +175,7 @@ impl Merger {
             tokens: first_token..self.change_tokens.len(),
             is_independent: false,
         });
+
         self.bytes += change.bytes();
         self.groups[group].bytes += change.bytes();
         self.groups[group].changes.push(number);
@@ -223,6 +193,7 @@ impl Merger {
     ) -> usize {
         let TableChange { table, cascades, .. } = added;
         let open = self.open_groups.entry((Arc::as_ptr(table) as usize, change.kind)).or_default();
+
         let mut next = open.partition_point(|group| *group < earliest);
         while change.may_merge()
             && let Some(&number) = open.get(next)
@@ -236,23 +207,19 @@ impl Merger {
                 next += 1;
             }
         }
+
         if change.kind == RowKind::Insert {
             // The order of insertion decides the order of a table without a key, and the values that the target generates.
             open.clear();
         }
+
         let number = self.groups.len();
-        open.extend(change.may_merge().then_some(number));
+        if change.may_merge() {
+            open.push(number);
+        }
         self.bytes +=
             STATEMENT_OVERHEAD_BYTES + table.writer.target().schema.len() + table.writer.target().table.len();
-        self.groups.push(StatementGroup {
-            table: Arc::clone(table),
-            cascades: *cascades,
-            txns: (usize::MAX, 0),
-            first: *change,
-            is_barrier: false,
-            changes: Vec::new(),
-            bytes: 0,
-        });
+        self.groups.push(StatementGroup::new(Arc::clone(table), *cascades, *change));
         number
     }
 
@@ -263,10 +230,12 @@ impl Merger {
         if !self.batch_tokens.is_empty() || self.groups.iter().any(|group| group.first.is_replay()) {
             return;
         }
+
         let mut has_to_wait = is_part || !in_flight.is_empty();
         let mut blocked = IntSet::from_iter(in_flight);
         let queue_tables = self.queue_tables(&blocked);
-        let mut count = 0;
+
+        let mut independent_count = 0;
         for group in &self.groups {
             if let Some(barrier) = group.table_token().map(barrier_token) {
                 has_to_wait = true;
@@ -278,6 +247,7 @@ impl Merger {
                     continue;
                 }
             }
+
             let is_queue = queue_tables.contains(&Arc::as_ptr(&group.table));
             for &number in &group.changes {
                 let change = &mut self.changes[number];
@@ -286,13 +256,15 @@ impl Merger {
                 change.is_independent = !is_queue
                     && group.table.writer.locks_only_its_row(encoded)
                     && !tokens.iter().any(|token| blocked.contains(token));
-                match change.is_independent {
-                    true => count += 1,
-                    false => blocked.extend(tokens),
+                if change.is_independent {
+                    independent_count += 1;
+                } else {
+                    blocked.extend(tokens);
                 }
             }
         }
-        self.starts_early = has_to_wait && count >= MIN_INDEPENDENT_CHANGES;
+
+        self.starts_early = has_to_wait && independent_count >= MIN_INDEPENDENT_CHANGES;
     }
 
     /// Returns the tables that are used as a queue: most of their deleted rows were inserted by this batch, or have one
@@ -305,10 +277,12 @@ impl Merger {
         if groups_of(RowKind::Delete).next().is_none() {
             return Vec::new();
         }
+
         let tokens_of = |number: &usize| &self.change_tokens[self.changes[*number].tokens.clone()];
         let inserts = groups_of(RowKind::Insert).flat_map(|group| &group.changes);
         let inserted = IntSet::from_iter(inserts.flat_map(tokens_of).copied());
         let is_recent = |token: &u64| inserted.contains(token) || in_flight.contains(token);
+
         let mut recent_minus_old: BTreeMap<_, i64> = BTreeMap::new();
         // A DELETE of a single row never scans.
         for group in groups_of(RowKind::Delete).filter(|group| group.changes.len() > 1) {
@@ -317,6 +291,7 @@ impl Merger {
                 *balance += if tokens_of(number).iter().any(is_recent) { 1 } else { -1 };
             }
         }
+
         recent_minus_old.into_iter().filter(|(_, balance)| *balance > 0).map(|(table, _)| table).collect()
     }
 
@@ -325,12 +300,10 @@ impl Merger {
         let mut reads = PageReads::default();
         for is_early in [true, false] {
             for group in &self.groups {
-                let changes = group
-                    .changes
-                    .iter()
-                    .map(|&n| &self.changes[n])
-                    .filter(|change| (self.starts_early && change.is_independent) == is_early);
+                let changes = group.changes.iter().map(|&number| &self.changes[number]);
+                let changes = changes.filter(|change| self.runs_early(change) == is_early);
                 let changes = Vec::from_iter(changes.filter_map(|change| change.encoded));
+
                 let writer = &group.table.writer;
                 writer.push_page_reads(&mut reads.pages, &self.fragments, &changes, group.cascades);
                 writer.push_neighbour_reads(&mut reads.neighbours, &self.fragments, &changes);
@@ -339,43 +312,55 @@ impl Merger {
         reads
     }
 
+    fn runs_early(&self, change: &MergedChange) -> bool {
+        self.starts_early && change.is_independent
+    }
+
     /// Writes the statements into `batch`, and resets the merger. With `strict`, any change that matches no row fails the batch.
     pub fn move_into(&mut self, batch: &mut Batch, strict: bool) {
         let default_checks = self.groups.first().is_some_and(|group| group.table.foreign_key_checks);
         let mut writer = StatementWriter::new(batch, &self.fragments, strict, default_checks);
+
         if self.starts_early {
             writer.is_early = true;
             self.write_groups(&mut writer, |change| change.is_independent);
             writer.is_early = false;
             writer.batch.independent_statements = Some(writer.batch.statement_count());
         }
-        self.write_groups(&mut writer, |change| !(self.starts_early && change.is_independent));
-        if writer.finish() {
-            let mut writer = StatementWriter::new(
-                batch.fallback.get_or_insert_default(),
-                &self.fragments,
-                strict,
-                default_checks,
-            );
+        self.write_groups(&mut writer, |change| !self.runs_early(change));
+        let has_scans = writer.finish();
+
+        if has_scans {
+            let fallback = batch.fallback.get_or_insert_default();
+            let mut writer = StatementWriter::new(fallback, &self.fragments, strict, default_checks);
             writer.allows_scans = false;
             self.write_groups(&mut writer, |_| true);
             writer.finish();
         }
+
+        self.write_tokens(batch);
+        batch.rows += self.rows;
+        *self = Self::default();
+    }
+
+    /// Adds the conflict tokens that order `batch` among the other batches.
+    fn write_tokens(&self, batch: &mut Batch) {
         batch.tokens.extend(self.batch_tokens.iter().flat_map(|&token| [token, barrier_token(token)]));
+
         let barriers = self.groups.iter().filter(|group| group.is_barrier);
         let barriers = IntSet::from_iter(barriers.filter_map(StatementGroup::table_token));
         for group in &self.groups {
             batch.tokens.extend(group.table_token());
-            match group.table_token().filter(|token| barriers.contains(token)) {
+            if let Some(token) = group.table_token()
+                && barriers.contains(&token)
+            {
                 // The barrier blocks all rows, so their own tokens would only cost time.
-                Some(token) => batch.tokens.push(barrier_token(token)),
-                None => batch.tokens.extend(
-                    group.changes.iter().flat_map(|&n| &self.change_tokens[self.changes[n].tokens.clone()]),
-                ),
+                batch.tokens.push(barrier_token(token));
+            } else {
+                let tokens_of = |&number: &usize| &self.change_tokens[self.changes[number].tokens.clone()];
+                batch.tokens.extend(group.changes.iter().flat_map(tokens_of));
             }
         }
-        batch.rows += self.rows;
-        *self = Self::default();
     }
 
     fn write_groups(&self, writer: &mut StatementWriter<'_>, is_wanted: impl Fn(&MergedChange) -> bool) {

@@ -3,8 +3,8 @@ pub(super) mod applier;
 pub(super) mod batcher;
 pub(super) mod changes;
 mod deferred;
-pub(super) mod load_snapshots;
-pub(super) mod merge;
+mod load_snapshots;
+mod merge;
 #[cfg(test)]
 mod merge_tests;
 #[cfg(test)]
@@ -12,7 +12,8 @@ mod merge_text_keys;
 #[cfg(test)]
 mod merge_text_tests;
 pub(super) mod overwrite;
-pub(super) mod replay;
+mod replay;
 pub(super) mod safe_mode;
 pub(super) mod side_effects;
+mod statement_group;
 mod statements;

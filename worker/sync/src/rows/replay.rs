@@ -48,19 +48,17 @@ impl ReplayMode {
                 "other sources of the task may have written to the same target table since it was loaded",
             ));
         }
-        if table.writer.is_keyless() {
-            return match self {
-                Self::Required | Self::AfterLoad => {
-                    Err(replay_failure(self, table, "the table has no key that identifies its rows"))
-                }
-                _ => {
-                    if !table.safe_mode_warned.swap(true, Ordering::Relaxed) {
-                        warn!(table = %table.source, "safe mode has no effect on a table without a key, except for rows with a unique value: other rows \
-                         that were already applied are inserted again");
-                    }
-                    Ok(())
-                }
-            };
+        if !table.writer.is_keyless() {
+            return Ok(());
+        }
+
+        if matches!(self, Self::Required | Self::AfterLoad) {
+            return Err(replay_failure(self, table, "the table has no key that identifies its rows"));
+        }
+        let has_warned = table.safe_mode_warned.swap(true, Ordering::Relaxed);
+        if !has_warned {
+            warn!(table = %table.source, "safe mode has no effect on a table without a key, except for rows with a unique value: other rows \
+             that were already applied are inserted again");
         }
         Ok(())
     }

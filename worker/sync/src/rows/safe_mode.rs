@@ -19,16 +19,28 @@ use tracing::{info, warn};
 
 use super::{load_snapshots::LoadSnapshots, replay::ReplayMode};
 
+/// The range of transactions that may have been applied before.
+struct Window {
+    stored: SafeModeWindow,
+    /// The GTID set at the end of the range, unless the end is compared by position.
+    end_gtids: Option<GtidSet>,
+}
+
+/// A load whose snapshots may contain transactions of the stream.
+struct OverlappingLoad {
+    snapshots: LoadSnapshots,
+    /// The first snapshot that contains the current transaction.
+    first_containing: Option<usize>,
+}
+
 /// Chooses the replay mode of each transaction.
 pub struct SafeMode {
     /// Whether the task file sets `safe-mode`.
     requested: bool,
     /// The end of the `safe_mode_time_duration` of a start, as a Unix time.
     requested_until: u64,
-    /// The range of transactions that may have been applied before, with its parsed GTID set.
-    window: Option<(SafeModeWindow, Option<GtidSet>)>,
-    /// Each load, with its first snapshot that contains the current transaction.
-    loads: Vec<(LoadSnapshots, Option<usize>)>,
+    window: Option<Window>,
+    loads: Vec<OverlappingLoad>,
     current_mode: ReplayMode,
     /// Whether the user has asked for safe mode for the current transaction.
     is_explicit: bool,
@@ -45,34 +57,43 @@ impl SafeMode {
         context: &SubtaskContext,
         before: impl IntoIterator<Item = AppliedBefore>,
     ) -> Result<Self, Failure> {
-        let (mut window, mut loads) = (None, Vec::new());
+        let mut window = None;
+        let mut loads = Vec::new();
         for applied in before {
             match applied {
                 AppliedBefore::Window(found) => window = Some(found),
                 AppliedBefore::Loaded(loaded) if loaded.tables.is_empty() && loaded.added.is_none() => {}
-                AppliedBefore::Loaded(loaded) => loads.push((LoadSnapshots::new(context, loaded)?, None)),
+                AppliedBefore::Loaded(loaded) => {
+                    let snapshots = LoadSnapshots::new(context, loaded)?;
+                    loads.push(OverlappingLoad { snapshots, first_containing: None });
+                }
             }
         }
+
         let window = match window {
-            Some(window) if !window.end.is_compared_by_gtid(&context.identity) => Some((window, None)),
-            Some(window) => {
-                let gtids = GtidSet::parse(context.identity.flavor, &window.end.at.gtids).map_err(|e| {
+            Some(stored) if !stored.end.is_compared_by_gtid(&context.identity) => {
+                Some(Window { stored, end_gtids: None })
+            }
+            Some(stored) => {
+                let gtids = GtidSet::parse(context.identity.flavor, &stored.end.at.gtids).map_err(|e| {
                     Failure::new(
                         Code::CheckpointBroken,
                         "cannot parse the GTID set in the checkpoint at which safe mode ends",
                     )
                     .cause(e)
                 })?;
-                Some((window, Some(gtids)))
+                Some(Window { stored, end_gtids: Some(gtids) })
             }
             None => None,
         };
+
         let other_origins = match window {
             Some(_) => (context.read_other_origins)(context, None).await?,
             None => OtherOrigins::new(),
         };
         let has_window_position =
-            window.as_ref().is_some_and(|(window, _)| context.identity.has_binlog_of(&window.end.server));
+            window.as_ref().is_some_and(|window| context.identity.has_binlog_of(&window.stored.end.server));
+
         Ok(Self {
             is_explicit: false,
             other_origins,
@@ -91,15 +112,17 @@ impl SafeMode {
     pub fn begin_transaction(&mut self, transaction: &Transaction) {
         self.is_explicit = self.requested || u64::from(transaction.timestamp) < self.requested_until;
         let replay = match &self.window {
-            Some((window, gtids)) if self.is_in_window(window, gtids.as_ref(), transaction) => {
-                match window.strict {
-                    true => ReplayMode::Required,
-                    false => ReplayMode::Requested,
+            Some(window) if self.is_in_window(window, transaction) => {
+                if window.stored.strict {
+                    ReplayMode::Required
+                } else {
+                    ReplayMode::Requested
                 }
             }
             _ if self.is_explicit => ReplayMode::Requested,
             _ => ReplayMode::Off,
         };
+
         let on = replay != ReplayMode::Off;
         if self.was_enabled != Some(on) {
             if on || self.was_enabled.is_some() {
@@ -107,8 +130,9 @@ impl SafeMode {
             }
             self.was_enabled = Some(on);
         }
-        for (loaded, snapshot) in &mut self.loads {
-            *snapshot = loaded.first_snapshot_containing(transaction);
+
+        for load in &mut self.loads {
+            load.first_containing = load.snapshots.first_snapshot_containing(transaction);
         }
         self.current_mode = replay;
     }
@@ -116,10 +140,13 @@ impl SafeMode {
     /// Returns the replay mode for a table's rows in the current transaction, or `None` if the load has
     /// already copied their result.
     pub fn replay_mode(&self, map: &TableMap) -> Option<ReplayMode> {
-        self.loads.iter().try_fold(self.current_mode, |replay, (loaded, snapshot)| match snapshot {
-            Some(snapshot) => loaded.replay_mode(map, *snapshot, replay),
-            None => Some(replay),
-        })
+        let mut replay = self.current_mode;
+        for load in &self.loads {
+            if let Some(snapshot) = load.first_containing {
+                replay = load.snapshots.replay_mode(map, snapshot, replay)?;
+            }
+        }
+        Some(replay)
     }
 
     /// Returns whether a replayed row must not be written with REPLACE, which could remove the row of another writer. Warns
@@ -132,6 +159,7 @@ impl SafeMode {
         let is_shared = table.shared
             || catalog.rules.router.may_merge_into(target)
             || self.other_origins.contains_key(&target.folded());
+
         if is_shared && self.is_explicit && !table.safe_mode_warned.swap(true, Ordering::Relaxed) {
             warn!(table = %target, "safe mode can remove the rows of other shards through a second unique key");
         }
@@ -145,8 +173,8 @@ impl SafeMode {
         transaction: &Transaction,
         rules: &Rules,
     ) -> Result<bool, Failure> {
-        for (loaded, _) in &self.loads {
-            if loaded.includes_ddl(statement, transaction, rules)? {
+        for load in &self.loads {
+            if load.snapshots.includes_ddl(statement, transaction, rules)? {
                 return Ok(true);
             }
         }
@@ -154,17 +182,12 @@ impl SafeMode {
     }
 
     /// Returns whether a transaction lies in the range that may have been applied before.
-    fn is_in_window(
-        &self,
-        window: &SafeModeWindow,
-        gtids: Option<&GtidSet>,
-        transaction: &Transaction,
-    ) -> bool {
-        if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
+    fn is_in_window(&self, window: &Window, transaction: &Transaction) -> bool {
+        if let (Some(gtids), Some(gtid)) = (&window.end_gtids, &transaction.gtid) {
             return gtids.contains(gtid);
         }
         // Positions of different servers are not comparable, so any transaction of another server may have
         // been applied.
-        !self.has_window_position || window.end.at.position.is_after(&transaction.start)
+        !self.has_window_position || window.stored.end.at.position.is_after(&transaction.start)
     }
 }

@@ -63,6 +63,7 @@ impl<'a> SideEffectGuard<'a> {
                 return Ok(());
             }
         }
+
         let subtask = &self.context.subtask;
         if !transaction.statement_changes.is_empty() && !is_ignored(subtask, visibility::ITEM) {
             let failure = Box::pin(self.find_hidden_side_effects(tables, transaction)).await?;
@@ -83,6 +84,7 @@ impl<'a> SideEffectGuard<'a> {
         if !status.guards.is_legacy() {
             return Err(failure);
         }
+
         // The first occurrence is kept, so that a busy table does not flood the log.
         if !status.has_findings(check) {
             status.set_findings(check, &[failure]);
@@ -104,10 +106,10 @@ impl<'a> SideEffectGuard<'a> {
         if self.context.status.has_findings(HIDDEN_SIDE_EFFECTS) {
             return Ok(None);
         }
+
         let reading = async {
-            Ok::<_, Failure>(
-                ServerInfo::of_source(&mut source::connect(&self.context.source).await?).await?.grants,
-            )
+            let mut conn = source::connect(&self.context.source).await?;
+            Ok::<_, Failure>(ServerInfo::of_source(&mut conn).await?.grants)
         };
         let grants = with_guard_timeout(
             Scope::Upstream,
@@ -115,6 +117,7 @@ impl<'a> SideEffectGuard<'a> {
             reading,
         )
         .await?;
+
         let hidden = changes.visibility_failure(&grants);
         tables.source_grants = Some(grants);
         Ok(hidden)
@@ -131,6 +134,7 @@ impl<'a> SideEffectGuard<'a> {
         if risky.is_empty() {
             return Ok(None);
         }
+
         let mut events = transaction.events.read()?;
         while let Some(held) = events.next_event()? {
             let (kind, map) = match &held {
@@ -148,6 +152,7 @@ impl<'a> SideEffectGuard<'a> {
                 RowsKind::Update => ParentChange::Update,
                 RowsKind::Delete => ParentChange::Delete,
             };
+
             let table = TableName::new(map.schema_lossy(), map.table_lossy());
             if let Some(cascade) = risky.cascade_of(&table, change) {
                 let failure = Hazard::Cascades.failure(std::slice::from_ref(cascade));

@@ -4,7 +4,7 @@ use dm_schema::{
 };
 use dm_target::{Batch, Expected, TableCost};
 
-use super::merge::StatementGroup;
+use super::statement_group::StatementGroup;
 
 /// A scan replaces at least four statements, each of which could have read the entire table.
 const EXTRA_SCAN_TIMEOUTS: u32 = 3;
@@ -52,6 +52,7 @@ impl<'a> StatementWriter<'a> {
         let Some(first) = changes.first() else { return };
         let writer = &group.table.writer;
         let fragments = self.fragments;
+
         if !self.batch.tables.contains(&group.table.number) {
             self.batch.tables.push(group.table.number);
         }
@@ -59,17 +60,20 @@ impl<'a> StatementWriter<'a> {
             table: writer.shared_name(),
             reason: cost_reason(group, first, self.is_early),
         });
+
         self.set_offset(writer.offset());
         for sql in changes.iter().flat_map(|change| writer.preparations(fragments, change, group.cascades)) {
             self.set_checks(false);
             self.write_unchecked(group, sql);
         }
+
         // A replayed row replaces itself, which must not cascade to its children. Foreign key actions that ran on the
         // source must run on the target.
         self.set_checks(group.cascades || (self.default_checks && !first.is_replay()));
         if group.cascades {
             self.batch.extra_timeouts = self.batch.extra_timeouts.max(changes.len() as u32 - 1);
         }
+
         if !writer.is_keyless() || first.kind == RowKind::Insert {
             self.write_rows(group, |sql| writer.push_statement(sql, fragments, changes));
         } else if self.allows_scans
@@ -88,6 +92,7 @@ impl<'a> StatementWriter<'a> {
                 self.write_rows(group, |sql| writer.push_statement(sql, fragments, change));
             }
         }
+
         if let Some(check) = writer.generated_check(fragments, changes) {
             self.batch.push_check(&check.sql, check.finding, check.remedy);
         }
@@ -101,9 +106,9 @@ impl<'a> StatementWriter<'a> {
     }
 
     fn write_rows(&mut self, group: &StatementGroup, write: impl FnOnce(&mut Vec<u8>) -> ExpectedResult) {
-        self.batch.write_statement(group.txns, |sql| {
+        self.batch.write_statement(group.transactions(), |sql| {
             let expect = write(sql);
-            let rows = (!expect.any_row_count).then_some(expect.rows);
+            let rows = if expect.any_row_count { None } else { Some(expect.rows) };
             // In a table without a key, a missing row means that the target has diverged, so the task always stops.
             let strict = rows.is_some() && (expect.keyless || self.strict);
             let ExecutionMode { non_strict, warnings } = expect.mode;
@@ -115,20 +120,22 @@ impl<'a> StatementWriter<'a> {
     }
 
     fn write_unchecked(&mut self, group: &StatementGroup, sql: &[u8]) {
-        self.batch.write_statement(group.txns, |out| {
+        self.batch.write_statement(group.transactions(), |out| {
             out.extend_from_slice(sql);
             Expected::default()
         });
     }
 
     fn set_checks(&mut self, wanted: bool) {
-        if std::mem::replace(&mut self.checks, wanted) != wanted {
+        if self.checks != wanted {
+            self.checks = wanted;
             self.batch.check_foreign_keys(wanted);
         }
     }
 
     fn set_offset(&mut self, wanted: i16) {
-        if std::mem::replace(&mut self.offset, wanted) != wanted {
+        if self.offset != wanted {
+            self.offset = wanted;
             self.batch.set_time_zone(wanted);
         }
     }

@@ -39,17 +39,20 @@ pub async fn start_new_stream(
     attachment: &Attachment,
     dm: &DmTables,
 ) -> Result<StreamStart, Failure> {
-    let time = context.desired.borrow().as_ref().map(|d| d.start_time.clone()).unwrap_or_default();
-    if !time.is_empty() {
-        let position = position_at_start_time(&context.source, &context.identity, &time).await?;
+    let start_time =
+        context.desired.borrow().as_ref().map(|desired| desired.start_time.clone()).unwrap_or_default();
+    if !start_time.is_empty() {
+        let position = position_at_start_time(&context.source, &context.identity, &start_time).await?;
         let start = StartPosition { file: Some(position.file), pos: position.pos, gtid: None };
         // As in DM, a time does not say exactly which transactions the target has, so some may be replayed.
-        let window = window_to_binlog_end(context, false).await?;
+        let window = SafeModeWindow { end: current_binlog_end(context).await?, strict: false };
         return start_at_position(context, attachment, &start, Some(window), dm).await;
     }
+
     if let Some(checkpoint) = &dm.checkpoint {
         return start_from_dm_checkpoint(context, attachment, dm, checkpoint).await;
     }
+
     match &context.subtask.start {
         Some(start) => {
             start.ensure_specified(&context.source_id)?;
@@ -74,7 +77,12 @@ pub async fn start_from_dm_checkpoint(
     dm: &DmCheckpoint,
 ) -> Result<StreamStart, Failure> {
     let by_gtid = context.source.enable_gtid && context.gtid_mode();
-    let window = if dm.exact { None } else { Some(window_to_binlog_end(context, true).await?) };
+    let window = if dm.exact {
+        None
+    } else {
+        Some(SafeModeWindow { end: current_binlog_end(context).await?, strict: true })
+    };
+
     let point = &dm.global;
     info!(
         place = %point.position.text(), gtids = %point.gtids,
@@ -83,15 +91,14 @@ pub async fn start_from_dm_checkpoint(
     start_at_position(context, attachment, &dm.start_position(by_gtid), window, tables).await
 }
 
-/// Returns a safe-mode window up to the current end of the source's binlog, beyond which nothing can be
-/// applied. DM's own exit point may be outdated, and without one DM merely guesses a minute. With `strict`,
-/// a change of a table without a key stops the task within the window.
-async fn window_to_binlog_end(context: &SubtaskContext, strict: bool) -> Result<SafeModeWindow, Failure> {
+/// Returns the current end of the source's binlog. Safe mode ends there, because nothing beyond it can be applied.
+/// DM's own exit point may be outdated, and without one DM merely guesses a minute.
+async fn current_binlog_end(context: &SubtaskContext) -> Result<ServerLocation, Failure> {
     let mut at = SourceCatalog::new(Arc::clone(&context.source)).binlog_end().await?;
     if !context.gtid_mode() {
         at.gtids.clear();
     }
-    Ok(SafeModeWindow { end: ServerLocation { server: context.identity.unique_id(), at }, strict })
+    Ok(ServerLocation { server: context.identity.unique_id(), at })
 }
 
 /// Writes the first checkpoint of a stream that starts at `start`, and returns the pipeline's initial state.
@@ -111,6 +118,7 @@ async fn start_at_position(
         None => gtids_at(&context.source, &context.identity, &position).await?,
     };
     let first = BinlogLocation { position: position.clone(), gtids };
+
     find_initial_lookalikes(context).await?;
     let definitions = StartDefinitions::read(context).await?;
     let mut point = build_start_point(context, attachment, &first, definitions).await?;
@@ -122,14 +130,17 @@ async fn start_at_position(
     set_first_resume_location(context, &mut point, &first)?;
     // Otherwise the next attempt would restart at DM's checkpoint and apply transactions twice.
     point.extra_statements = dm.mark_as_seen_sql(context);
+
     let fresh = before.is_none();
     let safe_mode = SafeMode::new(context, before).await?;
     let fingerprint = SourceFingerprint::parse(&point.source_fingerprint)?;
     let mut executed = point.executed.clone();
+
     let generation = attachment
         .begin(point)
         .await
         .map_err(|e| target_failure(&context.process, &context.task, &context.source_id, &e))?;
+
     let at = match executed.resume_point() {
         ResumePoint::Gtid(set) => StartAt::Gtid(set),
         ResumePoint::Position(_) => {
@@ -140,7 +151,7 @@ async fn start_at_position(
     info!(start = %executed, generation, "starting binlog replication");
 
     let tables = TableRegistry::new(context, stored)?;
-    let position = Some(position).filter(|p| !p.is_none());
+    let position = if position.is_none() { None } else { Some(position) };
     Ok(StreamStart {
         at,
         gtids_at_start: None,

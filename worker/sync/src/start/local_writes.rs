@@ -11,7 +11,9 @@ use dm_worker_core::{
     context::SubtaskContext,
     guards::is_ignored,
     rules::Rules,
-    transaction::{assembler::Transaction, binlog_range::BinlogRange, spool::SpooledEvent},
+    transaction::{
+        assembler::Transaction, binlog_range::BinlogRange, operators::find_operator, spool::SpooledEvent,
+    },
 };
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
@@ -24,6 +26,13 @@ use crate::{pending_operators::PendingOperators, stop_point::with_stop_point};
 /// The name in `ignore-checking-items`.
 const ITEM: &str = "source_history";
 
+/// The last transaction that the target has applied.
+struct LastApplied {
+    gtid: Gtid,
+    /// On MariaDB, the previous transaction of the same domain.
+    predecessor: Option<Gtid>,
+}
+
 /// Fails at the first such transaction that changes a migrated table and has no binlog operator.
 pub async fn check_local_writes(
     context: &SubtaskContext,
@@ -35,6 +44,7 @@ pub async fn check_local_writes(
     if is_ignored(&context.subtask, ITEM) {
         return Ok(());
     }
+
     let Some(checkpoint) = locate_checkpoint(context, source, executed, fingerprint).await? else {
         warn!("cannot find the checkpoint in the new source server's binlog, to check for its local writes");
         return Ok(());
@@ -48,9 +58,9 @@ pub async fn check_local_writes(
         let is_local =
             !executed.contains(&TxnId::Gtid(gtid.clone())) && is_local_write(context, executed, gtid);
         let position = transaction.position();
-        let is_decided = [&transaction.start, position].into_iter().any(|at| {
-            dm_worker_core::transaction::operators::find_operator(operators.list(), at, Some(gtid)).is_some()
-        });
+        let is_decided = [&transaction.start, position]
+            .into_iter()
+            .any(|at| find_operator(operators.list(), at, Some(gtid)).is_some());
         if is_local && !is_decided && changes_migrated_table(&rules, &transaction)? {
             let message = format!(
                 "the new source server has executed transaction {gtid} at {} by itself, before the task's checkpoint at {}",
@@ -71,20 +81,13 @@ async fn locate_checkpoint(
     executed: &ExecutedSet,
     fingerprint: Option<&SourceFingerprint>,
 ) -> Result<Option<BinlogPosition>, Failure> {
-    let parse = |text: &str| Gtid::parse(context.identity.flavor, text).ok();
-    let applied = fingerprint.and_then(|fingerprint| fingerprint.applied.as_ref());
-    let (last, before) =
-        match applied.and_then(|applied| Some((parse(&applied.gtid)?, parse(&applied.before)))) {
-            Some(found) => found,
-            None => match last_copied_transaction(executed, fingerprint) {
-                Some(found) => found,
-                None => return Ok(None),
-            },
-        };
+    let last = fingerprinted_transaction(context, fingerprint)
+        .or_else(|| last_copied_transaction(executed, fingerprint));
+    let Some(last) = last else { return Ok(None) };
 
     let end = SourceCatalog::new(context.source.clone()).binlog_end().await?.position;
     let searching = async {
-        let start = StartAt::Gtid(source.set_without(&last, before.as_ref()));
+        let start = StartAt::Gtid(source.set_without(&last.gtid, last.predecessor.as_ref()));
         BinlogRange::of_subtask(context, start, end).await?.next_transaction().await
     };
     match Box::pin(searching).await {
@@ -95,24 +98,35 @@ async fn locate_checkpoint(
     }
 }
 
-/// Returns the previous server's last transaction in a checkpoint that has only the load's rows, and on MariaDB its
-/// predecessor.
+fn fingerprinted_transaction(
+    context: &SubtaskContext,
+    fingerprint: Option<&SourceFingerprint>,
+) -> Option<LastApplied> {
+    let applied = fingerprint?.applied.as_ref()?;
+    let parse = |text: &str| Gtid::parse(context.identity.flavor, text).ok();
+    Some(LastApplied { gtid: parse(&applied.gtid)?, predecessor: parse(&applied.before) })
+}
+
+/// Returns the previous server's last transaction in a checkpoint that has only the load's rows.
 fn last_copied_transaction(
     executed: &ExecutedSet,
     fingerprint: Option<&SourceFingerprint>,
-) -> Option<(Gtid, Option<Gtid>)> {
+) -> Option<LastApplied> {
     match executed {
         ExecutedSet::MySql(GtidSet::MySql(set)) => {
             let previous_server = &fingerprint?.server;
             let mut last_of_each = set.sources().filter_map(|(sid, tag, intervals)| {
                 Some(Gtid::MySql { sid: *sid, tag: tag.clone(), gno: intervals.last()?.1 })
             });
-            Some((last_of_each.find(|gtid| previous_server.ends_with(&server_uuid(gtid)))?, None))
+            let gtid = last_of_each.find(|gtid| previous_server.ends_with(&server_uuid(gtid)))?;
+            Some(LastApplied { gtid, predecessor: None })
         }
         ExecutedSet::MariaDb(set) => {
             let last = set.last().next()?;
             let Gtid::MariaDb { domain, server, seq } = last else { return None };
-            Some((last, (seq > 1).then(|| Gtid::MariaDb { domain, server, seq: seq - 1 })))
+            let predecessor =
+                if seq > 1 { Some(Gtid::MariaDb { domain, server, seq: seq - 1 }) } else { None };
+            Some(LastApplied { gtid: last, predecessor })
         }
         ExecutedSet::MySql(GtidSet::MariaDb(_)) | ExecutedSet::Position(_) => None,
     }
@@ -126,15 +140,13 @@ fn server_uuid(gtid: &Gtid) -> String {
 /// Returns whether a transaction has not come through the previous server. A replica with parallel appliers may log those
 /// in another order, but never two that change the same row.
 fn is_local_write(context: &SubtaskContext, executed: &ExecutedSet, gtid: &Gtid) -> bool {
-    let (is_own, first_of_origin) = match gtid {
-        Gtid::MySql { sid, .. } => (
-            server_uuid(gtid) == context.identity.variable("server_uuid"),
-            Gtid::MySql { sid: *sid, tag: Tag::default(), gno: 1 },
-        ),
-        Gtid::MariaDb { domain, server, .. } => (
-            *server == context.identity.server_id,
-            Gtid::MariaDb { domain: *domain, server: *server, seq: 1 },
-        ),
+    let is_own = match gtid {
+        Gtid::MySql { .. } => server_uuid(gtid) == context.identity.variable("server_uuid"),
+        Gtid::MariaDb { server, .. } => *server == context.identity.server_id,
+    };
+    let first_of_origin = match *gtid {
+        Gtid::MySql { sid, .. } => Gtid::MySql { sid, tag: Tag::default(), gno: 1 },
+        Gtid::MariaDb { domain, server, .. } => Gtid::MariaDb { domain, server, seq: 1 },
     };
     is_own || !executed.contains(&TxnId::Gtid(first_of_origin))
 }

@@ -1,5 +1,5 @@
 //! Determines where the sync unit starts or resumes the binlog stream.
-pub(super) mod begin;
+mod begin;
 mod local_writes;
 pub(super) mod previous_server;
 pub(super) mod resume;

@@ -39,6 +39,7 @@ impl PreviousServer {
         let Some(relay) = context.process.statuses.relay(&context.source_id) else { return Ok(None) };
         let Some(checkpoint) = &resume.checkpoint else { return Ok(None) };
         let ResumePoint::Gtid(applied) = resume.executed.resume_point() else { return Ok(None) };
+
         let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
         let has_failed_over =
             fingerprint.is_none_or(|stored| !context.identity.has_binlog_of(&stored.server));

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use dm_binlog::{BinlogPosition, LAST_32_BIT_POSITION};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
-use dm_target::{Attachment, DdlRecord, ExecutedSet, ResumePoint, ResumeState, TargetError, TxnId};
+use dm_target::{Attachment, DdlRecord, ExecutedSet, ResumePoint, ResumeState};
 use dm_worker_core::{
     added::store_rules,
     checkpoint::{
         applied_before::AppliedBefore, dm_checkpoint::DmTables, source_continuity::check_source_continuity,
+        stored::PendingDdl,
     },
     context::SubtaskContext,
     tables::{persisted::PersistedDefinitions, registry::TableRegistry},
@@ -21,7 +22,7 @@ use super::{
     StreamStart,
     begin::{start_from_dm_checkpoint, start_new_stream},
     local_writes::check_local_writes,
-    unfinished_ddl::{DdlRecovery, recover_unfinished_ddl, resolve_pending_definitions},
+    unfinished_ddl::{DdlLocation, DdlRecovery, recover_unfinished_ddl, resolve_pending_definitions},
 };
 use crate::{rows::safe_mode::SafeMode, stop_point::with_stop_point};
 
@@ -32,7 +33,6 @@ pub async fn prepare_stream_start(
     attachment: &Attachment,
     resume: &ResumeState,
 ) -> Result<StreamStart, Failure> {
-    let target = |e: &TargetError| target_failure(&context.process, &context.task, &context.source_id, e);
     let dm = DmTables::read(context, resume.checkpoint.is_none()).await?;
     let dm_table = dm.present;
     let Some(checkpoint) = &resume.checkpoint else {
@@ -45,6 +45,7 @@ pub async fn prepare_stream_start(
              `meta` in the task file, then run `start-task --remove-meta`.",
         ));
     }
+
     // After a partial restore of the target, DM's row can be this task's own, and cover the commits that are lost.
     if !resume.has_lost_commits
         && let Some(ahead) = dm.checkpoint.as_ref().filter(|c| c.is_ahead_of(&resume.executed))
@@ -52,28 +53,23 @@ pub async fn prepare_stream_start(
         warn!(ours = %resume.executed, "DM has replicated beyond this task's checkpoint, so the task starts at DM's checkpoint");
         return start_from_dm_checkpoint(context, attachment, &dm, ahead).await;
     }
+
     store_rules(context, attachment, resume).await?;
     let mut executed = resume.executed.clone();
     let mut done_ddl = resume.done_ddl.clone();
     let (stored, persisted) = PersistedDefinitions::from_checkpoint(checkpoint)?;
     if let Some(record) = &resume.unfinished_ddl {
-        let pending = stored.pending.as_ref().filter(|p| p.transaction == record.txn_text);
-        let positions = pending
-            .map(|p| [p.statement_pos.unwrap_or(p.pos), p.pos].map(|pos| BinlogPosition::new(&p.file, pos)));
-        let positions = positions.unwrap_or_default();
-        let gtid = match &record.txn {
-            Some(TxnId::Gtid(gtid)) => Some(gtid),
-            _ => None,
-        };
-        let settled = recover_unfinished_ddl(context, attachment, record, &positions, gtid).await;
-        match (settled.map_err(|f| with_stop_point(f, context, &positions[0], gtid))?, &record.txn) {
-            (DdlRecovery::Discarded, _) => {}
-            (DdlRecovery::Executed, Some(txn)) if record.last => {
-                executed.insert(txn).map_err(|e| target(&e))?
-            }
-            (DdlRecovery::Executed, _) => done_ddl.push(DdlRecord { done: true, ..record.clone() }),
-        }
+        settle_unfinished_ddl(
+            context,
+            attachment,
+            record,
+            stored.pending.as_ref(),
+            &mut executed,
+            &mut done_ddl,
+        )
+        .await?;
     }
+
     let was_pending = stored.pending.is_some();
     let (mut stored, _) = resolve_pending_definitions(stored, &executed);
     let by_position = matches!(executed, ExecutedSet::Position(_));
@@ -87,6 +83,7 @@ pub async fn prepare_stream_start(
         // tables.
         tables.tracker.mark_changed();
     }
+
     let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
     let gtids = check_source_continuity(context, checkpoint, &executed).await?;
     if let Some(source) = &gtids
@@ -94,11 +91,15 @@ pub async fn prepare_stream_start(
     {
         Box::pin(check_local_writes(context, source, &executed, fingerprint.as_ref())).await?;
     }
+
     // A MariaDB stream starts at its `ResumeLocation` instead, which also has the GTIDs at that position.
-    let sure = matches!(executed, ExecutedSet::MySql(_))
+    let can_start_at_position = matches!(executed, ExecutedSet::MySql(_))
         && gtids.is_some_and(|source| !source.has_purged_unapplied(&executed));
-    let applied_up_to =
-        fingerprint.as_ref().and_then(|p| contiguous_applied_position(context, p)).filter(|_| sure);
+    let applied_up_to = match &fingerprint {
+        Some(fingerprint) if can_start_at_position => contiguous_applied_position(context, fingerprint),
+        _ => None,
+    };
+
     let at = match executed.resume_point() {
         ResumePoint::Gtid(set) => StartAt::Gtid(set),
         ResumePoint::Position(Some(at)) => StartAt::at_or_before(at),
@@ -110,6 +111,7 @@ pub async fn prepare_stream_start(
         StartAt::Position(position) => Some(position.clone()),
         StartAt::Gtid(_) => None,
     };
+
     let safe_mode = SafeMode::new(context, AppliedBefore::parse(&checkpoint.windows)?).await?;
     Ok(StreamStart {
         at,
@@ -128,15 +130,45 @@ pub async fn prepare_stream_start(
     })
 }
 
+/// Recovers from the DDL statement of `record`. If it counts as executed, adds its transaction to `executed`, or else
+/// the record to `done_ddl` if the transaction has further steps.
+async fn settle_unfinished_ddl(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    record: &DdlRecord,
+    pending: Option<&PendingDdl>,
+    executed: &mut ExecutedSet,
+    done_ddl: &mut Vec<DdlRecord>,
+) -> Result<(), Failure> {
+    let location = DdlLocation::of_record(record, pending);
+    let recovery = recover_unfinished_ddl(context, attachment, record, &location)
+        .await
+        .map_err(|failure| with_stop_point(failure, context, &location.statement, location.gtid))?;
+
+    match (recovery, &record.txn) {
+        (DdlRecovery::Discarded, _) => {}
+        (DdlRecovery::Executed, Some(txn)) if record.last => {
+            executed
+                .insert(txn)
+                .map_err(|e| target_failure(&context.process, &context.task, &context.source_id, &e))?;
+        }
+        (DdlRecovery::Executed, _) => done_ddl.push(DdlRecord { done: true, ..record.clone() }),
+    }
+    Ok(())
+}
+
 /// Returns the position up to which the current server's binlog is applied without a gap, if the fingerprint
 /// shows it.
 fn contiguous_applied_position(
     context: &SubtaskContext,
     fingerprint: &SourceFingerprint,
 ) -> Option<BinlogPosition> {
-    let applied = fingerprint.applied.as_ref().filter(|a| a.settled && a.end <= LAST_32_BIT_POSITION)?;
-    context
-        .identity
-        .has_binlog_of(&fingerprint.server)
-        .then(|| BinlogPosition { file: fingerprint.file.clone(), pos: applied.end })
+    let applied = fingerprint.applied.as_ref()?;
+    let is_usable = applied.settled
+        && applied.end <= LAST_32_BIT_POSITION
+        && context.identity.has_binlog_of(&fingerprint.server);
+    if !is_usable {
+        return None;
+    }
+    Some(BinlogPosition { file: fingerprint.file.clone(), pos: applied.end })
 }

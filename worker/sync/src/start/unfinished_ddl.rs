@@ -4,10 +4,10 @@ use std::sync::Arc;
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::{error::Code, worker::OperatorKind};
 use dm_schema::{SqlMode, TableName, ddl};
-use dm_target::{Attachment, DdlClass, DdlDecision, DdlRecord, ExecutedSet, TargetError};
+use dm_target::{Attachment, DdlClass, DdlDecision, DdlRecord, ExecutedSet, TargetError, TxnId};
 use dm_worker_core::{
     added::{moves_partition, objects_changed_by},
-    checkpoint::stored::StoredTables,
+    checkpoint::stored::{PendingDdl, StoredTable, StoredTables},
     context::SubtaskContext,
     tables::registry::TableRegistry,
     target_server::errors::target_failure,
@@ -20,6 +20,7 @@ use tracing::{info, warn};
 use crate::{
     ddl::{has_words, redefines_columns},
     pending_operators::{PendingOperators, is_step_of_operator},
+    target::with_detail,
 };
 
 /// The result of recovering an unfinished DDL statement.
@@ -30,35 +31,54 @@ pub enum DdlRecovery {
     Discarded,
 }
 
+/// Where an unfinished DDL statement is in the binlog. The positions are empty if the checkpoint lacks them.
+pub struct DdlLocation<'a> {
+    pub statement: BinlogPosition,
+    pub transaction: BinlogPosition,
+    pub gtid: Option<&'a Gtid>,
+}
+
+impl<'a> DdlLocation<'a> {
+    /// `pending` is the statement that the checkpoint has announced, which may be another one.
+    pub fn of_record(record: &'a DdlRecord, pending: Option<&PendingDdl>) -> Self {
+        let gtid = match &record.txn {
+            Some(TxnId::Gtid(gtid)) => Some(gtid),
+            _ => None,
+        };
+        match pending {
+            Some(pending) if pending.transaction == record.txn_text => Self {
+                statement: BinlogPosition::new(&pending.file, pending.statement_pos.unwrap_or(pending.pos)),
+                transaction: BinlogPosition::new(&pending.file, pending.pos),
+                gtid,
+            },
+            _ => Self { statement: BinlogPosition::default(), transaction: BinlogPosition::default(), gtid },
+        }
+    }
+}
+
 /// Resolves a DDL statement whose outcome is not recorded, from the target's definitions and any binlog
-/// operator. May execute the statement, or its remainder, on the target. `start` and `head` are the positions
-/// of the statement and of its transaction. Fails if the user has to decide.
+/// operator. May execute the statement, or its remainder, on the target. Fails if the user has to decide.
 pub async fn recover_unfinished_ddl(
     context: &SubtaskContext,
     attachment: &Attachment,
     record: &DdlRecord,
-    [start, head]: &[BinlogPosition; 2],
-    gtid: Option<&Gtid>,
+    location: &DdlLocation<'_>,
 ) -> Result<DdlRecovery, Failure> {
     let target = |e: TargetError| target_failure(&context.process, &context.task, &context.source_id, &e);
     let sql = String::from_utf8_lossy(&record.sql).into_owned();
     let pending = PendingOperators::new(context);
-    let operator = find_operator(pending.list(), start, gtid)
-        .or_else(|| find_operator(pending.list(), head, gtid))
+    let operator = find_operator(pending.list(), &location.statement, location.gtid)
+        .or_else(|| find_operator(pending.list(), &location.transaction, location.gtid))
         .cloned();
     let kind = operator.as_ref().map(|o| o.kind());
+
     if kind == Some(OperatorKind::OperatorSkip) {
-        warn!(transaction = %record.txn_text, place = %start.text(), ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator skips it, so it counts as \
+        warn!(transaction = %record.txn_text, place = %location.statement.text(), ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator skips it, so it counts as \
          executed");
         // The stream does not reach the event again, so nothing else records the skip.
-        let reason = format!("transaction {} was skipped", record.txn_text);
-        let tables = record
-            .before
-            .iter()
-            .filter_map(|(object, _)| Some(TableName::new(&object.schema, object.table.as_ref()?)));
-        let risks = Vec::from_iter(tables.map(|table| TableEvent::Risk(table, reason.clone())));
-        verification::begin_events(context, &risks).await?;
+        verification::begin_events(context, &risks_of_skip(record)).await?;
         attachment.resolve_ddl(record, DdlDecision::Skip).await.map_err(target)?;
+
         if record.last
             && let Some(operator) = &operator
         {
@@ -67,6 +87,7 @@ pub async fn recover_unfinished_ddl(
         }
         return Ok(DdlRecovery::Executed);
     }
+
     // A partly executed ALTER cannot be planned again from scratch.
     let partly_executed = record.is_partly_executed();
     if record.txn.is_none() && record.class == DdlClass::Neither {
@@ -81,17 +102,20 @@ pub async fn recover_unfinished_ddl(
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(DdlRecovery::Discarded);
     }
+
     warn!(ddl = %sql, "the outcome of a DDL statement is not recorded; checking the target's table definitions");
     let rejected = context.retry_hints.take_rejected_ddl(context.epoch) && record.jobs.is_none();
-    let decision = match rejected {
-        true => Some(DdlDecision::Run),
-        false => attachment.decide_ddl(record).await.map_err(target)?,
+    let decision = if rejected {
+        Some(DdlDecision::Run)
+    } else {
+        attachment.decide_ddl(record).await.map_err(target)?
     };
+
     // The record is of the event's own statement, for which a binlog operator has since supplied other
     // statements.
     let superseded = operator.as_ref().is_some_and(|o| !is_step_of_operator(o, record.ordinal));
     let replaced = kind == Some(OperatorKind::OperatorReplace);
-    let run = matches!(decision, Some(DdlDecision::Run | DdlDecision::Skip));
+    let is_run_or_skip = matches!(decision, Some(DdlDecision::Run | DdlDecision::Skip));
     if superseded && partly_executed && !replaced {
         let message = format!(
             "cannot inject statements before a DDL statement that is partly executed on the target: {sql}"
@@ -101,11 +125,12 @@ pub async fn recover_unfinished_ddl(
              remaining parts.",
         ));
     }
-    if superseded && (run || (replaced && decision.is_none())) {
+    if superseded && (is_run_or_skip || (replaced && decision.is_none())) {
         warn!(transaction = %record.txn_text, ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator's statements replace it");
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(DdlRecovery::Discarded);
     }
+
     let Some(decision) = decision else {
         return Err(Failure::new(
             Code::DdlUndecided,
@@ -119,6 +144,7 @@ pub async fn recover_unfinished_ddl(
              one that does the remaining work.",
         ));
     };
+
     info!(?decision, "decided how to recover the unfinished DDL statement");
     if decision == DdlDecision::Run && record.txn.is_some() && !partly_executed {
         if record.class == DdlClass::Repeatable {
@@ -128,16 +154,25 @@ pub async fn recover_unfinished_ddl(
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(DdlRecovery::Discarded);
     }
+
     let resolved = attachment.resolve_ddl(record, decision).await;
-    resolved.map_err(|e| {
-        let mut failure = target(e);
-        failure.error.message = format!("{}, execute SQL: [{sql}]", failure.error.message);
-        failure
-    })?;
-    if let Some(operator) = operator.filter(|_| record.last) {
+    resolved.map_err(|e| with_detail(target(e), &format!("execute SQL: [{sql}]")))?;
+    if record.last
+        && let Some(operator) = operator
+    {
         context.status.operator_done(operator.id);
     }
     Ok(DdlRecovery::Executed)
+}
+
+/// Returns a risk for each table of a statement that a binlog operator skips.
+fn risks_of_skip(record: &DdlRecord) -> Vec<TableEvent> {
+    let reason = format!("transaction {} was skipped", record.txn_text);
+    let tables = record
+        .before
+        .iter()
+        .filter_map(|(object, _)| Some(TableName::new(&object.schema, object.table.as_ref()?)));
+    tables.map(|table| TableEvent::Risk(table, reason.clone())).collect()
 }
 
 /// Returns the risks of executing a statement that the target has rejected before. The user may have executed it
@@ -159,9 +194,8 @@ fn risks_of_repetition(sql: &str) -> Vec<TableEvent> {
 fn affects_merged_table(context: &SubtaskContext, record: &DdlRecord) -> Result<bool, Failure> {
     let [(object, _)] = record.before.as_slice() else { return Ok(false) };
     let Some(table) = &object.table else { return Ok(false) };
-    Ok(TableRegistry::new(context, StoredTables::default())?
-        .tracker
-        .is_merged(&TableName::new(&object.schema, table)))
+    let tables = TableRegistry::new(context, StoredTables::default())?;
+    Ok(tables.tracker.is_merged(&TableName::new(&object.schema, table)))
 }
 
 /// Removes the pending DDL from `stored`, and applies its effects if its transaction is in `executed`. The
@@ -171,10 +205,13 @@ pub fn resolve_pending_definitions(mut stored: StoredTables, executed: &Executed
     if !executed.contains_text(&pending.transaction) {
         return (stored, false);
     }
-    stored.tables.retain(|t| {
-        !pending.gone.iter().any(|(s, n)| *s == t.schema && *n == t.table)
-            && !pending.after.iter().any(|a| a.name() == t.name())
-    });
+
+    let is_outdated = |table: &StoredTable| {
+        let is_gone =
+            pending.gone.iter().any(|(schema, name)| *schema == table.schema && *name == table.table);
+        is_gone || pending.after.iter().any(|changed| changed.name() == table.name())
+    };
+    stored.tables.retain(|table| !is_outdated(table));
     stored.tables.extend(pending.after.into_iter().map(Arc::new));
     stored.online = pending.online.unwrap_or(stored.online);
     stored.charsets.extend(pending.charsets);

@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     connections::{Columns, QueryError, Server},
-    pending::{ROW_MISSING, RecheckOutcome, RowId},
+    pending::{ROW_MISSING, RecheckOutcome, RowId, VersionedRow},
     row_key::RowKey,
     tables::{TableComparer, TableReadiness},
     validator::Validator,
@@ -37,7 +37,18 @@ const CUTOVER_INTERVAL: Duration = Duration::from_millis(500);
 /// With more unchecked rows than this, the next round starts immediately.
 const BACKLOG_THRESHOLD_ROWS: usize = 50_000;
 
-type VersionedRow = (Arc<RowId>, u64);
+/// Rows of one table that are read in one request.
+struct TableBatch {
+    table: u32,
+    rows: Vec<VersionedRow>,
+}
+
+/// A batch whose table can be compared.
+struct ComparableBatch {
+    table: u32,
+    comparer: Arc<TableComparer>,
+    rows: Vec<VersionedRow>,
+}
 
 /// The result of reading a row on one server.
 #[derive(Debug, Clone)]
@@ -71,6 +82,7 @@ impl Validator<'_> {
                 () = poll_until(CUTOVER_INTERVAL, || self.is_at_cutover()) => {}
             }
             self.compare_unchecked_rows().await?;
+
             // Recheck each suspect once, unless unchecked rows pile up.
             let rechecks = self.pending().suspect_count().div_ceil(MAX_ROWS_PER_RECHECK);
             for _ in 0..rechecks {
@@ -86,8 +98,8 @@ impl Validator<'_> {
 
     /// Returns whether so many rows await their first comparison that they take priority over rechecks.
     fn has_backlog(&self) -> bool {
-        let fresh = self.pending().unchecked_count();
-        fresh > BACKLOG_THRESHOLD_ROWS || fresh > 0 && self.is_full()
+        let unchecked = self.pending().unchecked_count();
+        unchecked > BACKLOG_THRESHOLD_ROWS || (unchecked > 0 && self.is_full())
     }
 
     /// Compares the unchecked rows whose changes the sync unit has applied.
@@ -102,84 +114,87 @@ impl Validator<'_> {
                 return Ok(());
             }
             remaining = remaining.saturating_sub(rows.len());
+
             let batches = self.batch_by_table(rows);
             let connections = self.settings.connections as usize;
             let comparisons: Vec<_> =
-                batches.into_iter().map(|(table, rows)| self.compare_batch(table, rows).boxed()).collect();
-            let comparisons = stream::iter(comparisons);
-            comparisons.buffer_unordered(connections).try_collect::<Vec<()>>().await?;
+                batches.into_iter().map(|batch| self.compare_batch(batch).boxed()).collect();
+            stream::iter(comparisons).buffer_unordered(connections).try_collect::<Vec<()>>().await?;
         }
         Ok(())
     }
 
     /// Groups rows by table number, and splits each group into batches of the configured size.
-    fn batch_by_table(&self, rows: Vec<VersionedRow>) -> Vec<(u32, Vec<VersionedRow>)> {
+    fn batch_by_table(&self, rows: Vec<VersionedRow>) -> Vec<TableBatch> {
         let mut by_table: BTreeMap<u32, Vec<VersionedRow>> = BTreeMap::new();
         for row in rows {
-            by_table.entry(row.0.table).or_default().push(row);
+            by_table.entry(row.id.table).or_default().push(row);
         }
-        let size = self.settings.batch_rows as usize;
-        let split = |(table, rows): (u32, Vec<VersionedRow>)| -> Vec<(u32, Vec<VersionedRow>)> {
-            rows.chunks(size).map(|chunk| (table, chunk.to_vec())).collect()
-        };
-        by_table.into_iter().flat_map(split).collect()
+
+        let mut batches = Vec::new();
+        for (table, rows) in by_table {
+            for chunk in rows.chunks(self.settings.batch_rows as usize) {
+                batches.push(TableBatch { table, rows: chunk.to_vec() });
+            }
+        }
+        batches
     }
 
     /// Reads a batch of one table on both servers, and marks each row as equal or suspect.
-    async fn compare_batch(&self, table: u32, rows: Vec<VersionedRow>) -> Result<(), Failure> {
-        let Some(comparable) = self.comparer_or_defer(table, &rows).await? else { return Ok(()) };
-        let (on_target, on_source) = tokio::join!(
-            self.fetch_rows(Server::Target, table, &comparable, &rows),
-            self.fetch_rows(Server::Source, table, &comparable, &rows),
-        );
-        let (on_target, on_source) = (on_target?, on_source?);
+    async fn compare_batch(&self, batch: TableBatch) -> Result<(), Failure> {
+        let Some(batch) = self.prepare_or_defer(batch).await? else { return Ok(()) };
+        let (on_target, on_source) =
+            tokio::join!(self.fetch_rows(Server::Target, &batch), self.fetch_rows(Server::Source, &batch));
+        let on_target = on_target?;
+        let on_source = on_source?;
+
         let mut pending = self.pending();
-        for (n, (row, version)) in rows.iter().enumerate() {
-            match differences(&comparable, &on_source[n], &on_target[n]) {
-                Some(0) => pending.mark_equal(row, *version),
-                _ => pending.mark_suspect(row),
+        for (n, row) in batch.rows.iter().enumerate() {
+            match differences(&batch.comparer, &on_source[n], &on_target[n]) {
+                Some(0) => pending.mark_equal(&row.id, row.version),
+                _ => pending.mark_suspect(&row.id),
             }
         }
         Ok(())
     }
 
-    /// Returns the comparer for a table. If there is none, postpones or abandons `rows` and returns `None`.
-    async fn comparer_or_defer(
-        &self,
-        table: u32,
-        rows: &[VersionedRow],
-    ) -> Result<Option<Arc<TableComparer>>, Failure> {
+    /// Adds the table's comparer to a batch. If there is none, postpones or abandons the rows and returns `None`.
+    async fn prepare_or_defer(&self, batch: TableBatch) -> Result<Option<ComparableBatch>, Failure> {
+        let TableBatch { table, rows } = batch;
         let mut tables = self.tables.lock().await;
         let readiness = tables.readiness(table).await?;
+
         let mut pending = self.pending();
         match readiness {
-            TableReadiness::Ready(comparable) => return Ok(Some(comparable)),
-            TableReadiness::RetryLater => rows.iter().for_each(|(row, _)| pending.mark_suspect(row)),
+            TableReadiness::Ready(comparer) => return Ok(Some(ComparableBatch { table, comparer, rows })),
+            TableReadiness::RetryLater => {
+                for row in &rows {
+                    pending.mark_suspect(&row.id);
+                }
+            }
             TableReadiness::Abandon => {
-                let left_out = rows.iter().map(|(row, _)| pending.abandon(row)).sum();
-                tables.record_skipped(table, left_out, "the rows could not be compared");
+                let mut skipped_changes = 0;
+                for row in &rows {
+                    skipped_changes += pending.abandon(&row.id);
+                }
+                tables.record_skipped(table, skipped_changes, "the rows could not be compared");
             }
         }
         Ok(None)
     }
 
-    /// Reads `rows` on one server. If the server rejects the query, records that for the table and returns
+    /// Reads a batch on one server. If the server rejects the query, records that for the table and returns
     /// all rows as unavailable.
-    async fn fetch_rows(
-        &self,
-        server: Server,
-        table: u32,
-        comparable: &TableComparer,
-        rows: &[VersionedRow],
-    ) -> Result<Vec<RowLookup>, Failure> {
-        let sql = comparable.row_queries(server, rows.iter().map(|(row, _)| &*row.condition));
+    async fn fetch_rows(&self, server: Server, batch: &ComparableBatch) -> Result<Vec<RowLookup>, Failure> {
+        let ComparableBatch { table, comparer, rows } = batch;
+        let sql = comparer.row_queries(server, rows.iter().map(|row| &*row.id.condition));
         match self.connections.query_rows(server, sql, rows.len()).await {
             Ok(results) => {
-                self.tables.lock().await.clear_obstacle(table);
+                self.tables.lock().await.clear_obstacle(*table);
                 Ok(results.into_iter().map(RowLookup::Row).collect())
             }
             Err(QueryError::Rejected(reason)) => {
-                self.tables.lock().await.record_obstacle(table, reason);
+                self.tables.lock().await.record_obstacle(*table, reason);
                 Ok(vec![RowLookup::Unavailable; rows.len()])
             }
             Err(QueryError::Unreachable(failure)) => Err(failure),
@@ -199,38 +214,43 @@ impl Validator<'_> {
         if suspects.is_empty() {
             return Ok(false);
         }
+
         let mut batches = Vec::new();
-        for (table, rows) in self.batch_by_table(suspects) {
-            if let Some(comparable) = self.comparer_or_defer(table, &rows).await? {
-                batches.push((table, comparable, rows));
-            }
+        for batch in self.batch_by_table(suspects) {
+            batches.extend(self.prepare_or_defer(batch).await?);
         }
+
+        // These are the four steps of the module's documentation.
         let first = self.fetch_batches(Server::Source, &batches).await?;
-        let then = self.connections.binlog_end().await?;
-        if !self.wait_unless_backlogged(|| sync.has_applied(&then)).await {
+        let end_after_first = self.connections.binlog_end().await?;
+        if !self.wait_unless_backlogged(|| sync.has_applied(&end_after_first)).await {
             return Ok(false);
         }
+
         let target = self.fetch_batches(Server::Target, &batches).await?;
         let second = self.fetch_batches(Server::Source, &batches).await?;
-        let now = self.connections.binlog_end().await?;
-        if !self.wait_unless_backlogged(|| *self.read_position.borrow() >= now).await {
+        let end_after_second = self.connections.binlog_end().await?;
+        if !self.wait_unless_backlogged(|| *self.read_position.borrow() >= end_after_second).await {
             return Ok(false);
         }
+
         let mut errors = Vec::new();
         let configured = self.settings.error_delay;
         let delay = if self.is_at_cutover() { configured.min(CUTOVER_INTERVAL) } else { configured };
         let results = first.iter().zip(&target).zip(&second);
-        for ((_, comparable, rows), ((first, target), second)) in batches.iter().zip(results) {
-            for (n, (row, version)) in rows.iter().enumerate() {
-                let moved = changed_on_source(comparable, &first[n], &second[n]);
-                let Some(differs) = differences(comparable, &first[n], &target[n]) else { continue };
-                let clock = self.began.elapsed();
-                let judged = self.pending().finish_recheck(row, *version, differs, moved, clock, delay);
-                if judged == RecheckOutcome::Error {
-                    errors.push(self.report_row_error(comparable, row, &first[n], &target[n]));
+        for (batch, ((first, target), second)) in batches.iter().zip(results) {
+            for (n, row) in batch.rows.iter().enumerate() {
+                let changed = changed_on_source(&batch.comparer, &first[n], &second[n]);
+                let Some(differs) = differences(&batch.comparer, &first[n], &target[n]) else { continue };
+                let now = self.began.elapsed();
+                let outcome =
+                    self.pending().finish_recheck(&row.id, row.version, differs, changed, now, delay);
+                if outcome == RecheckOutcome::Error {
+                    errors.push(self.report_row_error(&batch.comparer, &row.id, &first[n], &target[n]));
                 }
             }
         }
+
         let found = !errors.is_empty();
         self.sync_link.enqueue(errors);
         if found {
@@ -243,13 +263,9 @@ impl Validator<'_> {
     async fn fetch_batches(
         &self,
         server: Server,
-        batches: &[(u32, Arc<TableComparer>, Vec<VersionedRow>)],
+        batches: &[ComparableBatch],
     ) -> Result<Vec<Vec<RowLookup>>, Failure> {
-        let ask = |(table, comparable, rows): &'_ (u32, Arc<TableComparer>, Vec<VersionedRow>)| {
-            let (table, comparable, rows) = (*table, Arc::clone(comparable), rows.clone());
-            async move { self.fetch_rows(server, table, &comparable, &rows).await }.boxed()
-        };
-        let queries: Vec<_> = batches.iter().map(ask).collect();
+        let queries: Vec<_> = batches.iter().map(|batch| self.fetch_rows(server, batch).boxed()).collect();
         stream::iter(queries).buffered(self.settings.connections as usize).try_collect().await
     }
 
@@ -280,9 +296,13 @@ impl Validator<'_> {
             (_, RowLookup::Row(None)) => (RowErrorKind::RowErrorMissing, "a row is missing"),
             _ => (RowErrorKind::RowErrorDifferent, "a row has different values"),
         };
+
         // If not all columns were read, the key identifies the row instead.
-        let key =
-            (!comparable.compares_all_columns).then(|| String::from_utf8_lossy(&row.condition).into_owned());
+        let key = if comparable.compares_all_columns {
+            None
+        } else {
+            Some(String::from_utf8_lossy(&row.condition).into_owned())
+        };
         // Never log row values.
         warn!(table = %comparable.source, target = %comparable.target, "validation: {problem} on the target");
         let error = RowError {
@@ -294,6 +314,7 @@ impl Validator<'_> {
             found_at_ms: u64::try_from(Utc::now().timestamp_millis()).unwrap_or_default(),
             ..RowError::default()
         };
+
         let identity = [comparable.source.quoted().as_bytes(), b"\0", &*row.condition].concat();
         let key = RowKey { table: comparable.source.clone(), condition: row.condition.to_vec() };
         self.store.row_error_sql(xxh3_128(&identity), &key, &error)
@@ -332,6 +353,7 @@ fn format_row(lookup: &RowLookup, key: Option<&str>) -> String {
     if let Some(key) = key {
         return format!("[{key}]");
     }
+
     let text = |value: &Option<Vec<u8>>| match value {
         None => "NULL".to_owned(),
         Some(bytes) => {

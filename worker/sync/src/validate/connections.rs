@@ -26,6 +26,22 @@ pub enum Server {
     Target,
 }
 
+impl Server {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Target => "target",
+        }
+    }
+
+    fn scope(self) -> Scope {
+        match self {
+            Self::Source => Scope::Upstream,
+            Self::Target => Scope::Downstream,
+        }
+    }
+}
+
 /// Why rows could not be read.
 #[derive(Debug)]
 pub enum QueryError {
@@ -47,30 +63,36 @@ impl From<QueryError> for Failure {
 /// The idle connections to both servers. The pool grows to the number of concurrent queries.
 pub struct ConnectionPool {
     context: SubtaskContext,
-    idle: [Mutex<Vec<Conn>>; 2],
+    idle_on_source: Mutex<Vec<Conn>>,
+    idle_on_target: Mutex<Vec<Conn>>,
 }
 
 impl ConnectionPool {
     pub fn new(context: SubtaskContext) -> Self {
-        Self { context, idle: Default::default() }
+        Self { context, idle_on_source: Mutex::default(), idle_on_target: Mutex::default() }
     }
 
-    fn idle(&self, end: Server) -> &Mutex<Vec<Conn>> {
-        &self.idle[usize::from(end == Server::Target)]
+    fn idle(&self, server: Server) -> &Mutex<Vec<Conn>> {
+        match server {
+            Server::Source => &self.idle_on_source,
+            Server::Target => &self.idle_on_target,
+        }
     }
 
     /// Returns an idle or new connection. Fails if a new source connection reaches a different server.
-    async fn acquire(&self, end: Server) -> Result<Conn, Failure> {
-        let idle = self.idle(end).lock().pop();
+    async fn acquire(&self, server: Server) -> Result<Conn, Failure> {
+        let idle = self.idle(server).lock().pop();
         if let Some(conn) = idle {
             return Ok(conn);
         }
-        let (mut conn, scope) = match end {
-            Server::Source => (source::connect(&self.context.source).await?, Scope::Upstream),
-            Server::Target => (target_server::connect(&self.context.subtask).await?, Scope::Downstream),
+
+        let mut conn = match server {
+            Server::Source => source::connect(&self.context.source).await?,
+            Server::Target => target_server::connect(&self.context.subtask).await?,
         };
-        configure_session(&mut conn, scope).await?;
-        if end == Server::Source {
+        configure_session(&mut conn, server.scope()).await?;
+
+        if server == Server::Source {
             let now = ServerInfo::of_source(&mut conn).await?.unique_id();
             if now != self.context.identity.unique_id() {
                 let message = format!("the source's address leads to a different server: {now}");
@@ -85,25 +107,26 @@ impl ConnectionPool {
         Ok(conn)
     }
 
-    fn release(&self, end: Server, conn: Conn) {
-        self.idle(end).lock().push(conn);
+    fn release(&self, server: Server, conn: Conn) {
+        self.idle(server).lock().push(conn);
     }
 
     /// Sends `query_count` single-row queries, separated by `;`, and returns the row of each, if any. The
     /// connection is discarded after an error.
     pub async fn query_rows(
         &self,
-        end: Server,
+        server: Server,
         sql: Vec<u8>,
         query_count: usize,
     ) -> Result<Vec<Option<Columns>>, QueryError> {
-        let mut conn = self.acquire(end).await.map_err(QueryError::Unreachable)?;
-        let scope = if end == Server::Source { Scope::Upstream } else { Scope::Downstream };
-        let message = format!("cannot read the rows to validate from the {}", server_name(end));
+        let mut conn = self.acquire(server).await.map_err(QueryError::Unreachable)?;
+        let scope = server.scope();
+        let message = format!("cannot read the rows to validate from the {}", server.name());
+
         match tokio::time::timeout(QUERY_TIMEOUT, first_row_of_each_result(&mut conn, sql, query_count)).await
         {
             Ok(Ok(rows)) => {
-                self.release(end, conn);
+                self.release(server, conn);
                 Ok(rows)
             }
             Ok(Err(error)) => {
@@ -112,7 +135,7 @@ impl ConnectionPool {
                     mysql_async::Error::Server(_) if failure.retry_policy != RetryPolicy::Unreachable => {
                         Err(QueryError::Rejected(format!(
                             "the {} returned {}",
-                            server_name(end),
+                            server.name(),
                             format_mysql_error(&error)
                         )))
                     }
@@ -143,13 +166,6 @@ pub async fn configure_session(conn: &mut Conn, scope: Scope) -> Result<(), Fail
             .map_err(|e| from_mysql(&e, scope, "cannot set up a database session for the validation"))?;
     }
     Ok(())
-}
-
-fn server_name(end: Server) -> &'static str {
-    match end {
-        Server::Source => "source",
-        Server::Target => "target",
-    }
 }
 
 async fn first_row_of_each_result(

@@ -15,14 +15,17 @@ impl Validator<'_> {
         if desired.cutover_binlog.is_empty() && desired.cutover_gtid.is_empty() {
             return false;
         }
+
         let has_reached = |mark: &Watermark| {
             let report = ValidationReport {
                 binlog: mark.position.text(),
                 binlog_gtid: mark.gtids.as_ref().map(ToString::to_string).unwrap_or_default(),
                 ..ValidationReport::default()
             };
-            pending_cutover(desired, &report, self.context.identity.flavor) == Default::default()
+            let (position, gtids) = pending_cutover(desired, &report, self.context.identity.flavor);
+            position.is_empty() && gtids.is_empty()
         };
+
         let mut pending = self.pending();
         pending.read_up_to().is_some_and(has_reached) && !has_reached(pending.processed_up_to())
     }
@@ -30,20 +33,20 @@ impl Validator<'_> {
 
 /// Returns the cutover position and the cutover GTID set. Each is empty if it is not set or has been reached.
 pub fn pending_cutover(desired: &Validation, report: &ValidationReport, flavor: Flavor) -> (String, String) {
-    let behind = match (BinlogPosition::parse(&desired.cutover_binlog), BinlogPosition::parse(&report.binlog))
-    {
-        (None, _) => false,
-        (Some(wanted), Some(done)) => done < wanted,
-        (Some(_), None) => true,
-    };
+    let wanted_position = BinlogPosition::parse(&desired.cutover_binlog);
+    let is_behind = wanted_position
+        .is_some_and(|wanted| BinlogPosition::parse(&report.binlog).is_none_or(|done| done < wanted));
+
     let set = |text: &str| GtidSet::parse(flavor, text).ok();
-    let lacks = match (set(&desired.cutover_gtid), set(&report.binlog_gtid)) {
+    let lacks_gtids = match (set(&desired.cutover_gtid), set(&report.binlog_gtid)) {
         _ if desired.cutover_gtid.is_empty() => false,
         (Some(wanted), Some(done)) => !wanted.is_subset_of(&done),
         _ => true,
     };
-    let shown = |text: &String, shown| if shown { text.clone() } else { String::new() };
-    (shown(&desired.cutover_binlog, behind), shown(&desired.cutover_gtid, lacks))
+
+    let position = if is_behind { desired.cutover_binlog.clone() } else { String::new() };
+    let gtids = if lacks_gtids { desired.cutover_gtid.clone() } else { String::new() };
+    (position, gtids)
 }
 
 #[cfg(test)]

@@ -20,23 +20,24 @@ pub struct DesiredValidation {
 impl DesiredValidation {
     /// Combines the desired state with the task file. Returns `None` if validation was never requested.
     pub fn resolve(desired: Option<&DesiredSubtask>, subtask: &SubtaskConfig) -> Option<Self> {
-        let desired = desired.and_then(|d| d.validation.as_ref());
-        let file = subtask.validator.mode;
-        if desired.is_none() && file.is_none() {
+        let desired = desired.and_then(|subtask| subtask.validation.as_ref());
+        let mode_in_file = subtask.validator.mode;
+        if desired.is_none() && mode_in_file.is_none() {
             return None;
         }
-        let asked = desired.and_then(|w| ValidationMode::parse(&w.mode));
-        let reported_mode = asked.or(file).unwrap_or(ValidationMode::Full);
+
+        let requested_mode = desired.and_then(|validation| ValidationMode::parse(&validation.mode));
+        let reported_mode = requested_mode.or(mode_in_file).unwrap_or(ValidationMode::Full);
         let runs = match desired.map(Validation::stage) {
             Some(Stage::Running) => true,
             Some(Stage::Stopped) => false,
-            _ => file.is_some(),
+            _ => mode_in_file.is_some(),
         };
         Some(Self {
-            mode: runs.then_some(reported_mode),
+            mode: if runs { Some(reported_mode) } else { None },
             reported_mode,
-            start_time: desired.map(|w| w.start_time.clone()).unwrap_or_default(),
-            revision: desired.map_or(0, |w| w.revision),
+            start_time: desired.map(|validation| validation.start_time.clone()).unwrap_or_default(),
+            revision: desired.map_or(0, |validation| validation.revision),
         })
     }
 }

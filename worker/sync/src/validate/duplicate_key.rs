@@ -62,9 +62,11 @@ impl InsertComparison {
     /// Appends the result of the comparison to the failure's message, and adapts its workaround.
     fn explain(&self, mut failure: Failure, context: &SubtaskContext, start: &BinlogPosition) -> Failure {
         let Self { same, missing, differing, has_other_changes } = self;
-        let (task, source) = (shell_word(&context.task), shell_word(&context.source_id));
+        let task = shell_word(&context.task);
+        let source = shell_word(&context.source_id);
         let rows = |n: usize| if n == 1 { "1 row".to_owned() } else { format!("{n} rows") };
         let given = failure.error.workaround.to_string();
+
         let (finding, advice) = if let Some(first) = differing.first() {
             let and = if differing.len() > 1 {
                 format!(" (and {} more)", differing.len() - 1)
@@ -91,6 +93,7 @@ impl InsertComparison {
             );
             (finding, given)
         };
+
         failure.error.message = format!("{}; {finding}", failure.error.message);
         failure.edit_workaround(|_| advice)
     }
@@ -103,7 +106,8 @@ async fn compare_inserted_rows(
 ) -> Result<Option<InsertComparison>, Failure> {
     let mut tables = ValidatedTables::new(context, true)?;
     let Some(changes) = read_row_changes(context, start, &mut tables).await? else { return Ok(None) };
-    let ends = ConnectionPool::new(context.clone());
+
+    let connections = ConnectionPool::new(context.clone());
     let mut comparison = InsertComparison::default();
     for change in changes {
         if change.kind != ChangeKind::Insert {
@@ -114,14 +118,16 @@ async fn compare_inserted_rows(
             comparison.has_other_changes = true;
             continue;
         };
-        let (mut on_source, mut on_target) = (Vec::new(), Vec::new());
-        comparable.comparer.push_source_query(&mut on_source, &change.row.condition);
-        comparable.comparer.push_target_query(&mut on_target, &change.row.condition);
-        let results = tokio::try_join!(
-            ends.query_rows(Server::Source, on_source, 1),
-            ends.query_rows(Server::Target, on_target, 1)
-        );
-        let (mut on_source, mut on_target) = results?;
+
+        let mut source_query = Vec::new();
+        let mut target_query = Vec::new();
+        comparable.comparer.push_source_query(&mut source_query, &change.row.condition);
+        comparable.comparer.push_target_query(&mut target_query, &change.row.condition);
+        let (mut on_source, mut on_target) = tokio::try_join!(
+            connections.query_rows(Server::Source, source_query, 1),
+            connections.query_rows(Server::Target, target_query, 1)
+        )?;
+
         match (on_source.pop().flatten(), on_target.pop().flatten()) {
             (_, None) => comparison.missing += 1,
             // The source has deleted the row since, so there is nothing to compare with.
@@ -150,17 +156,17 @@ async fn read_row_changes(
 ) -> Result<Option<Vec<RowChanged>>, Failure> {
     let transaction = read_transaction(context, start).await?;
     let broken = |e| corrupt_event_failure(transaction.end.text(), e);
+
     let mut changes = Vec::new();
     let mut events = transaction.events.read()?;
     while let Some(held) = events.next_event()? {
         let SpooledEvent::Rows(held) = held else { continue };
         let rows = held.decode().map_err(broken)?;
-        match tables.handling_for(&rows.table).await? {
-            RowEventHandling::Track(table, finder)
-                if collect_row_changes(&rows, table, &finder, &mut changes).map_err(broken)? == 0 => {}
-            _ => return Ok(None),
-        }
-        if changes.len() > MAX_EXPLAINED_ROWS {
+        let RowEventHandling::Track { table, finder } = tables.handling_for(&rows.table).await? else {
+            return Ok(None);
+        };
+        let keyless = collect_row_changes(&rows, table, &finder, &mut changes).map_err(broken)?;
+        if keyless > 0 || changes.len() > MAX_EXPLAINED_ROWS {
             return Ok(None);
         }
     }
@@ -172,6 +178,7 @@ async fn read_transaction(context: &SubtaskContext, start: &BinlogPosition) -> R
     let mut observer =
         TransactionObserver::new(&context.process, &context.identity, Rules::new(&context.subtask)?, &at);
     let mut client = connect_binlog(&context.source, &context.identity, at).await?;
+
     loop {
         match observer.push_event(&next_event_part(&mut client).await?)? {
             Observed::Heartbeat(_) => {
@@ -183,7 +190,10 @@ async fn read_transaction(context: &SubtaskContext, start: &BinlogPosition) -> R
             // Beyond 4 GiB, the stream starts at the beginning of the file.
             Observed::Transaction(mut transaction) if transaction.end > *start => {
                 client.close().await;
-                return transaction.deferred_failure.take().map_or(Ok(*transaction), |failure| Err(*failure));
+                return match transaction.deferred_failure.take() {
+                    Some(failure) => Err(*failure),
+                    None => Ok(*transaction),
+                };
             }
             Observed::Transaction(_) | Observed::Other => {}
         }

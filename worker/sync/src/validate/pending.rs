@@ -22,6 +22,13 @@ pub struct RowId {
     pub condition: Box<[u8]>,
 }
 
+/// A row with the sequence number of its last change. A comparison says nothing about a later version.
+#[derive(Debug, Clone)]
+pub struct VersionedRow {
+    pub id: Arc<RowId>,
+    pub version: u64,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeKind {
     Insert,
@@ -47,6 +54,7 @@ struct PendingRow {
     queued: bool,
     /// The sequence number of the row's last change.
     version: u64,
+    /// The number of the watermark that the row pins.
     mark: u64,
     /// A bit mask of the columns that have changed since the last recheck began.
     touched: u64,
@@ -92,10 +100,12 @@ impl PendingRows {
         let row = Arc::new(change.row);
         let mark = self.marks.pin();
         add_count(&mut self.waiting, change.kind, 1);
+
         if let Some(entry) = self.rows.get_mut(&row) {
             self.marks.unpin(entry.mark);
             add_count(&mut entry.counts, change.kind, 1);
-            (entry.mark, entry.version) = (mark, self.version);
+            entry.mark = mark;
+            entry.version = self.version;
             entry.touched |= change.touched;
             if entry.suspect || entry.queued {
                 return;
@@ -172,19 +182,24 @@ impl PendingRows {
         &mut self,
         limit: usize,
         is_applied: impl Fn(&BinlogPosition) -> bool,
-    ) -> Vec<(Arc<RowId>, u64)> {
+    ) -> Vec<VersionedRow> {
         let mut taken = Vec::new();
         while taken.len() < limit {
             let Some(row) = self.unchecked.front() else { break };
-            let entry = self.rows.get_mut(row);
-            if entry.as_ref().is_some_and(|e| !is_applied(&e.end)) {
-                break;
+            let version = match self.rows.get_mut(row) {
+                Some(entry) if !is_applied(&entry.end) => break,
+                Some(entry) => {
+                    entry.queued = false;
+                    Some(entry.version)
+                }
+                // The row has been removed since it was queued.
+                None => None,
+            };
+
+            let id = self.unchecked.pop_front();
+            if let (Some(id), Some(version)) = (id, version) {
+                taken.push(VersionedRow { id, version });
             }
-            let version = entry.map(|entry| {
-                entry.queued = false;
-                entry.version
-            });
-            taken.extend(self.unchecked.pop_front().zip(version));
         }
         taken
     }
@@ -198,11 +213,10 @@ impl PendingRows {
 
     /// Queues a row for a recheck, because it differed or could not be read.
     pub fn mark_suspect(&mut self, row: &RowId) {
-        if let Some((row, entry)) =
-            self.rows.get_key_value(row).map(|(row, _)| Arc::clone(row)).and_then(|row| {
-                let entry = self.rows.get_mut(&row).filter(|e| !e.suspect)?;
-                Some((row, entry))
-            })
+        let Some((row, _)) = self.rows.get_key_value(row) else { return };
+        let row = Arc::clone(row);
+        if let Some(entry) = self.rows.get_mut(&row)
+            && !entry.suspect
         {
             entry.suspect = true;
             self.suspects.push_back(row);
@@ -216,13 +230,13 @@ impl PendingRows {
 
     /// Returns up to `limit` suspect rows in round-robin order, and starts tracking their changes for
     /// [`Self::finish_recheck`].
-    pub fn begin_recheck(&mut self, limit: usize) -> Vec<(Arc<RowId>, u64)> {
+    pub fn begin_recheck(&mut self, limit: usize) -> Vec<VersionedRow> {
         let count = self.suspects.len().min(limit);
         let mut chosen = Vec::with_capacity(count);
         for row in self.suspects.drain(..count).collect::<Vec<_>>() {
             if let Some(entry) = self.rows.get_mut(&row).filter(|e| e.suspect) {
                 entry.touched = 0;
-                chosen.push((Arc::clone(&row), entry.version));
+                chosen.push(VersionedRow { id: Arc::clone(&row), version: entry.version });
                 self.suspects.push_back(row);
             }
         }
@@ -251,11 +265,14 @@ impl PendingRows {
             }
             return RecheckOutcome::NoError;
         }
+
         let Some(entry) = self.rows.get_mut(row) else { return RecheckOutcome::NoError };
-        if differs & !(entry.touched | changed_on_source) == 0 {
+        let differs_in_unchanged = differs & !(entry.touched | changed_on_source);
+        if differs_in_unchanged == 0 {
             entry.differs_since = None;
             return RecheckOutcome::NoError;
         }
+
         let since = *entry.differs_since.get_or_insert(now);
         if now.saturating_sub(since) < delay {
             return RecheckOutcome::NoError;

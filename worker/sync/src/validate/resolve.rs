@@ -29,7 +29,10 @@ const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_QUEUED_PAGES: usize = 50;
 
 /// An error with the condition that finds its row.
-type ErrorRow<'a> = (&'a UnresolvedError, Vec<u8>);
+struct ErrorRow<'a> {
+    error: &'a UnresolvedError,
+    condition: Vec<u8>,
+}
 
 /// Resolves the errors of one request.
 pub struct ErrorResolver<'a> {
@@ -63,13 +66,15 @@ impl<'a> ErrorResolver<'a> {
         for page in 0_usize.. {
             if page.is_multiple_of(MAX_QUEUED_PAGES) {
                 // Before the first page, this commits the requests that precede this one.
-                link.wait_until_committed(link.enqueue([])).await;
+                link.wait_until_all_committed().await;
             }
+
             let errors = store.read_unresolved(conn, first, self.result.last).await?;
             let Some(last) = errors.last() else { break };
             first = last.id + 1;
             link.enqueue(store.resolve_sql(&self.select_resolved(&errors).await?));
         }
+
         let ResolveResult { different, not_compared, .. } = self.result;
         if different + not_compared > 0 {
             warn!(
@@ -86,22 +91,27 @@ impl<'a> ErrorResolver<'a> {
         // The user has accepted the difference of an ignored row, so a request for several errors does not report it.
         let is_single = self.result.first == self.result.last;
         let count = |error: &UnresolvedError| u64::from(is_single || !error.is_ignored);
-        let (mut resolved, mut by_table) = (Vec::new(), BTreeMap::<TableName, Vec<ErrorRow<'_>>>::new());
+
+        let mut resolved = Vec::new();
+        let mut by_table: BTreeMap<TableName, Vec<ErrorRow<'_>>> = BTreeMap::new();
         for error in errors {
             match error.key.as_deref().map(RowKey::decode) {
                 // Earlier releases stored no key, so the user's statement has to be trusted.
                 None => resolved.push(error.id),
                 Some(None) => self.result.not_compared += count(error),
-                Some(Some(key)) => by_table.entry(key.table).or_default().push((error, key.condition)),
+                Some(Some(RowKey { table, condition })) => {
+                    by_table.entry(table).or_default().push(ErrorRow { error, condition })
+                }
             }
         }
+
         for (table, mut rows) in by_table {
             let remaining = match self.remove_equal_rows(&table, &mut rows, &mut resolved).await {
                 Ok(()) => &mut self.result.different,
                 Err(QueryError::Rejected(_)) => &mut self.result.not_compared,
                 Err(QueryError::Unreachable(failure)) => return Err(failure),
             };
-            *remaining += rows.iter().map(|(error, _)| count(error)).sum::<u64>();
+            *remaining += rows.iter().map(|row| count(row.error)).sum::<u64>();
         }
         Ok(resolved)
     }
@@ -115,18 +125,23 @@ impl<'a> ErrorResolver<'a> {
     ) -> Result<(), QueryError> {
         let comparer = self.tables.comparer_of(table).await.map_err(QueryError::Unreachable)?;
         let comparer = comparer.map_err(|reason| QueryError::Rejected(reason.to_string()))?;
+
         for _ in 0..MAX_COMPARISONS {
             let first = self.fetch(Server::Source, &comparer, rows).await?;
             self.wait_for_target().await.map_err(QueryError::Unreachable)?;
             let target = self.fetch(Server::Target, &comparer, rows).await?;
             let second = self.fetch(Server::Source, &comparer, rows).await?;
+
             for (n, row) in std::mem::take(rows).into_iter().enumerate() {
                 let changed = changed_on_source(&comparer, &first[n], &second[n]);
                 // Replication overwrites a column that keeps changing, and such a column is rarely read as equal.
                 let excused = if changed & ROW_MISSING == 0 { changed } else { 0 };
-                match differences(&comparer, &first[n], &target[n]).is_some_and(|mask| mask & !excused == 0) {
-                    true => resolved.push(row.0.id),
-                    false => rows.push(row),
+                let is_equal =
+                    differences(&comparer, &first[n], &target[n]).is_some_and(|mask| mask & !excused == 0);
+                if is_equal {
+                    resolved.push(row.error.id);
+                } else {
+                    rows.push(row);
                 }
             }
             if rows.is_empty() {
@@ -142,19 +157,15 @@ impl<'a> ErrorResolver<'a> {
         table: &TableComparer,
         rows: &[ErrorRow<'_>],
     ) -> Result<Vec<RowLookup>, QueryError> {
-        let sql = table.row_queries(server, rows.iter().map(|(_, condition)| condition.as_slice()));
-        Ok(self
-            .connections
-            .query_rows(server, sql, rows.len())
-            .await?
-            .into_iter()
-            .map(RowLookup::Row)
-            .collect())
+        let sql = table.row_queries(server, rows.iter().map(|row| row.condition.as_slice()));
+        let results = self.connections.query_rows(server, sql, rows.len()).await?;
+        Ok(results.into_iter().map(RowLookup::Row).collect())
     }
 
     /// Waits until the target has applied everything that the source has logged, unless it lags.
     async fn wait_for_target(&mut self) -> Result<(), Failure> {
-        let (end, deadline) = (self.connections.binlog_end().await?, Instant::now() + CATCH_UP_TIMEOUT);
+        let end = self.connections.binlog_end().await?;
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         while !self.is_lagging && !self.context.status.sync.has_applied(&end) {
             sleep(CATCH_UP_POLL_INTERVAL).await;
             self.is_lagging = Instant::now() >= deadline;

@@ -31,8 +31,9 @@ impl RowKey {
 fn is_plain_condition(mut rest: &[u8]) -> bool {
     let mut previous: &[u8] = b"";
     while let Some(length) = token_length(rest) {
-        let token;
-        (token, rest) = rest.split_at(length);
+        let (token, after) = rest.split_at(length);
+        rest = after;
+
         let is_allowed = match token[0] {
             b' ' => continue,
             b'\'' | b'`' | b'=' | b')' | b'.' | b'_' => true,
@@ -58,6 +59,7 @@ fn token_length(text: &[u8]) -> Option<usize> {
             text.iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count().max(1),
         );
     }
+
     let mut at = 1;
     while *text.get(at)? != quote {
         at += if quote == b'\'' && text[at] == b'\\' { 2 } else { 1 };

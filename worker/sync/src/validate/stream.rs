@@ -47,7 +47,8 @@ pub(super) struct ValidationStream<'a> {
     observer: TransactionObserver,
     gtids: Option<GtidSet>,
     prepared: HashMap<Xid, PreparedChanges>,
-    marked: Instant,
+    /// When a transaction last advanced the watermark.
+    last_watermark_at: Instant,
 }
 
 impl<'a> ValidationStream<'a> {
@@ -63,7 +64,7 @@ impl<'a> ValidationStream<'a> {
             ),
             gtids,
             prepared: HashMap::new(),
-            marked: Instant::now(),
+            last_watermark_at: Instant::now(),
         })
     }
 
@@ -72,6 +73,7 @@ impl<'a> ValidationStream<'a> {
         let context = self.validator.context;
         let client = connect_binlog(&context.source, &context.identity, at).await?;
         let mut reader = BinlogReader::start(BinlogFeed::from_client(client));
+
         let failure = loop {
             let step = match reader.next().await {
                 Ok(event) => self.handle_event(&event).await,
@@ -117,6 +119,7 @@ impl<'a> ValidationStream<'a> {
     async fn handle_transaction(&mut self, mut transaction: Transaction) -> Result<(), Failure> {
         let changes = self.row_changes(&transaction).await?;
         let end = &transaction.end;
+
         match ddl_scope(&transaction) {
             DdlScope::Nothing => {}
             DdlScope::Tables(names) => {
@@ -131,6 +134,7 @@ impl<'a> ValidationStream<'a> {
         if let Some(statement) = &transaction.ddl {
             self.validator.tables.lock().await.record_removals(&statement.statements);
         }
+
         match transaction.xa.take() {
             // The validator's position must not wait for a transaction that has nothing to validate.
             Some(XaStep::Prepare(_)) if changes.is_empty() => {}
@@ -152,11 +156,12 @@ impl<'a> ValidationStream<'a> {
             }
             None => self.record_changes(changes, end).await,
         }
+
         if let (Some(set), Some(gtid)) = (&mut self.gtids, &transaction.gtid) {
             set.add(gtid);
         }
-        if self.marked.elapsed() >= WATERMARK_INTERVAL || self.validator.pending().len() == 0 {
-            self.marked = Instant::now();
+        if self.last_watermark_at.elapsed() >= WATERMARK_INTERVAL || self.validator.pending().len() == 0 {
+            self.last_watermark_at = Instant::now();
             let mark = Watermark { position: transaction.end, gtids: self.gtids.clone() };
             self.validator.pending().advance_watermark(mark);
         }
@@ -171,9 +176,10 @@ impl<'a> ValidationStream<'a> {
             let SpooledEvent::Rows(held) = held else { continue };
             let rows = held.decode().map_err(|e| corrupt_event_failure(transaction.end.text(), e))?;
             let handling = self.validator.tables.lock().await.handling_for(&rows.table).await?;
+
             let before = changes.len();
             match handling {
-                RowEventHandling::Track(table, finder) => {
+                RowEventHandling::Track { table, finder } => {
                     let keyless = collect_row_changes(&rows, table, &finder, &mut changes)
                         .map_err(|e| corrupt_event_failure(transaction.end.text(), e))?;
                     if keyless > 0 {
@@ -181,11 +187,12 @@ impl<'a> ValidationStream<'a> {
                         self.validator.tables.lock().await.record_skipped(table, keyless, reason);
                     }
                 }
-                RowEventHandling::Skip(Some((table, reason))) => {
+                RowEventHandling::CountAsSkipped { table, reason } => {
                     self.validator.tables.lock().await.record_skipped(table, rows.count(), reason);
                 }
-                RowEventHandling::Skip(None) => {}
+                RowEventHandling::Ignore => {}
             }
+
             if changes.len() - before > 1000 {
                 tokio::task::yield_now().await;
             }
@@ -200,6 +207,7 @@ impl<'a> ValidationStream<'a> {
             while self.validator.is_full() && self.validator.pending().awaits_first_results() {
                 tokio::time::sleep(CAPACITY_POLL_INTERVAL).await;
             }
+
             let full = self.validator.is_full();
             let mut skipped = Vec::new();
             {
@@ -213,6 +221,7 @@ impl<'a> ValidationStream<'a> {
                     }
                 }
             }
+
             for table in skipped {
                 let reason = "too many rows differ, so the limit of pending rows is reached \
                      (max-pending-row-count, max-pending-row-size)";
@@ -232,9 +241,11 @@ enum DdlScope {
 /// Returns the tables that a transaction's statement affects. An unparsed or database-wide statement may
 /// affect all.
 fn ddl_scope(transaction: &Transaction) -> DdlScope {
-    let Some(statement) = transaction.ddl.as_ref().filter(|_| !transaction.has_deferred_failure()) else {
-        return if transaction.has_deferred_failure() { DdlScope::All } else { DdlScope::Nothing };
-    };
+    if transaction.has_deferred_failure() {
+        return DdlScope::All;
+    }
+    let Some(statement) = &transaction.ddl else { return DdlScope::Nothing };
+
     let mut names = Vec::new();
     for statement in &statement.statements {
         match statement.kind {
@@ -259,7 +270,8 @@ pub(super) fn collect_row_changes(
     let mut keyless = 0;
     let mut cursor = rows.cursor(finder.hints());
     while let Some(row) = cursor.advance()? {
-        let (before, after) = (row.before.as_deref(), row.after.as_deref());
+        let before = row.before.as_deref();
+        let after = row.after.as_deref();
         let mut push = |image, rest, kind, touched| {
             let mut condition = Vec::new();
             match finder.push_condition(&mut condition, image, rest) {
@@ -271,6 +283,7 @@ pub(super) fn collect_row_changes(
                 Err(_) => keyless += 1,
             }
         };
+
         match (before, after) {
             (Some(before), Some(after)) if finder.changes_key(before, after) => {
                 push(before, None, ChangeKind::Delete, !0);

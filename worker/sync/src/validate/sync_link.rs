@@ -67,8 +67,7 @@ impl SyncLink {
         known.ok().and_then(|origin| origin.clone())
     }
 
-    /// Queues statements for the next checkpoints, and returns the number to pass to
-    /// [`Self::wait_until_committed`].
+    /// Queues statements for the next checkpoints, and returns how many have been queued so far.
     pub fn enqueue(&self, statements: impl IntoIterator<Item = String>) -> u64 {
         let mut outbox = self.lock();
         for statement in statements {
@@ -92,8 +91,9 @@ impl SyncLink {
         !self.lock().statements.is_empty()
     }
 
-    /// Waits until the first `number` statements are committed on the target.
-    pub async fn wait_until_committed(&self, number: u64) {
+    /// Waits until all statements that have been queued so far are committed on the target.
+    pub async fn wait_until_all_committed(&self) {
+        let number = self.lock().total_queued;
         // The wait cannot fail, because `self` owns the sender.
         let _ = self.committed.subscribe().wait_for(|n| *n >= number).await;
     }
@@ -102,11 +102,13 @@ impl SyncLink {
     /// afterwards.
     pub fn take_batch(&self) -> (Vec<String>, u64) {
         let mut outbox = self.lock();
-        let (mut bytes, mut count) = (0, 0);
+        let mut bytes = 0;
+        let mut count = 0;
         while count < outbox.statements.len() && bytes < MAX_BYTES_PER_CHECKPOINT {
             bytes += outbox.statements[count].len();
             count += 1;
         }
+
         let mut taken: Vec<String> = outbox.statements.drain(..count).collect();
         if outbox.statements.is_empty() {
             taken.extend(outbox.progress.take());

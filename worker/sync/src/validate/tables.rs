@@ -59,6 +59,14 @@ impl TableComparer {
     }
 }
 
+/// A temporary reason why a table's rows cannot be compared.
+#[derive(Debug)]
+struct Obstacle {
+    reason: String,
+    first_seen: Instant,
+    last_seen: Instant,
+}
+
 /// The validation state of one table.
 #[derive(Debug)]
 struct TableState {
@@ -67,20 +75,22 @@ struct TableState {
     /// Why the table was not validated when its rows last arrived.
     stopped: Option<String>,
     comparable: Option<Arc<TableComparer>>,
-    /// A temporary obstacle to comparing: when it was first seen, its reason, and when it was last seen.
-    obstacle: Option<(Instant, String, Instant)>,
-    /// The number of changes that were not compared, and the latest reason.
-    skipped: (u64, String),
+    obstacle: Option<Obstacle>,
+    /// The number of changes that were not compared.
+    skipped_changes: u64,
+    /// The latest reason for not comparing a change.
+    skip_reason: String,
 }
 
 /// How the validator handles the row events of a table.
 #[derive(Debug, Clone)]
 pub enum RowEventHandling {
     /// The rows are tracked, under this table number and key.
-    Track(u32, Arc<RowFinder>),
-    /// The rows are not compared. If the table is otherwise validated, they are counted under this table
-    /// number and reason.
-    Skip(Option<(u32, &'static str)>),
+    Track { table: u32, finder: Arc<RowFinder> },
+    /// The table is validated, but these rows cannot be compared.
+    CountAsSkipped { table: u32, reason: &'static str },
+    /// The table is not validated.
+    Ignore,
 }
 
 /// Whether the rows of a table can be compared.
@@ -143,14 +153,14 @@ impl ValidatedTables {
 
     /// Discards the cached definitions of the named tables, and returns their table numbers.
     pub fn invalidate(&mut self, names: &[TableName]) -> Vec<u32> {
-        let lower = TableName::folded;
-        let altered: Vec<_> = names.iter().map(lower).collect();
+        let altered: Vec<_> = names.iter().map(TableName::folded).collect();
         // One of the tables may be new, and share its target with other tables.
         self.listed = None;
         self.by_map.clear();
+
         let mut numbers = Vec::new();
         for (number, state) in &mut self.states {
-            if altered.contains(&lower(&state.source)) {
+            if altered.contains(&state.source.folded()) {
                 state.comparable = None;
                 numbers.push(*number);
             }
@@ -194,6 +204,7 @@ impl ValidatedTables {
         {
             return Ok(handling.clone());
         }
+
         let handling = self.resolve(map).await?;
         if self.by_map.len() >= MAX_CACHED_TABLE_MAPS {
             self.by_map.clear();
@@ -205,20 +216,24 @@ impl ValidatedTables {
     /// Determines the handling of a table map from the rules and the source's current definition.
     async fn resolve(&mut self, map: &TableMap) -> Result<RowEventHandling, Failure> {
         let name = TableName::new(map.schema_lossy(), map.table_lossy());
-        let Some(target) = self.rules.target_of(&name)? else { return Ok(RowEventHandling::Skip(None)) };
+        let Some(target) = self.rules.target_of(&name)? else { return Ok(RowEventHandling::Ignore) };
         let number = self.register_table(&name, target);
+
         let stop = |tables: &mut Self, reason: &str| {
             tables.set_stopped(number, Some(reason.to_owned()));
-            Ok(RowEventHandling::Skip(None))
+            Ok(RowEventHandling::Ignore)
         };
+        let skip = |reason| Ok(RowEventHandling::CountAsSkipped { table: number, reason });
+
         if !self.rules.keeps_all_rows(&name) {
             return stop(
                 self,
                 "filters exclude some of the table's rows, so the expected contents of the target are unknown",
             );
         }
+
         let Some(definition) = self.source.read_definition(&name).await? else {
-            return Ok(RowEventHandling::Skip(Some((number, "the table no longer exists on the source"))));
+            return skip("the table no longer exists on the source");
         };
         let model = match parse_definition(&name, &definition.create) {
             Ok(model) => model,
@@ -226,31 +241,33 @@ impl ValidatedTables {
         };
         if model.sequence {
             // The single row of a sequence on the target is the source's current or a slightly older one.
-            return Ok(RowEventHandling::Skip(None));
+            return Ok(RowEventHandling::Ignore);
         }
+
         let Some(finder) = RowFinder::new(&self.target.with_server_defaults(model.clone())) else {
             return stop(self, "no primary key, and no unique key of NOT NULL columns");
         };
         // The table may have gained a key, or lost a filter, since.
         self.set_stopped(number, None);
+
         let finder = Arc::new(finder);
         if finder.key_matches_map(&model, map) {
-            return Ok(RowEventHandling::Track(number, finder));
+            return Ok(RowEventHandling::Track { table: number, finder });
         }
         if map.columns_error.is_some() {
-            return Ok(RowEventHandling::Skip(Some((number, "their row events cannot be decoded"))));
+            return skip("their row events cannot be decoded");
         }
+
         // The rows predate an ALTER, but the event's metadata may identify the key.
-        let then = create_table_from_map(map, charset_of_collation)
+        let logged_model = create_table_from_map(map, charset_of_collation)
             .and_then(|create| parse_definition(&name, &create).ok());
-        match then.and_then(|model| RowFinder::new(&self.target.with_server_defaults(model.clone()))) {
-            Some(then) if then.key_columns().eq(finder.key_columns()) => {
-                Ok(RowEventHandling::Track(number, Arc::new(then)))
+        let logged_finder =
+            logged_model.and_then(|model| RowFinder::new(&self.target.with_server_defaults(model)));
+        match logged_finder {
+            Some(logged) if logged.key_columns().eq(finder.key_columns()) => {
+                Ok(RowEventHandling::Track { table: number, finder: Arc::new(logged) })
             }
-            _ => Ok(RowEventHandling::Skip(Some((
-                number,
-                "they were logged before the table's key was altered",
-            )))),
+            _ => skip("they were logged before the table's key was altered"),
         }
     }
 
@@ -275,7 +292,8 @@ impl ValidatedTables {
                 stopped: None,
                 comparable: None,
                 obstacle: None,
-                skipped: (0, String::new()),
+                skipped_changes: 0,
+                skip_reason: String::new(),
             },
         );
         self.numbers.insert(source.clone(), number);
@@ -292,10 +310,16 @@ impl ValidatedTables {
         if let Some(comparable) = &state.comparable {
             return Ok(TableReadiness::Ready(Arc::clone(comparable)));
         }
-        if state.obstacle.as_ref().is_some_and(|(_, _, last)| last.elapsed() < DEFINITION_RETRY_DELAY) {
+        if state
+            .obstacle
+            .as_ref()
+            .is_some_and(|obstacle| obstacle.last_seen.elapsed() < DEFINITION_RETRY_DELAY)
+        {
             return Ok(self.retry_or_abandon(number));
         }
-        let (source, target) = (state.source.clone(), state.target.clone());
+
+        let source = state.source.clone();
+        let target = state.target.clone();
         match self.build_comparer(&source, &target).await? {
             Ok(comparable) => {
                 let comparable = Arc::new(comparable);
@@ -304,8 +328,8 @@ impl ValidatedTables {
                 }
                 Ok(TableReadiness::Ready(comparable))
             }
-            Err(Incomparable::NoCommonKey { table, key }) => {
-                self.set_stopped(number, Some(Incomparable::NoCommonKey { table, key }.to_string()));
+            Err(error @ Incomparable::NoCommonKey { .. }) => {
+                self.set_stopped(number, Some(error.to_string()));
                 Ok(TableReadiness::Abandon)
             }
             Err(error) => {
@@ -319,8 +343,7 @@ impl ValidatedTables {
     /// `RetryLater`.
     fn retry_or_abandon(&self, number: u32) -> TableReadiness {
         let obstacle = self.states.get(&number).and_then(|state| state.obstacle.as_ref());
-        let since = obstacle.map(|(since, ..)| since.elapsed());
-        if since.is_some_and(|since| since >= INCOMPARABLE_TIMEOUT) {
+        if obstacle.is_some_and(|obstacle| obstacle.first_seen.elapsed() >= INCOMPARABLE_TIMEOUT) {
             TableReadiness::Abandon
         } else {
             TableReadiness::RetryLater
@@ -353,6 +376,7 @@ impl ValidatedTables {
             Ok(model) => model,
             Err(reason) => return later(&reason),
         };
+
         let Some(on_target) = self.target.read_definition(target).await? else {
             return later("the table does not exist on the target");
         };
@@ -360,20 +384,20 @@ impl ValidatedTables {
             Ok(model) => self.target.with_server_defaults(model),
             Err(reason) => return later(&reason),
         };
+
         let Some(finder) = RowFinder::new(&self.target.with_server_defaults(model.clone())) else {
             return later("the table no longer has a usable key");
         };
         let extracted = self.rules.extracted_columns(name)?;
         let shared = extracted.is_empty() && self.is_shared(name, target).await?;
-        Ok(RowComparer::new(&model, &on_target, &extracted, &finder, self.compares_all_columns).map(
-            |comparer| TableComparer {
-                comparer,
-                shared,
-                compares_all_columns: self.compares_all_columns,
-                source: name.clone(),
-                target: target.clone(),
-            },
-        ))
+        let comparer = RowComparer::new(&model, &on_target, &extracted, &finder, self.compares_all_columns);
+        Ok(comparer.map(|comparer| TableComparer {
+            comparer,
+            shared,
+            compares_all_columns: self.compares_all_columns,
+            source: name.clone(),
+            target: target.clone(),
+        }))
     }
 
     /// Returns whether tables other than `name`, of any source, may write to `target`.
@@ -381,12 +405,15 @@ impl ValidatedTables {
         if self.others.iter().any(|rules| rules.may_write_to(target)) {
             return Ok(true);
         }
+
         let listed = match self.listed.take() {
             Some(listed) => listed,
             None => self.source.list_tables().await?,
         };
-        let feeds = |other: &TableName| matches!(self.rules.target_of(other), Ok(Some(t)) if t == *target);
-        let shared = listed.iter().any(|other| other != name && feeds(other));
+
+        let is_routed_here =
+            |other: &TableName| matches!(self.rules.target_of(other), Ok(Some(t)) if t == *target);
+        let shared = listed.iter().any(|other| other != name && is_routed_here(other));
         self.listed = Some(listed);
         Ok(shared)
     }
@@ -396,8 +423,9 @@ impl ValidatedTables {
     pub fn record_obstacle(&mut self, number: u32, reason: String) {
         if let Some(state) = self.states.get_mut(&number) {
             state.comparable = None;
-            let since = state.obstacle.as_ref().map_or_else(Instant::now, |(since, ..)| *since);
-            state.obstacle = Some((since, reason, Instant::now()));
+            let first_seen =
+                state.obstacle.as_ref().map_or_else(Instant::now, |obstacle| obstacle.first_seen);
+            state.obstacle = Some(Obstacle { reason, first_seen, last_seen: Instant::now() });
         }
     }
 
@@ -413,9 +441,9 @@ impl ValidatedTables {
         if changes > 0
             && let Some(state) = self.states.get_mut(&number)
         {
-            state.skipped.0 += changes;
-            if state.skipped.1 != reason {
-                state.skipped.1 = reason.to_owned();
+            state.skipped_changes += changes;
+            if state.skip_reason != reason {
+                state.skip_reason = reason.to_owned();
             }
         }
     }
@@ -435,20 +463,27 @@ impl TableState {
     fn to_report(&self, errors: &[RowError]) -> ValidatedTable {
         let mut messages = Vec::new();
         messages.extend(self.stopped.clone());
-        messages.extend(
-            self.obstacle.as_ref().map(|(_, reason, _)| format!("the comparison is postponed: {reason}")),
-        );
-        if self.skipped.0 > 0 {
-            messages.push(format!("{} changes were not compared: {}", self.skipped.0, self.skipped.1));
+        if let Some(Obstacle { reason, .. }) = &self.obstacle {
+            messages.push(format!("the comparison is postponed: {reason}"));
+        }
+        if self.skipped_changes > 0 {
+            messages
+                .push(format!("{} changes were not compared: {}", self.skipped_changes, self.skip_reason));
         }
         if self.comparable.as_ref().is_some_and(|c| c.shared) {
             messages.push("deletes are not validated, because a remaining row may belong to other tables with the same \
              target".to_owned());
         }
+
         let source = self.source.quoted();
-        let differs = self.comparable.as_ref().filter(|_| errors.iter().any(|error| error.source == source));
+        let columns = match &self.comparable {
+            Some(table) if errors.iter().any(|error| error.source == source) => {
+                table.comparer.column_names().to_vec()
+            }
+            _ => Vec::new(),
+        };
         ValidatedTable {
-            columns: differs.map(|table| table.comparer.column_names().to_vec()).unwrap_or_default(),
+            columns,
             source,
             target: self.target.quoted(),
             stopped: self.stopped.is_some(),

@@ -7,7 +7,7 @@ use dm_proto::{
     worker::{RowVerdict, RowVerdictKind, Stage, ValidationReport},
 };
 use dm_replication::StartAt;
-use dm_worker_core::{context::SubtaskContext, target_server};
+use dm_worker_core::{context::SubtaskContext, desired::DesiredSubtask, target_server};
 use dm_worker_db::{
     connection::QueryTimeout,
     failure::Failure,
@@ -20,6 +20,7 @@ use tracing::{Instrument, info, warn};
 
 use super::{
     connections::configure_session,
+    cutover::pending_cutover,
     desired::{DesiredValidation, row_verdicts},
     pending::PendingRows,
     resolve::ErrorResolver,
@@ -134,31 +135,32 @@ async fn supervise(context: &SubtaskContext, sync_link: &SyncLink) {
             }
             continue;
         };
+
         let mut observed = context.desired.clone();
         let began = tokio::time::Instant::now();
         let changed = async {
-            let other = |d: &Option<dm_worker_core::desired::DesiredSubtask>| {
-                DesiredValidation::resolve(d.as_ref(), &context.subtask).as_ref() != Some(&wanted)
+            let differs = |subtask: &Option<DesiredSubtask>| {
+                DesiredValidation::resolve(subtask.as_ref(), &context.subtask).as_ref() != Some(&wanted)
             };
-            observed.wait_for(other).await.is_ok()
+            observed.wait_for(differs).await.is_ok()
         };
-        let failure = tokio::select! {
+        let mut failure = tokio::select! {
             failure = Box::pin(run_until_failure(context, sync_link, &wanted, &origin)) => failure,
             still_desired = changed => {
                 if still_desired { continue } else { return }
             }
         };
+
         if began.elapsed() >= RESET_BACKOFF_AFTER {
             pause = INITIAL_RETRY_DELAY;
         }
-        let failure = match failure.error.is(Code::SourceLacksTransactions) {
-            true => failure.workaround(format!(
+        if failure.error.is(Code::SourceLacksTransactions) {
+            failure = failure.workaround(format!(
                 "Run `dmctl validation stop {0}`, then `dmctl validation start {0} --start-time=TIME` \
                  with a time that the source's binlog still covers.",
                 shell_word(&context.task)
-            )),
-            false => failure,
-        };
+            ));
+        }
         warn!(error = %failure, ?pause, "the validation failed and will be retried; replication continues");
         context.status.validation_failed(&failure);
         tokio::select! {
@@ -195,6 +197,7 @@ async fn try_run(
     configure_session(&mut conn, Scope::Downstream).await?;
     store.create_tables(&mut conn).await?;
     let stored = store.read_progress(&mut conn).await?;
+
     let mut report = ValidationReport {
         stage: if wanted.mode.is_some() { Stage::Running } else { Stage::Stopped }.into(),
         mode: wanted.reported_mode.as_str().to_owned(),
@@ -208,30 +211,34 @@ async fn try_run(
     copy_errors_to_report(&mut report, store.read_errors(&mut conn).await?);
     report.error = context.status.validation_error();
     context.status.set_validation(Some(report.clone()));
+
     let found = Notify::new();
     let Some(mode) = wanted.mode else {
         return report_and_apply_verdicts(context, sync_link, &store, conn, &found, None, report).await;
     };
+
     let (at, mut mark) = choose_start(context, wanted, stored.as_ref(), origin).await?;
     if mark.gtids.is_none() && mark.is_known() && context.gtid_mode() {
         mark.gtids = gtids_before(context, &mark).await?;
     }
     info!(mode = mode.as_str(), from = ?at, "starting the validation");
+
     let processed = stored.map(|s| s.processed).unwrap_or_default();
     let gtids = mark.gtids.clone();
     if mark.is_known() {
         // Store the start, so that it survives a crash of this process.
         sync_link.enqueue_progress(store.progress_sql(wanted.revision, &mark, processed));
     }
+
     let pending = PendingRows::new(mark, processed);
     let validator = Validator::new(context, sync_link, &store, mode, wanted.revision, pending)?;
     let stream = ValidationStream::new(&validator, &at, gtids)?;
-    let (done, ..) = tokio::try_join!(
+    tokio::try_join!(
         report_and_apply_verdicts(context, sync_link, &store, conn, &found, Some(&validator), report),
         Box::pin(stream.run(at)),
         Box::pin(validator.run_comparisons(&found)),
     )?;
-    Ok(done)
+    Ok(())
 }
 
 /// Returns where the validator's stream starts, and the matching watermark: at a newly requested start time,
@@ -254,6 +261,7 @@ async fn choose_start(
             };
         return Ok((StartAt::at_or_before(position.clone()), Watermark { position, gtids: None }));
     }
+
     let now = context.identity.unique_id();
     match stored {
         Some(stored)
@@ -322,7 +330,7 @@ async fn apply_verdicts(
             sync_link.enqueue(store.verdict_sql(verdict));
         }
     }
-    sync_link.wait_until_committed(sync_link.enqueue([])).await;
+    sync_link.wait_until_all_committed().await;
     Ok(())
 }
 
@@ -342,10 +350,12 @@ async fn report_and_apply_verdicts(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut applied: BTreeSet<u64> = BTreeSet::new();
     let began = tokio::time::Instant::now();
+
     loop {
         if began.elapsed() >= CLEAR_ERROR_AFTER {
             report.error = None;
         }
+
         let desired = changes.borrow_and_update().clone();
         let requested: Vec<RowVerdict> = row_verdicts(desired.as_ref());
         applied.retain(|id| requested.iter().any(|v| v.id == *id));
@@ -357,20 +367,23 @@ async fn report_and_apply_verdicts(
             report.verdicts_done = applied.iter().copied().collect();
             context.status.set_validation(Some(report.clone()));
         }
+
         report.verdicts_done = applied.iter().copied().collect();
         let cutover = desired.and_then(|d| d.validation).unwrap_or_default();
         if let Some(validator) = validator {
             validator.update_report(&mut report).await;
         }
-        (report.cutover_binlog, report.cutover_gtid) =
-            super::cutover::pending_cutover(&cutover, &report, context.identity.flavor);
+        let (position, gtids) = pending_cutover(&cutover, &report, context.identity.flavor);
+        report.cutover_binlog = position;
+        report.cutover_gtid = gtids;
         context.status.update_validation_counters(&report);
+
         tokio::select! {
             _ = ticks.tick() => {}
             changed = changes.changed() => if changed.is_err() { return Ok(()) },
             () = found.notified() => {
                 // The new errors are already queued, so wait for everything that has been queued so far.
-                sync_link.wait_until_committed(sync_link.enqueue([])).await;
+                sync_link.wait_until_all_committed().await;
                 copy_errors_to_report(&mut report, store.read_errors(&mut conn).await?);
                 context.status.set_validation(Some(report.clone()));
             }

@@ -16,6 +16,14 @@ use super::{
     tables::ValidatedTables, watermark::Watermark,
 };
 
+/// How far the validation has come.
+pub(super) struct Progress {
+    /// The watermark before which every change has been processed.
+    mark: Watermark,
+    waiting: RowCounts,
+    processed: RowCounts,
+}
+
 /// Reads the binlog, and compares the rows that it names.
 pub(super) struct Validator<'a> {
     pub context: &'a SubtaskContext,
@@ -65,28 +73,32 @@ impl<'a> Validator<'a> {
             || pending.bytes() as u64 >= self.settings.max_pending_bytes
     }
 
-    /// Queues the progress for the next checkpoint. Returns the watermark and the numbers of pending and
-    /// processed changes.
-    pub fn enqueue_progress(&self) -> (Watermark, RowCounts, RowCounts) {
-        let (mark, (waiting, processed)) = {
-            let mut pending = self.pending();
-            (pending.processed_up_to().clone(), pending.counts())
-        };
+    /// Queues the progress for the next checkpoint, and returns it.
+    pub fn enqueue_progress(&self) -> Progress {
+        let mut pending = self.pending();
+        let mark = pending.processed_up_to().clone();
+        let (waiting, processed) = pending.counts();
+        drop(pending);
+
         if mark.is_known() {
             self.sync_link.enqueue_progress(self.store.progress_sql(self.revision, &mark, processed));
         }
-        (mark, waiting, processed)
+        Progress { mark, waiting, processed }
     }
 
     /// Updates the report and the metrics, and queues the progress for the next checkpoint.
     pub async fn update_report(&self, report: &mut ValidationReport) {
-        let (mark, waiting, processed) = self.enqueue_progress();
+        let Progress { mark, waiting, processed } = self.enqueue_progress();
         let applied = self.context.status.sync.positions().1;
-        let (task, source) = (&self.context.task, &self.context.source_id);
+        let task = &self.context.task;
+        let source = &self.context.source_id;
         self.context.process.metrics.validation.set(task, source, report, (&mark.position, &applied));
+
         report.binlog = mark.position.text();
         report.binlog_gtid = mark.gtids.as_ref().map(ToString::to_string).unwrap_or_default();
-        (report.processed, report.pending) = (Some(processed), Some(waiting));
+        report.processed = Some(processed);
+        report.pending = Some(waiting);
+
         // Do not wait for the lock, whose holder may be reading a definition from a server.
         if let Ok(tables) = self.tables.try_lock() {
             report.tables = tables.to_report(&report.rows);

@@ -18,10 +18,17 @@ impl Watermark {
     }
 }
 
-/// Watermarks in binlog order, each with the number of pending rows that pin it.
+#[derive(Debug)]
+struct PinnedMark {
+    mark: Watermark,
+    /// The number of pending rows and prepared XA transactions that pin the watermark.
+    pins: usize,
+}
+
+/// Watermarks in binlog order.
 #[derive(Debug)]
 pub(super) struct Watermarks {
-    marks: VecDeque<(Watermark, usize)>,
+    marks: VecDeque<PinnedMark>,
     /// The sequence number of the first watermark.
     first: u64,
 }
@@ -34,15 +41,15 @@ impl Default for Watermarks {
 
 impl Watermarks {
     pub fn new(mark: Watermark) -> Self {
-        Self { marks: VecDeque::from([(mark, 0)]), first: 0 }
+        Self { marks: VecDeque::from([PinnedMark { mark, pins: 0 }]), first: 0 }
     }
 
     /// Appends a later watermark. It replaces the last one if that is not pinned.
     pub fn push(&mut self, mark: Watermark) {
         match self.marks.back_mut() {
-            Some(last) if last.0.position == mark.position => {}
-            Some(last) if last.1 == 0 => last.0 = mark,
-            _ => self.marks.push_back((mark, 0)),
+            Some(last) if last.mark.position == mark.position => {}
+            Some(last) if last.pins == 0 => last.mark = mark,
+            _ => self.marks.push_back(PinnedMark { mark, pins: 0 }),
         }
     }
 
@@ -50,29 +57,29 @@ impl Watermarks {
     /// [`Self::unpin`].
     pub fn pin(&mut self) -> u64 {
         if let Some(last) = self.marks.back_mut() {
-            last.1 += 1;
+            last.pins += 1;
         }
         self.first + self.marks.len() as u64 - 1
     }
 
     /// Returns the watermark up to which the binlog has been read.
     pub fn latest(&self) -> Option<&Watermark> {
-        self.marks.back().map(|(mark, _)| mark)
+        self.marks.back().map(|last| &last.mark)
     }
 
     pub fn unpin(&mut self, number: u64) {
         let index = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
         if let Some(mark) = self.marks.get_mut(index) {
-            mark.1 = mark.1.saturating_sub(1);
+            mark.pins = mark.pins.saturating_sub(1);
         }
     }
 
     /// Returns the oldest pinned watermark, or the latest if none is pinned, and drops all earlier ones.
     pub fn oldest_pinned(&mut self) -> &Watermark {
-        while self.marks.len() > 1 && self.marks[0].1 == 0 {
+        while self.marks.len() > 1 && self.marks[0].pins == 0 {
             self.marks.pop_front();
             self.first += 1;
         }
-        &self.marks[0].0
+        &self.marks[0].mark
     }
 }

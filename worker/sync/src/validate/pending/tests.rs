@@ -33,8 +33,7 @@ fn rows_are_compared_once_their_change_is_applied() {
     pending.record(update(1, 1), &position(10));
     pending.record(update(2, 1), &position(20));
     pending.record(update(1, 1), &position(30));
-    let keys =
-        |taken: Vec<(Arc<RowId>, u64)>| -> Vec<u8> { taken.iter().map(|t| t.0.condition[0]).collect() };
+    let keys = |taken: Vec<VersionedRow>| -> Vec<u8> { taken.iter().map(|t| t.id.condition[0]).collect() };
     assert!(pending.take_unchecked(9, |p| p.pos < 10).is_empty());
     assert_eq!(keys(pending.take_unchecked(9, |p| p.pos <= 10)), [1]);
     pending.record(update(1, 1), &position(40));
@@ -54,12 +53,12 @@ fn progress_stops_before_the_first_pending_row() {
     let taken = pending.take_unchecked(9, |_| true);
     // The first row changes during its comparison, so the result says nothing about its new version.
     pending.record(update(1, 1), &position(30));
-    for (row, version) in &taken {
+    for VersionedRow { id: row, version } in &taken {
         pending.mark_equal(row, *version);
     }
     pending.advance_watermark(mark(30));
     assert_eq!((at(&mut pending), pending.len()), (20, 1));
-    for (row, version) in pending.take_unchecked(9, |_| true) {
+    for VersionedRow { id: row, version } in pending.take_unchecked(9, |_| true) {
         pending.mark_equal(&row, version);
     }
     pending.advance_watermark(mark(40));
@@ -71,7 +70,7 @@ fn progress_stops_before_the_first_pending_row() {
 fn suspected(key: u8) -> PendingRows {
     let mut pending = pending();
     pending.record(update(key, 1), &position(10));
-    for (row, _) in pending.take_unchecked(9, |_| true) {
+    for VersionedRow { id: row, .. } in pending.take_unchecked(9, |_| true) {
         pending.mark_suspect(&row);
     }
     pending
@@ -81,7 +80,7 @@ fn suspected(key: u8) -> PendingRows {
 fn only_a_stable_difference_is_an_error() {
     let mut pending = suspected(1);
     let mut recheck = |touched: Option<u64>, differs: u64, now: Duration| {
-        let (row, version) = pending.begin_recheck(9).remove(0);
+        let VersionedRow { id: row, version } = pending.begin_recheck(9).remove(0);
         if let Some(touched) = touched {
             pending.record(update(1, touched), &position(20));
         }
@@ -100,7 +99,7 @@ fn only_a_stable_difference_is_an_error() {
 fn constantly_updated_row_can_be_reported_missing() {
     let mut pending = suspected(1);
     for (now, judgement) in [(NOW, RecheckOutcome::NoError), (NOW + DELAY, RecheckOutcome::Error)] {
-        let (row, version) = pending.begin_recheck(9).remove(0);
+        let VersionedRow { id: row, version } = pending.begin_recheck(9).remove(0);
         pending.record(update(1, !ROW_EXISTENCE_BIT), &position(20));
         assert_eq!(pending.finish_recheck(&row, version, ROW_MISSING, 0, now, DELAY), judgement);
     }
@@ -111,7 +110,7 @@ fn constantly_updated_row_can_be_reported_missing() {
 fn change_between_source_reads_is_no_error() {
     let mut pending = suspected(1);
     for now in [NOW, NOW + DELAY, NOW + 2 * DELAY] {
-        let (row, version) = pending.begin_recheck(9).remove(0);
+        let VersionedRow { id: row, version } = pending.begin_recheck(9).remove(0);
         assert_eq!(pending.finish_recheck(&row, version, 0b10, 0b10, now, DELAY), RecheckOutcome::NoError);
     }
 }
@@ -120,7 +119,7 @@ fn change_between_source_reads_is_no_error() {
 fn a_ddl_touches_everything() {
     let mut pending = suspected(1);
     for now in [NOW, NOW + DELAY, NOW + 2 * DELAY] {
-        let (row, version) = pending.begin_recheck(9).remove(0);
+        let VersionedRow { id: row, version } = pending.begin_recheck(9).remove(0);
         pending.touch_tables(Some(&[1]));
         assert_eq!(
             pending.finish_recheck(&row, version, ROW_MISSING, 0, now, DELAY),
@@ -133,12 +132,12 @@ fn a_ddl_touches_everything() {
 fn each_suspect_has_its_turn() {
     let mut pending = pending();
     (0..5).for_each(|key| pending.record(update(key, 1), &position(10)));
-    for (row, _) in pending.take_unchecked(9, |_| true) {
+    for VersionedRow { id: row, .. } in pending.take_unchecked(9, |_| true) {
         pending.mark_suspect(&row);
     }
     let mut turns = Vec::new();
     for _ in 0..5 {
-        turns.extend(pending.begin_recheck(2).iter().map(|(row, _)| row.condition[0]));
+        turns.extend(pending.begin_recheck(2).iter().map(|row| row.id.condition[0]));
     }
     assert_eq!(turns, [0, 1, 2, 3, 4, 0, 1, 2, 3, 4]);
 }
@@ -146,11 +145,11 @@ fn each_suspect_has_its_turn() {
 #[test]
 fn suspect_that_becomes_equal_is_removed() {
     let mut pending = suspected(1);
-    let (row, version) = pending.begin_recheck(9).remove(0);
+    let VersionedRow { id: row, version } = pending.begin_recheck(9).remove(0);
     pending.record(update(1, 1), &position(20));
     assert_eq!(pending.finish_recheck(&row, version, 0, 0, NOW, DELAY), RecheckOutcome::NoError);
     assert_eq!(pending.len(), 1, "it has changed since");
-    let (row, version) = pending.begin_recheck(9).remove(0);
+    let VersionedRow { id: row, version } = pending.begin_recheck(9).remove(0);
     assert_eq!(pending.finish_recheck(&row, version, 0, 0, NOW, DELAY), RecheckOutcome::NoError);
     assert_eq!(pending.len(), 0);
 }

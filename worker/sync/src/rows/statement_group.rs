@@ -1,0 +1,66 @@
+//! A group of row changes that the merger collects, and the statement writer turns into SQL.
+use std::sync::Arc;
+
+use dm_schema::{EncodedChange, RowKind, TokenMode};
+use dm_worker_core::tables::table::ReplicatedTable;
+
+/// The approximate maximum size of a statement, unless it scans a table without a key.
+const MAX_STATEMENT_BYTES: usize = 256 << 10;
+/// Each cascading DELETE may reach many rows, and extends the statement's timeout.
+const MAX_CASCADING_ROWS: usize = 32;
+
+/// Changes that can share a statement.
+pub struct StatementGroup {
+    pub table: Arc<ReplicatedTable>,
+    /// Whether the target must run foreign key actions, as the source has.
+    pub cascades: bool,
+    pub first: EncodedChange,
+    /// Whether the table has one token, and no change with that token may pass this group.
+    pub is_barrier: bool,
+    /// Indices into the merger's list of changes.
+    pub changes: Vec<usize>,
+    pub bytes: usize,
+    first_transaction: usize,
+    last_transaction: usize,
+}
+
+impl StatementGroup {
+    /// Creates an empty group for changes like `first`.
+    pub fn new(table: Arc<ReplicatedTable>, cascades: bool, first: EncodedChange) -> Self {
+        Self {
+            table,
+            cascades,
+            first,
+            is_barrier: false,
+            changes: Vec::new(),
+            bytes: 0,
+            first_transaction: usize::MAX,
+            last_transaction: 0,
+        }
+    }
+
+    /// Records that the group has a change of the batch's latest transaction, whose index is `txn`.
+    pub fn include_transaction(&mut self, txn: usize) {
+        self.first_transaction = self.first_transaction.min(txn);
+        self.last_transaction = txn;
+    }
+
+    /// Returns the indexes of the group's first and last transaction in the batch.
+    pub fn transactions(&self) -> (usize, usize) {
+        (self.first_transaction, self.last_transaction)
+    }
+
+    pub fn table_token(&self) -> Option<u64> {
+        match self.table.writer.token_mode() {
+            TokenMode::Table { token, .. } => Some(*token),
+            TokenMode::Keys => None,
+        }
+    }
+
+    pub fn has_room_for(&self, change: &EncodedChange) -> bool {
+        let writer = &self.table.writer;
+        let max_rows = if self.cascades { MAX_CASCADING_ROWS } else { writer.max_rows_per_statement(change) };
+        let is_scan = writer.is_keyless() && change.kind != RowKind::Insert;
+        self.changes.len() < max_rows && (is_scan || self.bytes + change.bytes() <= MAX_STATEMENT_BYTES)
+    }
+}
