@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use dm_dial::Query as _;
 use dm_proto::{
-    config::{SourceConfig, SubtaskConfig},
+    config::SubtaskConfig,
     error::{Code, Scope},
 };
 use dm_schema::quote_string;
@@ -19,7 +19,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::CheckItems;
+use crate::{context::CheckContext, items::CheckItems};
 
 /// Limits the scan of the binlog that the task has not applied yet, so that a slow link does not use up the
 /// timeout of the entire pre-check.
@@ -27,21 +27,21 @@ const BINLOG_SCAN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Reports whether the task can resume with the tables that its changed rules add. Reports nothing if the
 /// task has no checkpoint.
-pub async fn check_added_tables(
-    source: &SourceConfig,
-    subtask: &SubtaskConfig,
-    others: &[SubtaskConfig],
-    conn: &mut Conn,
-    target: &mut Conn,
-    items: &mut CheckItems,
-) {
-    let (executed, previous) = match read_previous_run(subtask, target).await {
+pub async fn check_added_tables(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+    let previous_run = match read_previous_run(context.subtask, context.target).await {
         Ok(Some(found)) => found,
         Ok(None) => return,
         Err(failure) => return items.fail(ADDED_TABLES, &failure),
     };
-    let task = RuleChangeCheck { subtask, others, source, previous: &previous, executed: &executed };
-    match tokio::time::timeout(BINLOG_SCAN_TIMEOUT, task.decide(conn, target)).await {
+
+    let check = RuleChangeCheck {
+        subtask: context.subtask,
+        others: context.other_subtasks,
+        source: context.source_config,
+        previous: &previous_run.rules,
+        executed: &previous_run.executed,
+    };
+    match tokio::time::timeout(BINLOG_SCAN_TIMEOUT, check.decide(context.source, context.target)).await {
         Ok(Ok(RuleChangeDecision::Continue)) => items.pass(ADDED_TABLES),
         Ok(Ok(RuleChangeDecision::Load(tables))) => items.pass_with_message(
             ADDED_TABLES,
@@ -62,14 +62,20 @@ pub async fn check_added_tables(
     }
 }
 
-/// Reads the executed set and the rules of the task's previous run from the target. Returns `None` if there
-/// is no checkpoint.
+/// What a task has applied, and under which rules.
+struct PreviousRun {
+    executed: ExecutedSet,
+    rules: PreviousRules,
+}
+
+/// Reads the task's previous run from the target. Returns `None` if there is no checkpoint.
 async fn read_previous_run(
     subtask: &SubtaskConfig,
     target: &mut Conn,
-) -> Result<Option<(ExecutedSet, PreviousRules)>, Failure> {
+) -> Result<Option<PreviousRun>, Failure> {
     let id = quote_string(&subtask.source_id);
     let table = |table: MetaTable| table.quoted(&subtask.meta_schema, &subtask.task);
+
     let checkpoint = format!(
         "SELECT executed, table_schemas FROM {} WHERE source_id = {id} AND stream = {}",
         table(MetaTable::Checkpoint),
@@ -86,21 +92,24 @@ async fn read_previous_run(
         );
         schemas = query_meta_row(target, all).await?.unwrap_or_default();
     }
+
     let rules = format!(
         "SELECT table_schemas FROM {} WHERE source_id = {id} AND stream = {}",
         table(MetaTable::Checkpoint),
         dm_target::RULES_ROW
     );
     let rules: Vec<u8> = query_meta_row(target, rules).await?.unwrap_or_default();
+
     let manifest =
         format!("SELECT bounds FROM {} WHERE source_id = {id} AND chunk < 0", table(MetaTable::Load));
     let manifest: Vec<u8> = query_meta_row(target, manifest).await?.unwrap_or_default();
+
     let previous = PreviousRules::read(&rules_text(subtask), &rules, &manifest, &schemas, &executed)?;
     let executed = ExecutedSet::parse(&executed).map_err(|e| {
         Failure::new(Code::CheckpointBroken, "cannot parse the executed set in the task's checkpoint")
             .cause(e)
     })?;
-    Ok(Some((executed, previous)))
+    Ok(Some(PreviousRun { executed, rules: previous }))
 }
 
 /// Returns the first row of a query on a meta table, or `None` if the row or the table does not exist.

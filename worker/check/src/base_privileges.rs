@@ -21,7 +21,7 @@ use dm_worker_db::{
     server::{Capability, MissingPrivileges, ServerInfo},
 };
 
-use super::CheckItems;
+use crate::items::CheckItems;
 
 const TARGET_ITEM: &str = "target_privilege";
 const WITHOUT_SELECT: &str = "SELECT, so only incremental tasks can run. They decode rows with the target's definitions, which must have the \
@@ -40,6 +40,7 @@ pub fn check_source_privileges(
         Failure::new(Code::CheckFailed, format!("account {} lacks {what}", grants.account()))
             .advise_grants(Scope::Upstream, statements)
     };
+
     let missing = source.missing_globally(Capability::ReadBinlog);
     if missing.is_empty() || !syncs {
         items.pass("replication_privilege");
@@ -48,17 +49,24 @@ pub fn check_source_privileges(
             lacking(&format!("{} on *.*", missing.join(", ")), vec![grants.grant_globally(&missing)]);
         items.fail_unless_role_grants("replication_privilege", grants, failure);
     }
+
     let loads = subtask.is_some_and(|s| s.task_mode != TaskMode::Incremental);
     let item = if loads { "dump_privilege" } else { "select_privilege" };
     if grants.has_anywhere(&["SELECT"]) {
         return items.pass(item);
     }
+
     let mut needed = vec![Capability::ReadRows, Capability::ListPrograms];
     let selects = |group| subtask.is_some_and(|subtask| subtask.objects.contains(&group));
-    needed.extend(selects(ObjectGroup::Views).then_some(Capability::ReadViews));
+    if selects(ObjectGroup::Views) {
+        needed.push(Capability::ReadViews);
+    }
     let schemas = subtask.into_iter().flat_map(named_schemas).cloned().collect();
     let mut statements = grant_statements(grants, &source.privileges_for_all(&needed), &schemas);
-    statements.extend(selects(ObjectGroup::Routines).then(|| source.grant_routine_bodies()));
+    if selects(ObjectGroup::Routines) {
+        statements.push(source.grant_routine_bodies());
+    }
+
     if !loads && source.grants.lacks_select() && subtask.is_none_or(|subtask| subtask.objects.is_empty()) {
         return items.warn_about(item, &lacking(WITHOUT_SELECT, statements));
     }
@@ -77,6 +85,7 @@ pub fn check_target_privileges(subtask: &SubtaskConfig, target: &ServerInfo, ite
     if !schemas.is_empty() {
         schemas.insert(subtask.meta_schema.clone());
     }
+
     let lacks_on = |schema: &String, name: &str| {
         (*schema != subtask.meta_schema || for_writes.contains(&name))
             && !grants.has_on_schema(schema, &[name])
@@ -87,21 +96,25 @@ pub fn check_target_privileges(subtask: &SubtaskConfig, target: &ServerInfo, ite
     if missing.is_empty() {
         return items.pass(TARGET_ITEM);
     }
+
     schemas.retain(|schema| missing.iter().any(|name| lacks_on(schema, name)));
     let mut message = format!("account {} lacks {} on the target", grants.account(), missing.join(", "));
     if !schemas.is_empty() {
         let names: Vec<String> = schemas.iter().map(|schema| quote_identifier(schema)).collect();
         message += &format!(", in {}", format_name_list(&names));
     }
+
     let cannot_write = for_writes.iter().any(|name| !grants.has_anywhere(&[name]));
     // A new account gets everything at once, which saves its administrator a second round.
     let is_new = missing.iter().any(|name| for_writes.contains(name));
     let advised = if is_new { target.privileges_for_all(&target_capabilities(subtask)) } else { missing };
     let failure = Failure::new(Code::CheckFailed, message)
         .advise_grants(Scope::Downstream, grant_statements(grants, &advised, &schemas));
-    match cannot_write {
-        true => items.fail_unless_role_grants(TARGET_ITEM, grants, failure),
-        false => items.warn_about(TARGET_ITEM, &failure),
+
+    if cannot_write {
+        items.fail_unless_role_grants(TARGET_ITEM, grants, failure);
+    } else {
+        items.warn_about(TARGET_ITEM, &failure);
     }
 }
 
@@ -116,74 +129,87 @@ pub fn anticipate_privileges(
     if !subtask.is_from_migrate || !subtask.objects.contains(&ObjectGroup::Accounts) {
         return;
     }
+
     let can_select = |server: &ServerInfo, schema: &str| server.grants.has_on_schema(schema, &["SELECT"]);
     let mut on_source = MissingPrivileges::new(source);
     let mut on_target = MissingPrivileges::new(target);
     let mut statements = Vec::new();
+
     if !source.grants.has_anywhere(&["SELECT"]) {
         for schema in named_schemas(subtask) {
             on_source.require_on(Capability::LockTables, &TableName::schema_only(schema));
         }
         if subtask.objects.len() > 1 {
             on_target.anticipate_programs();
-            statements.extend(
-                (target.is_mysql_since([8, 0, 20]) && target.can_obtain(Capability::ReadRoutineBodies))
-                    .then(|| target.grant_routine_bodies()),
-            );
+            if target.is_mysql_since([8, 0, 20]) && target.can_obtain(Capability::ReadRoutineBodies) {
+                statements.push(target.grant_routine_bodies());
+            }
         }
     }
+
     if !can_select(source, "mysql") || !can_select(target, "mysql") {
         on_target.require(Capability::LockAccounts);
         for missing in [&mut on_source, &mut on_target] {
             missing.require_on(Capability::ReadRows, &TableName::schema_only("mysql"));
         }
+
         // An application usually has ALL on its database, and only a holder can pass that on.
-        for schema in target_schemas(subtask)
-            .iter()
-            .filter(|schema| !target.grants.has_on_schema(schema, &["GRANT OPTION"]))
-        {
-            let mut names = target.privileges_for_all(&[
-                Capability::WriteRows,
-                Capability::ChangeTables,
-                Capability::ListPrograms,
-                Capability::CreateViews,
-                Capability::CreateRoutines,
-                Capability::LockTables,
-            ]);
-            names.extend(["REFERENCES", "CREATE TEMPORARY TABLES", "GRANT OPTION"]);
-            names.extend(
-                [source, target]
-                    .iter()
-                    .all(|server| server.is_mariadb() && server.version_at_least([10, 4]))
-                    .then_some("DELETE HISTORY"),
-            );
-            statements.push(target.grants.grant_on_schema(&names, schema));
+        for schema in target_schemas(subtask) {
+            if !target.grants.has_on_schema(&schema, &["GRANT OPTION"]) {
+                statements.push(grant_all_on_schema(source, target, &schema));
+            }
         }
     }
+
     statements.extend(on_target.into_statements());
-    for (scope, statements) in
-        [(Scope::Upstream, on_source.into_statements()), (Scope::Downstream, statements)]
-    {
-        if !statements.is_empty() {
-            let server = server_role(scope);
-            let message =
-                format!("the selected objects and accounts may need further privileges on the {server}");
-            let problem =
-                Problem::warning(dm_worker_objects::ITEM, message, format!("Run this SQL on the {server}."));
-            items.add(problem.with_grants(scope, statements));
-        }
+    advise_further_grants(Scope::Upstream, on_source.into_statements(), items);
+    advise_further_grants(Scope::Downstream, statements, items);
+}
+
+/// Returns the GRANT that lets the target's account pass on what ALL includes on `schema`.
+fn grant_all_on_schema(source: &ServerInfo, target: &ServerInfo, schema: &str) -> String {
+    let mut names = target.privileges_for_all(&[
+        Capability::WriteRows,
+        Capability::ChangeTables,
+        Capability::ListPrograms,
+        Capability::CreateViews,
+        Capability::CreateRoutines,
+        Capability::LockTables,
+    ]);
+    names.extend(["REFERENCES", "CREATE TEMPORARY TABLES", "GRANT OPTION"]);
+
+    let has_delete_history = |server: &ServerInfo| server.is_mariadb() && server.version_at_least([10, 4]);
+    if has_delete_history(source) && has_delete_history(target) {
+        names.push("DELETE HISTORY");
     }
+    target.grants.grant_on_schema(&names, schema)
+}
+
+/// Adds a warning with the GRANT `statements` for one server, if there are any.
+fn advise_further_grants(scope: Scope, statements: Vec<String>, items: &mut CheckItems) {
+    if statements.is_empty() {
+        return;
+    }
+
+    let server = server_role(scope);
+    let message = format!("the selected objects and accounts may need further privileges on the {server}");
+    let problem =
+        Problem::warning(dm_worker_objects::ITEM, message, format!("Run this SQL on the {server}."));
+    items.add(problem.with_grants(scope, statements));
 }
 
 /// Returns the target's names of the databases that the task names, or nothing if they depend on the tables.
 fn target_schemas(subtask: &SubtaskConfig) -> BTreeSet<String> {
     // Invalid rules are reported by the check of the tables.
-    let rules =
-        Rules::new(subtask).ok().filter(|_| subtask.routes.iter().all(|route| route.table_pattern.is_none()));
-    let route = |schema: &String| {
-        Some(rules.as_ref()?.router.route_name(&TableName::schema_only(schema)).ok()?.schema)
-    };
-    named_schemas(subtask).filter_map(route).collect()
+    let Ok(rules) = Rules::new(subtask) else { return BTreeSet::new() };
+    if subtask.routes.iter().any(|route| route.table_pattern.is_some()) {
+        return BTreeSet::new();
+    }
+
+    named_schemas(subtask)
+        .filter_map(|schema| rules.router.route_name(&TableName::schema_only(schema)).ok())
+        .map(|routed| routed.schema)
+        .collect()
 }
 
 /// Returns one statement for each database, or a global one if the databases are unknown.
@@ -197,8 +223,12 @@ fn grant_statements(grants: &Grants, privileges: &[&str], schemas: &BTreeSet<Str
 /// Returns all that the target's account does for a task, including its views and stored programs.
 fn target_capabilities(subtask: &SubtaskConfig) -> Vec<Capability> {
     let mut needed = vec![Capability::WriteRows, Capability::ChangeTables];
-    needed.extend(subtask.objects.contains(&ObjectGroup::Views).then_some(Capability::CreateViews));
-    needed.extend(subtask.objects.contains(&ObjectGroup::Routines).then_some(Capability::CreateRoutines));
+    if subtask.objects.contains(&ObjectGroup::Views) {
+        needed.push(Capability::CreateViews);
+    }
+    if subtask.objects.contains(&ObjectGroup::Routines) {
+        needed.push(Capability::CreateRoutines);
+    }
     needed.push(Capability::ListPrograms);
     needed
 }

@@ -6,7 +6,7 @@ use dm_worker_core::guards::{Hazard, binlog_filters::unlogged_databases};
 use dm_worker_db::source::read_binlog_status;
 use mysql_async::Conn;
 
-use super::CheckItems;
+use crate::items::CheckItems;
 
 /// Checks that `binlog-do-db` and `binlog-ignore-db` on the source exclude none of the migrated databases.
 /// Adds no item if binary logging is disabled.
@@ -18,6 +18,7 @@ pub async fn check_binlog_filters(source: &mut Conn, schemas: BTreeSet<&str>, it
         Ok(None) => return,
         Err(failure) => return items.fail(hazard.item(), &failure),
     };
+
     match hazard.failure(&unlogged_databases(&end, schemas)) {
         Some(failure) => items.fail(hazard.item(), &failure.scope(Scope::Upstream)),
         None => items.pass(hazard.item()),

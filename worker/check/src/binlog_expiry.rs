@@ -27,6 +27,7 @@ impl BinlogExpiry {
         if server.provider() != Some(Provider::Amazon) {
             return Ok(Self::from_variables(server));
         }
+
         // The account may have either SELECT or EXECUTE.
         for sql in ["SELECT name, value FROM mysql.rds_configuration", "CALL mysql.rds_show_configuration"] {
             let rows: Vec<Row> = match conn.query(sql).await {
@@ -35,6 +36,7 @@ impl BinlogExpiry {
                     from_mysql(&error, Scope::Upstream, "cannot read the binlog retention")
                 })?,
             };
+
             let text = |row: &Row, index: usize| row.get_opt::<String, _>(index)?.ok();
             if let Some(row) = rows.iter().find(|row| text(row, 0).is_some_and(|name| name == RDS_SETTING)) {
                 let hours = text(row, 1).map_or(Ok(0), |hours| hours.parse::<u32>());
@@ -48,6 +50,7 @@ impl BinlogExpiry {
         let number = |name| server.variable(name).parse::<f64>().ok().filter(|number| *number > 0.0);
         let seconds =
             number("binlog_expire_logs_seconds").or(number("expire_logs_days").map(|days| days * 86_400.0));
+
         match (seconds, server.provider()) {
             (None, Some(Provider::Azure)) => Self::After(0),
             (None, Some(_)) | (_, Some(Provider::Aiven)) => Self::Unknown,
@@ -86,6 +89,7 @@ pub async fn check_binlog_expiry(conn: &mut Conn, server: &ServerInfo) -> Result
     if BinlogExpiry::read(conn, server).await? != BinlogExpiry::After(0) {
         return Ok(None);
     }
+
     let message = "the source deletes its binlog files at once, so any interruption can require a new copy";
     let advice = format!("To keep them, {}.", retention_advice(server));
     Ok(Some(

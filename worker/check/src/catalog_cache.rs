@@ -38,9 +38,11 @@ impl CatalogCache {
         let names = self.list_tables(source).await?;
         let schemas =
             names.iter().filter(|name| is_selected(name)).map(|name| name.schema.as_str()).collect();
+
         let mut tables = list_table_sizes(source, Databases::Only(&schemas)).await.map_err(|error| {
             from_mysql(&error, Scope::Upstream, "cannot read the sizes of the source's tables")
         })?;
+
         tables.retain(|table| is_selected(&table.name));
         Ok(tables)
     }
@@ -58,6 +60,15 @@ impl CatalogCache {
         let unknown = names.iter().copied().filter(|name| !self.definitions.contains_key(name));
         let queries: Vec<String> = unknown.map(show_create_table_sql).collect();
         let mut read = source.query_batch(&queries).await?.into_iter().map(definition_from_result);
-        Ok(names.iter().map(|name| self.definitions.get(name).cloned().or_else(|| read.next()?)).collect())
+
+        // `read` has the definitions of the unknown tables, in their order.
+        let mut definitions = Vec::new();
+        for name in names {
+            match self.definitions.get(name) {
+                Some(cached) => definitions.push(Some(cached.clone())),
+                None => definitions.push(read.next().flatten()),
+            }
+        }
+        Ok(definitions)
     }
 }

@@ -21,15 +21,11 @@ pub async fn checkpoint_exists(subtask: &SubtaskConfig, target: &mut Conn) -> Re
 
 /// Returns whether a load of this subtask has started, and may have written rows.
 pub async fn load_has_started(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
-    any_row_exists(
-        subtask,
-        target,
-        &[(MetaTable::Load, format!("source_id = {}", quote_string(&subtask.source_id)))],
-    )
-    .await
+    let condition = format!("source_id = {}", quote_string(&subtask.source_id));
+    any_row_exists(subtask, target, &[(MetaTable::Load, condition)]).await
 }
 
-/// Searches the task's meta tables.
+/// Returns whether one of the task's meta tables has a row that meets its condition.
 async fn any_row_exists(
     subtask: &SubtaskConfig,
     target: &mut Conn,

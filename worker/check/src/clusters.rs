@@ -11,7 +11,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::CheckItems;
+use crate::items::CheckItems;
 
 const KEYS_ITEM: &str = "group_keys";
 const SEQUENCES_ITEM: &str = "galera_sequences";
@@ -22,6 +22,7 @@ pub fn check_source_locks(source: &ServerInfo, items: &mut CheckItems) {
     if !source.forbids_explicit_locks() {
         return;
     }
+
     let message =
         "pxc_strict_mode = ENFORCING on the source forbids GET_LOCK and LOCK TABLES, which a switch needs";
     let advice = format!("Before a switch, run `{};` on the source.", source.permit_explicit_locks_sql());
@@ -33,6 +34,7 @@ pub fn check_group_keys(target: &ServerInfo, keyless: &[String], items: &mut Che
     if keyless.is_empty() {
         return;
     }
+
     let tables = format_name_list(keyless);
     let message = match (target.variable("pxc_strict_mode"), target.cluster()) {
         (mode @ ("ENFORCING" | "MASTER"), _) => format!(
@@ -43,6 +45,7 @@ pub fn check_group_keys(target: &ServerInfo, keyless: &[String], items: &mut Che
             "Group Replication on the target rejects the rows of tables without a primary key (error 3098): {tables}"
         ),
     };
+
     let advice = "Add a primary key on the source, or create the tables on the target with an additional AUTO_INCREMENT \
                   primary key.";
     items.fail(
@@ -61,6 +64,7 @@ pub async fn check_galera_sequences(
     if target.cluster() != Some(Cluster::Galera) {
         return;
     }
+
     let failure = match read_cached_sequences(rules, source).await {
         Ok(sequences) if sequences.is_empty() => return,
         Ok(sequences) => {

@@ -12,7 +12,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::CheckItems;
+use crate::items::CheckItems;
 
 const ITEM: &str = "collations";
 /// With more tables, listing all columns takes too long, so only the default collations are checked.
@@ -56,16 +56,19 @@ async fn collation_replacements(
     if tables.len() <= MAX_TABLES_FOR_COLUMN_SCAN {
         used.extend(catalog::list_column_collations(source, &schemas).await.map_err(failed)?);
     }
+
     let tables: BTreeSet<&TableName> = tables.iter().copied().collect();
-    let concerned = |schema: &str, table: &str| match table {
+    // A row without a table name has the default collation of a database.
+    let is_migrated = |schema: &str, table: &str| match table {
         "" => schemas.contains(schema),
         table => tables.contains(&TableName::new(schema, table)),
     };
     let used: BTreeSet<String> = used
         .into_iter()
-        .filter(|(schema, table, _)| concerned(schema, table))
+        .filter(|(schema, table, _)| is_migrated(schema, table))
         .map(|(_, _, name)| name)
         .collect();
+
     // The flavour of the source does not affect the translation of collations.
     let dialect = translation::definition_dialect(Flavor::MySql, target);
     let mut replaced = BTreeMap::new();

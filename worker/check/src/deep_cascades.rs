@@ -23,7 +23,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use crate::CheckItems;
+use crate::items::CheckItems;
 
 pub const ITEM: &str = "deep_cascades";
 
@@ -31,7 +31,8 @@ pub const ITEM: &str = "deep_cascades";
 pub(crate) async fn check_deep_cascades(
     subtask: &SubtaskConfig,
     conn: &mut Conn,
-    (source, target): (&ServerInfo, &ServerInfo),
+    source: &ServerInfo,
+    target: &ServerInfo,
     is_new: bool,
     items: &mut CheckItems,
 ) {
@@ -56,6 +57,7 @@ pub async fn find_deep_cascades(
     if !target.cascades_outside_innodb() || source.logs_cascades() {
         return Ok(None);
     }
+
     let mut keys = read_cascading_keys(conn).await?;
     keys.retain(|key| rules.migrates(&key.child) && rules.migrates(&key.parent));
 

@@ -5,7 +5,7 @@ use dm_proto::{
 };
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 
-use super::CheckItems;
+use crate::items::CheckItems;
 
 pub const ITEM: &str = "dump_lock";
 const GLOBAL_LOCK_PRIVILEGES: &[&str] = &["RELOAD", "FLUSH_TABLES"];
@@ -21,12 +21,14 @@ pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &m
     if !reads || identity.flavor != dm_binlog::Flavor::MySql {
         return;
     }
+
     let grants = &identity.grants;
     let user = grants.account();
     let kind = subtask.mydumper.consistency;
     let can_use = |lock: Consistency, names: &[&str]| {
         (kind == Consistency::Auto || kind == lock) && grants.has_anywhere(names)
     };
+
     // A load in rounds needs a lock only for a busy table without a key, or on a server that hides its commits.
     let shows_commits = identity.is_mysql_since([5, 7]) || identity.enforces_gtids();
     if subtask.task_mode == TaskMode::All
@@ -35,9 +37,11 @@ pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &m
     {
         return items.pass(ITEM);
     }
+
     if can_use(Consistency::Flush, GLOBAL_LOCK_PRIVILEGES) {
         return items.pass(ITEM);
     }
+
     let lacks = format!("source account {user} lacks RELOAD");
     let needs_table_locks =
         kind == Consistency::Lock || (kind == Consistency::Auto && !identity.enforces_gtids());
@@ -47,6 +51,7 @@ pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &m
         return items
             .fail(ITEM, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(advice));
     }
+
     if can_use(Consistency::Lock, TABLE_LOCK_PRIVILEGES) && !identity.forbids_explicit_locks() {
         let prefix = if kind == Consistency::Auto { format!("{lacks}: ") } else { String::new() };
         return items.pass_with_message(
@@ -54,12 +59,14 @@ pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &m
             format!("{prefix}the snapshot is opened under LOCK TABLES ... READ on the copied tables"),
         );
     }
+
     let needs_reload = kind == Consistency::Flush || identity.forbids_explicit_locks();
     let privilege = if needs_reload { "RELOAD" } else { "LOCK TABLES" };
     let lacking = |message: String| {
         Failure::new(Code::CheckFailed, message)
             .advise_grants(Scope::Upstream, vec![grants.grant_globally(&[privilege])])
     };
+
     let allows_no_lock = matches!(kind, Consistency::Auto | Consistency::None);
     if allows_no_lock && identity.enforces_gtids() {
         let prefix = match kind {
@@ -71,11 +78,12 @@ pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &m
             "{prefix}the snapshot is opened without a lock, so tables without a key cannot be copied while \
              the source is written to continuously"
         );
-        return match kind {
-            Consistency::None => items.pass_with_message(ITEM, message),
-            _ => items.warn_about(ITEM, &lacking(message)),
-        };
+        if kind == Consistency::None {
+            return items.pass_with_message(ITEM, message);
+        }
+        return items.warn_about(ITEM, &lacking(message));
     }
+
     let message = match kind {
         Consistency::Auto => format!(
             "cannot open a consistent snapshot: {lacks} and LOCK TABLES, and gtid_mode is {}",

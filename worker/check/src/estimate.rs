@@ -1,14 +1,13 @@
 //! Estimates the size of a migration, its duration and the binlog retention that it needs.
 use dm_proto::config::SubtaskConfig;
 use dm_worker_core::rules::Rules;
-use dm_worker_db::{catalog::TableSize, failure::Failure, server::ServerInfo};
-use mysql_async::Conn;
+use dm_worker_db::{catalog::TableSize, failure::Failure};
 
 use crate::{
-    CheckItems,
     binlog_expiry::{BinlogExpiry, retention_advice},
-    catalog_cache::CatalogCache,
+    context::CheckContext,
     doctor::retention::format_duration,
+    items::CheckItems,
 };
 
 pub const ITEM: &str = "estimate";
@@ -30,6 +29,8 @@ fn duration_seconds(tables: &[TableSize], gib_per_hour: u64, subtask: &SubtaskCo
         (bytes, limits.max_bytes_per_second),
         (rows, limits.max_rows_per_second),
     ];
+
+    // The slowest rate decides. A limit of 0 means none, and `checked_div` skips it.
     rates.into_iter().filter_map(|(amount, rate)| amount.checked_div(rate)).fold(60, u64::max)
 }
 
@@ -39,20 +40,20 @@ fn total_bytes(tables: &[TableSize]) -> u64 {
 
 /// Adds the estimate as a passed item.
 pub async fn estimate_migration(
-    subtask: &SubtaskConfig,
-    identity: &ServerInfo,
-    source: &mut Conn,
-    cache: &CatalogCache,
+    context: &mut CheckContext<'_>,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
+    let subtask = context.subtask;
+    let source = context.servers.source;
     let rules = Rules::new(subtask)?;
-    let tables = cache.read_sizes(source, |name| rules.migrates(name)).await?;
+    let tables = context.cache.read_sizes(context.source, |name| rules.migrates(name)).await?;
 
     let size = match total_bytes(&tables) {
         bytes @ GIB.. => format!("{:.1} GiB", bytes as f64 / GIB as f64),
         bytes => format!("{} MiB", bytes.div_ceil(1 << 20)),
     };
     let mut message = format!("{size} without secondary indexes. On a small server, expect ");
+
     let mut retention = INTERRUPTION_SECONDS;
     if subtask.task_mode.loads() {
         message += &format!(
@@ -66,21 +67,21 @@ pub async fn estimate_migration(
             .max()
             .unwrap_or(0);
     }
+
     message += &format!(
         "{} for the verification.",
         format_duration(duration_seconds(&tables, DIFF_GIB_PER_HOUR, subtask))
     );
+
     if subtask.task_mode.syncs() {
         let retention = retention / HOUR * HOUR;
         message += &format!(" Keep {} h of binlog, which allows a day's interruption.", retention / HOUR);
-        if let Some(kept) =
-            BinlogExpiry::read(source, identity).await?.seconds().filter(|kept| *kept < retention)
+        let expiry = BinlogExpiry::read(context.source, source).await?;
+        if let Some(kept) = expiry.seconds()
+            && kept < retention
         {
-            message += &format!(
-                " It expires after {} now, so {}.",
-                format_duration(kept),
-                retention_advice(identity)
-            );
+            message +=
+                &format!(" It expires after {} now, so {}.", format_duration(kept), retention_advice(source));
         }
     }
     items.pass_with_message(ITEM, message);

@@ -5,7 +5,7 @@ use dm_worker_core::rules::Rules;
 use dm_worker_db::failure::Failure;
 use mysql_async::Conn;
 
-use super::{CheckItems, columns::read_table_model};
+use crate::{columns::read_table_model, context::Route, items::CheckItems};
 
 const RULES_ITEM: &str = "rules";
 
@@ -18,13 +18,16 @@ pub async fn check_expression_filters(
     subtask: &SubtaskConfig,
     resumes: bool,
     rules: &Rules,
-    pairs: &[(TableName, TableName)],
+    routes: &[Route],
     source: &mut Conn,
     items: &mut CheckItems,
 ) {
     for filter in &subtask.expressions {
         let rule = format!("expression-filter `{}`", filter.name);
-        if pairs.iter().any(|(name, _)| rules.expressions.filter_names(name).any(|n| n == filter.name)) {
+        let is_used = routes
+            .iter()
+            .any(|route| rules.expressions.filter_names(&route.source).any(|name| name == filter.name));
+        if is_used {
             items.mark_rule_used(RULES_ITEM, rule);
         } else {
             items.warn(
@@ -39,16 +42,19 @@ pub async fn check_expression_filters(
             items.set_last_rule(rule);
         }
     }
-    for (name, _) in pairs.iter().filter(|(name, _)| rules.expressions.filter_names(name).next().is_some()) {
-        if let Err(failure) = check_table_expressions(rules, name, source).await {
-            match resumes {
-                true => items.warn(
+
+    for route in routes {
+        let has_filters = rules.expressions.filter_names(&route.source).next().is_some();
+        if has_filters && let Err(failure) = check_table_expressions(rules, &route.source, source).await {
+            if resumes {
+                items.warn(
                     RULES_ITEM,
                     failure.error.message.clone(),
                     "The task resumes with the previous columns, and stops at the table's first row after \
                      the schema change.",
-                ),
-                false => items.fail(RULES_ITEM, &failure),
+                );
+            } else {
+                items.fail(RULES_ITEM, &failure);
             }
         }
     }

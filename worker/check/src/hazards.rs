@@ -12,7 +12,15 @@ use dm_worker_core::{
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 use mysql_async::Conn;
 
-use super::{CatalogCache, CheckItems, load_privileges, other_objects};
+use crate::{
+    catalog_cache::CatalogCache, context::ConnectedServer, items::CheckItems, load_privileges, other_objects,
+};
+
+/// The source or the target: a connection to it, and its description.
+pub struct Side<'a> {
+    pub conn: &'a mut Conn,
+    pub info: &'a ServerInfo,
+}
 
 /// Records the results of the checks.
 struct HazardReport<'a> {
@@ -49,9 +57,9 @@ impl HazardReport<'_> {
 pub async fn check_hazards(
     subtask: &SubtaskConfig,
     resumes: bool,
-    source: (&mut Conn, &ServerInfo),
+    source: Side<'_>,
     cache: &CatalogCache,
-    target: Option<(&mut Conn, &ServerInfo)>,
+    target: Option<Side<'_>>,
     items: &mut CheckItems,
 ) {
     // Invalid rules are reported by the check of the tables.
@@ -61,6 +69,16 @@ pub async fn check_hazards(
     {
         items.fail(visibility::ITEM, &failure);
     }
+}
+
+/// Checks the source alone, for a task that only writes dump files.
+pub async fn check_hazards_of_dump(
+    subtask: &SubtaskConfig,
+    source: &mut ConnectedServer,
+    items: &mut CheckItems,
+) {
+    let source = Side { conn: &mut source.conn, info: &source.info };
+    check_hazards(subtask, false, source, &CatalogCache::default(), None, items).await;
 }
 
 /// Checks the target for triggers and events, for a task that only loads dump files.
@@ -80,24 +98,26 @@ async fn run_hazard_checks(
     subtask: &SubtaskConfig,
     rules: &Rules,
     resumes: bool,
-    (source, identity): (&mut Conn, &ServerInfo),
+    source: Side<'_>,
     cache: &CatalogCache,
-    mut target: Option<(&mut Conn, &ServerInfo)>,
+    mut target: Option<Side<'_>>,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
-    let migrated = MigratedTables::select(cache.list_tables(source).await?, rules);
+    let migrated = MigratedTables::select(cache.list_tables(source.conn).await?, rules);
     let mut report = HazardReport { items, lenient: false };
-    if let Some((target, info)) = &mut target {
-        let automation = TriggersAndEvents::read(*target, subtask).await?;
+
+    if let Some(target) = &mut target {
+        let automation = TriggersAndEvents::read(&mut *target.conn, subtask).await?;
         report.lenient = resumes && automation.legacy_task;
         report.add_triggers_and_events(&automation.affecting_tables(&migrated));
 
-        for finding in visibility::hidden_triggers_and_events(&info.grants, &migrated) {
+        for finding in visibility::hidden_triggers_and_events(&target.info.grants, &migrated) {
             report.items.warn_about(visibility::ITEM, &finding);
         }
     }
-    let grants = &identity.grants;
-    let schemas = visibility::read_schemas(source).await?;
+
+    let grants = &source.info.grants;
+    let schemas = visibility::read_schemas(source.conn).await?;
     let copies = matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::Dump);
     match visibility::hidden_tables(grants, &schemas, subtask, rules) {
         // The check of the privileges explains what such a task loses.
@@ -109,30 +129,45 @@ async fn run_hazard_checks(
     if copies && let Some(finding) = visibility::hidden_databases(grants, subtask) {
         report.items.warn_about(visibility::ITEM, &finding);
     }
-    let servers = (&mut *source, target.as_mut().map(|(conn, _)| &mut **conn));
-    other_objects::check_unmigrated_objects(
-        subtask,
-        rules,
-        grants,
-        &schemas,
-        &migrated,
-        servers,
-        report.items,
-    )
-    .await;
+
+    let target_conn = target.as_mut().map(|target| &mut *target.conn);
+    let visible = other_objects::VisibleCatalog { grants, schemas: &schemas, migrated: &migrated };
+    other_objects::check_unmigrated_objects(subtask, rules, visible, source.conn, target_conn, report.items)
+        .await;
     if copies && !resumes {
-        load_privileges::check_load_privileges(subtask, rules, identity, source, report.items).await?;
+        load_privileges::check_load_privileges(subtask, rules, source.info, source.conn, report.items)
+            .await?;
     }
-    let Some((target, info)) = target.filter(|_| subtask.task_mode.syncs()) else { return Ok(()) };
-    check_replica(identity, &mut report);
-    if identity.logs_cascades() {
+
+    if subtask.task_mode.syncs()
+        && let Some(target) = target
+    {
+        check_replica(source.info, &mut report);
+        check_cascades(subtask, rules, resumes, source, target, &mut report).await?;
+    }
+    Ok(())
+}
+
+/// Reports a hazard if the source does not log a cascade, and the target would not repeat it.
+async fn check_cascades(
+    subtask: &SubtaskConfig,
+    rules: &Rules,
+    resumes: bool,
+    source: Side<'_>,
+    target: Side<'_>,
+    report: &mut HazardReport<'_>,
+) -> Result<(), Failure> {
+    if source.info.logs_cascades() {
         return Ok(());
     }
-    let mut keys = cascades::read_cascading_keys(source).await?;
+
+    let mut keys = cascades::read_cascading_keys(source.conn).await?;
     keys.retain(|key| rules.migrates(&key.child));
+
     let mut lost = cascades::lost_to_filters(&keys, subtask, rules);
     if !keys.is_empty() {
-        let missing = TargetKeys::read(target, !info.is_tidb()).await?.missing_cascades(&keys, rules);
+        let target_keys = TargetKeys::read(target.conn, !target.info.is_tidb()).await?;
+        let missing = target_keys.missing_cascades(&keys, rules);
         match Hazard::Cascades.failure(&cascades::describe_lost_cascades(&missing)) {
             // The stream may still add the key. The running task checks again when it has caught up.
             Some(finding) if resumes => report.items.warn_about(Hazard::Cascades.item(), &finding),

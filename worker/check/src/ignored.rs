@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use dm_worker_core::added::ADDED_TABLES;
 use dm_worker_db::problem::Impact;
 
-use super::{
-    CheckItems,
-    items::{SOURCE_CONNECTION, TARGET_CONNECTION},
+use crate::{
+    items::{CheckItems, SOURCE_CONNECTION, TARGET_CONNECTION},
     start_point::START_TIME_ITEM,
 };
 
@@ -38,11 +37,14 @@ const ITEM_ALIASES: [(&str, &str); 7] = [
 pub fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckItems) {
     let all = ignored.contains("all");
     let covers = |item: &str| {
-        let part = ITEM_ALIASES.iter().any(|(name, of)| *of == item && ignored.contains(*name));
+        let is_covered_by_alias =
+            ITEM_ALIASES.iter().any(|(alias, covered)| *covered == item && ignored.contains(*alias));
         // The task repeats this check when it starts, and only the item's own name confirms that the target has the rows.
         let is_covered_by_all = all && item != ADDED_TABLES;
-        !MANDATORY_ITEMS.contains(&item) && (is_covered_by_all || part || ignored.contains(item))
+        !MANDATORY_ITEMS.contains(&item)
+            && (is_covered_by_all || is_covered_by_alias || ignored.contains(item))
     };
+
     let list = items.list_mut();
     list.retain(|item| item.impact != Impact::Warning || !covers(&item.name));
     for item in list.iter_mut().filter(|item| item.is_blocker()) {

@@ -19,6 +19,10 @@ pub const PRE_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 pub const SOURCE_CONNECTION: &str = "source_connection";
 /// The item that reports whether the target accepts connections.
 pub const TARGET_CONNECTION: &str = "target_connection";
+/// The item that reports whether the target's columns can store the source's values.
+pub const TARGET_COLUMNS: &str = "target_columns";
+
+const MAX_MESSAGE_ENTRIES: usize = 20;
 
 /// The results of a pre-check, in the order of checking. Items have the names that `ignore-checking-items`
 /// uses.
@@ -142,4 +146,13 @@ impl CheckItems {
     pub fn into_list(self) -> Vec<Problem> {
         self.list
     }
+}
+
+/// Joins entries with semicolons for a message, and replaces the entries beyond the limit with their count.
+pub fn format_entries(all: &[String]) -> String {
+    let mut text = all.iter().take(MAX_MESSAGE_ENTRIES).cloned().collect::<Vec<_>>().join("; ");
+    if all.len() > MAX_MESSAGE_ENTRIES {
+        text.push_str(&format!("; and {} more", all.len() - MAX_MESSAGE_ENTRIES));
+    }
+    text
 }

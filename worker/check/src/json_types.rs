@@ -8,7 +8,7 @@ use std::{
 };
 
 use dm_dial::error_number::ER_QUERY_TIMEOUT;
-use dm_proto::{config::SubtaskConfig, error::Scope};
+use dm_proto::error::Scope;
 use dm_schema::{TableModel, TableName, quote_identifier, quote_string};
 use dm_worker_core::{
     guards::{format_name_list, is_ignored},
@@ -26,7 +26,7 @@ use mysql_async::Conn;
 use serde_json::Value as Json;
 use tracing::info;
 
-use crate::{CatalogCache, CheckItems};
+use crate::{context::CheckContext, items::CheckItems};
 
 pub const ITEM: &str = "json_types";
 
@@ -45,21 +45,18 @@ const SAMPLING_TIME_LIMIT: Duration = Duration::from_secs(10);
 const SQL_TYPES: [&str; 8] = ["DECIMAL", "DATE", "DATETIME", "TIMESTAMP", "TIME", "BLOB", "BIT", "OPAQUE"];
 
 /// Warns about the JSON columns of the migrated tables.
-pub(crate) async fn check_json_types(
-    subtask: &SubtaskConfig,
-    (conn, cache): (&mut Conn, &CatalogCache),
-    (source, target): (&ServerInfo, &ServerInfo),
-    items: &mut CheckItems,
-) {
+pub(crate) async fn check_json_types(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+    let CheckContext { subtask, servers, .. } = *context;
     if is_ignored(subtask, ITEM) {
         return;
     }
+
     // The check of the tables reports invalid rules, and a failure to list the tables.
     let Ok(rules) = Rules::new(subtask) else { return };
-    let Ok(mut tables) = cache.list_tables(conn).await else { return };
+    let Ok(mut tables) = context.cache.list_tables(context.source).await else { return };
     tables.retain(|table| rules.migrates(table));
 
-    match find_typed_json(conn, source, target, &tables).await {
+    match find_typed_json(context.source, servers.source, servers.target, &tables).await {
         Ok(warning) => items.list_mut().extend(warning),
         Err(failure) => items.warn_about(ITEM, &failure),
     }
@@ -76,6 +73,7 @@ pub async fn find_typed_json(
     if !source.is_mysql_since([5, 7]) || target.is_mariadb() {
         return Ok(None);
     }
+
     let columns = sample_columns(conn, tables).await;
     let columns =
         columns.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot sample the source's JSON columns"))?;
@@ -138,6 +136,7 @@ async fn sample_types(
     let model = definition.and_then(|create| parse_definition(&create, table).ok());
     let mut orders = vec![String::new()];
     orders.extend(model.as_ref().and_then(reverse_order));
+
     let sample_queries = |item: &str| {
         let hint = format!("/*+ MAX_EXECUTION_TIME({}) */", QUERY_TIME_LIMIT.as_millis());
         Vec::from_iter(

@@ -13,7 +13,7 @@ use dm_worker_db::{
 };
 use futures::future::BoxFuture;
 
-use super::{items::PRE_CHECK_TIMEOUT, parse_subtasks};
+use crate::{items::PRE_CHECK_TIMEOUT, task_file::parse_subtasks};
 
 /// Handles a request to list a source's tables, with a timeout. An error is returned inside the response.
 pub fn list_source_tables(request: &TablesRequest) -> BoxFuture<'_, TablesResponse> {
@@ -29,6 +29,7 @@ pub fn list_source_tables(request: &TablesRequest) -> BoxFuture<'_, TablesRespon
                     .workaround("Check that the source is reachable and not overloaded, then retry."))
             }
         };
+
         listed.unwrap_or_else(|failure| TablesResponse {
             error: Some(failure.error.into()),
             ..Default::default()
@@ -42,19 +43,22 @@ async fn query_table_routes(request: &TablesRequest) -> Result<TablesResponse, F
     let source = SourceConfig::parse(&request.source_config)?;
     let subtask = match request.task_config.as_str() {
         "" => None,
-        task => Some(parse_subtasks(task, &request.source_id)?.0.with_source(&source)),
+        task => Some(parse_subtasks(task, &request.source_id)?.own.with_source(&source)),
     };
     let rules = subtask.as_ref().map(Rules::new).transpose()?;
+
     let mut conn = source::connect(&source).await?;
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables");
     let schemas: Vec<String> = catalog::list_user_databases(&mut conn).await.map_err(failed)?;
     let mut names = catalog::list_user_tables(&mut conn).await.map_err(failed)?;
     // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
+
     names.sort();
     if let (Some(rules), Some(subtask)) = (&rules, &subtask) {
         read_lookalikes(rules, subtask, &names).await?;
     }
+
     let mut tables = Vec::new();
     for TableName { schema, table } in names {
         let target = match &rules {

@@ -18,7 +18,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::CheckItems;
+use crate::items::CheckItems;
 
 const ITEM: &str = "dump_privilege";
 
@@ -28,12 +28,12 @@ pub async fn check_load_privileges(
     subtask: &SubtaskConfig,
     rules: &Rules,
     identity: &ServerInfo,
-
     source: &mut Conn,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
     let grants = &identity.grants;
     let account = grants.account();
+
     // MariaDB reports the history length in a status variable, which needs no privilege.
     if subtask.loader.max_history_length > 0
         && identity.flavor == Flavor::MySql
@@ -45,23 +45,25 @@ pub async fn check_load_privileges(
         items
             .fail(ITEM, &Failure::new(Code::CheckFailed, message).advise_grants(Scope::Upstream, statements));
     }
+
     if identity.can(Capability::LockTables) {
         return Ok(());
     }
+
     let rows = catalog::list_non_innodb_tables(source, catalog::Databases::All).await;
     let rows =
         rows.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's storage engines"))?;
+    let cannot_lock = |table: &TableName| {
+        !identity.missing_on(Capability::LockTables, &TableName::schema_only(&table.schema)).is_empty()
+    };
     let tables: Vec<TableName> = rows
         .into_iter()
-        .filter(|(.., engine)| becomes_innodb(engine))
-        .map(|(table, _)| table)
-        .filter(|table| {
-            rules.selects_for_load(table)
-                && !identity
-                    .missing_on(Capability::LockTables, &TableName::schema_only(&table.schema))
-                    .is_empty()
+        .filter(|(table, engine)| {
+            becomes_innodb(engine) && rules.selects_for_load(table) && cannot_lock(table)
         })
+        .map(|(table, _)| table)
         .collect();
+
     if !tables.is_empty() {
         // Whether a table needs the lock depends on its keys and on the target. The load stops before it copies a row.
         let names: Vec<String> = tables.iter().map(ToString::to_string).collect();

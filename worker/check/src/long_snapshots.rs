@@ -1,8 +1,5 @@
 //! Pre-check of the tables that a load in rounds must copy from a single snapshot.
-use dm_proto::{
-    config::{SubtaskConfig, TaskMode},
-    error::Scope,
-};
+use dm_proto::{config::TaskMode, error::Scope};
 use dm_schema::{TableModel, TableName};
 use dm_worker_core::{
     context::foreign_key_checks,
@@ -13,11 +10,9 @@ use dm_worker_core::{
 use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, from_mysql},
-    server::ServerInfo,
 };
-use mysql_async::Conn;
 
-use crate::{CheckItems, catalog_cache::CatalogCache};
+use crate::{context::CheckContext, items::CheckItems};
 
 pub const ITEM: &str = "long_snapshot";
 /// In a throttled load, this many rows may outlast a round even if they are short.
@@ -30,55 +25,56 @@ pub fn may_outlast_a_round(table: &TableSize) -> bool {
 
 /// Warns about the large tables that cannot be copied in key ranges.
 pub async fn check_long_snapshots(
-    subtask: &SubtaskConfig,
-    identity: &ServerInfo,
-    source: &mut Conn,
-    cache: &CatalogCache,
+    context: &mut CheckContext<'_>,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
+    let subtask = context.subtask;
     if subtask.task_mode != TaskMode::All {
         return Ok(());
     }
+
     let failed = |error| from_mysql(&error, Scope::Upstream, "cannot read the keys of the source's tables");
     let rules = Rules::new(subtask)?;
     let is_loaded = |name: &TableName| rules.load_target_of(name).is_ok_and(|target| target.is_some());
-    let tables = cache.read_sizes(source, is_loaded).await?;
-    let definitions = cache
-        .read_definitions(source, &Vec::from_iter(tables.iter().map(|table| &table.name)))
-        .await
-        .map_err(failed)?;
+    let tables = context.cache.read_sizes(context.source, is_loaded).await?;
+    let names = Vec::from_iter(tables.iter().map(|table| &table.name));
+    let definitions = context.cache.read_definitions(context.source, &names).await.map_err(failed)?;
+
     // Other items report the definitions that cannot be parsed.
-    let models = tables
-        .iter()
-        .zip(definitions)
-        .filter_map(|(table, create)| Some((table, parse_definition(&create?, &table.name).ok()?)));
-    let models: Vec<(&TableSize, TableModel)> = models.collect();
+    let mut models: Vec<(&TableSize, TableModel)> = Vec::new();
+    for (table, create) in tables.iter().zip(definitions) {
+        if let Some(create) = create
+            && let Ok(model) = parse_definition(&create, &table.name)
+        {
+            models.push((table, model));
+        }
+    }
+
     let mut edges = Vec::new();
     for (table, model) in &models {
-        let enforced = model
-            .foreign_keys
-            .iter()
-            .filter(|key| (key.cascades && !identity.logs_cascades()) || foreign_key_checks(subtask));
-        edges.extend(enforced.map(|key| {
-            (
-                &table.name,
-                TableName::new(key.parent_schema.as_ref().unwrap_or(&table.name.schema), &key.parent_table),
-            )
-        }));
+        for key in &model.foreign_keys {
+            let is_enforced =
+                (key.cascades && !context.servers.source.logs_cascades()) || foreign_key_checks(subtask);
+            if is_enforced {
+                let parent_schema = key.parent_schema.as_ref().unwrap_or(&table.name.schema);
+                edges.push((&table.name, TableName::new(parent_schema, &key.parent_table)));
+            }
+        }
     }
     let parents = TableGraph::new(edges.iter().map(|(child, parent)| (*child, parent)));
+
     let mut large = Vec::new();
     for (table, model) in &models {
         if may_outlast_a_round(table) {
             let name = &table.name;
-            let cycle = parents.leads_to(name, name).then_some("its foreign keys form a cycle");
-            large.extend(
-                single_snapshot_reason(name, model, &rules)
-                    .or(cycle)
-                    .map(|reason| format!("{name} ({reason})")),
-            );
+            if let Some(reason) = single_snapshot_reason(name, model, &rules) {
+                large.push(format!("{name} ({reason})"));
+            } else if parents.leads_to(name, name) {
+                large.push(format!("{name} (its foreign keys form a cycle)"));
+            }
         }
     }
+
     if !large.is_empty() {
         items.warn(
             ITEM,

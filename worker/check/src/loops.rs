@@ -9,7 +9,7 @@ use dm_dial::ServerIdentity;
 use dm_proto::{
     config::{Endpoint, SourceConfig, SubtaskConfig, TaskConfig},
     error::{Code, Scope, shell_word},
-    worker::{CheckRequest, RunningSubtask},
+    worker::RunningSubtask,
 };
 use dm_schema::TableName;
 use dm_worker_core::{
@@ -25,7 +25,10 @@ use futures::{StreamExt as _, stream};
 use mysql_async::Conn;
 use tracing::warn;
 
-use super::CheckItems;
+use crate::{
+    context::{CheckContext, Servers},
+    items::CheckItems,
+};
 
 const ITEM: &str = "replication_loop";
 /// A server of another task that is down must not block this task. The stream still detects a loop through it.
@@ -38,8 +41,20 @@ const ANY_NAME: &str = "*";
 struct ReplicationLink {
     from: ServerIdentity,
     to: ServerIdentity,
-    /// The task and its rules; `None` for native replication.
-    task: Option<(String, Rules)>,
+    /// `None` for native replication.
+    task: Option<LinkTask>,
+}
+
+struct LinkTask {
+    name: String,
+    rules: Rules,
+}
+
+/// A running subtask that replicates its source's binlog.
+struct SyncingSubtask {
+    source: SourceConfig,
+    subtask: SubtaskConfig,
+    rules: Rules,
 }
 
 impl ReplicationLink {
@@ -48,23 +63,17 @@ impl ReplicationLink {
     fn target_of(&self, table: &TableName) -> Option<TableName> {
         match &self.task {
             // A task stops at a table with an ambiguous route.
-            Some((_, rules)) => rules.target_of(table).ok().flatten(),
+            Some(task) => task.rules.target_of(table).ok().flatten(),
             None => Some(table.clone()),
         }
     }
 }
 
 /// Fails the item if the task's writes would return to the source tables that it reads.
-pub async fn check_replication_loops(
-    request: &CheckRequest,
-    subtask: &SubtaskConfig,
-    source: &mut Conn,
-    servers: (&ServerInfo, &ServerInfo),
-    items: &mut CheckItems,
-) {
+pub async fn check_replication_loops(context: &mut CheckContext<'_>, items: &mut CheckItems) {
     // The check of the tables reports invalid rules.
-    let Ok(rules) = Rules::new(subtask) else { return };
-    match find_loop(request, subtask, rules, source, servers).await {
+    let Ok(rules) = Rules::new(context.subtask) else { return };
+    match find_loop(context, rules).await {
         Ok(()) => items.pass(ITEM),
         Err(failure) => items.fail(ITEM, &failure),
     }
@@ -72,23 +81,21 @@ pub async fn check_replication_loops(
 
 /// Follows each migrated table through this task, the other running tasks and native replication. Fails if a
 /// path returns to the table.
-async fn find_loop(
-    request: &CheckRequest,
-    subtask: &SubtaskConfig,
-    rules: Rules,
-    source: &mut Conn,
-    servers: (&ServerInfo, &ServerInfo),
-) -> Result<(), Failure> {
+async fn find_loop(context: &mut CheckContext<'_>, rules: Rules) -> Result<(), Failure> {
+    let Servers { source, target, .. } = context.servers;
     let source_failure =
         |error| from_mysql(&error, Scope::Upstream, "cannot query the source for the replication loop check");
-    let (from, to) = (servers.0.server(), servers.1.server());
+    let from = source.server();
+    let to = target.server();
 
-    let tables = migrated_tables(subtask, &rules, source).await.map_err(source_failure)?;
-    let mut links = links_into(&from, &tables, &request.running).await;
-    if servers.0.is_replica_of(servers.1) {
+    let tables = migrated_tables(context.subtask, &rules, context.source).await.map_err(source_failure)?;
+    let mut links = links_into(&from, &tables, &context.request.running).await;
+    if source.is_replica_of(target) {
         links.push(ReplicationLink { from: to.clone(), to: from.clone(), task: None });
     }
-    let own = ReplicationLink { from, to, task: Some((subtask.task.clone(), rules)) };
+
+    let own =
+        ReplicationLink { from, to, task: Some(LinkTask { name: context.subtask.task.clone(), rules }) };
     for table in &tables {
         if let Some(path) = find_return_path(table, &own, &links) {
             return Err(loop_error(table, &path));
@@ -105,6 +112,7 @@ async fn migrated_tables(
 ) -> mysql_async::Result<Vec<TableName>> {
     let mut tables = catalog::list_user_tables(source).await?;
     tables.retain(|table| rules.migrates(table));
+
     if tables.is_empty() {
         let list = &subtask.block_allow;
         tables.push(TableName::new(ANY_NAME, ANY_NAME));
@@ -126,6 +134,7 @@ fn find_return_path<'a>(
     let start = Origin::new(&own.from, table);
     let mut pending = vec![(&own.to, own.target_of(table)?, Vec::new())];
     let mut visited = HashSet::new();
+
     while let Some((server, name, path)) = pending.pop() {
         let origin = Origin::new(server, &name);
         if origin == start {
@@ -133,8 +142,10 @@ fn find_return_path<'a>(
         }
         if visited.insert(origin) {
             for link in others.iter().chain([own]).filter(|link| link.from == *server) {
-                let longer = [&path[..], &[link]].concat();
-                pending.extend(link.target_of(&name).map(|next| (&link.to, next, longer)));
+                if let Some(next) = link.target_of(&name) {
+                    let longer_path = [&path[..], &[link]].concat();
+                    pending.push((&link.to, next, longer_path));
+                }
             }
         }
     }
@@ -145,14 +156,14 @@ fn find_return_path<'a>(
 fn loop_error(table: &TableName, path: &[&ReplicationLink]) -> Failure {
     let Some(last) = path.last() else { return self_replication_failure(table) };
     let name = |link: &&ReplicationLink| match &link.task {
-        Some((task, _)) => format!("task {task}"),
+        Some(task) => format!("task {}", task.name),
         None => "native replication".to_owned(),
     };
     let through = path.iter().map(name).collect::<Vec<_>>().join(", then ");
     let message = format!("changes of {table} would return from the target to the source through {through}");
     Failure::new(Code::ReplicationLoop, message).workaround(match &last.task {
-        Some((task, _)) => {
-            format!("Wait until that task is synced, then run `dmctl stop-task {}`.", shell_word(task))
+        Some(task) => {
+            format!("Wait until that task is synced, then run `dmctl stop-task {}`.", shell_word(&task.name))
         }
         None => "Choose another target, or stop the replication on the source first.".to_owned(),
     })
@@ -166,23 +177,27 @@ async fn links_into(
     running: &[RunningSubtask],
 ) -> Vec<ReplicationLink> {
     let mut others: Vec<_> = running.iter().filter_map(parse_syncing_subtask).collect();
-    if !others.iter().any(|(_, _, rules)| tables.iter().any(|table| rules.may_write_to(table))) {
+    if !others.iter().any(|other| tables.iter().any(|table| other.rules.may_write_to(table))) {
         return Vec::new();
     }
-    let targets = identify_servers(others.iter().map(|(_, subtask, _)| &subtask.target)).await;
-    let (mut links, mut reached) = (Vec::new(), vec![source.clone()]);
+
+    let targets = identify_servers(others.iter().map(|other| &other.subtask.target)).await;
+    let mut links = Vec::new();
+    let mut reached = vec![source.clone()];
     while let Some(to) = reached.pop() {
+        // Each subtask is taken only once, so the search ends even if the links form a cycle.
         let writers: Vec<_> = others
-            .extract_if(.., |(_, subtask, _)| targets.get(&address(&subtask.target)) == Some(&to))
+            .extract_if(.., |other| targets.get(&address(&other.subtask.target)) == Some(&to))
             .collect();
-        let sources = identify_servers(writers.iter().map(|(source, ..)| &source.from)).await;
-        for (source, subtask, rules) in writers {
+        let sources = identify_servers(writers.iter().map(|writer| &writer.source.from)).await;
+
+        for SyncingSubtask { source, subtask, rules } in writers {
             let Some(from) = sources.get(&address(&source.from)) else { continue };
             reached.push(from.clone());
             links.push(ReplicationLink {
                 from: from.clone(),
                 to: to.clone(),
-                task: Some((subtask.task, rules)),
+                task: Some(LinkTask { name: subtask.task, rules }),
             });
         }
     }
@@ -191,12 +206,12 @@ async fn links_into(
 
 /// Parses the configuration and the rules of a running subtask. Returns `None` if they are invalid or the
 /// subtask does not replicate the binlog.
-fn parse_syncing_subtask(running: &RunningSubtask) -> Option<(SourceConfig, SubtaskConfig, Rules)> {
+fn parse_syncing_subtask(running: &RunningSubtask) -> Option<SyncingSubtask> {
     let source = SourceConfig::parse(&running.source_config).ok()?;
     let subtask =
         TaskConfig::parse(&running.task_config).ok()?.subtask(&running.source_id)?.with_source(&source);
     let rules = Rules::new(&subtask).ok()?;
-    subtask.task_mode.syncs().then_some((source, subtask, rules))
+    subtask.task_mode.syncs().then_some(SyncingSubtask { source, subtask, rules })
 }
 
 fn address(server: &Endpoint) -> String {

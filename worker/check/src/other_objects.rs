@@ -17,7 +17,7 @@ use dm_worker_db::{
 use dm_worker_objects::preview_objects;
 use mysql_async::Conn;
 
-use super::CheckItems;
+use crate::items::CheckItems;
 pub use dm_worker_objects::ITEM;
 
 const KINDS: [(&str, StoredObjectKind, ObjectGroup); 4] = [
@@ -27,27 +27,37 @@ const KINDS: [(&str, StoredObjectKind, ObjectGroup); 4] = [
     ("events", StoredObjectKind::Event, ObjectGroup::Events),
 ];
 
+/// What the source's account can see.
+pub struct VisibleCatalog<'a> {
+    pub grants: &'a Grants,
+    pub schemas: &'a [String],
+    pub migrated: &'a MigratedTables,
+}
+
 /// Warns about the views, triggers, stored routines and events in the migrated databases that `objects` does not
-/// select, and about obstacles to those that it selects. `schemas` are the databases that the account can see.
+/// select, and about obstacles to those that it selects.
 pub async fn check_unmigrated_objects(
     subtask: &SubtaskConfig,
     rules: &Rules,
-    grants: &Grants,
-    schemas: &[String],
-    migrated: &MigratedTables,
-    (source, target): (&mut Conn, Option<&mut Conn>),
+    visible: VisibleCatalog<'_>,
+    source: &mut Conn,
+    target: Option<&mut Conn>,
     items: &mut CheckItems,
 ) {
+    let VisibleCatalog { grants, schemas, migrated } = visible;
     let mut wanted = migrated.source_schemas();
     wanted.extend(
         schemas.iter().map(String::as_str).filter(|name| rules.migrates(&TableName::schema_only(*name))),
     );
-    let (mut lists, mut findings): (Vec<String>, Vec<Failure>) = Default::default();
+
     let obstacles = match target {
         Some(target) => preview_objects(source, target, subtask).await,
         None => Vec::new(),
     };
+
     let selects = |group| subtask.objects.contains(&group);
+    let mut lists = Vec::new();
+    let mut findings: Vec<Failure> = Vec::new();
     for (label, kind, group) in KINDS {
         if selects(group) {
             continue;
@@ -63,6 +73,7 @@ pub async fn check_unmigrated_objects(
                 continue;
             }
         };
+
         let mut names: Vec<String> = rows
             .iter()
             .filter(|(schema, _, table)| match table.as_str() {
@@ -76,14 +87,16 @@ pub async fn check_unmigrated_objects(
             lists.push(format!("{label} {}", format_name_list(&names)));
         }
     }
+
+    let sees_all_unselected = |database: &TableName| {
+        (selects(ObjectGroup::Triggers) || grants.sees_triggers(database))
+            && (selects(ObjectGroup::Events) || grants.sees_events(&database.schema))
+            && (selects(ObjectGroup::Routines) || grants.sees_routines(&database.schema))
+    };
     let hidden: Vec<TableName> = wanted
         .into_iter()
         .map(TableName::schema_only)
-        .filter(|db| {
-            !((selects(ObjectGroup::Triggers) || grants.sees_triggers(db))
-                && (selects(ObjectGroup::Events) || grants.sees_events(&db.schema))
-                && (selects(ObjectGroup::Routines) || grants.sees_routines(&db.schema)))
-        })
+        .filter(|database| !sees_all_unselected(database))
         .collect();
     let what = "all triggers, events and stored routines, which are not migrated,";
     findings.extend(visibility_finding(
@@ -93,6 +106,7 @@ pub async fn check_unmigrated_objects(
         &["TRIGGER", "EVENT", "EXECUTE"],
         &hidden,
     ));
+
     if !lists.is_empty() {
         let problem = Problem::warning(
             ITEM,
@@ -106,6 +120,7 @@ pub async fn check_unmigrated_objects(
     } else if findings.is_empty() && obstacles.is_empty() {
         items.pass(ITEM);
     }
+
     for obstacle in obstacles {
         items.add_warning(ITEM, obstacle);
     }

@@ -15,16 +15,14 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::CheckItems;
+use crate::{context::Route, items::CheckItems};
 
 const ITEM: &str = "target_profile";
 
 /// Probes the capabilities of the target, and reports them as an item. Returns `None` if the probe fails.
 pub async fn check_target_profile(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<Profile> {
-    match probe(&target_address(subtask), &subtask.meta_schema, &subtask.task)
-        .await
-        .map_err(|e| classify_target_error(&e))
-    {
+    let probed = probe(&target_address(subtask), &subtask.meta_schema, &subtask.task).await;
+    match probed.map_err(|e| classify_target_error(&e)) {
         Ok(profile) => {
             items.pass_with_message(ITEM, profile.to_string());
             return Some(profile);
@@ -43,12 +41,19 @@ pub async fn check_target_profile(subtask: &SubtaskConfig, items: &mut CheckItem
 
 /// Reports a failure if a case-insensitive target would merge two tables whose target names differ only in
 /// letter case.
-pub fn check_name_case(profile: &Profile, pairs: &[(TableName, TableName)], items: &mut CheckItems) {
+pub fn check_name_case(profile: &Profile, routes: &[Route], items: &mut CheckItems) {
+    if !profile.folds_names {
+        return;
+    }
+
     let mut seen = BTreeMap::new();
-    for (name, to) in pairs.iter().filter(|_| profile.folds_names) {
-        if let Some((other, _)) =
-            seen.insert(to.quoted().to_lowercase(), (name, to)).filter(|(_, same)| *same != to)
+    for route in routes {
+        // Shards that are routed to exactly the same name are merged on purpose.
+        if let Some(previous) = seen.insert(route.target.quoted().to_lowercase(), route)
+            && previous.target != route.target
         {
+            let other = &previous.source;
+            let name = &route.source;
             let message = format!(
                 "tables {other} and {name} would become one table, because table names on the target are \
                  case-insensitive"
@@ -66,20 +71,22 @@ pub fn check_name_case(profile: &Profile, pairs: &[(TableName, TableName)], item
 /// does not enforce foreign keys. The child rows on the target would stay unchanged.
 pub async fn check_cascade_support(
     profile: &Profile,
-    pairs: &[(TableName, TableName)],
+    routes: &[Route],
     source: &mut Conn,
 ) -> Result<(), Failure> {
     if !profile.lacks.contains(&Feature::ForeignKeys) || ServerInfo::of_source(source).await?.logs_cascades()
     {
         return Ok(());
     }
+
     let keys = catalog::list_foreign_keys(source).await;
     let keys =
         keys.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys of the source"))?;
-    let migrated = |child: &TableName| pairs.iter().any(|(name, _)| name == child);
+    let migrated = |child: &TableName| routes.iter().any(|route| route.source == *child);
     let Some((child, ..)) = keys.iter().find(|(child, _, cascades)| *cascades && migrated(child)) else {
         return Ok(());
     };
+
     let message = format!(
         "table {child} has a cascading foreign key, but the source does not log cascaded changes and the \
          target does not perform them"
@@ -89,16 +96,20 @@ pub async fn check_cascade_support(
     Err(Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy))
 }
 
-/// Describes the features of a table definition that the target lacks. Returns first the features that the
-/// target rejects, then the features that it ignores or supports only in part.
-pub fn unsupported_features(
-    profile: &Profile,
-    model: &TableModel,
-    create: &str,
-) -> (Vec<String>, Vec<String>) {
+/// Descriptions of the features of a table that the target lacks.
+pub struct UnsupportedFeatures {
+    pub rejected: Vec<String>,
+    /// The features that the target ignores or supports only in part.
+    pub ignored: Vec<String>,
+}
+
+/// Describes the features of a table definition that the target lacks.
+pub fn unsupported_features(profile: &Profile, model: &TableModel, create: &str) -> UnsupportedFeatures {
     let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
     let has_keyword = |word: &str| tokens.iter().any(|token| token.is_word(word));
-    let (mut rejected, mut ignored) = (Vec::new(), Vec::new());
+
+    let mut rejected = Vec::new();
+    let mut ignored = Vec::new();
     for feature in &profile.lacks {
         let (used, label) = match feature {
             Feature::FulltextKeys => (has_keyword("FULLTEXT"), "FULLTEXT indexes"),
@@ -119,6 +130,7 @@ pub fn unsupported_features(
             ),
             Feature::AlterAlgorithms | Feature::ListedParents => continue,
         };
+
         match feature {
             _ if !used => {}
             Feature::ExpressionKeys => {
@@ -130,6 +142,7 @@ pub fn unsupported_features(
             _ => ignored.push(format!("the target ignores {label}: {}", model.name)),
         }
     }
+
     for column in model.columns.iter().filter(|c| !profile.converts_text && c.ty.kind.is_text()) {
         let Some(charset) = column.charset.as_deref().filter(|charset| *charset != "ascii") else { continue };
         let problem = match (Transcoder::for_charset(charset), column.ty.kind) {
@@ -143,5 +156,5 @@ pub fn unsupported_features(
         };
         ignored.push(format!("{charset} {problem} stops the task: column {} of {}", column.name, model.name));
     }
-    (rejected, ignored)
+    UnsupportedFeatures { rejected, ignored }
 }

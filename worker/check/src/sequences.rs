@@ -7,22 +7,19 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{CheckItems, Servers};
+use crate::{context::CheckContext, items::CheckItems};
 
 const ITEM: &str = "sequences";
 
 /// Fails the item if the target is not MariaDB and the task migrates sequences, or tables whose defaults use
 /// sequences.
-pub async fn check_sequences(
-    rules: &Rules,
-    source: &mut Conn,
-    (target, servers): (&mut Conn, Servers<'_>),
-    items: &mut CheckItems,
-) {
+pub async fn check_sequences(context: &mut CheckContext<'_>, rules: &Rules, items: &mut CheckItems) {
+    let servers = context.servers;
     if servers.target.is_mariadb() || !servers.source.is_mariadb() {
         return items.pass(ITEM);
     }
-    match find_unsupported_sequences(rules, source, target).await {
+
+    match find_unsupported_sequences(rules, context.source, context.target).await {
         Ok((sequences, tables)) if sequences.is_empty() && tables.is_empty() => items.pass(ITEM),
         Ok((sequences, tables)) => {
             let mut problems = Vec::new();
@@ -32,6 +29,7 @@ pub async fn check_sequences(
             if !tables.is_empty() {
                 problems.push(format!("columns of {} take their values from sequences", tables.join(", ")));
             }
+
             let failure = Failure::new(
                 Code::CheckFailed,
                 format!("sequences can be migrated only to a MariaDB target: {}", problems.join("; ")),
@@ -66,6 +64,7 @@ async fn find_unsupported_sequences(
             sequences.push(name.to_string());
         }
     }
+
     let target_tables = catalog::list_all_tables(target).await.map_err(target_failure)?;
     let mut tables = Vec::new();
     for name in catalog::list_tables_using_sequences(source).await.map_err(source_failure)? {

@@ -6,7 +6,7 @@ use dm_proto::{
 };
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 
-use crate::{CheckItems, ignored::apply_ignored_items, source, target};
+use crate::{ignored::apply_ignored_items, items::CheckItems, source, target};
 
 /// Returns a finding for each setting with which the task would not have been allowed to start.
 pub fn check_server_settings(

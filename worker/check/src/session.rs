@@ -14,7 +14,7 @@ use dm_worker_db::{
     server::ServerInfo,
 };
 
-use super::CheckItems;
+use crate::items::CheckItems;
 
 const ITEM: &str = "target_session";
 /// The variables that generated columns depend on and that no session can set for itself alone, see [`dm_dial::open`].
@@ -25,7 +25,11 @@ const EXPRESSION_VARIABLES: [&str; 3] = ["default_week_format", "div_precision_i
 pub async fn check_target_session(subtask: &SubtaskConfig, items: &mut CheckItems) {
     match try_session_settings(subtask, items).await {
         Ok(rejected) if rejected.is_empty() => items.pass(ITEM),
-        Ok(rejected) => rejected.iter().for_each(|failure| items.fail(ITEM, failure)),
+        Ok(rejected) => {
+            for failure in &rejected {
+                items.fail(ITEM, failure);
+            }
+        }
         Err(failure) => items.fail(ITEM, &failure),
     }
 }
@@ -34,7 +38,6 @@ pub async fn check_target_session(subtask: &SubtaskConfig, items: &mut CheckItem
 /// Also warns about global variables that can change results.
 async fn try_session_settings(
     subtask: &SubtaskConfig,
-
     items: &mut CheckItems,
 ) -> Result<Vec<Failure>, Failure> {
     let failed = |error, action: &str| from_mysql(&error, Scope::Downstream, format!("cannot {action}"));
@@ -42,6 +45,7 @@ async fn try_session_settings(
     let session = connection::open_session(&subtask.target).await;
     let dm_dial::Session { mut conn, unpinned, .. } =
         session.map_err(|e| failed(e, "connect to the target"))?;
+
     if !unpinned.is_empty() {
         let target = ServerInfo::of_target(&mut conn).await?;
         for variable in &unpinned {
@@ -63,6 +67,7 @@ async fn try_session_settings(
             Err(error) => return Err(failed(error, &format!("execute `{statement}` on the target"))),
         }
     }
+
     // The settings end with the connection, however it closes.
     let _ = conn.disconnect().await;
     Ok(rejected)
@@ -80,6 +85,7 @@ fn warn_of_difference(variable: &str, on_source: &str, target: &ServerInfo, item
     if on_source.is_empty() || on_target.is_empty() || on_source == on_target {
         return;
     }
+
     let literal =
         if on_source.parse::<u32>().is_ok() { on_source.to_owned() } else { quote_string(on_source) };
     items.warn(
@@ -104,6 +110,7 @@ fn warn_of_unpinned_variable(unpinned: &UnpinnedVariable, target: &ServerInfo, i
         remedy = target.grants.grant_globally(&["SESSION_VARIABLES_ADMIN"]);
         advice += &format!(", or run `{remedy};`");
     }
+
     let message = format!(
         "the target has {variable}={value}, which can reject or change a table definition, and the account may not set \
          the variable for its sessions: {error}"

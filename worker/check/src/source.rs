@@ -11,17 +11,21 @@ use dm_worker_db::{
     server::ServerInfo,
     source::{self, check_replication_login},
 };
-use mysql_async::Conn;
 
-use super::{CheckItems, base_privileges::check_source_privileges, dump_lock, items::SOURCE_CONNECTION};
+use crate::{
+    base_privileges::check_source_privileges,
+    context::ConnectedServer,
+    dump_lock,
+    items::{CheckItems, SOURCE_CONNECTION},
+};
 
-/// Checks the version, the binlog settings and the privileges of the source. Returns the connection and the
-/// source's identity for further checks, or `None` if they are unavailable.
+/// Checks the version, the binlog settings and the privileges of the source. Returns the connection for further
+/// checks, or `None` if the source is unreachable.
 pub async fn check_source(
     source: &SourceConfig,
     subtask: Option<&SubtaskConfig>,
     items: &mut CheckItems,
-) -> Option<(Conn, ServerInfo)> {
+) -> Option<ConnectedServer> {
     let mut conn = match source::connect(source).await {
         Ok(conn) => conn,
         Err(failure) => {
@@ -30,6 +34,7 @@ pub async fn check_source(
         }
     };
     items.pass(SOURCE_CONNECTION);
+
     let identity = match ServerInfo::of_source(&mut conn).await {
         Ok(identity) => identity,
         Err(failure) => {
@@ -37,6 +42,7 @@ pub async fn check_source(
             return None;
         }
     };
+
     items.set_source_facts(server_facts(&identity));
     check_version_and_server_id(&identity, items);
     if subtask.is_none() {
@@ -44,25 +50,31 @@ pub async fn check_source(
         let flavor = if identity.flavor == Flavor::MariaDb { "mariadb" } else { "mysql" };
         items.pass_with_message("flavor", flavor.to_owned());
     }
-    let syncs = subtask.map_or(source.require_binlog || source.relay.enable, |s| {
-        !matches!(s.task_mode, TaskMode::Full | TaskMode::Load)
-    });
+
+    let syncs = match subtask {
+        Some(subtask) => !matches!(subtask.task_mode, TaskMode::Full | TaskMode::Load),
+        None => source.require_binlog || source.relay.enable,
+    };
     if syncs {
         check_binlog_settings(&identity, subtask, items);
         check_gtid_mode(source, &identity, items);
-        if let Some(finding) = subtask.and(roles::stale_source_finding(&identity)) {
+        if subtask.is_some()
+            && let Some(finding) = roles::stale_source_finding(&identity)
+        {
             items.warn_about(roles::SOURCE_ITEM, &finding);
         }
+
+        // Without this check, a rejected login would only show after the load.
+        if let Err(failure) = check_replication_login(source, &identity).await {
+            items.fail("replication_privilege", &failure);
+        }
     }
-    // Without this check, a rejected login would only show after the load.
-    if syncs && let Err(failure) = check_replication_login(source, &identity).await {
-        items.fail("replication_privilege", &failure);
-    }
+
     check_source_privileges(subtask, &identity, syncs, items);
     if let Some(subtask) = subtask {
         dump_lock::check_dump_lock(&identity, subtask, items);
     }
-    Some((conn, identity))
+    Some(ConnectedServer { conn, info: identity })
 }
 
 /// The variables that a script of `dmctl migrate` may change. `--finish` advises restoring them.
@@ -112,6 +124,7 @@ pub fn check_version_and_server_id(identity: &ServerInfo, items: &mut CheckItems
     } else {
         items.pass("version");
     }
+
     items.require("server_id", identity.server_id != 0, || {
         source_check_failure("server_id of the source is 0".to_owned(), "Set server_id to a unique number.")
     });
@@ -131,6 +144,7 @@ pub fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConf
     if !on {
         return;
     }
+
     // MariaDB 12.3 added this variable. If it is absent or empty, the binlog is in ordinary files.
     let storage_engine = identity.variable("binlog_storage_engine");
     if !storage_engine.is_empty() {
@@ -143,6 +157,7 @@ pub fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConf
         items.fail("binlog_enable", &source_check_failure(message, remedy));
         return;
     }
+
     let format = identity.variable("binlog_format");
     let in_rows = logs_rows(identity);
     let message = format!("binlog_format is {format}, and should be ROW");
@@ -155,6 +170,7 @@ pub fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConf
         items.require("binlog_format", in_rows, || source_check_failure(message, remedy));
     }
     items.set_last_script(Scope::Upstream, identity.setting_statement("binlog_format", "ROW"));
+
     check_row_image(identity, subtask, items);
     items.set_last_script(Scope::Upstream, identity.setting_statement("binlog_row_image", "FULL"));
 }
@@ -172,6 +188,7 @@ fn check_row_image(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items
     let image = identity.variable(ITEM);
     let is = |name: &str| image.eq_ignore_ascii_case(name);
     let partial = is("MINIMAL") || is("NOBLOB");
+
     if is("FULL") {
         items.pass(ITEM);
     } else if partial && subtask.is_none_or(|s| s.routes.is_empty()) {
@@ -206,6 +223,7 @@ pub fn check_gtid_mode(source: &SourceConfig, identity: &ServerInfo, items: &mut
     if !source.enable_gtid || identity.enforces_gtids() {
         return items.pass(ITEM);
     }
+
     if identity.flavor == Flavor::MariaDb {
         return items.pass_with_message(
             ITEM,
@@ -214,6 +232,7 @@ pub fn check_gtid_mode(source: &SourceConfig, identity: &ServerInfo, items: &mut
                 .to_owned(),
         );
     }
+
     let mode = identity.variable(ITEM);
     let message = format!("enable-gtid is set, but gtid_mode of the source is {mode}");
     items.fail(ITEM, &Failure::new(Code::CheckGtidMode, message));

@@ -28,10 +28,11 @@ pub async fn check_source_history(
     let applied = read_applied_state(target, subtask).await;
     let applied =
         applied.map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint"))?;
-    let is_other = |applied: &AppliedState| {
-        !applied.source_identity.is_empty() && applied.source_identity != source.unique_id()
-    };
-    let Some(applied) = applied.filter(is_other) else { return Ok(Problem::passed(ITEM, "")) };
+    let Some(applied) = applied else { return Ok(Problem::passed(ITEM, "")) };
+    if applied.source_identity.is_empty() || applied.source_identity == source.unique_id() {
+        return Ok(Problem::passed(ITEM, ""));
+    }
+
     let stored = read_source_fingerprint(target, subtask).await;
     let stored =
         stored.map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint"))?;
@@ -44,6 +45,7 @@ pub async fn check_source_history(
 
     let gtids = SourceGtids::read(config, source).await?;
     let Some(reason) = find_obstacle(&applied, source, &gtids) else { return Ok(Problem::passed(ITEM, "")) };
+
     let message = format!(
         "the task cannot move from server {} to {}: {reason}",
         applied.source_identity,
@@ -52,12 +54,14 @@ pub async fn check_source_history(
     Err(Failure::new(Code::SourceIdentityChanged, message))
 }
 
+/// Returns why the task cannot continue from `applied` on this source, or `None` if it can.
 fn find_obstacle(applied: &AppliedState, source: &ServerInfo, gtids: &SourceGtids) -> Option<&'static str> {
     let is_related = match (&applied.executed, gtids) {
         (ExecutedSet::Position(_), _) => {
             return Some("it replicates by binlog position, and only GTIDs are the same on both");
         }
         (ExecutedSet::MySql(own), SourceGtids::MySql { executed, .. }) => {
+            // The histories are related if they have a transaction in common.
             let mut missing: GtidSet = own.clone();
             missing.subtract(executed);
             missing != *own
@@ -69,5 +73,10 @@ fn find_obstacle(applied: &AppliedState, source: &ServerInfo, gtids: &SourceGtid
         }
         _ => false,
     };
-    (!is_related).then_some("that server does not have the transactions that the task has applied")
+
+    if is_related {
+        None
+    } else {
+        Some("that server does not have the transactions that the task has applied")
+    }
 }

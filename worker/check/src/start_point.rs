@@ -1,6 +1,6 @@
 //! Pre-check of the position at which replication starts.
 use dm_proto::{
-    config::{SourceConfig, StartPosition, SubtaskConfig, TaskMode},
+    config::{SourceConfig, StartPosition, TaskMode},
     worker::CheckRequest,
 };
 use dm_worker_db::{
@@ -10,7 +10,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::CheckItems;
+use crate::{context::CheckContext, items::CheckItems};
 
 const ITEM: &str = "meta_position";
 /// This item cannot be ignored, because every later start would fail on the same invalid start time.
@@ -19,47 +19,59 @@ pub const START_TIME_ITEM: &str = "start_time";
 /// Checks that the source still has its binlog from the task's start time or start position, and warns if a
 /// new incremental task has neither. The position is not checked if the task begins with a load or resumes
 /// from a checkpoint.
-pub async fn check_start_position(
-    request: &CheckRequest,
-    source: &SourceConfig,
-    subtask: &SubtaskConfig,
-    resumes: bool,
-    conn: &mut Conn,
-    items: &mut CheckItems,
-) {
-    let is_incremental = subtask.task_mode == TaskMode::Incremental;
-    let checked = match &subtask.start {
-        _ if !request.start_time.is_empty() => match ServerInfo::of_source(conn).await {
-            Ok(identity) if !identity.is_on("log_bin") => return,
-            Ok(identity) => match check_start_time_allowed(subtask.task_mode, &request.start_time) {
-                Ok(()) => resolve_start_time(source, &identity, &request.start_time).await.map(drop),
-                rejected => rejected,
-            },
-            Err(failure) => Err(failure),
-        },
-        Some(start) if is_incremental && !resumes && start.ensure_specified(&subtask.source_id).is_err() => {
-            start.ensure_specified(&subtask.source_id).map_err(Failure::from)
-        }
-        Some(start) if is_incremental && !resumes => match ServerInfo::of_source(conn).await {
-            // A separate item reports a disabled binlog.
-            Ok(identity) if !identity.is_on("log_bin") => return,
-            Ok(identity) => check_binlog_available(source, &identity, start).await,
-            Err(failure) => Err(failure),
-        },
-        None if is_incremental && !resumes => {
-            return items.warn(
-                ITEM,
-                "the task has no `meta`, so it starts at the current end of the source's binlog",
-                "If the data on the target is older than that, specify `meta` or `--start-time`. \
-                 Otherwise the changes in between will be missing.",
-            );
-        }
-        _ => return,
+pub async fn check_start_position(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+    if !context.request.start_time.is_empty() {
+        check_start_time(context, items).await;
+    } else if context.subtask.task_mode == TaskMode::Incremental && !context.resumes {
+        check_configured_position(context, items).await;
+    }
+}
+
+/// Checks the time that `--start-time` gives.
+async fn check_start_time(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+    let start_time = &context.request.start_time;
+    let source = match ServerInfo::of_source(context.source).await {
+        Ok(source) => source,
+        Err(failure) => return items.fail(START_TIME_ITEM, &failure),
     };
-    let item = if request.start_time.is_empty() { ITEM } else { START_TIME_ITEM };
+    // A separate item reports a disabled binlog.
+    if !source.is_on("log_bin") {
+        return;
+    }
+
+    if let Err(failure) = check_start_time_allowed(context.subtask.task_mode, start_time) {
+        return items.fail(START_TIME_ITEM, &failure);
+    }
+    match resolve_start_time(context.source_config, &source, start_time).await {
+        Ok(_) => items.pass(START_TIME_ITEM),
+        Err(failure) => items.fail(START_TIME_ITEM, &failure),
+    }
+}
+
+/// Checks the position that `meta` in the task file gives.
+async fn check_configured_position(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+    let subtask = context.subtask;
+    let Some(start) = &subtask.start else {
+        return items.warn(
+            ITEM,
+            "the task has no `meta`, so it starts at the current end of the source's binlog",
+            "If the data on the target is older than that, specify `meta` or `--start-time`. \
+                 Otherwise the changes in between will be missing.",
+        );
+    };
+    if let Err(error) = start.ensure_specified(&subtask.source_id) {
+        return items.fail(ITEM, &Failure::from(error));
+    }
+
+    let checked = match ServerInfo::of_source(context.source).await {
+        // A separate item reports a disabled binlog.
+        Ok(source) if !source.is_on("log_bin") => return,
+        Ok(source) => check_binlog_available(context.source_config, &source, start).await,
+        Err(failure) => Err(failure),
+    };
     match checked {
-        Ok(()) => items.pass(item),
-        Err(failure) => items.fail(item, &failure),
+        Ok(()) => items.pass(ITEM),
+        Err(failure) => items.fail(ITEM, &failure),
     }
 }
 
@@ -74,6 +86,7 @@ pub async fn check_relay_start_position(source: &SourceConfig, conn: &mut Conn, 
     if !relay.enable || anywhere {
         return;
     }
+
     let checked = match ServerInfo::of_source(conn).await {
         Ok(identity) => check_binlog_available(source, &identity, &start).await,
         Err(failure) => Err(failure),

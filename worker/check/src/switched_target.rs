@@ -22,26 +22,29 @@ pub async fn ensure_not_switched(
     subtask: &SubtaskConfig,
     migrated: &MigratedTables,
     filled: &BTreeSet<TableName>,
-    (source, target): (&mut Conn, &mut Conn),
+    source: &mut Conn,
+    target: &mut Conn,
 ) -> Result<(), Failure> {
     let sealing_task = find_seal(subtask, filled, target).await;
     let sealing_task = sealing_task
         .map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the checkpoints on the target"))?;
+
     let barred = catalog::list_barrier_triggers(source, migrated.source_schemas()).await;
     let barred = barred.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's triggers"))?;
     let barred: BTreeSet<TableName> = barred.into_iter().map(|trigger| trigger.table).collect();
+
+    let has_barred_table =
+        migrated.tables.iter().any(|table| barred.contains(&table.source) && filled.contains(&table.target));
+
     let address = format!("{}:{}", subtask.target.host, subtask.target.port);
     let evidence = match sealing_task {
         Some(task) => format!("the cutover of task {task} has moved the application to {address}"),
-        None if migrated
-            .tables
-            .iter()
-            .any(|table| barred.contains(&table.source) && filled.contains(&table.target)) =>
-        {
+        None if has_barred_table => {
             format!("a cutover has closed the source's tables, and {address} has rows in them")
         }
         None => return Ok(()),
     };
+
     let message =
         format!("{evidence}, so a new copy would overwrite the application's data with outdated rows");
     Err(Failure::new(Code::TaskSwitched, message).workaround(format!(

@@ -9,7 +9,7 @@ use dm_schema::{AllowReason, NEVER_EVENTS, TableName, UnusedEntry};
 use dm_worker_core::rules::Rules;
 use dm_worker_db::failure::Failure;
 
-use super::CheckItems;
+use crate::items::CheckItems;
 
 const TABLE_MAP_ITEM: &str = "table_map";
 const RULES_ITEM: &str = "rules";
@@ -25,49 +25,17 @@ pub fn check_table_map(
     views: &[TableName],
     items: &mut CheckItems,
 ) {
-    let (mut lines, mut replicated) = (Vec::new(), 0);
-    let mut warnings = unused_list_entries(subtask, rules, &[tables, views].concat(), items);
-    let (mut routes, mut filters) = (BTreeSet::new(), BTreeSet::new());
-    let mut targets: BTreeMap<TableName, BTreeSet<TableName>> = BTreeMap::new();
-    let mut names: BTreeMap<(String, String), BTreeSet<TableName>> = BTreeMap::new();
+    let mut map = TableMap {
+        warnings: unused_list_entries(subtask, rules, &[tables, views].concat(), items),
+        ..TableMap::default()
+    };
+
+    let mut lines = Vec::new();
     for name in tables {
         let reason = rules.allow.reason(&name.schema, &name.table);
         let line = if reason.allows() {
-            replicated += 1;
-            names
-                .entry((name.schema.to_lowercase(), name.table.to_lowercase()))
-                .or_default()
-                .insert(name.clone());
-            // A separate item reports ambiguous routes.
-            let Ok(target) = rules.router.route_name(name) else { continue };
-            let route = rules.router.matching_rule_index(&name.schema, &name.table).ok().flatten();
-            let route_label = match route.and_then(|index| subtask.routes.get(index)) {
-                Some(route) => format!("route `{}`", route.name),
-                None => "no route".to_owned(),
-            };
-            routes.extend(route);
-            let extracted = rules.extracted_columns(name).unwrap_or_default();
-            for column in extracted.iter().filter(|e| e.unmatched) {
-                let line = format!(
-                    "{route_label}: the pattern for column {} does not match the name of {name}, so the column \
-                     will be empty",
-                    column.column
-                );
-                warnings.push(RuleWarning { rule: String::new(), line });
-            }
-            let added_columns =
-                extracted.iter().map(|e| format!(", {} = '{}'", e.column, e.value)).collect::<String>();
-            let mut table_filters: Vec<&str> =
-                rules.events.matching_rule_names(&name.schema, &name.table).collect();
-            filters.extend(table_filters.iter().map(ToString::to_string));
-            table_filters.extend(rules.expressions.filter_names(name));
-            let filtered = match table_filters.as_slice() {
-                [] => String::new(),
-                names => format!(", filters `{}`", names.join("`, `")),
-            };
-            let folded = target.folded();
-            targets.entry(folded).or_default().insert(target.clone());
-            format!("{name} -> {target} ({route_label}{added_columns}{filtered})")
+            let Some(line) = map.add_replicated_table(subtask, rules, name) else { continue };
+            line
         } else {
             format!("{name} skipped ({})", describe_skip_reason(subtask, reason))
         };
@@ -75,13 +43,75 @@ pub fn check_table_map(
             lines.push(line);
         }
     }
-    let schemas: BTreeSet<&str> = tables.iter().map(|t| t.schema.as_str()).collect();
-    for schema in schemas.iter().filter(|s| rules.allow.allows_schema(s)) {
-        filters.extend(rules.events.matching_rule_names(schema, "").map(str::to_owned));
+
+    // A filter also counts as used if it matches only a database.
+    let schemas: BTreeSet<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
+    for schema in schemas.iter().filter(|schema| rules.allow.allows_schema(schema)) {
+        map.used_filters.extend(rules.events.matching_rule_names(schema, "").map(str::to_owned));
     }
-    items.pass_with_message(TABLE_MAP_ITEM, format_table_map(subtask, tables.len(), replicated, &lines));
-    report_unused_rules(subtask, &routes, &filters, warnings, items);
-    check_case_collisions(subtask, &names, &targets, items);
+
+    items.pass_with_message(TABLE_MAP_ITEM, format_table_map(subtask, tables.len(), map.replicated, &lines));
+    report_unused_rules(subtask, &map.used_routes, &map.used_filters, map.warnings, items);
+    check_case_collisions(subtask, &map.source_names, &map.target_names, items);
+}
+
+/// What the replicated tables of one source show about the task's rules.
+#[derive(Default)]
+struct TableMap {
+    replicated: usize,
+    /// Indexes into the task's routes.
+    used_routes: BTreeSet<usize>,
+    used_filters: BTreeSet<String>,
+    warnings: Vec<RuleWarning>,
+    /// The tables on each server, grouped by their lower-case names.
+    source_names: BTreeMap<(String, String), BTreeSet<TableName>>,
+    target_names: BTreeMap<TableName, BTreeSet<TableName>>,
+}
+
+impl TableMap {
+    /// Records a table that the block-allow-list allows, and returns its line. Returns `None` if the table's route is
+    /// ambiguous, which a separate item reports.
+    fn add_replicated_table(
+        &mut self,
+        subtask: &SubtaskConfig,
+        rules: &Rules,
+        name: &TableName,
+    ) -> Option<String> {
+        self.replicated += 1;
+        let lower_case = (name.schema.to_lowercase(), name.table.to_lowercase());
+        self.source_names.entry(lower_case).or_default().insert(name.clone());
+
+        let target = rules.router.route_name(name).ok()?;
+        let route = rules.router.matching_rule_index(&name.schema, &name.table).ok().flatten();
+        let route_label = match route.and_then(|index| subtask.routes.get(index)) {
+            Some(route) => format!("route `{}`", route.name),
+            None => "no route".to_owned(),
+        };
+        self.used_routes.extend(route);
+
+        let extracted = rules.extracted_columns(name).unwrap_or_default();
+        for column in extracted.iter().filter(|column| column.unmatched) {
+            let line = format!(
+                "{route_label}: the pattern for column {} does not match the name of {name}, so the column \
+                 will be empty",
+                column.column
+            );
+            self.warnings.push(RuleWarning { rule: String::new(), line });
+        }
+        let added_columns =
+            extracted.iter().map(|e| format!(", {} = '{}'", e.column, e.value)).collect::<String>();
+
+        let mut filters: Vec<&str> = rules.events.matching_rule_names(&name.schema, &name.table).collect();
+        self.used_filters.extend(filters.iter().map(ToString::to_string));
+        filters.extend(rules.expressions.filter_names(name));
+        let filtered = match filters.as_slice() {
+            [] => String::new(),
+            names => format!(", filters `{}`", names.join("`, `")),
+        };
+
+        self.target_names.entry(target.folded()).or_default().insert(target.clone());
+        Some(format!("{name} -> {target} ({route_label}{added_columns}{filtered})"))
+    }
 }
 
 /// Formats the table map of one source: a header with the table counts, followed by `lines`.
@@ -150,6 +180,7 @@ fn report_unused_rules(
             });
         }
     }
+
     for filter in &subtask.filters {
         let rule = format!("filter `{}`", filter.name);
         if filters.contains(&filter.name) {
@@ -163,17 +194,22 @@ fn report_unused_rules(
             warnings.push(RuleWarning { rule: line.clone(), line });
         }
     }
+
     // Limit only the warnings about tables. The master needs every warning about a rule, because other
     // sources may share the rule.
     let mut table_warnings = 0;
     warnings.retain(|warning| {
-        table_warnings += usize::from(warning.rule.is_empty());
-        !warning.rule.is_empty() || table_warnings <= MAX_LINES
+        if !warning.rule.is_empty() {
+            return true;
+        }
+        table_warnings += 1;
+        table_warnings <= MAX_LINES
     });
     let omitted = table_warnings.saturating_sub(MAX_LINES);
     if omitted > 0 {
         warnings.push(RuleWarning { rule: String::new(), line: format!("and {omitted} more") });
     }
+
     // Each warning is a separate item, so that a limit on the number of warnings counts them correctly.
     for RuleWarning { rule, line } in warnings {
         items.warn(
@@ -203,6 +239,7 @@ fn unused_list_entries(
         ("do-tables", pairs(&list.do_tables)),
         ("ignore-tables", pairs(&list.ignore_tables)),
     ];
+
     let found: Vec<UnusedEntry> = rules.allow.unused_entries(tables);
     let mut warnings = Vec::new();
     for (kind, texts) in entries {
@@ -245,6 +282,7 @@ fn check_case_collisions(
     if conflicts.is_empty() {
         return;
     }
+
     conflicts.dedup();
     conflicts.truncate(MAX_LINES);
     let failure = Failure::new(

@@ -1,6 +1,6 @@
 //! Runs the pre-checks that need the list of migrated tables.
 use dm_proto::{
-    config::{ObjectGroup, SubtaskConfig, TaskMode},
+    config::{ObjectGroup, TaskMode},
     error::{Code, Scope},
 };
 use dm_schema::TableName;
@@ -14,86 +14,117 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{
-    CatalogCache, CheckItems, Servers, binlog_db, clusters, collations, columns, expressions, sequences,
-    table_map,
+use crate::{
+    binlog_db, clusters, collations, columns,
+    context::{CheckContext, Route},
+    expressions,
+    items::CheckItems,
+    profile, sequences, table_map,
 };
+
+const ITEM: &str = "table_schema";
+const ENGINE_ITEM: &str = "target_table_engine";
 
 /// Checks the migrated tables: their rules, storage engines on the target, sequences, collations and columns.
 /// Warns if the task selects no table.
-///
-/// `resumes` is true if the task continues from a checkpoint.
-pub async fn check_tables(
-    subtask: &SubtaskConfig,
-    servers: Servers<'_>,
-    resumes: bool,
-    (source, cache): (&mut Conn, &mut CatalogCache),
-    target: &mut Conn,
-    items: &mut CheckItems,
-) {
-    let profile = servers.profile;
+pub async fn check_tables(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+    let CheckContext { subtask, servers, resumes, .. } = *context;
     let rules = match Rules::new(subtask) {
         Ok(rules) => rules,
-        Err(failure) => return items.fail("table_schema", &failure),
+        Err(failure) => return items.fail(ITEM, &failure),
     };
-    let tables = match cache.list_tables(source).await {
+    let tables = match context.cache.list_tables(context.source).await {
         Ok(rows) => rows,
-        Err(failure) => return items.fail("table_schema", &failure),
+        Err(failure) => return items.fail(ITEM, &failure),
     };
     if !resumes {
         rules.lookalikes.set(rules.find_lookalikes(&tables));
     } else if let Err(failure) = read_lookalikes(&rules, subtask, &tables).await {
-        return items.fail("table_schema", &failure);
+        return items.fail(ITEM, &failure);
     }
-    let mut views = Vec::new();
-    if subtask.objects.contains(&ObjectGroup::Views) {
-        match catalog::list_stored_objects(source, StoredObjectKind::View).await {
-            Ok(rows) => views.extend(rows.into_iter().map(|(schema, name, _)| TableName::new(schema, name))),
-            Err(error) => items.warn_about(
-                "table_schema",
-                &from_mysql(&error, Scope::Upstream, "cannot list the source's views"),
-            ),
-        }
-    }
+
+    let views = list_selected_views(context, items).await;
     table_map::check_table_map(subtask, &rules, &tables, &views, items);
-    let pairs: Result<Vec<(TableName, TableName)>, Failure> = tables
-        .iter()
-        .filter_map(|name| rules.target_of(name).transpose().map(|to| to.map(|to| (name.clone(), to))))
-        .collect();
-    let pairs = match pairs {
-        Ok(pairs) => pairs,
-        Err(failure) => return items.fail("table_schema", &failure),
+
+    let routes = match route_tables(&rules, &tables) {
+        Ok(routes) => routes,
+        Err(failure) => return items.fail(ITEM, &failure),
     };
-    if pairs.is_empty() && !servers.source.grants.lacks_select() {
+    if routes.is_empty() && !servers.source.grants.lacks_select() {
         items.warn(
-            "table_schema",
+            ITEM,
             "no table of the source passes the block-allow-list",
             "Check the patterns; tables that are created later are replicated if they match.",
         );
     }
-    if !matches!(subtask.task_mode, TaskMode::Full) {
-        let schemas = pairs.iter().map(|(name, _)| name.schema.as_str()).collect();
-        binlog_db::check_binlog_filters(source, schemas, items).await;
-        if let Err(failure) = super::profile::check_cascade_support(profile, &pairs, source).await {
-            items.fail("table_schema", &failure);
+
+    if subtask.task_mode != TaskMode::Full {
+        let schemas = routes.iter().map(|route| route.source.schema.as_str()).collect();
+        binlog_db::check_binlog_filters(context.source, schemas, items).await;
+        if let Err(failure) = profile::check_cascade_support(servers.profile, &routes, context.source).await {
+            items.fail(ITEM, &failure);
         }
     }
     warn_of_online_ddl_tables(&tables, &rules, items);
-    let target_schemas = pairs.iter().map(|(_, to)| to.schema.as_str()).collect();
-    let engines =
-        match catalog::list_non_innodb_tables(target, catalog::Databases::Only(&target_schemas)).await {
-            Ok(rows) => rows,
-            Err(error) => {
-                let failure = from_mysql(&error, Scope::Downstream, "cannot list the target's tables");
-                return items.fail("target_table_engine", &failure);
-            }
-        };
+    if let Err(failure) = check_target_engines(&routes, context.target, items).await {
+        return items.fail(ENGINE_ITEM, &failure);
+    }
+    sequences::check_sequences(context, &rules, items).await;
+
+    if !resumes {
+        clusters::check_galera_sequences(&rules, context.source, servers.target, items).await;
+        let source_tables: Vec<&TableName> = routes.iter().map(|route| &route.source).collect();
+        collations::check_collations(&source_tables, context.source, servers.profile, items).await;
+        profile::check_name_case(servers.profile, &routes, items);
+    }
+
+    expressions::check_expression_filters(subtask, resumes, &rules, &routes, context.source, items).await;
+    columns::check_columns(context, &rules, &routes, items).await;
+}
+
+/// Lists the source's views if the task migrates views. An error is only a warning.
+async fn list_selected_views(context: &mut CheckContext<'_>, items: &mut CheckItems) -> Vec<TableName> {
+    if !context.subtask.objects.contains(&ObjectGroup::Views) {
+        return Vec::new();
+    }
+
+    match catalog::list_stored_objects(context.source, StoredObjectKind::View).await {
+        Ok(rows) => rows.into_iter().map(|(schema, name, _)| TableName::new(schema, name)).collect(),
+        Err(error) => {
+            items.warn_about(ITEM, &from_mysql(&error, Scope::Upstream, "cannot list the source's views"));
+            Vec::new()
+        }
+    }
+}
+
+/// Returns the route of each migrated table.
+fn route_tables(rules: &Rules, tables: &[TableName]) -> Result<Vec<Route>, Failure> {
+    let mut routes = Vec::new();
+    for source in tables {
+        if let Some(target) = rules.target_of(source)? {
+            routes.push(Route { source: source.clone(), target });
+        }
+    }
+    Ok(routes)
+}
+
+/// Fails the item if an existing target table is not transactional. Returns an error if the tables cannot be listed.
+async fn check_target_engines(
+    routes: &[Route],
+    target: &mut Conn,
+    items: &mut CheckItems,
+) -> Result<(), Failure> {
+    let schemas = routes.iter().map(|route| route.target.schema.as_str()).collect();
+    let engines = catalog::list_non_innodb_tables(target, catalog::Databases::Only(&schemas))
+        .await
+        .map_err(|error| from_mysql(&error, Scope::Downstream, "cannot list the target's tables"))?;
+
     let non_transactional: Vec<String> = engines
         .into_iter()
-        .filter(|(name, _)| pairs.iter().any(|(_, to)| to == name))
+        .filter(|(name, _)| routes.iter().any(|route| route.target == *name))
         .map(|(name, engine)| format!("{} ({engine})", name.quoted()))
         .collect();
-    items.require("target_table_engine", non_transactional.is_empty(), || {
+    items.require(ENGINE_ITEM, non_transactional.is_empty(), || {
         Failure::new(
             Code::CheckFailed,
             format!("tables of the target are not transactional: {}", non_transactional.join(", ")),
@@ -101,15 +132,7 @@ pub async fn check_tables(
         .scope(Scope::Downstream)
         .workaround("Convert them with 'ALTER TABLE ... ENGINE=InnoDB;'.")
     });
-    sequences::check_sequences(&rules, source, (target, servers), items).await;
-    if !resumes {
-        clusters::check_galera_sequences(&rules, source, servers.target, items).await;
-        let source_tables: Vec<&TableName> = pairs.iter().map(|(name, _)| name).collect();
-        collations::check_collations(&source_tables, source, profile, items).await;
-        super::profile::check_name_case(profile, &pairs, items);
-    }
-    expressions::check_expression_filters(subtask, resumes, &rules, &pairs, source, items).await;
-    columns::check_columns(subtask, resumes, &rules, &pairs, (source, cache), (target, servers), items).await;
+    Ok(())
 }
 
 /// Warns about tables that are skipped because they are named like the temporary tables of gh-ost or
@@ -123,6 +146,7 @@ fn warn_of_online_ddl_tables(tables: &[TableName], rules: &Rules, items: &mut Ch
     if names.is_empty() {
         return items.pass("online_ddl");
     }
+
     items.warn(
         "online_ddl",
         format!(

@@ -9,15 +9,18 @@ use dm_worker_db::{
     failure::{Failure, from_mysql},
     server::{Role, ServerInfo},
 };
-use mysql_async::Conn;
 
-use super::{CheckItems, base_privileges::check_target_privileges, items::TARGET_CONNECTION};
+use crate::{
+    base_privileges::check_target_privileges,
+    context::ConnectedServer,
+    items::{CheckItems, TARGET_CONNECTION},
+};
 
 const READ_ONLY_ITEM: &str = "target_read_only";
 
 /// Checks the settings and the privileges on the target. Returns the connection and the target's description, or
 /// `None` if the target is unreachable.
-pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<(Conn, ServerInfo)> {
+pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<ConnectedServer> {
     let mut conn = match target_server::connect(subtask).await {
         Ok(conn) => conn,
         Err(failure) => {
@@ -26,12 +29,15 @@ pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Op
         }
     };
     items.pass(TARGET_CONNECTION);
+
     let reading = async {
         let innodb: Option<String> = conn
             .query_first("SELECT SUPPORT FROM information_schema.ENGINES WHERE ENGINE = 'InnoDB'")
             .await?;
-        Ok((ServerInfo::read(&mut conn).await?, matches!(innodb.as_deref(), Some("YES" | "DEFAULT"))))
+        let has_innodb = matches!(innodb.as_deref(), Some("YES" | "DEFAULT"));
+        Ok((ServerInfo::read(&mut conn).await?, has_innodb))
     };
+
     match reading.await {
         Ok((target, has_innodb)) => {
             items.require("target_engine", has_innodb, || {
@@ -40,7 +46,7 @@ pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Op
             });
             check_target_settings(&target, items);
             check_target_privileges(subtask, &target, items);
-            Some((conn, target))
+            Some(ConnectedServer { conn, info: target })
         }
         Err(error) => {
             items.fail(
@@ -66,6 +72,7 @@ pub fn check_target_settings(target: &ServerInfo, items: &mut CheckItems) {
         )
     });
     items.set_last_script(Scope::Downstream, target.setting_statement("binlog_format", "ROW"));
+
     if target.role() == Role::Secondary || (target.role().is_follower() && target.is_read_only()) {
         items.warn_about(roles::TARGET_ITEM, &roles::target_role_finding(target));
     }

@@ -18,9 +18,11 @@ use dm_worker_db::{
 use futures::future::BoxFuture;
 use mysql_async::Conn;
 
-use super::{
-    CheckItems, base_privileges::check_target_privileges, ignored::apply_ignored_items,
-    items::TARGET_CONNECTION, parse_subtasks,
+use crate::{
+    base_privileges::check_target_privileges,
+    ignored::apply_ignored_items,
+    items::{CheckItems, TARGET_CONNECTION},
+    task_file::parse_subtasks,
 };
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +39,7 @@ pub fn check_target_access(request: &CheckRequest) -> BoxFuture<'_, CheckRespons
 }
 
 async fn log_in_and_check(request: &CheckRequest, items: &mut CheckItems) -> Result<(), Failure> {
-    let (subtask, _) = parse_subtasks(&request.task_config, &request.source_id)?;
+    let subtask = parse_subtasks(&request.task_config, &request.source_id)?.own;
     let mut conn = target_server::connect(&subtask).await?;
 
     let timeout = QueryTimeout::new(Scope::Downstream, QUERY_TIMEOUT);

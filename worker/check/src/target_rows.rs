@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use dm_dial::Query as _;
 use dm_proto::{
-    config::{OnDuplicate, SubtaskConfig, TaskMode},
+    config::{OnDuplicate, TaskMode},
     error::Scope,
 };
 use dm_schema::TableName;
@@ -17,46 +17,48 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{CatalogCache, CheckItems, switched_target};
+use crate::{context::CheckContext, items::CheckItems, switched_target};
 
 pub const ITEM: &str = "target_rows";
 
-/// Warns about the target tables that have rows. `removes_meta` is true if the task starts over, which overwrites them.
-pub async fn check_target_rows(
-    subtask: &SubtaskConfig,
-    removes_meta: bool,
-    (source, target): (&mut Conn, &mut Conn),
-    cache: &CatalogCache,
-    items: &mut CheckItems,
-) {
+/// Warns about the target tables that have rows.
+pub async fn check_target_rows(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+    let subtask = context.subtask;
     if !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::LoadSync) {
         return;
     }
+
     // Invalid rules are reported by the check of the tables.
     let Ok(rules) = Rules::new(subtask) else { return };
-    let (migrated, existing) = match existing_tables(&rules, source, cache, target).await {
+    let (migrated, existing) = match existing_tables(context, &rules).await {
         Ok(found) => found,
         Err(failure) => return items.warn_about(ITEM, &failure),
     };
+
     // A table that cannot be read may be locked by the very application that must be protected.
-    let (filled, unreadable) = match tables_with_rows(&existing, target).await {
+    let (filled, unreadable) = match tables_with_rows(&existing, context.target).await {
         Ok(filled) if filled.is_empty() => return items.pass(ITEM),
         Ok(filled) => (filled, None),
         Err(error) => (existing, Some(query_failure(&error))),
     };
+
     if let Err(failure) =
-        switched_target::ensure_not_switched(subtask, &migrated, &filled, (source, target)).await
+        switched_target::ensure_not_switched(subtask, &migrated, &filled, context.source, context.target)
+            .await
     {
         items.fail(switched_target::ITEM, &failure);
         if !is_ignored(subtask, switched_target::ITEM) {
             return;
         }
     }
+
     if let Some(failure) = unreadable {
         return items.warn_about(ITEM, &failure);
     }
+
     let names = Vec::from_iter(filled.iter().map(TableName::quoted));
-    let advice = match (subtask.loader.on_duplicate, removes_meta) {
+    // A task that starts over overwrites the rows.
+    let advice = match (subtask.loader.on_duplicate, context.request.begins_anew) {
         (OnDuplicate::Ignore, _) => {
             "With `on-duplicate-logical: ignore`, the load keeps these rows and skips the source rows that have their \
              keys. Check that this is the right target."
@@ -74,17 +76,18 @@ pub async fn check_target_rows(
     items.warn(ITEM, format!("these target tables already have rows: {}", format_name_list(&names)), advice);
 }
 
+/// Returns the migrated tables, and those of their target tables that exist.
 async fn existing_tables(
+    context: &mut CheckContext<'_>,
     rules: &Rules,
-    source: &mut Conn,
-    cache: &CatalogCache,
-    target: &mut Conn,
 ) -> Result<(MigratedTables, BTreeSet<TableName>), Failure> {
-    let migrated = MigratedTables::select(cache.list_tables(source).await?, rules);
+    let migrated = MigratedTables::select(context.cache.list_tables(context.source).await?, rules);
     let tables: BTreeSet<&TableName> = migrated.tables.iter().map(|table| &table.target).collect();
     let tables = Vec::from_iter(tables);
-    let existing =
-        catalog::existing_tables(target, &tables, true).await.map_err(|error| query_failure(&error))?;
+
+    let existing = catalog::existing_tables(context.target, &tables, true)
+        .await
+        .map_err(|error| query_failure(&error))?;
     let existing = tables.into_iter().filter(|table| existing.contains(*table)).cloned().collect();
     Ok((migrated, existing))
 }

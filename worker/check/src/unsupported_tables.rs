@@ -3,7 +3,7 @@ use dm_schema::{TableModel, TableName};
 use dm_worker_core::translation::unsupported_table_reason;
 use dm_worker_db::problem::Problem;
 
-use crate::columns::{ITEM, format_entries};
+use crate::items::{TARGET_COLUMNS, format_entries};
 
 /// The tables that cannot be replicated, and the remedies for their kinds.
 #[derive(Default)]
@@ -29,6 +29,7 @@ impl UnsupportedTables {
         if self.entries.is_empty() {
             return None;
         }
+
         let mut advice = "Exclude these tables with block-allow-list.".to_owned();
         if self.has_versioned_table {
             advice += " To migrate the current rows of a system-versioned table instead, run ALTER TABLE ... DROP SYSTEM \
@@ -39,6 +40,7 @@ impl UnsupportedTables {
             advice += " The rows of a MERGE table are in its MyISAM tables. The application must write to those \
                        directly, because a write through an excluded MERGE table is not replicated.";
         }
-        Some(Problem::blocker(ITEM, format_entries(&self.entries), advice))
+
+        Some(Problem::blocker(TARGET_COLUMNS, format_entries(&self.entries), advice))
     }
 }

@@ -11,7 +11,8 @@ use dm_worker_db::failure::Failure;
 use crate::{
     foreign_writes::{ForeignWrite, WriteDetector},
     gate::{Gate, Link},
-    plan::{Plan, Position},
+    plan::Plan,
+    position::Position,
     topology::{Channel, Side, TARGET, Topology},
 };
 
@@ -30,6 +31,7 @@ pub async fn first_missing_write(
     end: &Position,
     applied: AppliedState,
 ) -> Result<Option<ForeignWrite>, Failure> {
+    // The scan starts where the checkpoint ends. It is not needed if the checkpoint already covers `end`.
     let is_same_server = applied.source_identity == end.server;
     let start = match applied.executed.resume_point() {
         ResumePoint::Gtid(set) if is_same_server || old.info.has_portable_gtids() => {
@@ -62,6 +64,7 @@ pub async fn first_missing_write(
                 .workaround("Let the address lead to one server only. Then start the switch again."));
         }
     };
+
     // A checkpoint need not record the events that change nothing.
     let mut detector = WriteDetector::open(process, topology, &old.main.server, &old.info, start).await?;
     detector.ignored = Some(applied.executed);
@@ -80,6 +83,7 @@ pub async fn describe_applied(source: &Link, topology: &Topology, plan: &Plan) -
             _ => {}
         }
     }
+
     let target = topology.name_with_hosts(Side::Old);
     Ok(format!(
         "{} has applied the binlog of the {target} up to {position}, and may lack any later write",

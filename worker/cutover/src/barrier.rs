@@ -83,6 +83,7 @@ impl Barrier {
                 list_barrier_triggers(conn, schemas.iter().map(String::as_str).collect()).await
             })
         });
+
         let prefix = self.trigger_prefix();
         Ok(listing.await?.into_iter().filter(|trigger| trigger.name.starts_with(&prefix)).collect())
     }
@@ -119,6 +120,7 @@ impl Barrier {
         let triggers = self.triggers(link).await?;
         let existing =
             BTreeSet::from_iter(triggers.iter().map(|trigger| (&trigger.table, trigger.event.as_str())));
+
         let body = self.trigger_body(topology);
         let mut work = TriggerWork::default();
         for table in BTreeSet::from_iter(tables) {
@@ -148,10 +150,14 @@ impl Barrier {
             statements.push("SET SESSION group_replication_consistency = 'BEFORE_AND_AFTER'".to_owned());
         }
         link.execute(action, &statements).await?;
+
         // With autocommit, an abandoned UPDATE could still close the barrier after an undo.
         let update = ["BEGIN".to_owned(), self.close_sql()];
-        while !link.execute_tolerating(action, &update, &LOCK_CONFLICTS).await? {}
+        while !link.execute_tolerating(action, &update, &LOCK_CONFLICTS).await? {
+            // The UPDATE has waited a second for an open writer, and tries again.
+        }
         link.execute(action, commit).await?;
+
         if gate.info.cluster() == Some(Cluster::Galera) && gate.info.has_writable_peers() {
             // Another node may have read the counter already. After DDL on the database, its transaction fails certification.
             let conflict =
@@ -187,11 +193,14 @@ impl Barrier {
         let mut work = self.removal(&gate.main).await?;
         work.run_when_free(gate).await?;
         work.run_waiting(gate).await?;
+
         if work.is_done() {
             let action = "remove the write barrier";
             let table = self.table();
             let delete = [format!("DELETE FROM {table} WHERE `id` = {}", self.id)];
             let exists = gate.main.execute_tolerating(action, &delete, &MISSING_TABLE).await?;
+
+            // The table is dropped with its last barrier.
             if exists && gate.main.rows::<u32>(action, format!("SELECT `id` FROM {table}")).await?.is_empty()
             {
                 let drop = vec![use_sql(&self.table.0), format!("DROP TABLE IF EXISTS {table}")];

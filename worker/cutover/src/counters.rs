@@ -14,19 +14,32 @@ use super::{
     gate::{Gate, Link, MISSING_TABLE},
     topology::Channel,
 };
-use crate::parallel_ddl::run_in_parallel;
+use crate::parallel_ddl::{NamedScript, run_in_parallel};
 
 /// Marks the statements of this module in the binlog, so that they are not taken for foreign writes.
 pub const OWN_STATEMENT_COMMENT: &str = "/* raft-dm cutover */";
 const READ_ACTION: &str = "read the AUTO_INCREMENT counters";
 
+/// The AUTO_INCREMENT counter of a table on the old side. Counters are ordered by `next` first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct TableCounter {
+    next: u64,
+    /// The lowest counter that reissues nothing. With `auto_increment_increment`, some values below `next` are unused.
+    lowest_safe: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct SequenceState {
+    /// The highest value that the sequence may have issued.
+    last: i128,
+    cycle: u64,
+}
+
 /// The old side's values for one server of the new side, by the names on that server.
 #[derive(Default)]
 pub struct Counters {
-    /// The next value of each table, and the lowest counter that reissues nothing.
-    tables: BTreeMap<TableName, (u64, u64)>,
-    /// The highest value that each sequence may have issued, and its cycle.
-    sequences: BTreeMap<TableName, (i128, u64)>,
+    tables: BTreeMap<TableName, TableCounter>,
+    sequences: BTreeMap<TableName, SequenceState>,
     /// A lower bound for each of the new side's counters, which saves reading them again.
     known: BTreeMap<TableName, u64>,
 }
@@ -39,32 +52,41 @@ impl Counters {
         schemas: &BTreeSet<String>,
         sequences: &[TableName],
     ) -> Result<Self, Failure> {
-        let (link, mut counters) = (&old.pool[0], Self::default());
+        let link = &old.pool[0];
+        let mut counters = Self::default();
+
         let step: Vec<u64> = link.rows(READ_ACTION, "SELECT @@GLOBAL.auto_increment_increment").await?;
         let unused = step.first().map_or(0, |step| step.saturating_sub(1));
         for schema in schemas {
             for (table, next) in read_tables(old, link, schema, None).await? {
                 if let Some(target) = channel.rules.target_of(&table)? {
-                    counters.add_table(target, (next, next.saturating_sub(unused)));
+                    counters
+                        .add_table(target, TableCounter { next, lowest_safe: next.saturating_sub(unused) });
                 }
             }
         }
+
         for sequence in sequences {
-            let (target, value) = (channel.rules.target_of(sequence)?, read_sequence(link, sequence).await?);
-            counters.sequences.extend(target.zip(value));
+            let target = channel.rules.target_of(sequence)?;
+            let state = read_sequence(link, sequence).await?;
+            if let (Some(target), Some(state)) = (target, state) {
+                counters.sequences.insert(target, state);
+            }
         }
         Ok(counters)
     }
 
     /// Adds newer values, or those of another source. A merged table gets the highest counter of its shards.
     pub fn merge(&mut self, other: Self) {
-        other.tables.into_iter().for_each(|(table, values)| self.add_table(table, values));
+        for (table, counter) in other.tables {
+            self.add_table(table, counter);
+        }
         self.sequences.extend(other.sequences);
     }
 
-    fn add_table(&mut self, table: TableName, values: (u64, u64)) {
+    fn add_table(&mut self, table: TableName, counter: TableCounter) {
         let entry = self.tables.entry(table).or_default();
-        *entry = values.max(*entry);
+        *entry = counter.max(*entry);
     }
 
     /// Raises the counters and sequences that are behind, and returns their number.
@@ -73,9 +95,13 @@ impl Counters {
         if !new.info.is_tidb() {
             self.refresh_known(new).await?;
         }
+
         let behind = self.behind();
         let script = |table: &TableName, sql: String| {
-            vec![(format!("run \"{sql}\""), DdlScript::new(&table.schema, [sql]))]
+            vec![NamedScript {
+                action: format!("run \"{sql}\""),
+                script: DdlScript::new(&table.schema, [sql]),
+            }]
         };
         let mut scripts = Vec::from_iter(behind.iter().map(|(table, next)| {
             script(
@@ -83,6 +109,7 @@ impl Counters {
                 format!("ALTER {OWN_STATEMENT_COMMENT} TABLE {} AUTO_INCREMENT = {next}", table.quoted()),
             )
         }));
+
         if new.info.is_tidb() {
             // A table may have AUTO_RANDOM instead, whose caches only this statement discards.
             let rebase = |table: &TableName| {
@@ -94,9 +121,11 @@ impl Counters {
             let tolerated = [MISSING_TABLE.as_slice(), &[TIDB_INVALID_AUTO_RANDOM]].concat();
             new.pool[0].execute_tolerating("discard the AUTO_RANDOM caches", &rebases, &tolerated).await?;
         }
+
         if new.info.flavor == Flavor::MariaDb {
-            for (sequence, &(last, cycle)) in &self.sequences {
-                if read_sequence(&new.pool[0], sequence).await? != Some((last, cycle)) {
+            for (sequence, &state) in &self.sequences {
+                if read_sequence(&new.pool[0], sequence).await? != Some(state) {
+                    let SequenceState { last, cycle } = state;
                     // SETVAL never moves a sequence backwards.
                     scripts.push(script(
                         sequence,
@@ -105,6 +134,7 @@ impl Counters {
                 }
             }
         }
+
         let count = scripts.len();
         // A filter may have skipped a table's creation.
         run_in_parallel(new, scripts, &MISSING_TABLE).await?;
@@ -114,23 +144,33 @@ impl Counters {
 
     /// Returns the tables whose counter may be too low, each with the old side's value.
     fn behind(&self) -> Vec<(TableName, u64)> {
-        let tables =
-            self.tables.iter().filter(|(table, (_, lowest))| self.known.get(table).unwrap_or(&1) < lowest);
-        tables.map(|(table, (next, _))| (table.clone(), *next)).collect()
+        let mut behind = Vec::new();
+        for (table, counter) in &self.tables {
+            let on_new_side = self.known.get(table).copied().unwrap_or(1);
+            if on_new_side < counter.lowest_safe {
+                behind.push((table.clone(), counter.next));
+            }
+        }
+        behind
     }
 
+    /// Reads the new side's counters of the tables that may be behind.
     async fn refresh_known(&mut self, new: &Gate) -> Result<(), Failure> {
         let folds_names = new.info.server().folds_names;
         let key =
             |table: &TableName| if folds_names { table.table.to_lowercase() } else { table.table.clone() };
+
         let behind: Vec<TableName> = self.behind().into_iter().map(|(table, _)| table).collect();
         let by_schema: Vec<&[TableName]> = behind.chunk_by(|a, b| a.schema == b.schema).collect();
         for tables in by_schema {
             let found = read_tables(new, &new.pool[0], &tables[0].schema, Some(tables)).await?;
             let found: BTreeMap<String, u64> =
                 found.iter().map(|(table, next)| (key(table), *next)).collect();
-            self.known
-                .extend(tables.iter().filter_map(|table| Some((table.clone(), *found.get(&key(table))?))));
+            for table in tables {
+                if let Some(next) = found.get(&key(table)) {
+                    self.known.insert(table.clone(), *next);
+                }
+            }
         }
         Ok(())
     }
@@ -144,6 +184,7 @@ async fn read_tables(
     only: Option<&[TableName]>,
 ) -> Result<Vec<(TableName, u64)>, Failure> {
     link.execute(READ_ACTION, &gate.current_statistics_sql()).await?;
+
     let mut sql = format!(
         "SELECT TABLE_NAME, AUTO_INCREMENT FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
         quote_string(schema)
@@ -152,12 +193,13 @@ async fn read_tables(
         let names: Vec<String> = tables.iter().map(|table| quote_string(&table.table)).collect();
         sql = format!("{sql} AND TABLE_NAME IN ({})", names.join(", "));
     }
+
     let rows: Vec<(String, Option<u64>)> = link.rows(READ_ACTION, sql).await?;
     Ok(rows.into_iter().filter_map(|(table, next)| Some((TableName::new(schema, table), next?))).collect())
 }
 
-async fn read_sequence(link: &Link, sequence: &TableName) -> Result<Option<(i128, u64)>, Failure> {
+async fn read_sequence(link: &Link, sequence: &TableName) -> Result<Option<SequenceState>, Failure> {
     let sql = format!("SELECT next_not_cached_value, increment, cycle_count FROM {}", sequence.quoted());
     let rows: Vec<(i128, i128, u64)> = link.rows(&format!("read sequence {sequence}"), sql).await?;
-    Ok(rows.first().map(|(next, increment, cycle)| (next - increment, *cycle)))
+    Ok(rows.first().map(|(next, increment, cycle)| SequenceState { last: next - increment, cycle: *cycle }))
 }

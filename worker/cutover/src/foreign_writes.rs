@@ -23,7 +23,7 @@ use dm_worker_db::{
 
 use super::{
     counters::OWN_STATEMENT_COMMENT,
-    plan::Position,
+    position::Position,
     topology::{Server, Topology},
 };
 
@@ -70,6 +70,7 @@ impl WriteDetector {
             )
             .workaround("End the cutover with `dmctl cutover --finish`.")
         })?;
+
         let gtids = GtidSet::parse(info.flavor, &start.gtid).ok().filter(|set| !set.is_empty());
         let (at, start) = if start.server == info.unique_id() {
             (StartAt::at_or_before(start.in_binlog()), start)
@@ -77,6 +78,7 @@ impl WriteDetector {
             let set = gtids.clone().unwrap_or_else(|| GtidSet::new(info.flavor));
             (StartAt::Gtid(set), Position { server: info.unique_id(), ..Position::default() })
         };
+
         let observer = TransactionObserver::new(process, info, Rules::new(&channel.subtask)?, &at);
         let client = Box::pin(connect_binlog(&channel.source, info, at)).await?;
         Ok(Self {
@@ -102,13 +104,17 @@ impl WriteDetector {
 
     /// Records a transaction as checked, and returns whether it is neither ignored nor known from another server.
     fn record(&mut self, transaction: &Transaction) -> Result<bool, Failure> {
-        if let Some((checked, gtid)) = self.gtids.as_mut().zip(transaction.gtid.as_ref()) {
+        if let Some(checked) = &mut self.gtids
+            && let Some(gtid) = &transaction.gtid
+        {
             if checked.contains(gtid) {
                 return Ok(false);
             }
             checked.add(gtid);
         }
-        self.ignored.as_ref().map_or(Ok(true), |set| Ok(!set.contains(&transaction.txn_id(set)?)))
+
+        let Some(ignored) = &self.ignored else { return Ok(true) };
+        Ok(!ignored.contains(&transaction.txn_id(ignored)?))
     }
 
     /// Returns the first foreign write before `end`.
@@ -129,19 +135,19 @@ impl WriteDetector {
         let mut found = None;
         let reached = match self.observer.push_event(&next_event_part(&mut self.client).await?)? {
             Observed::Transaction(transaction) if transaction.end > self.checked.in_binlog() => {
-                let tables = if self.record(&transaction)? {
-                    self.foreign_tables(&transaction)?
-                } else {
-                    BTreeSet::new()
-                };
-                let position = self.checked.moved_to(&transaction.start);
-                found =
-                    (!tables.is_empty()).then(|| ForeignWrite { position, tables: Vec::from_iter(tables) });
+                if self.record(&transaction)? {
+                    let tables = self.foreign_tables(&transaction)?;
+                    if !tables.is_empty() {
+                        let position = self.checked.moved_to(&transaction.start);
+                        found = Some(ForeignWrite { position, tables: Vec::from_iter(tables) });
+                    }
+                }
                 transaction.end
             }
             Observed::Heartbeat(position) => position,
             Observed::Transaction(_) | Observed::Other => self.observer.position().clone(),
         };
+
         if !self.observer.in_transaction() && reached > self.checked.in_binlog() {
             self.checked = self.checked.moved_to(&reached);
         }
@@ -151,7 +157,8 @@ impl WriteDetector {
     /// Returns the migrated tables that a transaction changes, unless raft-dm wrote it. Each of raft-dm's transactions
     /// also changes a meta table of its task.
     fn foreign_tables(&mut self, transaction: &Transaction) -> Result<BTreeSet<String>, Failure> {
-        let (mut tables, mut is_replicated) = (BTreeSet::new(), false);
+        let mut tables = BTreeSet::new();
+        let mut is_replicated = false;
         let mut events = transaction.events.read()?;
         while let Some(event) = events.next_event()? {
             let (map, kind) = match &event {
@@ -162,16 +169,18 @@ impl WriteDetector {
                 ),
             };
             let table = TableName::new(map.schema_lossy(), map.table_lossy());
-            match (self.meta_suffix(&table), kind) {
-                (Some(suffix), kind) => {
-                    is_replicated = true;
-                    if suffix == MetaTable::Ddl.suffix() && kind != RowsKind::Delete {
-                        self.expects_ddl = kind == RowsKind::Write;
-                    }
-                }
-                (None, _) => _ = tables.insert(table),
+            let Some(suffix) = self.meta_suffix(&table) else {
+                tables.insert(table);
+                continue;
+            };
+
+            is_replicated = true;
+            // Replication inserts its intent before a DDL statement, and updates that row afterwards.
+            if suffix == MetaTable::Ddl.suffix() && kind != RowsKind::Delete {
+                self.expects_ddl = kind == RowsKind::Write;
             }
         }
+
         self.may_have_new_tables |=
             transaction.ddl.iter().flat_map(|ddl| &ddl.statements).any(|part| part.kind.is_ddl());
         self.expects_ddl |= is_replicated && !transaction.marker.ddl.is_empty();
@@ -187,22 +196,32 @@ impl WriteDetector {
             let changed = |kind| if kind == DdlKind::CreateTableLike { 1 } else { usize::MAX };
             tables.extend(parts.flat_map(|part| part.tables.iter().take(changed(part.kind))).cloned());
         }
+
+        if is_replicated {
+            return Ok(BTreeSet::new());
+        }
         let channels = self.topology.channels_from(&self.key);
         tables.retain(|table| {
             table.schema != self.topology.meta_schema()
                 && channels.iter().any(|c| c.rules.migrates(table) || c.rules.may_be_lookalike(table))
         });
-        let unknown = transaction.has_deferred_failure().then(|| UNKNOWN_TABLES.to_owned());
-        Ok(tables.iter().map(TableName::to_string).chain(unknown).filter(|_| !is_replicated).collect())
+
+        let mut names: BTreeSet<String> = tables.iter().map(TableName::to_string).collect();
+        if transaction.has_deferred_failure() {
+            names.insert(UNKNOWN_TABLES.to_owned());
+        }
+        Ok(names)
     }
 
     /// Returns the part after the task's name if `table` is a meta table of one of the cutover's tasks.
     fn meta_suffix(&self, table: &TableName) -> Option<String> {
         // The server may store names in lower case.
-        let name = table
-            .schema
-            .eq_ignore_ascii_case(self.topology.meta_schema())
-            .then(|| table.table.to_lowercase())?;
+        if !table.schema.eq_ignore_ascii_case(self.topology.meta_schema()) {
+            return None;
+        }
+        let name = table.table.to_lowercase();
+
+        // One task's name may start with another's, so the longest name that matches counts.
         self.topology
             .tasks()
             .filter_map(|task| name.strip_prefix(&task.to_lowercase()))

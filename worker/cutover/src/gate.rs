@@ -29,7 +29,7 @@ use mysql_async::{Conn, Error, ServerError, prelude::FromRow};
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{plan::Position, topology::Server};
+use super::{position::Position, topology::Server};
 
 /// Triggers and counters are spread over this many connections.
 const CONNECTIONS: usize = 4;
@@ -69,8 +69,10 @@ impl Link {
             if server.key.is_empty() { "the target".to_owned() } else { format!("source {}", server.key) };
         let conn = connection::connect(&server.endpoint, server.scope(), &name).await?;
         let link = Self { server: server.clone(), id: conn.id(), conn: Mutex::new(Some(conn)) };
+
         link.execute("set up the session", &[SESSION_SETTINGS.to_owned()]).await?;
         let info = link.call("read the settings", ServerInfo::read).await?;
+
         if info.cluster() == Some(Cluster::Galera) {
             // Reads and SHOW statements then include all that was committed on other nodes.
             link.execute("set up the session", &["SET SESSION wsrep_sync_wait = 9".to_owned()]).await?;
@@ -92,8 +94,10 @@ impl Link {
         action: &str,
         work: impl for<'c> FnOnce(&'c mut Conn) -> BoxFuture<'c, mysql_async::Result<T>>,
     ) -> Result<T, Failure> {
+        // The connection is outside its slot while it works, so that a cancellation or a timeout drops it.
         let mut slot = self.conn.lock().await;
         let mut conn = slot.take().ok_or_else(|| self.failure(action, "the connection was lost"))?;
+
         let result = tokio::time::timeout(QUERY_TIMEOUT, work(&mut conn)).await;
         let result =
             result.map_err(|_| self.failure(action, format!("timed out after {QUERY_TIMEOUT:?}")))?;
@@ -115,7 +119,8 @@ impl Link {
         statements: &[String],
         tolerated: &[u16],
     ) -> Result<bool, Failure> {
-        let (mut done, mut is_clean) = (0, true);
+        let mut done = 0;
+        let mut is_clean = true;
         while done < statements.len() {
             let (count, error) = self.execute_until_error(action, statements[done..].to_vec()).await?;
             done += count + 1;
@@ -137,7 +142,10 @@ impl Link {
         let replies = self
             .call(action, |conn| Box::pin(async move { query_until_error(conn, &statements).await }))
             .await?;
-        Ok((replies.iter().filter(|reply| reply.is_ok()).count(), replies.into_iter().find_map(Result::err)))
+
+        let succeeded = replies.iter().filter(|reply| reply.is_ok()).count();
+        let error = replies.into_iter().find_map(Result::err);
+        Ok((succeeded, error))
     }
 
     /// Like [`Self::rows`], but the `tolerated` error numbers give no rows.
@@ -188,6 +196,7 @@ impl Link {
         let holders = self.rows::<Option<u64>>(action, format!("SELECT IS_USED_LOCK('{name}')")).await?;
         let kills: Vec<String> = holders.into_iter().flatten().map(|id| format!("KILL {id}")).collect();
         self.execute_tolerating(action, &kills, &[ER_NO_SUCH_THREAD]).await?;
+
         match self.rows::<Option<u8>>(action, format!("SELECT GET_LOCK('{name}', 5)")).await?.as_slice() {
             [Some(1)] => Ok(()),
             _ => Err(self.failure(action, format!("another connection holds the user lock {name}"))),
@@ -219,8 +228,10 @@ impl Gate {
             }
             Ok::<_, Failure>((link, info))
         };
+
         let ((main, info), pool) =
             tokio::try_join!(Box::pin(open(0)), try_join_all((1..=CONNECTIONS).map(open)))?;
+
         let identity = info.server();
         if pool.iter().any(|(_, other)| !other.is(&identity)) {
             let advice = "Let the address lead to one server only. Then start the switch again.";
@@ -246,7 +257,7 @@ impl Gate {
     /// Returns the statements without which the values in `information_schema.TABLES` can be a day old.
     pub fn current_statistics_sql(&self) -> Vec<String> {
         let caches = self.info.flavor == Flavor::MySql && self.info.version_at_least([8, 0]);
-        Vec::from_iter(caches.then(|| "SET SESSION information_schema_stats_expiry = 0".to_owned()))
+        if caches { vec!["SET SESSION information_schema_stats_expiry = 0".to_owned()] } else { Vec::new() }
     }
 
     pub fn key(&self) -> &str {
@@ -268,6 +279,7 @@ pub fn check_user_locks(server: &Server, info: &ServerInfo) -> Option<Problem> {
     if !info.forbids_explicit_locks() {
         return None;
     }
+
     let message = format!(
         "pxc_strict_mode = ENFORCING on {server} forbids GET_LOCK and LOCK TABLES, which the switch needs"
     );
@@ -279,7 +291,8 @@ pub fn check_user_locks(server: &Server, info: &ServerInfo) -> Option<Problem> {
 
 /// Reads the end of a server's binlog.
 pub async fn binlog_end(link: &Link, info: &ServerInfo) -> Result<Position, Failure> {
-    let (action, info) = ("read the binlog position", info.clone());
+    let action = "read the binlog position";
+    let info = info.clone();
     let end =
         link.call(action, |conn| Box::pin(async move { Ok(read_source_end(conn, &info).await) })).await?;
     end.map(Position::from).map_err(|failure| link.failure(action, &failure.error.raw_cause))

@@ -42,6 +42,7 @@ pub fn locate_hook(worker: &WorkerConfig) -> Result<&Path, Failure> {
         Failure::new(Code::CutoverHookFailed, format!("worker {}: {problem}", worker.name))
             .workaround("Set `cutover-hook` to an executable file in the configuration of every worker, and restart them.")
     };
+
     let path =
         worker.cutover_hook.as_deref().ok_or_else(|| failure("`cutover-hook` is not set".to_owned()))?;
     match path.metadata() {
@@ -59,7 +60,9 @@ pub async fn run_hook(
     server: &str,
     event: HookEvent,
 ) -> Result<(), Failure> {
-    let (path, mut result) = (locate_hook(worker)?, Ok(()));
+    let path = locate_hook(worker)?;
+
+    let mut result = Ok(());
     for channel in &topology.forward {
         if channel.from != server && channel.to != server {
             continue;
@@ -82,8 +85,10 @@ async fn run_once(
     channel: &Channel,
     event: HookEvent,
 ) -> std::io::Result<()> {
-    let (source, target) = (&channel.source.from, &channel.subtask.target);
+    let source = &channel.source.from;
+    let target = &channel.subtask.target;
     let (old, new) = if topology.options.back { (target, source) } else { (source, target) };
+
     // A pipe would stay open for as long as a daemon that the hook has started.
     let mut output = tempfile::tempfile_in(&worker.data_dir)?;
     let mut child = Command::new(std::path::absolute(path)?)
@@ -99,13 +104,19 @@ async fn run_once(
         .stderr(output.try_clone()?)
         .process_group(0)
         .spawn()?;
-    let mut group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
+
+    let mut group = ProcessGroup { leader: child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) };
     let status = tokio::time::timeout(TIMEOUT, child.wait()).await;
-    group.0.take_if(|_| status.is_ok());
+    if status.is_ok() {
+        // The hook has ended by itself, so a daemon that it has started may live on.
+        group.leader.take();
+    }
+
     let mut text = Vec::new();
     output.rewind()?;
     output.take(MAX_LOGGED_BYTES).read_to_end(&mut text)?;
     info!(event = event.as_str(), output = %String::from_utf8_lossy(&text), "ran the cutover hook");
+
     match status.map_err(|_| std::io::Error::other(format!("timed out after {TIMEOUT:?}")))?? {
         status if status.success() => Ok(()),
         status => Err(std::io::Error::other(status.to_string())),
@@ -113,11 +124,16 @@ async fn run_once(
 }
 
 /// Kills an interrupted hook together with its children, which could otherwise stop writes after the undo.
-struct ProcessGroup(Option<Pid>);
+struct ProcessGroup {
+    /// `None` if there is nothing to kill.
+    leader: Option<Pid>,
+}
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        if let Some(Err(error)) = self.0.map(|leader| kill_process_group(leader, Signal::KILL)) {
+        if let Some(leader) = self.leader
+            && let Err(error) = kill_process_group(leader, Signal::KILL)
+        {
             warn!(%error, "cannot kill the interrupted cutover hook");
         }
     }

@@ -55,6 +55,7 @@ impl Journal {
     ) -> Result<(), Failure> {
         let mut step =
             CutoverStep { id: rand::random::<u64>().max(1), from: from.into(), to: to.into(), ..step };
+
         loop {
             let record = self.record();
             if record.last_step == step.id {
@@ -65,17 +66,21 @@ impl Journal {
                     format!("the cutover is {}, and no longer {}", stage_of(&record).label(), from.label());
                 return Err(Failure::new(Code::CutoverFailed, message));
             }
+
             // A cancelled step can be committed first, and this step must then follow it.
             step.previous = record.last_step;
             self.report.step = Some(step.clone());
             (self.publish)(self.report.clone());
             self.wait_for(|now| now.last_step != record.last_step || stage_of(now) != from).await;
         }
+
         if !step.event.is_empty() {
             info!(stage = to.label(), "{}", step.event);
         }
         self.report.step = None;
-        self.report.error.take_if(|_| from != to);
+        if from != to {
+            self.report.error = None;
+        }
         (self.publish)(self.report.clone());
         Ok(())
     }
@@ -100,7 +105,8 @@ impl Journal {
     /// Reports why the current stage does not advance, or that it does again. Returns whether the report has changed.
     pub fn set_error(&mut self, failure: Option<&Failure>) -> bool {
         let error = failure.map(|failure| self.to_wire(failure));
-        let changed = std::mem::replace(&mut self.report.error, error) != self.report.error;
+        let changed = error != self.report.error;
+        self.report.error = error;
         if changed {
             (self.publish)(self.report.clone());
         }

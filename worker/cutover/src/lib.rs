@@ -1,4 +1,5 @@
-//! Coordinates `dmctl cutover` for all sources of a task, in both directions.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
+
 mod applied;
 mod barrier;
 mod checklist;
@@ -7,9 +8,12 @@ mod foreign_writes;
 mod gate;
 mod hook;
 pub mod journal;
+mod logins;
 mod marks;
+mod names;
 mod parallel_ddl;
 mod plan;
+mod position;
 pub mod protocol;
 mod reverse_task;
 mod schedule;

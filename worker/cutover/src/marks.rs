@@ -17,8 +17,8 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::{
-    checklist::read_logins_if_allowed,
     gate::{ACCESS_DENIED, Link, MISSING_TABLE},
+    logins::read_logins_if_allowed,
     plan::Plan,
     topology::{Server, TARGET, Topology},
     triggers::list_migrated_tables,
@@ -93,11 +93,11 @@ pub async fn read_marks(assigned: &AssignedCutover) -> CutoverMarks {
         // The plan of a recorded switch tells its locks from those that a source had before.
         let side = side_in_charge(target, sources, assigned.is_replicating || !plan.idle.is_empty());
         result.confirms_record = confirms_record(&topology, &plan, side, &servers);
-        result.set_in_charge(if result.confirms_record {
-            side
+        if result.confirms_record {
+            result.set_in_charge(side);
         } else {
-            side_in_charge(target, sources, false)
-        });
+            result.set_in_charge(side_in_charge(target, sources, false));
+        }
     }
     result
 }

@@ -12,8 +12,12 @@ const SERIAL_ATTEMPTS: usize = 3;
 /// The scripts that share one timeout.
 const BATCH_SIZE: usize = 16;
 
-/// A script, and the words that complete "cannot ..." if it fails.
-pub type NamedScript = (String, DdlScript);
+#[derive(Clone)]
+pub struct NamedScript {
+    /// The words that complete "cannot ..." if the script fails.
+    pub action: String,
+    pub script: DdlScript,
+}
 
 /// Runs the scripts of each group in order, and different groups concurrently.
 ///
@@ -30,8 +34,11 @@ pub async fn run_in_parallel(
             share.extend(group);
         }
     }
+
     let runs = gate.pool.iter().zip(&mut shares).map(|(link, share)| run_share(link, share, tolerated, true));
     try_join_all(Vec::from_iter(runs)).await?;
+
+    // The scripts that a deadlock has left run on one connection.
     let mut rest = shares.concat();
     for attempt in 1..=SERIAL_ATTEMPTS {
         run_share(&gate.pool[0], &mut rest, tolerated, attempt < SERIAL_ATTEMPTS).await?;
@@ -55,21 +62,22 @@ async fn run_share(
     tolerated: &'static [u16],
     retries: bool,
 ) -> Result<(), Failure> {
-    while let Some((action, _)) = share.first() {
-        let scripts = Vec::from_iter(share.iter().take(BATCH_SIZE).map(|(_, script)| script.clone()));
-        let running = link.call(action, |conn| {
+    while let Some(first) = share.first() {
+        let scripts = Vec::from_iter(share.iter().take(BATCH_SIZE).map(|named| named.script.clone()));
+        let running = link.call(&first.action, |conn| {
             Box::pin(
                 async move { run_scripts(conn, &scripts, |error| !tolerated.contains(&error.code)).await },
             )
         });
         let mut outcomes = running.await?;
+
         let failed =
             outcomes.pop_if(|last| last.as_ref().is_some_and(|error| !tolerated.contains(&error.code)));
         share.drain(..outcomes.len());
         match failed.flatten() {
             None => {}
             Some(error) if retries && error.code == ER_LOCK_DEADLOCK => break,
-            Some(error) => return Err(link.rejection(&share[0].0, error)),
+            Some(error) => return Err(link.rejection(&share[0].action, error)),
         }
     }
     Ok(())

@@ -4,12 +4,10 @@
 //! It is a stored format: new fields need defaults, and existing fields keep their names.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_binlog::BinlogPosition;
 use dm_proto::{error::Code, pb};
 use dm_worker_db::{
     failure::Failure,
     server::{Role, ServerInfo},
-    source::SourceEnd,
 };
 use dm_worker_objects::{EventState, accounts::Account};
 use serde::{Deserialize, Serialize};
@@ -17,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     barrier::Barrier,
+    position::Position,
     reverse_task::ReverseRules,
     topology::{Server, Side, Topology},
 };
@@ -104,47 +103,6 @@ pub enum ReadOnly {
     Super,
 }
 
-/// A position in the binlog of one server.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
-    pub server: String,
-    pub file: String,
-    pub pos: u64,
-    pub gtid: String,
-}
-
-impl Position {
-    pub fn in_binlog(&self) -> BinlogPosition {
-        BinlogPosition::new(&self.file, self.pos)
-    }
-
-    /// Returns another position on the same server, whose GTID set is unknown.
-    pub fn moved_to(&self, position: &BinlogPosition) -> Self {
-        Self {
-            server: self.server.clone(),
-            file: position.file.clone(),
-            pos: position.pos,
-            gtid: String::new(),
-        }
-    }
-
-    pub fn to_wire(&self) -> pb::CutoverPosition {
-        let Self { server, file, pos, gtid } = self.clone();
-        pb::CutoverPosition { file, pos, gtid, server }
-    }
-}
-
-impl From<SourceEnd> for Position {
-    fn from(end: SourceEnd) -> Self {
-        Self {
-            server: end.server,
-            file: end.position.file,
-            pos: end.position.pos,
-            gtid: end.gtids.to_string(),
-        }
-    }
-}
-
 impl Plan {
     /// Parses a record's plan, which is empty before the task's first switch is prepared.
     pub fn parse(json: &str) -> Result<Self, Failure> {
@@ -157,12 +115,9 @@ impl Plan {
     }
 
     pub fn to_json(&self) -> String {
-        if self
-            .servers
-            .values()
-            .chain(self.idle.values())
-            .any(|server| server.barrier.is_some() || server.is_abandoned)
-        {
+        let mut servers = self.servers.values().chain(self.idle.values());
+        let needs_second_format = servers.any(|server| server.barrier.is_some() || server.is_abandoned);
+        if needs_second_format {
             return serde_json::json!(LaterFormat::Second(self.clone())).to_string();
         }
         serde_json::json!(self).to_string()
@@ -170,9 +125,11 @@ impl Plan {
 
     /// Returns the start of the next switch's plan, with what remains of the earlier switches.
     pub fn successor(&self, switch_id: u64) -> Self {
-        let mut opened =
-            if self.switch_id == self.idle_switch_id { &self.servers } else { &self.opened }.clone();
+        // A switch that was undone has opened nothing, so the plans of the switch before it still apply.
+        let has_switched = self.switch_id == self.idle_switch_id;
+        let mut opened = if has_switched { self.servers.clone() } else { self.opened.clone() };
         opened.retain(|key, _| !self.idle.contains_key(key));
+
         Self {
             switch_id,
             idle_switch_id: self.idle_switch_id,
@@ -252,6 +209,7 @@ impl ServerPlan {
     pub fn is_demoted(&self, info: &ServerInfo) -> bool {
         let Some(checked) = &self.checked else { return false };
         let has_moved = self.is_for_other_than(info);
+
         // A promoted replica may keep its replication settings.
         let follows = info.role().is_follower() && !(has_moved && info.role() == Role::StoppedReplica);
         let may_be_read_only = !has_moved && (checked.was_read_only || self.read_only.is_some());
@@ -277,17 +235,25 @@ impl ServerPlan {
 
     /// Returns the statements after which the task's account can write to the closed server.
     pub fn admit_replication_sql(&self) -> Vec<String> {
-        Vec::from_iter(
-            (self.read_only == Some(ReadOnly::Super)).then(|| "SET GLOBAL super_read_only = OFF".to_owned()),
-        )
+        if self.read_only == Some(ReadOnly::Super) {
+            vec!["SET GLOBAL super_read_only = OFF".to_owned()]
+        } else {
+            Vec::new()
+        }
     }
 
     /// Returns the statements that admit the application. Clearing `read_only` also clears `super_read_only`, which
     /// would reject ALTER USER.
     pub fn open_sql(&self) -> Vec<String> {
-        let writable = self.read_only.map(|_| "SET GLOBAL read_only = OFF".to_owned());
-        let barrier = self.barrier.iter().flat_map(Barrier::open_sql);
-        writable.into_iter().chain(barrier).chain(self.alter_accounts_sql(&self.unlock, "UNLOCK")).collect()
+        let mut statements = Vec::new();
+        if self.read_only.is_some() {
+            statements.push("SET GLOBAL read_only = OFF".to_owned());
+        }
+        if let Some(barrier) = &self.barrier {
+            statements.extend(barrier.open_sql());
+        }
+        statements.extend(self.alter_accounts_sql(&self.unlock, "UNLOCK"));
+        statements
     }
 
     /// Surrounds `statements` with the settings under which they, and all earlier commits, survive a crash.
@@ -300,13 +266,17 @@ impl ServerPlan {
     /// Returns the statements with which an operator opens the server.
     pub fn manual_open_sql(&self) -> Vec<String> {
         let mut statements = self.open_sql();
-        let mut entered = None;
-        for mut alter in self.events.iter().map(|event| event.alter_sql(true)) {
-            // Events with the same session settings share the statements that apply and restore them.
-            if entered.replace(alter[0].clone()).as_ref() == alter.first() {
+        let mut previous_settings = None;
+        for event in &self.events {
+            // The first statement applies the event's session settings, and the last one restores them. Consecutive
+            // events with the same settings share those two statements.
+            let mut alter = event.alter_sql(true);
+            let settings = Some(alter[0].clone());
+            if settings == previous_settings {
                 statements.pop();
                 alter.remove(0);
             }
+            previous_settings = settings;
             statements.extend(alter);
         }
         statements
@@ -331,6 +301,7 @@ impl ServerPlan {
                 self.tls.iter().find(|(other, _)| other == account).map(|(_, tls)| format!(" REQUIRE {tls}"));
             by_clause.entry(clause.unwrap_or_default()).or_default().push(account.quoted());
         }
+
         by_clause
             .iter()
             .map(|(clause, names)| {

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::{Side, journal::Journal};
+use super::{journal::Journal, topology::Side};
 
 /// Writes are stopped once the subtasks reach the end of the binlog within this time.
 const LOW_LAG: Duration = Duration::from_millis(200);
@@ -123,13 +123,16 @@ impl<D: Databases> Coordinator<D> {
         let mut delay = FIRST_RETRY_DELAY;
         loop {
             let stage = self.journal.stage();
-            let failure =
-                Box::pin(self.run_stage(stage)).await.err().filter(|_| self.journal.stage() == stage);
+            let result = Box::pin(self.run_stage(stage)).await;
+            // An error no longer matters once the stage has advanced.
+            let failure = if self.journal.stage() == stage { result.err() } else { None };
+
             let is_new = self.journal.set_error(failure.as_ref());
             let Some(failure) = failure else {
                 delay = FIRST_RETRY_DELAY;
                 continue;
             };
+
             if is_new {
                 warn!(stage = stage.label(), error = %failure, "a step of the cutover failed and will be retried");
             }
@@ -141,6 +144,7 @@ impl<D: Databases> Coordinator<D> {
     async fn run_stage(&mut self, stage: CutoverStage) -> Result<(), Failure> {
         let record = self.journal.record();
         self.databases.load(&record)?;
+
         match stage {
             CutoverPreparing if record.last_step == 0 => self.switch_or_abort().await,
             CutoverPreparing | CutoverClosing | CutoverDraining | CutoverSealing => {
@@ -168,6 +172,7 @@ impl<D: Databases> Coordinator<D> {
             () = undo_requested => Err(retryable("the switch was undone on request".to_owned())),
             sealed = Box::pin(self.switch()) => sealed,
         };
+
         let committed = match sealed {
             Ok(step) => {
                 // From here on, only Raft can say which side may open, however long that takes.
@@ -189,14 +194,17 @@ impl<D: Databases> Coordinator<D> {
         if self.journal.options().force {
             return self.databases.prepare().await;
         }
+
         let prepared = timeout(PREPARE_TIMEOUT, self.prepare()).await;
         prepared.map_err(|_| expired("the preparation did not complete", PREPARE_TIMEOUT))??;
+
         let lags = |_| expired("writes were not stopped, because replication did not catch up", limit);
         // While replication lags, almost every counter is behind.
         timeout(limit, self.wait_for_low_lag(limit)).await.map_err(lags)??;
         let raised = timeout(PREPARE_TIMEOUT, self.databases.raise_counters()).await;
         raised.map_err(|_| expired("the counters were not raised", PREPARE_TIMEOUT))??;
         timeout(limit, self.wait_for_low_lag(limit)).await.map_err(lags)??;
+
         let sealed = timeout(limit, Box::pin(self.close_drain_and_seal())).await;
         let stage = self.journal.stage().label();
         sealed.map_err(|_| {
@@ -235,9 +243,11 @@ impl<D: Databases> Coordinator<D> {
         let intent = self.databases.announce_closing().await?;
         self.journal.commit(CutoverClosing, CutoverClosing, intent).await?;
         self.may_reopen_alone = true;
+
         hold("before_close").await;
         let ends = self.databases.close_old_side().await?;
         hold("closed").await;
+
         let drain = async {
             self.journal.commit(CutoverClosing, CutoverDraining, ends).await?;
             self.journal.wait_until_drained().await;
@@ -245,6 +255,7 @@ impl<D: Databases> Coordinator<D> {
         };
         tokio::try_join!(drain, self.databases.read_counters())?;
         hold("drained").await;
+
         let sealed = self.databases.seal().await?;
         hold("sealed").await;
         Ok(sealed)
@@ -254,6 +265,7 @@ impl<D: Databases> Coordinator<D> {
     async fn abort(&mut self, failure: Failure) {
         warn!(error = %failure, "undoing the switch");
         self.reopen_alone().await;
+
         let step = CutoverStep {
             event: "The switch has failed, and is being undone.".to_owned(),
             failure: Some(self.journal.to_wire(&failure)),
@@ -267,9 +279,9 @@ impl<D: Databases> Coordinator<D> {
     }
 
     async fn reopen_alone(&mut self) {
-        if std::mem::take(&mut self.may_reopen_alone)
-            && let Err(error) = self.databases.reopen_old_side().await
-        {
+        let may_reopen = self.may_reopen_alone;
+        self.may_reopen_alone = false;
+        if may_reopen && let Err(error) = self.databases.reopen_old_side().await {
             warn!(%error, "cannot reopen the old side before the masters confirm the undo");
         }
     }
@@ -284,12 +296,14 @@ impl<D: Databases> Coordinator<D> {
             self.journal.commit(stage, stage, reopened).await?;
             hold("reopened").await;
         }
+
         let mut restored = CutoverStep::default();
         if self.databases.may_have_closed(Side::New) {
             // The old side may have a write barrier to remove.
             self.take_gates(&[Side::Old, Side::New], stage).await?;
             restored = self.databases.restore_new_side().await?;
         }
+
         let event = format!("The switch is undone, and replication continues.{}", restored.event);
         self.journal.commit(stage, CutoverUndone, CutoverStep { event, ..restored }).await
     }
@@ -303,6 +317,7 @@ impl<D: Databases> Coordinator<D> {
             hold("opened").await;
             self.journal.commit(stage, stage, opened).await?;
         }
+
         let repointed = self.databases.repoint().await?;
         let next = if self.journal.options().reverse { CutoverReversing } else { CutoverSwitched };
         self.journal.commit(stage, next, repointed).await
@@ -310,16 +325,19 @@ impl<D: Databases> Coordinator<D> {
 
     async fn watch(&mut self, stage: CutoverStage) -> Result<(), Failure> {
         if self.databases.idle_side_is_open() {
-            self.take_gates(&[if stage == CutoverUndone { Side::New } else { Side::Old }], stage).await?;
+            let idle_side = if stage == CutoverUndone { Side::New } else { Side::Old };
+            self.take_gates(&[idle_side], stage).await?;
             let closed = self.databases.close_idle_side().await?;
             return self.journal.commit(stage, stage, closed).await;
         }
+
         self.databases.release_gates();
         let found = tokio::select! {
             biased;
             () = self.journal.clone().wait_for_stage(|now| now != stage) => None,
             found = self.databases.watch_idle_side() => found?,
         };
+
         match found {
             Some(step) => self.journal.commit(stage, stage, step).await,
             None => Ok(()),
@@ -340,10 +358,12 @@ impl<D: Databases> Coordinator<D> {
                 Err(_) => "Replication to the idle side was ended before it had caught up.".to_owned(),
             };
         }
+
         let found = timeout(FINISH_DRAIN_TIMEOUT, self.databases.check_idle_side()).await.unwrap_or_default();
         ended = CutoverStep { event: format!("{}{}", ended.event, found.event).trim().to_owned(), ..found };
         // In this stage, a step without a drain request removes the tasks.
         self.journal.commit(stage, stage, ended).await?;
+
         self.take_gates(&[Side::Old, Side::New], stage).await?;
         let cleaned = self.databases.clean_up().await?;
         hold("cleaned_up").await;
@@ -352,7 +372,10 @@ impl<D: Databases> Coordinator<D> {
 
     /// Takes the missing gates of `sides`, and then has Raft confirm that this worker still coordinates `stage`.
     async fn take_gates(&mut self, sides: &[Side], stage: CutoverStage) -> Result<(), Failure> {
-        let mut needs_commit = !std::mem::take(&mut self.gates_confirmed);
+        // If this call fails or is cancelled, the next one must commit even if it takes no gate.
+        let mut needs_commit = !self.gates_confirmed;
+        self.gates_confirmed = false;
+
         for side in sides {
             needs_commit |= self.databases.take_gates(*side).await;
         }

@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{
-    plan::Position,
+    position::Position,
     topology::{Channel, Topology},
 };
 
+/// A database and a table, as the stored plan has them.
 type Name = (String, String);
 
 /// The target's tables that belong to one source. The forward rules can have wildcards, which cannot be inverted, so
@@ -48,12 +49,14 @@ impl ReverseRules {
         let is_foreign =
             |table: &&TableName| databases.contains_key(&table.schema) && !tables.contains_key(table);
         let mut ignored: Vec<Name> = existing.iter().filter(is_foreign).map(name).collect();
+
         // Single tables need `do-tables`, which overrides `ignore-tables`.
         if tables.keys().any(|table| !databases.contains_key(&table.schema)) {
             for (schema, _) in ignored.drain(..) {
                 databases.remove(&schema);
             }
         }
+
         let needs_rule = |(target, source): &(&TableName, &TableName)| {
             databases.get(&target.schema) != Some(&source.schema) || target.table != source.table
         };
@@ -102,12 +105,27 @@ impl ReverseRules {
     }
 
     fn routes(&self) -> Map<String, Value> {
-        let databases = self.databases.iter().filter(|(from, to)| from != to);
-        let databases = databases.map(|(from, to)| json!({"schema-pattern": from, "target-schema": to}));
-        let tables =
-            self.tables.iter().filter(|(from, to)| from != to || self.databases.contains_key(&from.0));
-        let tables = tables.map(|(from, to)| json!({"schema-pattern": from.0, "table-pattern": from.1, "target-schema": to.0, "target-table": to.1}));
-        databases.chain(tables).zip(1..).map(|(route, number)| (format!("route-{number}"), route)).collect()
+        let mut routes = Vec::new();
+        for (from, to) in &self.databases {
+            if from != to {
+                routes.push(json!({"schema-pattern": from, "target-schema": to}));
+            }
+        }
+        for (from, to) in &self.tables {
+            let (schema, table) = from;
+            let (target_schema, target_table) = to;
+            // A table that keeps its name needs a route only to override the route of its database.
+            if from != to || self.databases.contains_key(schema) {
+                routes.push(json!({
+                    "schema-pattern": schema,
+                    "table-pattern": table,
+                    "target-schema": target_schema,
+                    "target-table": target_table,
+                }));
+            }
+        }
+
+        routes.into_iter().zip(1..).map(|(route, number)| (format!("route-{number}"), route)).collect()
     }
 }
 
@@ -118,14 +136,19 @@ pub fn reverse_files(
     rules: &ReverseRules,
     start: &Position,
 ) -> Result<SubtaskFiles, Failure> {
-    let (subtask, routes) = (&forward.subtask, rules.routes());
+    let subtask = &forward.subtask;
+    let routes = rules.routes();
+
     let number = topology.forward.iter().position(|channel| channel.key == forward.key);
     // Without `--reverse`, the masters reserve no names, and the files are only checked.
     let name = number
         .and_then(|number| topology.cutover.reverse_tasks.get(number))
         .map_or("reverse", String::as_str);
-    let source_id =
-        Some(topology.cutover.reverse_source.as_str()).filter(|id| !id.is_empty()).unwrap_or("target");
+    let source_id = match topology.cutover.reverse_source.as_str() {
+        "" => "target",
+        id => id,
+    };
+
     let mut task = json!({
         "name": name,
         "task-mode": "incremental",
@@ -148,14 +171,18 @@ pub fn reverse_files(
         "block-allow-list": {"migrated": rules.block_allow_list()},
         "routes": routes,
     });
+
     // DROP DATABASE would also destroy the tables that only the source has.
     let shared =
         BTreeSet::from_iter(rules.ignored.iter().map(|(schema, _)| schema).chain(rules.partial_databases()));
-    let filter = |schema| json!({"schema-pattern": schema, "events": ["drop database"], "action": "Ignore"});
-    let filters =
-        Map::from_iter((1..).map(|number| format!("keep-{number}")).zip(shared.into_iter().map(filter)));
+    let mut filters = Map::new();
+    for (schema, number) in shared.into_iter().zip(1..) {
+        let filter = json!({"schema-pattern": schema, "events": ["drop database"], "action": "Ignore"});
+        filters.insert(format!("keep-{number}"), filter);
+    }
     task["mysql-instances"][0]["filter-rules"] = filters.keys().cloned().collect();
     task["filters"] = filters.into();
+
     if !subtask.definers.is_empty() {
         task["definers"] = subtask.definers.iter().map(|(old, new)| (new.clone(), json!(old))).collect();
     }
@@ -166,6 +193,7 @@ pub fn reverse_files(
     if let Some(checks) = subtask.session.get("foreign_key_checks") {
         task["target-database"]["session"] = json!({"foreign_key_checks": checks});
     }
+
     let source = json!({"source-id": source_id, "enable-gtid": rules.enable_gtid, "from": connection_block(&subtask.target)});
     let to_yaml = |file: Value| with_values(&file.to_string(), []);
     Ok(SubtaskFiles { source_config: to_yaml(source)?, task_config: to_yaml(task)? })

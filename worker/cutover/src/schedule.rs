@@ -26,6 +26,7 @@ enum Interval {
 impl Interval {
     /// Parses an interval such as `'1:30'` and `HOUR_MINUTE`. A one-time event has none.
     fn parse(value: &str, field: &str) -> Option<Self> {
+        // The weights convert the parts of the value, from right to left, into seconds or months.
         let (unit, weights): (fn(u64) -> Self, &[u64]) = match field.rsplit('_').next()? {
             "SECOND" => (Self::Seconds, &[1, 60, 3600, 86_400]),
             "MINUTE" => (Self::Seconds, &[60, 3600, 86_400]),
@@ -37,6 +38,7 @@ impl Interval {
             "YEAR" => (Self::Months, &[12]),
             _ => return None,
         };
+
         let numbers = value.rsplit(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse::<u64>().ok());
         let length = numbers.zip(weights).map(|(number, weight)| number * weight).sum();
         (length > 0).then(|| unit(length))
@@ -64,6 +66,7 @@ impl Schedule {
         let rows: Vec<Columns> = link
             .rows_unless("read the schedules of the events", SCHEDULES_SQL, &[ER_EVENTS_DB_ERROR])
             .await?;
+
         let mut schedules = BTreeMap::new();
         for (
             schema,

@@ -69,7 +69,9 @@ impl WriterSessions {
         if self.users.is_empty() {
             return Ok(());
         }
-        let (started, mut killed) = (Instant::now(), BTreeSet::new());
+
+        let started = Instant::now();
+        let mut killed = BTreeSet::new();
         let mut remaining = list_sessions(link).await?;
         loop {
             remaining.retain(|session| {
@@ -81,15 +83,17 @@ impl WriterSessions {
                 return Ok(());
             }
 
-            let is_due = |session: &&Session| self.is_writer(session) || started.elapsed() > GRACE;
-            let kills: Vec<String> = remaining
-                .iter()
-                .filter(is_due)
-                .filter(|session| killed.insert(session.id))
-                .map(|session| self.kill_sql(session.id))
-                .collect();
+            // A session that hides its user gets a moment to complete its login or its program.
+            let mut kills = Vec::new();
+            for session in &remaining {
+                let is_due = self.is_writer(session) || started.elapsed() > GRACE;
+                if is_due && killed.insert(session.id) {
+                    kills.push(self.kill_sql(session.id));
+                }
+            }
             link.execute_tolerating("close the writers' connections", &kills, &[ER_NO_SUCH_THREAD]).await?;
             sleep(POLL_INTERVAL.max(started.elapsed() / 10)).await;
+
             // A later login cannot be a writer's, but an earlier one may have returned from a hidden routine.
             let watched: BTreeSet<u64> = remaining.iter().map(|session| session.id).collect();
             remaining = list_sessions(link).await?;
@@ -110,6 +114,7 @@ impl WriterSessions {
             "SELECT DISTINCT b.trx_mysql_thread_id FROM {waits} JOIN information_schema.INNODB_TRX b ON b.trx_id = blocking_{id} \
              JOIN information_schema.INNODB_TRX r ON r.trx_id = requesting_{id} WHERE r.trx_mysql_thread_id = {waiter}"
         );
+
         let blockers: Vec<u64> = link.rows_unless(action, sql, &ACCESS_DENIED).await?;
         let kills = Vec::from_iter(blockers.into_iter().map(|id| self.kill_sql(id)));
         link.execute_tolerating(action, &kills, &[ER_NO_SUCH_THREAD, ER_KILL_DENIED_ERROR]).await.map(drop)
@@ -127,9 +132,10 @@ impl WriterSessions {
     }
 
     fn kill_sql(&self, id: u64) -> String {
-        self.kill_procedure
-            .as_ref()
-            .map_or_else(|| format!("KILL {id}"), |procedure| format!("CALL {procedure}({id})"))
+        match &self.kill_procedure {
+            Some(procedure) => format!("CALL {procedure}({id})"),
+            None => format!("KILL {id}"),
+        }
     }
 }
 
@@ -138,6 +144,7 @@ pub async fn wait_for_events(link: &Link, events: &[EventState]) -> Result<(), F
     let runs_event = |session: &Session| {
         session.command == "Connect" && events.iter().any(|event| event.definer.user == session.user)
     };
+
     let started = Instant::now();
     while started.elapsed() < EVENT_GRACE && list_sessions(link).await?.iter().any(runs_event) {
         sleep(POLL_INTERVAL.max(started.elapsed() / 10)).await;
@@ -151,6 +158,7 @@ pub async fn try_blocking(link: &Link, action: &str, statements: Vec<String>) ->
     if statements.is_empty() {
         return Ok(true);
     }
+
     let statements =
         [vec!["SET SESSION lock_wait_timeout = 1".to_owned()], statements, vec![SESSION_SETTINGS.to_owned()]];
     link.execute_tolerating(action, &statements.concat(), &LOCK_CONFLICTS).await
@@ -159,9 +167,12 @@ pub async fn try_blocking(link: &Link, action: &str, statements: Vec<String>) ->
 /// Waits for the transactions that have written to `tables`, and blocks new ones until [`unlock_tables`]. Returns
 /// false if a transaction stays open.
 pub async fn lock_tables(link: &Link, tables: &[TableName]) -> Result<bool, Failure> {
+    if tables.is_empty() {
+        return Ok(true);
+    }
+
     let locks: Vec<String> = tables.iter().map(|table| format!("{} READ", table.quoted())).collect();
-    let statement = (!locks.is_empty()).then(|| format!("LOCK TABLES {}", locks.join(", ")));
-    try_blocking(link, "wait for open transactions", Vec::from_iter(statement)).await
+    try_blocking(link, "wait for open transactions", vec![format!("LOCK TABLES {}", locks.join(", "))]).await
 }
 
 pub async fn unlock_tables(link: &Link) -> Result<(), Failure> {
@@ -170,17 +181,19 @@ pub async fn unlock_tables(link: &Link) -> Result<(), Failure> {
 
 /// Returns the ids of the XA transactions that stay prepared throughout a short wait.
 pub async fn undecided_xa(link: &Link) -> Result<Vec<String>, Failure> {
-    let list = || async {
+    let read_prepared = || async {
         let rows: Vec<Row> = link.rows("list the prepared XA transactions", "XA RECOVER").await?;
         let id = |row: &Row| {
             row.get_opt::<Vec<u8>, _>(3).and_then(Result::ok).unwrap_or_default().escape_ascii().to_string()
         };
         Ok::<Vec<String>, Failure>(rows.iter().map(id).collect())
     };
-    let (started, mut undecided) = (Instant::now(), list().await?);
+
+    let started = Instant::now();
+    let mut undecided = read_prepared().await?;
     while !undecided.is_empty() && started.elapsed() < GRACE {
         sleep(POLL_INTERVAL).await;
-        let prepared = list().await?;
+        let prepared = read_prepared().await?;
         undecided.retain(|id| prepared.contains(id));
     }
     Ok(undecided)

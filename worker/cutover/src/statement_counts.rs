@@ -13,7 +13,9 @@ const XA_PREPARE: &str = "Com_xa_prepare";
 
 /// The values of status counters, by name.
 #[derive(PartialEq)]
-pub struct StatementCounts(BTreeMap<String, u64>);
+pub struct StatementCounts {
+    by_name: BTreeMap<String, u64>,
+}
 
 impl StatementCounts {
     /// Counts all sessions' statements about accounts and stored objects.
@@ -28,26 +30,26 @@ impl StatementCounts {
 
     async fn show(link: &Link, scope: &str, pattern: &str) -> Result<Self, Failure> {
         let sql = format!("SHOW {scope} STATUS WHERE Variable_name REGEXP '{pattern}'");
-        Ok(Self(BTreeMap::from_iter(link.rows("read the status counters", sql).await?)))
+        Ok(Self { by_name: BTreeMap::from_iter(link.rows("read the status counters", sql).await?) })
     }
 
     /// Leaves out the statements of one connection.
     pub async fn subtract_session(&mut self, link: &Link) -> Result<(), Failure> {
-        for (name, own) in Self::show(link, "SESSION", CATALOG_STATEMENTS).await?.0 {
-            self.0.entry(name).and_modify(|count| *count = count.saturating_sub(own));
+        for (name, own) in Self::show(link, "SESSION", CATALOG_STATEMENTS).await?.by_name {
+            self.by_name.entry(name).and_modify(|count| *count = count.saturating_sub(own));
         }
         Ok(())
     }
 
     pub fn has_prepared_xa(&self) -> bool {
-        self.0.get(XA_PREPARE).is_some_and(|count| *count > 0)
+        self.by_name.get(XA_PREPARE).is_some_and(|count| *count > 0)
     }
 
     /// Returns a statement about accounts or stored objects, such as `CREATE USER`, that has run since `before`.
     pub fn catalog_change_since(&self, before: &Self, ignored: &[&str]) -> Option<String> {
         let mut counts =
-            self.0.iter().filter(|(name, _)| *name != XA_PREPARE && !ignored.contains(&name.as_str()));
-        let (name, _) = counts.find(|(name, count)| before.0.get(*name) != Some(count))?;
+            self.by_name.iter().filter(|(name, _)| *name != XA_PREPARE && !ignored.contains(&name.as_str()));
+        let (name, _) = counts.find(|(name, count)| before.by_name.get(*name) != Some(count))?;
         Some(name.trim_start_matches("Com_").replace('_', " ").to_uppercase())
     }
 }

@@ -39,27 +39,35 @@ pub fn supervise_cutover(
     Box::pin(async move {
         while !process.stopping() {
             let Some(first) = desired.borrow_and_update().clone() else { return };
+
             let (records, record) = watch::channel(first.assigned.record.clone().unwrap_or_default());
             let (assignments, assigned) = watch::channel(first.assigned.clone());
-            let (reporter, reported_source, epoch) = (Arc::clone(&process), source_id.clone(), first.epoch);
+
+            let reporter = Arc::clone(&process);
+            let reported_source = source_id.clone();
+            let epoch = first.epoch;
             let journal = Journal::new(record, move |report| {
                 reporter.statuses.set_cutover(&reported_source, epoch, report)
             });
+
+            // The coordinator receives the assignments of its own switch and epoch. Any other assignment stops it.
             let stop = process.shutdown.child_token();
             let forward_assignments = async {
                 while let Some(Ok(())) = stop.run_until_cancelled(desired.changed()).await {
-                    let next = desired
-                        .borrow()
-                        .clone()
-                        .filter(|next| next.coordinator_key() == first.coordinator_key());
-                    let Some(DesiredCutover { assigned, .. }) = next else { break };
+                    let Some(next) = desired.borrow().clone() else { break };
+                    if next.coordinator_key() != first.coordinator_key() {
+                        break;
+                    }
+                    let assigned = next.assigned;
                     records.send_replace(assigned.record.clone().unwrap_or_default());
                     assignments.send_replace(assigned);
                 }
                 stop.cancel();
             };
+
             let coordinator = Coordinator::new(journal, Steps::new(Arc::clone(&process), assigned));
             tokio::join!(Box::pin(coordinator.run(stop.clone())), forward_assignments);
+
             process.statuses.remove_cutover(&source_id, first.task());
             if desired.has_changed().is_err() {
                 return;

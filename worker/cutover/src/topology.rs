@@ -101,6 +101,7 @@ impl Topology {
         let options = cutover.options.clone().unwrap_or_default();
         let forward = parse_channels(&assigned.forward, false)?;
         let reverse = parse_channels(&assigned.reverse, true)?;
+
         let (sources_side, target_side) =
             if options.back { (Side::New, Side::Old) } else { (Side::Old, Side::New) };
         let server = |key: &str, endpoint: &Endpoint, side| Server {
@@ -110,6 +111,7 @@ impl Topology {
         };
         let sources = forward.iter().map(|channel| server(&channel.key, &channel.source.from, sources_side));
         let target = forward.first().map(|channel| server(TARGET, &channel.subtask.target, target_side));
+
         Ok(Self {
             servers: sources.chain(target).collect(),
             cutover,
@@ -162,16 +164,19 @@ impl Topology {
 
     /// Returns which objects the new side may lack.
     pub fn tolerance(&self) -> Tolerance {
-        match (self.options.allows(Risk::Objects), self.options.back) {
-            (true, _) => Tolerance::AllObjects,
-            (false, true) => Tolerance::Views,
-            (false, false) => Tolerance::Nothing,
+        if self.options.allows(Risk::Objects) {
+            Tolerance::AllObjects
+        } else if self.options.back {
+            Tolerance::Views
+        } else {
+            Tolerance::Nothing
         }
     }
 
     /// Returns "source" or "target", for messages.
     pub fn name_of(&self, side: Side) -> &'static str {
-        if (side == Side::Old) == self.options.back { "target" } else { "source" }
+        let target_side = if self.options.back { Side::Old } else { Side::New };
+        if side == target_side { "target" } else { "source" }
     }
 
     /// Returns the database of the meta tables, which is the same on both sides.
@@ -190,6 +195,7 @@ fn parse_channels(files: &BTreeMap<String, SubtaskFiles>, is_reverse: bool) -> R
             )
         })?;
         let subtask = subtask.with_source(&source);
+
         let (from, to) =
             if is_reverse { (TARGET.to_owned(), key.clone()) } else { (key.clone(), TARGET.to_owned()) };
         Ok(Channel {

@@ -53,23 +53,32 @@ pub fn has_nowait(gate: &Gate) -> bool {
 
 /// The statements that remain to be run, by the table whose exclusive metadata lock they need.
 #[derive(Clone, Default)]
-pub struct TriggerWork(BTreeMap<TableName, Vec<String>>);
+pub struct TriggerWork {
+    statements: BTreeMap<TableName, Vec<String>>,
+}
 
 impl TriggerWork {
     pub fn add(&mut self, table: &TableName, statement: String) {
-        self.0.entry(table.clone()).or_default().push(statement);
+        self.statements.entry(table.clone()).or_default().push(statement);
+    }
+
+    /// Returns statements that could not be run to the remaining work.
+    fn put_back(&mut self, statements: &[(TableName, String)]) {
+        for (table, sql) in statements {
+            self.add(table, sql.clone());
+        }
     }
 
     pub fn merge(&mut self, other: Self) {
-        self.0.extend(other.0);
+        self.statements.extend(other.statements);
     }
 
     pub fn is_done(&self) -> bool {
-        self.0.is_empty()
+        self.statements.is_empty()
     }
 
     pub fn tables(&self) -> Vec<TableName> {
-        self.0.keys().cloned().collect()
+        self.statements.keys().cloned().collect()
     }
 
     /// Splits off the work for the tables that were written last. Only their writers can be rolled back.
@@ -77,7 +86,7 @@ impl TriggerWork {
         let link = &gate.pool[0];
         let mut written = Vec::new();
         link.execute(ACTION, &gate.current_statistics_sql()).await?;
-        for schema in BTreeSet::from_iter(self.0.keys().map(|table| table.schema.clone())) {
+        for schema in BTreeSet::from_iter(self.statements.keys().map(|table| table.schema.clone())) {
             let sql = format!(
                 "SELECT TIMESTAMPDIFF(SECOND, UPDATE_TIME, NOW()), TABLE_NAME FROM information_schema.TABLES \
                  WHERE TABLE_SCHEMA = {} AND UPDATE_TIME > NOW() - INTERVAL {WRITTEN_WITHIN_SECONDS} SECOND",
@@ -87,13 +96,17 @@ impl TriggerWork {
             written.extend(rows.into_iter().map(|(age, table)| (age, TableName::new(&schema, table))));
         }
         written.sort();
-        Ok(Self(
-            written
-                .iter()
-                .filter_map(|(_, table)| self.0.remove_entry(table))
-                .take(MAX_WRITTEN_TABLES)
-                .collect(),
-        ))
+
+        let mut taken = Self::default();
+        for (_, table) in written {
+            if taken.statements.len() == MAX_WRITTEN_TABLES {
+                break;
+            }
+            if let Some(statements) = self.statements.remove(&table) {
+                taken.statements.insert(table, statements);
+            }
+        }
+        Ok(taken)
     }
 
     /// Runs the statements of the tables that no transaction uses, with retries if those are harmless.
@@ -112,6 +125,7 @@ impl TriggerWork {
         if has_nowait(gate) || self.is_done() {
             return self.run(gate, Waiting::Never).await;
         }
+
         let started = Instant::now();
         let id = gate.pool[0].rows::<u64>(ACTION, "SELECT CONNECTION_ID()").await?.pop();
         match id {
@@ -124,9 +138,9 @@ impl TriggerWork {
 
     /// Waits a second for each table, and starts again for as long as that completes tables.
     pub async fn run_waiting(&mut self, gate: &Gate) -> Result<(), Failure> {
-        let mut remaining = usize::MAX;
-        while (1..remaining).contains(&self.0.len()) {
-            remaining = self.0.len();
+        let mut tables_before = usize::MAX;
+        while !self.is_done() && self.statements.len() < tables_before {
+            tables_before = self.statements.len();
             self.run(gate, Waiting::OneSecond).await?;
         }
         Ok(())
@@ -137,42 +151,47 @@ impl TriggerWork {
         if self.is_done() {
             return Ok(());
         }
+
         let link = &gate.pool[0];
-        link.execute(
-            ACTION,
-            &[format!("SET SESSION lock_wait_timeout = {}", u8::from(waiting != Waiting::Never))],
-        )
-        .await?;
+        let wait_seconds = if waiting == Waiting::Never { 0 } else { 1 };
+        link.execute(ACTION, &[format!("SET SESSION lock_wait_timeout = {wait_seconds}")]).await?;
+
+        // All statements move to a queue. Those of busy tables return to `self`.
         let mut queue = Vec::new();
-        for (table, statements) in std::mem::take(&mut self.0) {
+        for (table, statements) in std::mem::take(&mut self.statements) {
             queue.extend(statements.into_iter().map(|sql| (table.clone(), sql)));
         }
+
         let mut rest = queue.as_slice();
         let mut current_schema = None;
         while let Some((TableName { schema, .. }, _)) = rest.first()
-            && (waiting != Waiting::OneSecond || self.0.len() <= MAX_BUSY_TABLES)
+            && (waiting != Waiting::OneSecond || self.statements.len() <= MAX_BUSY_TABLES)
         {
-            if current_schema.replace(schema) != Some(schema) {
+            if current_schema != Some(schema) {
+                current_schema = Some(schema);
                 link.execute(ACTION, &[use_sql(schema)]).await?;
             }
+
             let batch =
                 rest.iter().take_while(|(table, _)| table.schema == *schema).take(STATEMENTS_PER_REQUEST);
             let batch = Vec::from_iter(batch.map(|(_, sql)| sql.clone()));
             let (done, error) = execute(gate, batch, waiting).await?;
             rest = &rest[done..];
-            let Some((error, (table, _))) = error.zip(rest.first()) else { continue };
+
+            let (Some(error), Some((table, _))) = (error, rest.first()) else { continue };
             // An interrupted CREATE TRIGGER may have succeeded.
             if error.code == ER_TRG_ALREADY_EXISTS || MISSING_TABLE.contains(&error.code) {
                 rest = &rest[1..];
             } else if error.code == ER_QUERY_INTERRUPTED || LOCK_CONFLICTS.contains(&error.code) {
                 let (busy, later) = rest.split_at(rest.partition_point(|(other, _)| other == table));
-                busy.iter().for_each(|(table, sql)| self.add(table, sql.clone()));
+                self.put_back(busy);
                 rest = later;
             } else {
                 return Err(link.rejection(&format!("{ACTION} of table {table}"), error));
             }
         }
-        rest.iter().for_each(|(table, sql)| self.add(table, sql.clone()));
+
+        self.put_back(rest);
         link.execute(ACTION, &[LEAVE_DATABASE_SQL, SESSION_SETTINGS].map(str::to_owned)).await
     }
 }
@@ -188,6 +207,7 @@ async fn execute(
     };
     // A server that is interrupted between two statements sends no further result.
     statements.truncate(1);
+
     let finished = CancellationToken::new();
     let running = async {
         let _finished = finished.clone().drop_guard();
@@ -205,6 +225,7 @@ async fn execute(
         }
         Ok(())
     };
+
     let (outcome, watched) = tokio::join!(running, watching);
     watched.and(outcome)
 }

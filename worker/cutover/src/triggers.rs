@@ -18,7 +18,7 @@ use super::{
     gate::{Gate, Link, use_sql},
     topology::Topology,
 };
-use crate::parallel_ddl::{run_in_order, run_in_parallel};
+use crate::parallel_ddl::{NamedScript, run_in_order, run_in_parallel};
 
 const SAVED_PER_REQUEST: usize = 16;
 
@@ -29,7 +29,7 @@ pub async fn create_triggers(gate: &Gate, triggers: &[Trigger]) -> Result<(), Fa
         let action = format!("create trigger {}", qualified_name(trigger));
         let script =
             trigger.definition.script(&gate.info).map_err(|error| gate.main.failure(&action, error))?;
-        groups.entry(&trigger.table).or_default().push((action, script));
+        groups.entry(&trigger.table).or_default().push(NamedScript { action, script });
     }
     run_in_parallel(gate, groups.into_values().collect(), &[]).await?;
 
@@ -49,11 +49,9 @@ async fn find_changed_triggers(
 
 /// Drops those of the named triggers that exist.
 pub async fn drop_triggers(link: &Link, names: Vec<TableName>) -> Result<(), Failure> {
-    let script = |name: TableName| {
-        (
-            format!("drop trigger {name}"),
-            DdlScript::new(&name.schema, [format!("DROP TRIGGER IF EXISTS {name}")]),
-        )
+    let script = |name: TableName| NamedScript {
+        action: format!("drop trigger {name}"),
+        script: DdlScript::new(&name.schema, [format!("DROP TRIGGER IF EXISTS {name}")]),
     };
     run_in_order(link, names.into_iter().map(script).collect(), &[ER_BAD_DB_ERROR]).await
 }
@@ -69,6 +67,7 @@ pub async fn list_migrated_tables(link: &Link, topology: &Topology) -> Result<Ve
     for channel in &channels {
         read_lookalikes(&channel.rules, &channel.subtask, &tables).await?;
     }
+
     tables.retain(|table| {
         table.schema != topology.meta_schema() && channels.iter().any(|channel| channel.rules.migrates(table))
     });
@@ -82,6 +81,15 @@ async fn read_triggers_of(link: &Link, tables: BTreeSet<TableName>) -> Result<Ve
         .await?;
     triggers.retain(|trigger| tables.contains(&trigger.table));
     Ok(triggers)
+}
+
+/// The result of creating the saved triggers again.
+#[derive(Default)]
+pub struct RestoredTriggers {
+    pub count: usize,
+    /// The triggers that replicated DDL has left without their table or column, or that the server has stored with
+    /// other clauses.
+    pub obsolete: Vec<String>,
 }
 
 /// The triggers that one switch has removed from one server.
@@ -120,10 +128,12 @@ impl<'a> SavedTriggers<'a> {
     ) -> Result<usize, Failure> {
         let tables = list_migrated_tables(self.link, self.topology).await?;
         let existing = read_triggers_of(self.link, BTreeSet::from_iter(tables)).await?;
+
         // An earlier attempt may have dropped some triggers already.
         let mut triggers = self.read().await?;
         let saved: BTreeSet<TableName> = triggers.iter().map(qualified_name).collect();
         triggers.extend(existing.iter().filter(|trigger| !saved.contains(&qualified_name(trigger))).cloned());
+
         if !existing.is_empty() {
             let action = format!("save the triggers in {}", self.table);
             for statements in self.save_sql(&triggers).chunks(SAVED_PER_REQUEST) {
@@ -138,7 +148,9 @@ impl<'a> SavedTriggers<'a> {
 
     /// Returns the statements that replace the saved triggers, without the COMMIT.
     fn save_sql(&self, triggers: &[Trigger]) -> Vec<String> {
-        let (table, source) = (self.table.quoted(), quote_string(&self.link.server.key));
+        let table = self.table.quoted();
+        let source = quote_string(&self.link.server.key);
+
         let mut statements = vec![
             // DDL would commit the incomplete transaction of a failed attempt.
             "ROLLBACK".to_owned(),
@@ -151,6 +163,7 @@ impl<'a> SavedTriggers<'a> {
             ),
             "BEGIN".to_owned(),
         ];
+
         statements.extend(triggers.iter().enumerate().map(|(ordinal, trigger)| {
             let json = quote_string(&serde_json::json!(trigger).to_string());
             format!("REPLACE INTO {table} VALUES ({source}, {}, {ordinal}, {json})", self.switch_id)
@@ -158,21 +171,22 @@ impl<'a> SavedTriggers<'a> {
         statements
     }
 
-    /// Creates the saved triggers again. Returns their number, and the names of those that replicated DDL has left
-    /// without their table or column, or that the server has stored with other clauses.
-    pub async fn restore(&self) -> Result<(usize, Vec<String>), Failure> {
+    /// Creates the saved triggers again.
+    pub async fn restore(&self) -> Result<RestoredTriggers, Failure> {
         let triggers = self.read().await?;
         let mut obsolete = Vec::new();
         let count = triggers.len();
+
         // A repeated attempt may find the application running, so no trigger may be missing even for a moment.
         let existing =
             read_triggers_of(self.link, triggers.iter().map(|trigger| trigger.table.clone()).collect())
                 .await?;
         let existing = BTreeSet::from_iter(existing.iter().map(qualified_name));
+
         let missing = triggers.iter().filter(|trigger| !existing.contains(&qualified_name(trigger)));
         for trigger in Vec::from_iter(missing.cloned()) {
-            let (name, action) =
-                (qualified_name(&trigger), format!("restore trigger {}", qualified_name(&trigger)));
+            let name = qualified_name(&trigger);
+            let action = format!("restore trigger {name}");
             let created = self.link.call(&action, |conn| {
                 Box::pin(async move {
                     match trigger.create(conn).await {
@@ -189,9 +203,10 @@ impl<'a> SavedTriggers<'a> {
                 obsolete.push(name.to_string());
             }
         }
+
         for (name, difference) in find_changed_triggers(self.link, triggers).await? {
             obsolete.push(format!("{name} ({difference})"));
         }
-        Ok((count - obsolete.len(), obsolete))
+        Ok(RestoredTriggers { count: count - obsolete.len(), obsolete })
     }
 }

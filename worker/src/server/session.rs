@@ -108,11 +108,11 @@ impl WorkerSession for SessionService {
     }
 
     async fn examine(&self, request: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
-        Ok(Response::new(dm_worker_check::doctor::run_doctor(&self.process, request.get_ref()).await))
+        Ok(Response::new(dm_worker_check::run_doctor(&self.process, request.get_ref()).await))
     }
 
     async fn tables(&self, request: Request<TablesRequest>) -> Result<Response<TablesResponse>, Status> {
-        Ok(Response::new(dm_worker_check::listing::list_source_tables(request.get_ref()).await))
+        Ok(Response::new(dm_worker_check::list_source_tables(request.get_ref()).await))
     }
 
     async fn check_cutover(

@@ -12,8 +12,8 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{READ_BATCH_SIZE, shapes::Route};
-use crate::CheckItems;
+use super::routes::READ_BATCH_SIZE;
+use crate::{context::Route, items::CheckItems};
 
 const ITEM: &str = "auto_increment_ID";
 /// Two shards of one source already show that their values can collide.
@@ -25,20 +25,25 @@ const MAX_COUNTERS: usize = 5000;
 pub async fn report_counters(
     mut shards: Vec<Route>,
     server: &ServerInfo,
-    (source, target): (&mut Conn, &mut Conn),
-
+    source: &mut Conn,
+    target: &mut Conn,
     items: &mut CheckItems,
 ) {
     let mut counts: HashMap<TableName, usize> = HashMap::new();
-    shards.retain(|(_, to)| {
-        *counts.entry(to.clone()).and_modify(|count| *count += 1).or_insert(1) <= SHARDS_PER_TABLE
+    shards.retain(|shard| {
+        let count = counts.entry(shard.target.clone()).or_default();
+        *count += 1;
+        *count <= SHARDS_PER_TABLE
     });
+
     for batch in shards.chunks(READ_BATCH_SIZE) {
         if items.counters.len() > MAX_COUNTERS {
             let advice = "Make sure that no two shards of a merged table generate the same key.";
             return items.warn(ITEM, "there are too many tables to check all AUTO_INCREMENT keys", advice);
         }
-        let (names, targets): (Vec<_>, Vec<_>) = batch.iter().cloned().unzip();
+
+        let names: Vec<TableName> = batch.iter().map(|shard| shard.source.clone()).collect();
+        let targets: Vec<TableName> = batch.iter().map(|shard| shard.target.clone()).collect();
         let models = tokio::join!(
             read_models(source, &names, Scope::Upstream),
             read_models(target, &targets, Scope::Downstream)
@@ -47,19 +52,17 @@ pub async fn report_counters(
             (Ok(own), Ok(merged)) => (own, merged),
             (Err(failure), _) | (_, Err(failure)) => return items.warn_about(ITEM, &failure),
         };
-        for (((name, to), own), merged) in batch.iter().zip(&own).zip(&merged) {
+
+        for ((shard, own), merged) in batch.iter().zip(&own).zip(&merged) {
             let Some(own) = own else { continue };
             let Some(column) = own.columns.iter().find(|column| column.auto_increment) else { continue };
+
             // The load creates a missing table like the shard. A key with further columns tells the shards apart.
-            if merged
-                .as_ref()
-                .unwrap_or(own)
-                .unique_keys()
-                .any(|key| key.parts.len() == 1 && key.has_column(&column.name))
-            {
+            let merged = merged.as_ref().unwrap_or(own);
+            if merged.unique_keys().any(|key| key.parts.len() == 1 && key.has_column(&column.name)) {
                 items.counters.push(ShardCounter {
-                    target: to.quoted(),
-                    table: name.quoted(),
+                    target: shard.target.quoted(),
+                    table: shard.source.quoted(),
                     column: column.name.clone(),
                     increment: server.number("auto_increment_increment").try_into().unwrap_or(1),
                     offset: server.number("auto_increment_offset").try_into().unwrap_or(1),
@@ -78,6 +81,7 @@ async fn read_models(
     let queries: Vec<String> = names.iter().map(show_create_table_sql).collect();
     let results = conn.query_batch(&queries).await;
     let results = results.map_err(|e| from_mysql(&e, scope, "cannot read the keys of the merged tables"))?;
+
     let parse = |create: String| {
         TableModel::parse_create(&create, SqlMode::default(), "", &TableDefaults::default()).ok()
     };

@@ -1,7 +1,6 @@
 //! Pre-check that the target accepts the views and stored programs, on scratch copies of the tables that it lacks.
 
-use dm_proto::{config::SubtaskConfig, error::Scope};
-use dm_target::Profile;
+use dm_proto::error::Scope;
 use dm_worker_core::{rules::Rules, target_server, translation};
 use dm_worker_db::{
     failure::{Failure, from_mysql},
@@ -9,51 +8,60 @@ use dm_worker_db::{
     server::ServerInfo,
 };
 use dm_worker_objects::{ITEM, ObjectTrial};
-use mysql_async::Conn;
 
 use super::{
-    STALL_TIMEOUT, is_exempt, is_tried, missing_tables,
-    trial::{ScratchSchema, rewrite_for_scratch_table},
+    routes::missing_tables,
+    trial::{STALL_TIMEOUT, ScratchSchema, is_exempt, is_tried, rewrite_for_scratch_table},
 };
-use crate::{CatalogCache, CheckItems};
+use crate::{context::CheckContext, items::CheckItems};
 
 const ERROR: &str = "cannot try the views and stored programs on the target";
 
 /// Adds a warning for each object that the target rejects. A task replicates without such an object.
-pub async fn rehearse_objects(
-    subtask: &SubtaskConfig,
-    profile: &Profile,
-    source: (&mut Conn, &CatalogCache),
-    target: &mut Conn,
-    items: &mut CheckItems,
-) {
-    if subtask.objects.is_empty() || !is_tried(ITEM, subtask, profile) {
+pub async fn rehearse_objects(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+    if context.subtask.objects.is_empty() || !is_tried(ITEM, context.subtask, context.servers.profile) {
         return;
     }
-    match try_objects(subtask, profile, source, target).await {
-        Ok(problems) => problems.into_iter().for_each(|problem| items.add_warning(ITEM, problem)),
+
+    match try_objects(context).await {
+        Ok(problems) => {
+            for problem in problems {
+                items.add_warning(ITEM, problem);
+            }
+        }
         Err(failure) => items.warn_about(ITEM, &failure),
     }
 }
 
-async fn try_objects(
-    subtask: &SubtaskConfig,
-    profile: &Profile,
-    (source, cache): (&mut Conn, &CatalogCache),
-    target: &mut Conn,
-) -> Result<Vec<Problem>, Failure> {
-    let Some(trial) = ObjectTrial::plan(source, target, subtask).await? else { return Ok(Vec::new()) };
+async fn try_objects(context: &mut CheckContext<'_>) -> Result<Vec<Problem>, Failure> {
+    let subtask = context.subtask;
+    let profile = context.servers.profile;
     let failed = |scope, error| from_mysql(&error, scope, ERROR);
+
+    let Some(trial) = ObjectTrial::plan(context.source, context.target, subtask).await? else {
+        return Ok(Vec::new());
+    };
     let rehearsal = &trial.rehearsal;
+
+    // The objects may use tables that the load has yet to create. Those tables get scratch copies.
     let rules = Rules::new(subtask)?;
     let used = rehearsal.used_tables();
-    let mut routes = missing_tables(&rules, profile, cache.list_tables(source).await?, target).await?;
-    routes.retain(|(_, to)| used.contains(&rehearsal.scratch_table(to)));
-    let names = Vec::from_iter(routes.iter().map(|(name, _)| name));
-    let definitions = cache.read_definitions(source, &names).await.map_err(|e| failed(Scope::Upstream, e))?;
-    let dialect = translation::definition_dialect(ServerInfo::of_source(source).await?.flavor, profile);
+    let source_tables = context.cache.list_tables(context.source).await?;
+    let mut routes = missing_tables(&rules, profile, source_tables, context.target).await?;
+    routes.retain(|route| used.contains(&rehearsal.scratch_table(&route.target)));
+
+    let names = Vec::from_iter(routes.iter().map(|route| &route.source));
+    let definitions = context
+        .cache
+        .read_definitions(context.source, &names)
+        .await
+        .map_err(|e| failed(Scope::Upstream, e))?;
+    let dialect =
+        translation::definition_dialect(ServerInfo::of_source(context.source).await?.flavor, profile);
     let mut missing = Vec::new();
-    for ((name, to), create) in routes.into_iter().zip(definitions) {
+    for (route, create) in routes.into_iter().zip(definitions) {
+        let name = route.source;
+        let to = route.target;
         let mut scratch_sql = None;
         if let Some(create) = create.filter(|create| !is_exempt(create, &name)) {
             let sql =
@@ -63,6 +71,7 @@ async fn try_objects(
         }
         missing.push((to, scratch_sql));
     }
+
     let mut conn = target_server::connect(subtask).await?;
     let trying = async {
         let schema = ScratchSchema::new(subtask, profile);

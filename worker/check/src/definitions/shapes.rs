@@ -2,16 +2,15 @@
 use std::collections::HashMap;
 
 use dm_schema::{
-    SqlMode, TableName,
+    SqlMode,
     lex::{Token, TokenKind, tokenize},
 };
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::context::Route;
+
 /// No server rejects a comment of this length.
 const SHORT_COMMENT_BYTES: usize = 255;
-
-/// A table of the source and its name on the target.
-pub type Route = (TableName, TableName);
 
 /// Tables whose definitions differ only in names, comments and the AUTO_INCREMENT counter.
 #[derive(Debug)]
@@ -43,7 +42,10 @@ impl DefinitionGroups {
 
 /// Hashes a definition so that names, short comments and the AUTO_INCREMENT counter do not affect the result.
 fn hash_shape(tokens: &[Token<'_>]) -> u64 {
-    let (mut hash, mut names) = (Xxh3::new(), HashMap::new());
+    let mut hash = Xxh3::new();
+    // Each name is replaced by a number, in the order of first use.
+    let mut names = HashMap::new();
+
     for (at, token) in tokens.iter().enumerate() {
         let follows =
             |word: &str| tokens[..at].iter().rfind(|t| !t.is_punct('=')).is_some_and(|t| t.is_word(word));
@@ -70,6 +72,8 @@ fn is_setting(tokens: &[Token<'_>], at: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dm_schema::TableName;
+
     use super::*;
 
     #[test]
@@ -84,10 +88,13 @@ mod tests {
             ("f", "`x` uuid", "`unknown`='yes'"),
         ] {
             let table = TableName::new("d", name);
-            groups.add((table.clone(), table), format!("CREATE TABLE `{name}` (\n  {column}\n) {options}"));
+            groups.add(
+                Route { source: table.clone(), target: table },
+                format!("CREATE TABLE `{name}` (\n  {column}\n) {options}"),
+            );
         }
         let names = |group: &DefinitionGroup| {
-            group.tables.iter().map(|(name, _)| name.table.as_str()).collect::<String>()
+            group.tables.iter().map(|route| route.source.table.as_str()).collect::<String>()
         };
         assert_eq!(groups.groups.iter().map(names).collect::<Vec<_>>(), ["ab", "c", "d", "e", "f"]);
     }

@@ -16,8 +16,14 @@ use dm_worker_db::{
 use mysql_async::Conn;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{READ_BATCH_SIZE, counters::report_counters, routed_tables, shapes::Route, without_existing};
-use crate::{CatalogCache, CheckItems, Servers};
+use super::{
+    counters::report_counters,
+    routes::{READ_BATCH_SIZE, routed_tables, without_existing},
+};
+use crate::{
+    context::{CheckContext, Route},
+    items::CheckItems,
+};
 
 const ITEM: &str = "schema_of_shard_tables";
 
@@ -25,30 +31,24 @@ const ITEM: &str = "schema_of_shard_tables";
 const MAX_DEFINITION_BYTES: usize = 2 << 20;
 
 /// Adds the distinct definitions of the shards whose target table does not exist yet to the response. Another item
-/// compares the shards with an existing table. `others` are the subtasks of the task's other sources.
-pub async fn report_shard_definitions(
-    (subtask, others): (&SubtaskConfig, &[SubtaskConfig]),
-    servers: Servers<'_>,
-    (source, target): (&mut Conn, &mut Conn),
-    cache: &CatalogCache,
-    items: &mut CheckItems,
-) {
-    let can_merge = !others.is_empty() || !subtask.routes.is_empty();
-    if !can_merge {
-        return;
-    }
-    let read = async {
-        let shards = list_shards(subtask, others, cache.list_tables(source).await?)?;
-        if matches!(subtask.task_mode, TaskMode::All | TaskMode::Full) {
-            let missing = without_existing(shards.clone(), servers.profile, target).await?;
-            read_distinct_definitions(&missing, source, items).await?;
-        }
-        report_counters(shards, servers.source, (source, target), items).await;
-        Ok(())
-    };
-    if let Err(failure) = read.await {
+/// compares the shards with an existing table.
+pub async fn report_shard_definitions(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+    let can_merge = !context.other_subtasks.is_empty() || !context.subtask.routes.is_empty();
+    if can_merge && let Err(failure) = read_shards(context, items).await {
         items.fail(ITEM, &failure);
     }
+}
+
+async fn read_shards(context: &mut CheckContext<'_>, items: &mut CheckItems) -> Result<(), Failure> {
+    let source_tables = context.cache.list_tables(context.source).await?;
+    let shards = list_shards(context.subtask, context.other_subtasks, source_tables)?;
+
+    if matches!(context.subtask.task_mode, TaskMode::All | TaskMode::Full) {
+        let missing = without_existing(shards.clone(), context.servers.profile, context.target).await?;
+        read_distinct_definitions(&missing, context.source, items).await?;
+    }
+    report_counters(shards, context.servers.source, context.source, context.target, items).await;
+    Ok(())
 }
 
 /// Lists the tables that share their target table with another table, or may share it with another source.
@@ -59,11 +59,16 @@ fn list_shards(
 ) -> Result<Vec<Route>, Failure> {
     let mut routes = routed_tables(&Rules::new(subtask)?, source_tables)?;
     let others = others.iter().map(Rules::new).collect::<Result<Vec<_>, _>>()?;
+
     let mut counts: HashMap<TableName, usize> = HashMap::new();
-    for (_, to) in &routes {
-        *counts.entry(to.clone()).or_default() += 1;
+    for route in &routes {
+        *counts.entry(route.target.clone()).or_default() += 1;
     }
-    routes.retain(|(_, to)| counts.get(to) > Some(&1) || others.iter().any(|rules| rules.may_write_to(to)));
+
+    routes.retain(|route| {
+        let is_merged_here = counts.get(&route.target).is_some_and(|count| *count > 1);
+        is_merged_here || others.iter().any(|rules| rules.may_write_to(&route.target))
+    });
     Ok(routes)
 }
 
@@ -73,25 +78,33 @@ async fn read_distinct_definitions(
     source: &mut Conn,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
-    let (mut seen, mut bytes, mut read) = (HashSet::new(), 0, 0);
+    let mut seen = HashSet::new();
+    let mut bytes = 0;
+    let mut read = 0;
     for batch in shards.chunks(READ_BATCH_SIZE) {
         if bytes > MAX_DEFINITION_BYTES {
             let message = format!("only {read} of {} shards were compared", shards.len());
             items.warn(ITEM, message, "No action is needed. The load stops at a shard that does not fit.");
             break;
         }
-        let queries: Vec<String> = batch.iter().map(|(name, _)| show_create_table_sql(name)).collect();
+
+        let queries: Vec<String> = batch.iter().map(|shard| show_create_table_sql(&shard.source)).collect();
         let results = source.query_batch(&queries).await;
         let results = results
             .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the definitions of the shards"))?;
-        for ((name, to), result) in batch.iter().zip(results) {
+
+        for (shard, result) in batch.iter().zip(results) {
             // A table may have been dropped after it was listed.
             let Some(create) = definition_from_result(result) else { continue };
             let create = dm_target::strip_auto_increment(&create);
             let without_name = create.split_once('\n').map_or(create.as_str(), |(_, rest)| rest);
-            if seen.insert((to, xxh3_64(without_name.as_bytes()))) {
+            if seen.insert((&shard.target, xxh3_64(without_name.as_bytes()))) {
                 bytes += create.len();
-                items.add_shard(ShardDefinition { target: to.quoted(), table: name.quoted(), create });
+                items.add_shard(ShardDefinition {
+                    target: shard.target.quoted(),
+                    table: shard.source.quoted(),
+                    create,
+                });
             }
         }
         read += batch.len();

@@ -9,13 +9,21 @@ use dm_dial::{
     },
     query_until_error,
 };
-use dm_proto::{config::SubtaskConfig, error::Scope};
-use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier};
+use dm_proto::{
+    config::{SubtaskConfig, TaskMode},
+    error::Scope,
+};
+use dm_schema::{
+    SqlMode, TableDefaults, TableModel, TableName,
+    ddl::{self, SequenceUse},
+    lex::tokenize,
+    quote_identifier,
+};
 use dm_target::{DdlTracking, Profile, session_statements};
 use dm_worker_core::{
     context::{SubtaskContext, target_address},
     target_server,
-    translation::DEFINITION_SESSION,
+    translation::{DEFINITION_SESSION, unsupported_table_reason},
 };
 use dm_worker_db::{
     catalog,
@@ -31,6 +39,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The limits for one request.
 const MAX_BATCH_DEFINITIONS: usize = 8;
 const MAX_BATCH_BYTES: usize = 128 << 10;
+/// A target whose DDL is blocked, for example by a backup, causes a warning before the whole pre-check times out.
+pub const STALL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(15));
 /// After this time a trial closes its connection to a target that hangs.
 const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
 /// Errors that say nothing about a definition: no access to the meta schema, or a concurrent check of the same subtask.
@@ -39,6 +49,22 @@ const UNRELATED_ERRORS: [u16; 4] =
 
 /// The result for the next candidate: the target's error if it rejects the definition. A failure ends the trial.
 pub type TrialResult = Result<Option<ServerError>, Failure>;
+
+/// Returns whether the trial that reports as `item` applies to the task.
+pub fn is_tried(item: &str, subtask: &SubtaskConfig, profile: &Profile) -> bool {
+    let is_ignored = [item, "all"].iter().any(|name| subtask.ignore_checks.contains(*name));
+    // The other modes take their definitions from the binlog or from files. Another item reports a missing profile.
+    !is_ignored && matches!(subtask.task_mode, TaskMode::All | TaskMode::Full) && !profile.version.is_empty()
+}
+
+/// Returns whether the trial skips a table, because another item reports it or because it depends on a
+/// sequence that the load has yet to create.
+pub fn is_exempt(create: &str, name: &TableName) -> bool {
+    let model = TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default());
+    let parsed = ddl::parse(create, SqlMode::default(), &name.schema);
+    model.is_ok_and(|model| unsupported_table_reason(&model).is_some())
+        || parsed.is_ok_and(|all| all.iter().any(|statement| statement.sequences != SequenceUse::None))
+}
 
 /// Returns the name of the table in which definitions are tested. The name is the same in each check of a
 /// subtask, so a check drops the table that an interrupted check has left.
@@ -65,14 +91,14 @@ pub fn start_trial(
         batch,
         results,
     };
+
     let subtask = subtask.clone();
     let work = async move {
         let message = "cannot create scratch tables on the target";
-        let Err(failure) =
-            TRIAL_TIMEOUT.run_while_progressing(message, trial.run(&subtask, conn, &candidates)).await
-        else {
-            return;
-        };
+        let outcome =
+            TRIAL_TIMEOUT.run_while_progressing(message, trial.run(&subtask, conn, &candidates)).await;
+        let Err(failure) = outcome else { return };
+
         warn!(%failure, table = %trial.scratch, "the test of table definitions on the target ended early");
         // The check may have ended already.
         let _ = trial.results.send(Err(failure)).await;
@@ -91,6 +117,7 @@ pub fn print_on_target<'a>(
         let id = xxh3_64(format!("{}\0{}\0{}", context.task, context.source_id, context.epoch).as_bytes());
         let scratch = TableName::new(context.subtask.meta_schema.as_str(), format!("trial_{id:016x}"));
         let drop_table = format!("DROP TABLE IF EXISTS {}", scratch.quoted());
+
         let mut conn = target_server::connect(&context.subtask).await?;
         let printing = async {
             let mut statements = trial_session(&context.subtask, &context.profile);
@@ -103,6 +130,7 @@ pub fn print_on_target<'a>(
                 catalog::show_create_table_sql(&scratch),
                 drop_table,
             ]);
+
             let mut replies = query_until_error(&mut conn, &statements).await?;
             conn.disconnect().await?;
             match replies.pop() {
@@ -158,13 +186,18 @@ impl ScratchSchema {
         ]
         .concat();
         let mut replies = query_until_error(conn, &statements).await?;
+
         // Create the database only if it is missing: even with IF NOT EXISTS, MySQL waits for the open
         // transactions in it.
         let is_missing = matches!(replies.last(), Some(Err(error)) if error.code == ER_BAD_DB_ERROR);
         if is_missing {
             replies = query_until_error(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
         }
-        replies.pop().transpose().map(|_| is_missing).map_err(Error::Server)
+
+        match replies.pop() {
+            Some(Err(error)) => Err(Error::Server(error)),
+            _ => Ok(is_missing),
+        }
     }
 
     pub async fn drop_if_unused(&self, conn: &mut Conn) -> Result<(), Error> {
@@ -190,10 +223,12 @@ impl Trial {
         conn: Option<Conn>,
         candidates: &[String],
     ) -> Result<(), Failure> {
+        // The server may have closed the idle connection, so only an error on a new connection is reported.
         let mut prepared = None;
-        if let Some(mut conn) = conn {
-            // The server may have closed the idle connection, so only an error on a new connection is reported.
-            prepared = self.schema.prepare(&mut conn).await.ok().map(|created| (conn, Ok(created)));
+        if let Some(mut conn) = conn
+            && let Ok(created) = self.schema.prepare(&mut conn).await
+        {
+            prepared = Some((conn, Ok(created)));
         }
         let (mut conn, created_schema) = match prepared {
             Some(prepared) => prepared,
@@ -203,7 +238,11 @@ impl Trial {
                 (conn, created)
             }
         };
-        let tried = async { self.try_all(&mut conn, created_schema?, candidates).await }.await;
+
+        let tried = match created_schema {
+            Ok(created) => self.try_all(&mut conn, created, candidates).await,
+            Err(error) => Err(error),
+        };
         // Every request has ended with its DROP TABLE, so it does not matter how the connection closes.
         let _ = conn.disconnect().await;
         tried.map_err(|e| {
@@ -221,7 +260,8 @@ impl Trial {
     ) -> Result<(), Error> {
         let drop_table = format!("DROP TABLE IF EXISTS {}", self.scratch.quoted());
         while !remaining.is_empty() && !self.results.is_closed() {
-            let (mut statements, mut bytes) = (Vec::new(), 0);
+            let mut statements = Vec::new();
+            let mut bytes = 0;
             for candidate in remaining.iter().take(self.batch) {
                 bytes += candidate.len();
                 if bytes > MAX_BATCH_BYTES && !statements.is_empty() {
@@ -229,6 +269,8 @@ impl Trial {
                 }
                 statements.extend([rewrite_for_scratch_table(candidate, &self.scratch)?, drop_table.clone()]);
             }
+
+            // Each candidate has two replies, to its CREATE TABLE and its DROP TABLE.
             for replies in query_until_error(conn, &statements).await?.chunks(2) {
                 let rejection = match replies {
                     [Err(error)] if is_rejection(error) => Some(error.clone()),
@@ -245,6 +287,7 @@ impl Trial {
                 let _ = self.results.send(Ok(rejection)).await;
             }
         }
+
         // Once the check has ended, the task may be creating its tables in the schema.
         if created_schema && !self.results.is_closed() {
             self.schema.drop_if_unused(conn).await?;
@@ -267,10 +310,13 @@ pub fn rewrite_for_scratch_table(sql: &str, scratch: &TableName) -> Result<Strin
     let [create] = parsed.as_slice() else {
         return Err(Error::Other("the table definition is not a single statement".into()));
     };
+
     let parent = TableName::new(&scratch.schema, format!("{}_parent", scratch.table));
     let renamed =
         create.rewrite(|name| if Some(name) == create.subject() { scratch.clone() } else { parent.clone() });
+
     let tokens = tokenize(&renamed, SqlMode::default()).map_err(|e| Error::Other(Box::new(e)))?;
+    // Replacing from the end keeps the offsets of the earlier tokens valid.
     let mut text = renamed.clone();
     for (number, pair) in tokens.windows(2).enumerate().rev() {
         if pair[0].is_word("CONSTRAINT") && pair[1].text.starts_with('`') {

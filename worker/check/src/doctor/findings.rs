@@ -10,8 +10,8 @@ use dm_proto::{
 use dm_worker_db::failure::Failure;
 
 use crate::{
-    CheckItems, ignored,
-    items::{SOURCE_CONNECTION, TARGET_CONNECTION},
+    ignored,
+    items::{CheckItems, SOURCE_CONNECTION, TARGET_CONNECTION},
 };
 
 /// Returns the kind of the finding that reports a pre-check item.
@@ -45,16 +45,19 @@ impl Findings {
         if let Some(subtask) = subtask {
             ignored::apply_ignored_items(&subtask.ignore_checks, &mut items);
         }
+
         for item in items.into_response().items {
             let severity = match item.state() {
                 CheckState::Success => continue,
                 CheckState::Failure if subtask.is_some() => Severity::Critical,
                 _ => Severity::Warning,
             };
+
             let CheckItem { name, message, instruction, error, .. } = item;
-            let summary = match matches!(name.as_str(), SOURCE_CONNECTION | TARGET_CONNECTION) {
-                true => format!("cannot connect to {}", self.object),
-                false => format!("{}: {message}", self.object),
+            let summary = if matches!(name.as_str(), SOURCE_CONNECTION | TARGET_CONNECTION) {
+                format!("cannot connect to {}", self.object)
+            } else {
+                format!("{}: {message}", self.object)
             };
             let finding = Finding::with_advice(severity, finding_kind(&name), summary, instruction);
             let error = error.unwrap_or_default();
@@ -76,6 +79,7 @@ impl Findings {
             Some(Err(failure)) => failure.message_with_cause(),
             None => format!("timed out after {} s", timeout.as_secs()),
         };
+
         let summary = format!("the checks of {} did not complete", self.object);
         let advice = "Check the server's load and locks (SHOW PROCESSLIST), then run `dmctl doctor` again.";
         self.list.push(Finding {

@@ -7,7 +7,13 @@ use dm_worker_core::target_server;
 use dm_worker_db::{failure::Failure, server::ServerInfo, source};
 
 use super::findings::{Findings, finding_kind};
-use crate::{CatalogCache, CheckItems, deep_cascades, hazards, other_objects};
+use crate::{
+    catalog_cache::CatalogCache,
+    deep_cascades,
+    hazards::{self, Side},
+    items::CheckItems,
+    other_objects,
+};
 
 /// Adds findings about a task's triggers, events, foreign key cascades, unlogged replication and hidden
 /// objects.
@@ -19,23 +25,26 @@ pub async fn diagnose_hazards(
     if matches!(subtask.task_mode, TaskMode::Dump | TaskMode::Load) {
         return Ok(());
     }
+
     let (mut source, mut target) =
         tokio::try_join!(source::connect(config), target_server::connect(subtask))?;
     let (source_info, target_info) =
         tokio::try_join!(ServerInfo::of_source(&mut source), ServerInfo::of_target(&mut target))?;
+
     let mut items = CheckItems::default();
     hazards::check_hazards(
         subtask,
         true,
-        (&mut source, &source_info),
+        Side { conn: &mut source, info: &source_info },
         &CatalogCache::default(),
-        Some((&mut target, &target_info)),
+        Some(Side { conn: &mut target, info: &target_info }),
         &mut items,
     )
     .await;
-    deep_cascades::check_deep_cascades(subtask, &mut source, (&source_info, &target_info), false, &mut items)
+    deep_cascades::check_deep_cascades(subtask, &mut source, &source_info, &target_info, false, &mut items)
         .await;
     findings.add_items(items, Some(subtask));
+
     for finding in &mut findings.list {
         let Finding { task, source, kind, .. } = finding;
         task.clone_from(&subtask.task);
@@ -44,6 +53,7 @@ pub async fn diagnose_hazards(
             finding.set_severity(Severity::Notice);
         }
     }
+
     // Both connections were only read from, so a failure to close them changes nothing.
     drop(tokio::join!(source.disconnect(), target.disconnect()));
     Ok(())

@@ -66,6 +66,7 @@ pub async fn diagnose_retention(
         // A separate finding reports a disabled binlog.
         return Ok(());
     }
+
     let expiry = BinlogExpiry::read(&mut conn, &identity).await?.seconds();
     let now = read_clock(&mut conn, Scope::Upstream).await?;
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the binlog files of the source");
@@ -73,14 +74,15 @@ pub async fn diagnose_retention(
     let files: Vec<String> = files.into_iter().map(|(name, _)| name).collect();
     // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
+
     for (task, position) in behind {
         let subject = format!("task {task} on {}", findings.object);
-        let at = files.iter().position(|file| Some(file) == position.file.as_ref());
-        let mut finding = match (at, expiry) {
+        let file_index = files.iter().position(|file| Some(file) == position.file.as_ref());
+        let mut finding = match (file_index, expiry) {
             (Some(_), None) => continue,
-            (Some(at), Some(expiry)) => {
+            (Some(index), Some(expiry)) => {
                 // The last write to a file happened when the next file was created.
-                let closed = match files.get(at + 1) {
+                let closed = match files.get(index + 1) {
                     Some(next) => binlog_file_create_time(source, &identity, next).await?,
                     None => now,
                 };
@@ -91,6 +93,7 @@ pub async fn diagnose_retention(
                 None => continue,
             },
         };
+
         if relay {
             finding.set_severity(finding.severity().min(Severity::Warning));
             finding.advice.insert_str(
@@ -134,10 +137,11 @@ async fn purged_binlog_finding(
     subject: &str,
 ) -> Result<Option<Finding>, Failure> {
     let by_gtid = position.gtid.is_some() && identity.uses_gtids(source);
-    let file = position.file.clone().filter(|_| !by_gtid);
+    let file = if by_gtid { None } else { position.file.clone() };
     if file.is_none() && !by_gtid {
         return Ok(None);
     }
+
     match check_binlog_available(source, identity, &StartPosition { file, ..position.clone() }).await {
         Ok(()) => Ok(None),
         Err(failure) if failure.error.is(Code::SourceLacksTransactions) => {

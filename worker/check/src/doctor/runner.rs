@@ -15,7 +15,7 @@ use futures::{StreamExt, future::BoxFuture, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{findings::Findings, hazards, retention, source, target};
-use crate::parse_subtasks;
+use crate::task_file::parse_subtasks;
 
 /// Limits the checks of the source and the targets.
 const SERVER_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,12 +32,14 @@ pub fn run_doctor<'a>(process: &'a Process, request: &'a ExamineRequest) -> BoxF
         if request.source_id.is_empty() {
             return response;
         }
+
         let mut source_findings = Findings::new(format!("source {}", request.source_id));
         let target_findings =
             diagnose_databases(request, &mut source_findings).await.unwrap_or_else(|failure| {
                 source_findings.record_outcome(Some(Err(failure)), SERVER_CHECK_TIMEOUT);
                 Vec::new()
             });
+
         response.examined.extend(source_findings.description);
         response.findings.extend(
             source_findings
@@ -62,31 +64,38 @@ async fn diagnose_databases(
     let config = SourceConfig::parse(&request.source_config)?;
     let mut tasks = Vec::new();
     for task in &request.tasks {
-        tasks.push((task, parse_subtasks(&task.config, &request.source_id)?.0.with_source(&config)));
+        let subtask = parse_subtasks(&task.config, &request.source_id)?.own.with_source(&config);
+        tasks.push((task, subtask));
     }
+
     let deadline = Instant::now() + SERVER_CHECK_TIMEOUT;
     let targets: Vec<_> =
         tasks.iter().map(|(_, subtask)| collect_target_findings(subtask, deadline)).collect();
-    let pairs: Vec<_> =
+    let hazards: Vec<_> =
         tasks.iter().map(|(_, subtask)| collect_hazard_findings(&config, subtask, deadline)).collect();
-    let (outcome, targets, pairs) = tokio::join!(
+    let (outcome, targets, hazards) = tokio::join!(
         timeout_at(deadline, Box::pin(source::diagnose_source(&config, &tasks, source_findings))),
         stream::iter(targets).buffered(MAX_CONCURRENT_TARGETS).collect::<Vec<_>>(),
-        stream::iter(pairs).buffered(MAX_CONCURRENT_TARGETS).collect::<Vec<_>>(),
+        stream::iter(hazards).buffered(MAX_CONCURRENT_TARGETS).collect::<Vec<_>>(),
     );
     source_findings.record_outcome(outcome.ok(), SERVER_CHECK_TIMEOUT);
+
     let (mut target_findings, stored): (Vec<Findings>, Vec<_>) = targets.into_iter().unzip();
-    for (at_target, pair) in target_findings.iter_mut().zip(pairs) {
+    for (at_target, hazards) in target_findings.iter_mut().zip(hazards) {
         // A server that is down or hangs already has its finding.
         if source_findings.is_complete() && at_target.is_complete() {
-            at_target.list.extend(pair.list);
+            at_target.list.extend(hazards.list);
         }
     }
+
     let mut behind = Vec::new();
     for ((task, subtask), stored) in tasks.iter().zip(stored) {
-        let position =
-            reported_position(task).or(stored).filter(|_| task.behind && retention::reads_binlog(subtask));
-        behind.extend(position.map(|position| (subtask.task.as_str(), position)));
+        if task.behind
+            && retention::reads_binlog(subtask)
+            && let Some(position) = reported_position(task).or(stored)
+        {
+            behind.push((subtask.task.as_str(), position));
+        }
     }
     if !behind.is_empty() && source_findings.description.is_some() {
         let examined =
@@ -107,10 +116,11 @@ async fn collect_target_findings(
     // A dump writes nothing to the target, which need not exist.
     if subtask.task_mode != TaskMode::Dump {
         let outcome = timeout_at(deadline, Box::pin(target::diagnose_target(subtask, &mut findings))).await;
-        findings.record_outcome(
-            outcome.ok().map(|outcome| outcome.map(|position| stored = position)),
-            SERVER_CHECK_TIMEOUT,
-        );
+        match outcome {
+            Ok(Ok(position)) => stored = position,
+            Ok(Err(failure)) => findings.record_outcome(Some(Err(failure)), SERVER_CHECK_TIMEOUT),
+            Err(_) => findings.record_outcome(None, SERVER_CHECK_TIMEOUT),
+        }
     }
     (findings, stored)
 }

@@ -33,10 +33,12 @@ pub fn describe_version(server: &ServerInfo) -> String {
 /// number of connections that a worker opens in a takeover.
 pub async fn diagnose_server(
     conn: &mut Conn,
-    (endpoint, scope): (&Endpoint, Scope),
+    endpoint: &Endpoint,
+    scope: Scope,
     needed: u64,
     findings: &mut Findings,
 ) -> Result<(), Failure> {
+    // The worker's clock is read before and after the query, so that the query's duration does not count as skew.
     let own_time = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let before = own_time();
     let now = read_clock(conn, scope).await?;
@@ -50,11 +52,13 @@ pub async fn diagnose_server(
                  can be misleading.",
         );
     }
+
     if endpoint.tls.is_none() && !is_loopback(&endpoint.host) {
         let advice = "Rows cross the network in plaintext. Unless the network is trusted, add a `security` block \
              next to the server's host and port in the configuration.";
         findings.add(Severity::Notice, "database-without-tls", "is accessed without TLS", advice);
     }
+
     let usage = read_connection_usage(conn).await;
     let (max, used) =
         usage.map_err(|e| from_mysql(&e, scope, "cannot read the number of connections of the server"))?;

@@ -15,8 +15,12 @@ use super::{
     tables,
 };
 use crate::{
-    AUXILIARY_CONNECTIONS, CheckItems, binlog_expiry::BinlogExpiry, dump_lock, source,
-    source_connections_needed,
+    binlog_expiry::BinlogExpiry,
+    connections::{AUXILIARY_CONNECTIONS, source_connections_needed},
+    context::ConnectedServer,
+    dump_lock,
+    items::CheckItems,
+    source,
 };
 
 /// Repeats the pre-checks of the source for each task, and adds findings about its binlog settings, its
@@ -26,19 +30,24 @@ pub async fn diagnose_source(
     tasks: &[(&ExaminedTask, SubtaskConfig)],
     findings: &mut Findings,
 ) -> Result<(), Failure> {
-    let mut conn = None;
-    // The requirements for the source depend on each task's mode and rules.
-    for task in tasks.iter().map(Some).chain(tasks.is_empty().then_some(None)) {
-        let (mut items, subtask) = (CheckItems::default(), task.map(|(_, subtask)| subtask));
-        conn = source::check_source(config, subtask, &mut items).await;
+    // The requirements for the source depend on each task's mode and rules. A source without tasks is checked once.
+    let mut subtasks: Vec<Option<&SubtaskConfig>> = tasks.iter().map(|(_, subtask)| Some(subtask)).collect();
+    if subtasks.is_empty() {
+        subtasks.push(None);
+    }
+
+    let mut connected = None;
+    for subtask in subtasks {
+        let mut items = CheckItems::default();
+        connected = source::check_source(config, subtask, &mut items).await;
         // A started task either has its snapshot already or needs none.
         items.list_mut().retain(|item| item.name != dump_lock::ITEM);
         findings.add_items(items, subtask);
-        if conn.is_none() {
+        if connected.is_none() {
             break;
         }
     }
-    let Some((mut conn, server)) = conn else { return Ok(()) };
+    let Some(ConnectedServer { mut conn, info: server }) = connected else { return Ok(()) };
 
     let expiry = BinlogExpiry::read(&mut conn, &server).await?;
     let kept = match expiry {
@@ -47,17 +56,20 @@ pub async fn diagnose_source(
         BinlogExpiry::After(seconds) => format!("is kept for {}", retention::format_duration(seconds)),
         BinlogExpiry::Unknown => "is kept for a time that only the service's console shows".to_owned(),
     };
-    let (host, port) = (&config.from.host, config.from.port);
+    let host = &config.from.host;
+    let port = config.from.port;
     findings.description = Some(format!(
         "{} at {host}:{port}: {}, its binlog {kept}",
         findings.object,
         describe_version(&server)
     ));
+
     let needs = |(task, subtask): &(&ExaminedTask, SubtaskConfig)| {
         if task.copies { source_connections_needed(subtask) } else { AUXILIARY_CONNECTIONS }
     };
-    diagnose_server(&mut conn, (&config.from, Scope::Upstream), tasks.iter().map(needs).sum(), findings)
+    diagnose_server(&mut conn, &config.from, Scope::Upstream, tasks.iter().map(needs).sum(), findings)
         .await?;
+
     let following: Vec<&SubtaskConfig> =
         tasks.iter().map(|(_, subtask)| subtask).filter(|s| reads_binlog(s)).collect();
     if server.is_on("log_bin") && (tasks.is_empty() || !following.is_empty()) {
@@ -65,6 +77,7 @@ pub async fn diagnose_source(
         retention::diagnose_binlog_expiry(&server, expiry, findings);
     }
     tables::diagnose_tables(&mut conn, &following, findings).await?;
+
     // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
     Ok(())
@@ -85,6 +98,7 @@ fn diagnose_binlog_settings(config: &SourceConfig, server: &ServerInfo, findings
             ),
         );
     }
+
     let make_durable = |name| {
         let persist =
             if server.provider().is_some() { "" } else { ", and add the setting to its option file" };

@@ -10,7 +10,7 @@ use dm_worker_db::{
 use mysql_async::Conn;
 
 use super::findings::Findings;
-use crate::{CheckItems, binlog_db};
+use crate::{binlog_db, items::CheckItems};
 
 const MAX_TABLES_PER_FINDING: usize = 10;
 
@@ -23,23 +23,25 @@ pub async fn diagnose_tables(
     if subtasks.is_empty() {
         return Ok(());
     }
+
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables");
     let names = BTreeSet::from_iter(catalog::list_user_tables(conn).await.map_err(failed)?);
     let keyed = catalog::list_tables_with_key(conn).await.map_err(failed)?;
+
     for subtask in subtasks {
         let rules = Rules::new(subtask)?;
         rules.lookalikes.set(rules.find_lookalikes(&names));
         let mut replicated = Vec::new();
         for name in &names {
-            replicated.extend(rules.target_of(name)?.map(|_| name));
+            if rules.target_of(name)?.is_some() {
+                replicated.push(name);
+            }
         }
+
         let mut items = CheckItems::default();
-        binlog_db::check_binlog_filters(
-            conn,
-            replicated.iter().map(|name| name.schema.as_str()).collect(),
-            &mut items,
-        )
-        .await;
+        let schemas = replicated.iter().map(|name| name.schema.as_str()).collect();
+        binlog_db::check_binlog_filters(conn, schemas, &mut items).await;
+
         let keyless: Vec<String> =
             replicated.iter().filter(|name| !keyed.contains(name)).map(ToString::to_string).collect();
         if !keyless.is_empty() {
@@ -58,6 +60,7 @@ pub async fn diagnose_tables(
                  table scan on the target. Add a primary key to large tables.",
             );
         }
+
         let mut task_findings = Findings::new(format!("task {} on {}", subtask.task, findings.object));
         task_findings.add_items(items, Some(subtask));
         findings.list.extend(

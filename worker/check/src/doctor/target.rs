@@ -20,7 +20,7 @@ use super::{
     findings::Findings,
     server::{describe_version, diagnose_server},
 };
-use crate::{CheckItems, target, target_connections_needed};
+use crate::{connections::target_connections_needed, context::ConnectedServer, items::CheckItems, target};
 
 /// Repeats the pre-checks of the target, and adds findings about its settings. Returns the position in the
 /// task's checkpoint, if there is one.
@@ -29,14 +29,15 @@ pub async fn diagnose_target(
     findings: &mut Findings,
 ) -> Result<Option<StartPosition>, Failure> {
     let mut items = CheckItems::default();
-    let conn = target::check_target(subtask, &mut items).await;
+    let connected = target::check_target(subtask, &mut items).await;
     findings.add_items(items, Some(subtask));
-    let Some((mut conn, server)) = conn else { return Ok(None) };
+    let Some(ConnectedServer { mut conn, info: server }) = connected else { return Ok(None) };
 
     findings.description = Some(format!("{}: {}", findings.object, describe_version(&server)));
     diagnose_server(
         &mut conn,
-        (&subtask.target, Scope::Downstream),
+        &subtask.target,
+        Scope::Downstream,
         target_connections_needed(subtask),
         findings,
     )
@@ -50,6 +51,7 @@ pub async fn diagnose_target(
              GLOBAL innodb_flush_log_at_trx_commit=1;' on the target before the cutover.",
         );
     }
+
     let stored = read_checkpoint_position(subtask, &mut conn).await?;
     // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
@@ -68,6 +70,7 @@ async fn read_checkpoint_position(
         table.quoted(),
         quote_string(&subtask.source_id)
     );
+
     let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
     match conn.query_first::<(Option<String>, Option<u64>, Option<String>), _>(sql).await {
         Ok(row) => Ok(row.map(|(file, pos, gtid)| StartPosition {

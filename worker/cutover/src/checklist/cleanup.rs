@@ -44,6 +44,7 @@ async fn describe_server(topology: &Topology, plan: &Plan, server: &Server) -> R
         );
         return Ok(Problem::passed(CLEANUP_CHECK, message));
     }
+
     let barrier = plan.idle.get(&server.key).and_then(|idle| idle.barrier.as_ref());
     let is_meta = |pattern: &str| pattern.replace('\\', "") == topology.meta_schema();
     let is_migrated = |pattern: &str| {
@@ -52,6 +53,7 @@ async fn describe_server(topology: &Topology, plan: &Plan, server: &Server) -> R
             || topology.channels_to(&server.key).iter().any(|channel| channel.rules.may_write_to(&name))
     };
     let is_needed = is_definer_or_in_use(&link, topology, plan, info.is_tidb()).await?;
+
     let mut statements = Vec::new();
     for (level, database, privileges) in info.grants.by_level() {
         let kept: &[&str] = match database {
@@ -71,6 +73,7 @@ async fn describe_server(topology: &Topology, plan: &Plan, server: &Server) -> R
             statements.push(format!("REVOKE {} ON {level} FROM {account}", names.join(", ")));
         }
     }
+
     let reason = match (is_needed, barrier) {
         (true, _) => " It is a definer or in use, so it keeps its databases, and must not be dropped.",
         (false, Some(_)) => " It keeps what the write barrier needs.",
@@ -98,11 +101,13 @@ async fn is_definer_or_in_use(
     if is_tidb {
         return Ok(definers.contains(&own));
     }
+
     definers.extend(Schedule::read_all(link).await?.into_values().map(|event| event.definer));
     if !topology.cutover.reverse_tasks.is_empty() {
         let saved = SavedTriggers::new(link, topology, plan.idle_switch_id).read().await?;
         definers.extend(saved.into_iter().map(|trigger| trigger.definition.definer));
     }
+
     // On the idle side, the sessions with a default database are those of replication.
     let is_in_charge = (link.server.key == TARGET) == topology.cutover.target_in_charge();
     let is_application = |session: &Session| {

@@ -2,7 +2,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{cutover::Risk, pb::StopWrites};
-use dm_worker_core::guards::format_name_list;
 use dm_worker_db::{
     problem::Problem,
     server::{Capability, DURABILITY_SETTINGS},
@@ -10,32 +9,21 @@ use dm_worker_db::{
 use dm_worker_objects::accounts::{Account, Login};
 
 use super::{
-    Checklist, Survey,
     method::Method,
     opening::describe_withdrawn,
     privileges::{alternative_to_super, barrier_grants},
-    unless_allowed,
+    result::{Checklist, unless_allowed},
+    survey::Survey,
 };
 use crate::{
     barrier::Barrier,
+    logins::{is_admin, names_account},
+    names::format_list,
     plan::ServerPlan,
     topology::{Side, Topology},
 };
 
 const NAME: &str = "accounts";
-
-/// Returns whether an entry of `--admin`, `user` or `user@host` with optional quotes, names `account`.
-fn names_account(admin: &str, account: &Account) -> bool {
-    let unquote = |part: &str| part.trim_matches(['\'', '"', '`']).to_owned();
-    let with_host = admin.rsplit_once('@').is_some_and(|(user, host)| {
-        unquote(user) == account.user && unquote(host).eq_ignore_ascii_case(&account.host)
-    });
-    with_host || unquote(admin) == account.user
-}
-
-pub fn is_admin(topology: &Topology, account: &Account) -> bool {
-    topology.options.admins.iter().any(|admin| names_account(admin, account))
-}
 
 /// Plans the closing of a server of either side, and completes the survey's description of the writers' sessions.
 /// `surveys` must have the old side if this is the new side.
@@ -46,24 +34,9 @@ pub fn plan_closing(
 ) -> ServerPlan {
     survey.method = match survey.server.side {
         Side::Old => Method::for_old_side(&topology.options, &survey.info, &survey.clients),
-        Side::New => {
-            // An application that fails over by itself uses the same user name on both sides.
-            let method = Method::for_accounts(&topology.options, &survey.clients);
-            let old_side = surveys.values().filter(|old| old.server.side == Side::Old);
-            let old_users = BTreeSet::from_iter(
-                old_side.flat_map(|old| &old.clients.writers).map(|login| &login.account.user),
-            );
-            let is_reachable = method.shared.iter().any(|Login { account, .. }| {
-                old_users.contains(&account.user) && !account.is_default_administrator()
-            });
-            Method {
-                wants_barrier: is_reachable
-                    && !survey.info.is_tidb()
-                    && !topology.options.allows(Risk::OpenWriters),
-                ..method
-            }
-        }
+        Side::New => method_for_new_side(topology, surveys, survey),
     };
+
     let has_barrier = survey.method.wants_barrier && barrier_grants(topology, survey).is_empty();
     if has_barrier {
         // The barrier rejects only what such an event does to the migrated tables.
@@ -71,6 +44,7 @@ pub fn plan_closing(
     }
     survey.writers.spares_unknown_sessions =
         has_barrier || (survey.server.side == Side::New && !survey.clients.is_dedicated);
+
     let writers = &survey.method.locked;
     let lock: BTreeSet<Account> =
         writers.iter().filter(|login| !login.locked).map(|login| login.account.clone()).collect();
@@ -81,18 +55,36 @@ pub fn plan_closing(
     survey.writers.named_users = users.contains("").then(|| names.collect());
     // A TiDB node lists only its own sessions.
     survey.writers.users = if survey.info.is_tidb() { BTreeSet::new() } else { users };
+
     ServerPlan {
         unlock: lock.clone(),
         lock,
         events: survey.events.clone(),
         read_only: survey.method.read_only,
         barrier: has_barrier.then(|| Barrier::new(topology, &survey.server.key, &survey.schemas)),
-        lax_settings: lax_settings(survey)
-            .into_iter()
-            .filter(|_| survey.info.can(Capability::SetDurability))
-            .collect(),
+        lax_settings: if survey.info.can(Capability::SetDurability) {
+            lax_settings(survey).into_iter().collect()
+        } else {
+            BTreeMap::new()
+        },
         ..ServerPlan::for_server(&survey.info)
     }
+}
+
+/// Chooses how the new side stays closed until the switch. `surveys` must have the old side.
+fn method_for_new_side(topology: &Topology, surveys: &BTreeMap<String, Survey>, survey: &Survey) -> Method {
+    let method = Method::for_accounts(&topology.options, &survey.clients);
+
+    // An application that fails over by itself uses the same user name on both sides.
+    let old_side = surveys.values().filter(|old| old.server.side == Side::Old);
+    let old_users =
+        BTreeSet::from_iter(old_side.flat_map(|old| &old.clients.writers).map(|login| &login.account.user));
+    let is_reachable = method.shared.iter().any(|Login { account, .. }| {
+        old_users.contains(&account.user) && !account.is_default_administrator()
+    });
+
+    let wants_barrier = is_reachable && !survey.info.is_tidb() && !topology.options.allows(Risk::OpenWriters);
+    Method { wants_barrier, ..method }
 }
 
 /// Returns the settings under which a crash can lose commits.
@@ -103,19 +95,16 @@ pub fn lax_settings(survey: &Survey) -> Vec<(String, u64)> {
         .collect()
 }
 
-pub fn list(accounts: impl IntoIterator<Item = impl ToString>) -> String {
-    format_name_list(&accounts.into_iter().map(|account| account.to_string()).collect::<Vec<_>>())
-}
-
 /// Adds the lines about who is locked out, and how.
 pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys, .. }: &mut Checklist) {
     for survey in surveys.values().filter(|survey| !survey.events.is_empty()) {
-        let events = list(survey.events.iter().map(|event| &event.name));
+        let events = format_list(survey.events.iter().map(|event| &event.name));
         checks.push(Problem::passed(
             "objects",
             format!("these events will be disabled on {}: {events}", survey.server),
         ));
     }
+
     if !topology.options.stop_writes().is_enforced() {
         let message = "no account will be locked, so the switch cannot prove that writes have stopped, and both sides stay writable";
         return checks.push(Problem::warning(
@@ -124,9 +113,11 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys, 
             "Make sure that every client is stopped, including scheduled jobs.",
         ));
     }
+
     for survey in surveys.values() {
         checks.extend(describe_barrier(topology, survey, &plan.server(&survey.server.key)));
     }
+
     let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
     if surveys.values().any(|survey| survey.logins.is_none()) {
         if !locks_accounts {
@@ -138,11 +129,12 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys, 
             "Grant the missing privileges first.",
         ));
     }
-    for survey in
-        topology.servers.iter().filter_map(|server| surveys.get(&server.key)).filter(|_| locks_accounts)
-    {
-        checks.extend(describe_server(topology, survey, &plan.server(&survey.server.key)));
+    if locks_accounts {
+        for survey in topology.servers.iter().filter_map(|server| surveys.get(&server.key)) {
+            checks.extend(describe_server(topology, survey, &plan.server(&survey.server.key)));
+        }
     }
+
     let exists = |admin: &str| {
         surveys
             .values()
@@ -156,6 +148,7 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys, 
             "Use the form USER or USER@HOST.",
         ));
     }
+
     for channel in topology.channels() {
         if let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) {
             checks.extend(describe_withdrawn(plan, old, new));
@@ -166,20 +159,23 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys, 
 /// Returns the line about the write barrier, or about the writers that remain without one.
 fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Option<Problem> {
     let Survey { server, method, account, .. } = survey;
-    let databases = list(&survey.schemas);
-    let shared = list(method.shared.iter().map(|login| match list(&login.other_uses) {
+    let databases = format_list(&survey.schemas);
+    let shared = format_list(method.shared.iter().map(|login| match format_list(&login.other_uses) {
         uses if uses.is_empty() => login.account.to_string(),
         uses => format!("{} (also uses {uses})", login.account),
     }));
-    let spared = (!method.shared.is_empty()).then(|| {
+
+    let mut writers = method.gaps.clone();
+    if !method.shared.is_empty() {
         let reason = if survey.cannot_kill_sessions() {
             "whose sessions the service does not let anybody close"
         } else {
             "that other databases or replicas need"
         };
-        format!("the accounts {reason}: {shared}")
-    });
-    let writers = Vec::from_iter(method.gaps.iter().cloned().chain(spared)).join("; ");
+        writers.push(format!("the accounts {reason}: {shared}"));
+    }
+    let writers = writers.join("; ");
+
     if plan.barrier.is_some() {
         let time = if server.side == Side::Old { "from the switch on" } else { "until the switch" };
         let mut message =
@@ -195,6 +191,7 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
             ..Problem::passed(NAME, message)
         });
     }
+
     let is_requested = server.side == Side::Old && topology.options.stop_writes() == StopWrites::Databases;
     let message = format!("on {server}, these can still write to {databases}: {writers}");
     if !method.wants_barrier {
@@ -202,6 +199,7 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
             server.side == Side::Old && method.leaves_writers() && topology.options.allows(Risk::OpenWriters);
         return is_waived.then(|| Problem::warning(NAME, message, "Make sure that they do not."));
     }
+
     let mut advice =
         format!("Run this SQL on {server}, so that a write barrier can close only the migrated tables.");
     advice += alternative_to_super(&survey.info);
@@ -216,17 +214,19 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
             .with_grants(server.scope(), grants),
         );
     }
+
     if !method.shared.is_empty() && !survey.cannot_kill_sessions() {
         advice += " Or name those accounts with `--admin` if they never write there, or lock them with `--allow shared-accounts`.";
         // The users of a hidden database count as writers, because it may have routines that write.
-        grants.extend(
-            (!survey.sees_all_databases())
-                .then(|| format!("GRANT SELECT, TRIGGER, SHOW VIEW ON *.* TO {}", account.quoted())),
-        );
+        if !survey.sees_all_databases() {
+            grants.push(format!("GRANT SELECT, TRIGGER, SHOW VIEW ON *.* TO {}", account.quoted()));
+        }
     }
-    let warning = method
-        .leaves_writers()
-        .then(|| Problem::warning(NAME, message, advice).with_grants(server.scope(), grants))?;
+
+    if !method.leaves_writers() {
+        return None;
+    }
+    let warning = Problem::warning(NAME, message, advice).with_grants(server.scope(), grants);
     Some(if server.side == Side::Old && plan.read_only.is_none() {
         unless_allowed(&topology.options, Risk::OpenWriters, warning)
     } else {
@@ -235,12 +235,14 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
 }
 
 fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<Problem> {
-    let (server, locked) = (&survey.server, list(&plan.lock));
+    let server = &survey.server;
+    let locked = format_list(&plan.lock);
     let setting = match (plan.read_only, &plan.barrier) {
         (Some(_), _) => "become read-only",
         (None, Some(_)) => "stay writable for other databases",
         (None, None) => "stay writable for other accounts",
     };
+
     let mut checks = vec![match (server.side, plan.lock.is_empty()) {
         (Side::Old, false) => Problem::passed(
             NAME,
@@ -272,6 +274,7 @@ fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> V
             Problem::passed(NAME, format!("the application cannot write on {server} before the switch"))
         }
     }];
+
     let keeps_admin =
         survey.logins.iter().flatten().any(|login| !login.locked && is_admin(topology, &login.account));
     if server.side == Side::Old

@@ -4,8 +4,8 @@ use dm_proto::error::shell_word;
 use dm_worker_check::describe_full_text_change;
 use dm_worker_db::problem::Problem;
 
-use super::{Checklist, Survey, closing::list, opening::wakes_events};
-use crate::{plan::Plan, topology::Topology};
+use super::{opening::wakes_events, result::Checklist, survey::Survey};
+use crate::{names::format_list, plan::Plan, topology::Topology};
 
 pub fn describe_consequences(topology: &Topology, Checklist { checks, plan, surveys, .. }: &mut Checklist) {
     for channel in topology.channels() {
@@ -26,6 +26,7 @@ fn describe_scheduler(plan: &Plan, old: &Survey, new: &Survey) -> Option<Problem
     let mut events = Vec::from_iter(
         old.events.iter().map(|event| &event.name).filter(|name| old.schemas.contains(&name.schema)),
     );
+
     let (message, advice) = if wakes_events(old, new) {
         let enabled = plan.server(&new.server.key).events;
         events.retain(|name| enabled.iter().all(|event| event.name.table != name.table));
@@ -44,23 +45,31 @@ fn describe_scheduler(plan: &Plan, old: &Survey, new: &Survey) -> Option<Problem
     } else {
         return None;
     };
-    (!events.is_empty()).then(|| Problem::warning("settings", format!("{message}: {}", list(events)), advice))
+
+    if events.is_empty() {
+        return None;
+    }
+    Some(Problem::warning("settings", format!("{message}: {}", format_list(events)), advice))
 }
 
 fn describe_foreign_events(old: &Survey) -> Option<Problem> {
+    if old.foreign_events.is_empty() || !old.info.is_on("event_scheduler") {
+        return None;
+    }
+
     let message = format!(
         "these events of other databases use the migrated tables, and will do their work on neither side: {}",
-        list(&old.foreign_events)
+        format_list(&old.foreign_events)
     );
     let advice = "Create them on the new side after the switch.";
-    (!old.foreign_events.is_empty() && old.info.is_on("event_scheduler"))
-        .then(|| Problem::warning("objects", message, advice))
+    Some(Problem::warning("objects", message, advice))
 }
 
 /// Names the locked accounts that lose more than the new side gives them.
 fn describe_lockouts(topology: &Topology, plan: &Plan, old: &Survey, new: &Survey) -> Vec<Problem> {
     let locked = plan.server(&old.server.key).lock;
     let mut lines = Vec::new();
+
     let users =
         old.method.locked.iter().filter(|login| login.reaches_staying && locked.contains(&login.account));
     let users = Vec::from_iter(users.map(|login| &login.account));
@@ -68,8 +77,8 @@ fn describe_lockouts(topology: &Topology, plan: &Plan, old: &Survey, new: &Surve
     if !users.is_empty() && !old.excluded_tables.is_empty() && !topology.options.back {
         let message = format!(
             "locking {} also ends the access to these excluded tables: {}",
-            list(users),
-            list(&old.excluded_tables)
+            format_list(users),
+            format_list(&old.excluded_tables)
         );
         lines.push(Problem::warning(
             "accounts",
@@ -77,6 +86,7 @@ fn describe_lockouts(topology: &Topology, plan: &Plan, old: &Survey, new: &Surve
             "`--stop-writes databases` closes only the migrated tables.",
         ));
     }
+
     // Each server has its own administrators, so the task neither copies nor requires them.
     for account in locked.iter().filter(|account| account.is_default_administrator() && !account.is_local()) {
         if new.logins.as_ref().is_some_and(|logins| logins.iter().all(|login| login.account != *account)) {

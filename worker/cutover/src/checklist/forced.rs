@@ -2,10 +2,15 @@
 use dm_proto::cutover::Risk;
 use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 
-use super::{Checklist, closing::list, opening::read_held_accounts, roles::check_role, unless_allowed};
+use super::{
+    opening::read_held_accounts,
+    result::{Checklist, unless_allowed},
+    roles::check_role,
+};
 use crate::{
     applied::describe_applied,
     gate::{Link, check_user_locks},
+    names::format_list,
     plan::{ReadOnly, ServerPlan},
     schedule::Schedule,
     topology::{Side, TARGET, Topology},
@@ -28,14 +33,17 @@ pub async fn check_forced(
                 unless_allowed(&topology.options, Risk::LiveTarget, line)
             }
         });
+
         let position = plan.opened.get(TARGET).and_then(|opened| opened.position.clone());
         plan.servers
             .insert(server.key.clone(), ServerPlan { position, is_abandoned: true, ..ServerPlan::default() });
     }
+
     for server in topology.servers_of(Side::New) {
         let (link, info) = Link::open(server).await?;
         checks.extend(check_role(&topology.options, server, &info));
         checks.extend(check_user_locks(server, &info));
+
         let closed = plan.idle.get(&server.key).cloned().unwrap_or_default().on(&info);
         let mut changes = ServerPlan {
             unlock: closed.lock,
@@ -48,21 +56,23 @@ pub async fn check_forced(
         for channel in topology.channels_to(&server.key) {
             changes.unlock.extend(read_held_accounts(&link, channel).await?);
         }
+
         let schedules = Schedule::read_all(&link).await?;
         let past = Vec::from_iter(
             changes.events.extract_if(.., |event| schedules.get(&event.name).is_some_and(Schedule::is_past)),
         );
         if !past.is_empty() {
-            let names = list(past.iter().map(|event| &event.name));
+            let names = format_list(past.iter().map(|event| &event.name));
             let message = format!(
                 "these one-time events fell due after the switch, and stay disabled on {server}: {names}"
             );
             checks.push(Problem::warning("objects", message, "Enable those that have not run."));
         }
+
         if !changes.unlock.is_empty() {
             checks.push(Problem::passed(
                 "accounts",
-                format!("these accounts will be unlocked on {server}: {}", list(&changes.unlock)),
+                format!("these accounts will be unlocked on {server}: {}", format_list(&changes.unlock)),
             ));
         }
         let advice =

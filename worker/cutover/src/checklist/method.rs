@@ -11,8 +11,7 @@ use dm_schema::TableName;
 use dm_worker_db::server::{Capability, ServerInfo};
 use dm_worker_objects::accounts::Login;
 
-use super::closing::list;
-use crate::plan::ReadOnly;
+use crate::{names::format_list, plan::ReadOnly};
 
 /// Who uses a server, apart from the task.
 #[derive(Default)]
@@ -62,6 +61,7 @@ impl Method {
             options.stop_writes() == StopWrites::Accounts
                 && (options.allows(Risk::SharedAccounts) || !is_shared(login))
         };
+
         // SUPER alone suggests a replica or a monitor, and locking it would be a guess.
         let writers = clients.writers.iter().filter(|login| login.has_write_grant).cloned();
         let (locked, mut shared): (Vec<_>, Vec<_>) = writers.partition(is_locked);
@@ -74,6 +74,7 @@ impl Method {
         if options.stop_writes() != StopWrites::Accounts {
             return Self { wants_barrier: options.stop_writes() == StopWrites::Databases, ..method };
         }
+
         // In a cluster, the variable belongs to the cluster's own failover and to its proxies.
         if clients.is_dedicated
             && info.can(Capability::SetReadOnly)
@@ -86,10 +87,12 @@ impl Method {
                 ReadOnly::Super
             });
         }
+
         // The reverse task needs `super_read_only` to be off.
         if method.read_only == Some(ReadOnly::Super) && !options.reverse {
             return method;
         }
+
         method.gaps = find_gaps(info, clients);
         let may_use_own_account = clients.own_writer.is_some()
             && method.locked.iter().all(|login| login.locked || login.account.is_default_administrator());
@@ -100,7 +103,7 @@ impl Method {
 
     /// Returns whether there are known writers that the account locks do not stop.
     pub fn leaves_writers(&self) -> bool {
-        !(self.shared.is_empty() && self.gaps.is_empty())
+        !self.shared.is_empty() || !self.gaps.is_empty()
     }
 }
 
@@ -116,10 +119,10 @@ fn find_gaps(info: &ServerInfo, clients: &Clients) -> Vec<String> {
         gaps.push(format!("any application that uses the task's account {account}"));
     }
     if !clients.dropped_users.is_empty() {
-        gaps.push(format!("the sessions of dropped users ({})", list(&clients.dropped_users)));
+        gaps.push(format!("the sessions of dropped users ({})", format_list(&clients.dropped_users)));
     }
     if !clients.outside_events.is_empty() {
-        gaps.push(format!("events of other databases ({})", list(&clients.outside_events)));
+        gaps.push(format!("events of other databases ({})", format_list(&clients.outside_events)));
     }
     gaps
 }

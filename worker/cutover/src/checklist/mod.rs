@@ -7,6 +7,7 @@ mod forced;
 mod method;
 mod opening;
 mod privileges;
+mod result;
 mod roles;
 mod servers;
 mod settings;
@@ -18,24 +19,20 @@ mod way_back;
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_proto::{
-    cutover::Risk,
     error::with_task,
-    pb::{CutoverOptions, QueryCheck, StopWrites},
+    pb::{QueryCheck, StopWrites},
     worker::{AssignedCutover, CheckCutoverResponse, CheckItem},
 };
 use dm_worker_core::context::Process;
-use dm_worker_db::{
-    connection::QueryTimeout,
-    failure::Failure,
-    problem::{Impact, Problem},
-};
+use dm_worker_db::{connection::QueryTimeout, failure::Failure, problem::Problem};
 use dm_worker_objects::review_objects;
 use futures::future::BoxFuture;
 
 pub use self::{
-    closing::{list, plan_closing},
+    closing::plan_closing,
     opening::plan_opening,
-    survey::{Survey, read_logins_if_allowed},
+    result::{Checklist, Occasion},
+    survey::Survey,
 };
 use super::{
     hook::locate_hook,
@@ -47,23 +44,9 @@ use super::{
 /// Ends a checklist to which no server has responded for this long.
 const TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(30));
 
-/// Why the checklist runs.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Occasion {
-    /// `dmctl migrate` collects what a later switch needs. The new side has no tables yet.
-    BeforeCopy,
-    DryRun,
-    Switch,
-}
-
-/// The result of the checks.
-pub struct Checklist {
-    pub occasion: Occasion,
-    pub checks: Vec<Problem>,
-    pub plan: Plan,
-    /// By server key.
-    pub surveys: BTreeMap<String, Survey>,
-}
+/// The order of the lines, by their names.
+const LINE_ORDER: [&str; 8] =
+    ["servers", "objects", "privileges", "settings", "accounts", "application", "hook", "reverse"];
 
 /// Runs the checklist of `--dry-run`. A check that cannot be completed is a blocker.
 pub fn check_cutover<'a>(
@@ -77,6 +60,7 @@ pub fn check_cutover<'a>(
             response.marks = Some(Box::pin(read_marks(assigned)).await);
             return response;
         }
+
         let checked = TIMEOUT.run_while_progressing("cannot check the servers", async {
             let topology = Topology::parse(assigned)?;
             if let Some(request) = &assigned.queries {
@@ -85,6 +69,7 @@ pub fn check_cutover<'a>(
             if assigned.for_finish {
                 return Ok(Box::pin(cleanup::describe_cleanup(&topology, &Plan::parse(&record.plan)?)).await);
             }
+
             let occasion = if assigned.before_copy { Occasion::BeforeCopy } else { Occasion::DryRun };
             let Checklist { checks, plan, .. } =
                 Box::pin(Checklist::run(process, &topology, &Plan::parse(&record.plan)?, occasion)).await?;
@@ -92,9 +77,11 @@ pub fn check_cutover<'a>(
             response.plan_digest = plan.digest(&topology);
             Ok(checks)
         });
+
         let incomplete =
             |failure| vec![Problem { waits_for_copy: true, ..Problem::from_failure("servers", &failure) }];
         let checks = checked.await.unwrap_or_else(incomplete);
+
         let task = record.cutover.unwrap_or_default().task;
         let checks =
             checks.into_iter().map(|check| Problem { advice: with_task(&check.advice, &task), ..check });
@@ -137,6 +124,7 @@ async fn check_queries(topology: &Topology, request: &QueryCheck) -> Result<Vec<
         let (_, survey) = Box::pin(Survey::read(server, topology, &surveys)).await?;
         surveys.insert(server.key.clone(), survey);
     }
+
     let list = Checklist { occasion: Occasion::DryRun, checks: Vec::new(), plan: Plan::default(), surveys };
     Box::pin(usability::check_usability(topology, &list, Some(request))).await
 }
@@ -154,6 +142,7 @@ impl Checklist {
         let plan = Plan { uses_hook, ..previous.successor(topology.cutover.id) };
         let mut list =
             Self { occasion, checks: vec![check_hook(process, uses_hook)], plan, surveys: BTreeMap::new() };
+
         if topology.options.force {
             Box::pin(forced::check_forced(topology, &mut list)).await?;
         } else {
@@ -166,9 +155,8 @@ impl Checklist {
                 Box::pin(way_back::check_way_back(topology, &mut list)).await?;
             }
         }
-        const ORDER: [&str; 8] =
-            ["servers", "objects", "privileges", "settings", "accounts", "application", "hook", "reverse"];
-        list.checks.sort_by_key(|check| ORDER.iter().position(|name| *name == check.name));
+
+        list.checks.sort_by_key(|check| LINE_ORDER.iter().position(|name| *name == check.name));
         list.checks.dedup();
         Ok(list)
     }
@@ -181,6 +169,7 @@ impl Checklist {
             if self.occasion != Occasion::Switch {
                 survey.read_behaviour(&link).await?;
             }
+
             let mut changes = plan_closing(topology, surveys, &mut survey);
             match server.side {
                 Side::Old => checks
@@ -190,10 +179,12 @@ impl Checklist {
                     plan_opening(&link, topology, plan, surveys, &survey, &mut changes).await?;
                 }
             }
+
             checks.extend(privileges::check_switch(topology, &survey, &changes));
             plan.servers.insert(server.key.clone(), changes);
             surveys.insert(server.key.clone(), survey);
         }
+
         servers::compare_servers(topology, self);
         closing::describe_closing(topology, self);
         consequences::describe_consequences(topology, self);
@@ -201,6 +192,7 @@ impl Checklist {
         if self.occasion == Occasion::DryRun {
             table_behaviour::describe_table_behaviour(topology, self).await;
         }
+
         for channel in topology.channels() {
             let reviewed = review_objects(&channel.source, &channel.subtask, topology.tolerance()).await;
             for line in reviewed.unwrap_or_else(|failure| vec![Problem::from_failure("objects", &failure)]) {
@@ -209,15 +201,6 @@ impl Checklist {
         }
         Ok(())
     }
-}
-
-/// Makes a warning block the switch, unless the operator has accepted `risk`.
-fn unless_allowed(options: &CutoverOptions, risk: Risk, warning: Problem) -> Problem {
-    if options.allows(risk) {
-        return warning;
-    }
-    let advice = format!("{} To switch regardless, add `--allow {}`.", warning.advice, risk.name());
-    Problem { impact: Impact::Blocker, advice: advice.trim_start().to_owned(), ..warning }
 }
 
 fn check_hook(process: &Process, uses_hook: bool) -> Problem {

@@ -6,13 +6,11 @@ use dm_schema::TableName;
 use dm_worker_db::{failure::Failure, problem::Problem, server::Role};
 use dm_worker_objects::accounts::{Account, Login, held_accounts};
 
-use super::{
-    Survey,
-    closing::{is_admin, list},
-    survey::read_logins_if_allowed,
-};
+use super::survey::Survey;
 use crate::{
     gate::Link,
+    logins::{is_admin, read_logins_if_allowed},
+    names::format_list,
     plan::{Plan, ReadOnly, ServerPlan},
     topology::{Channel, Topology},
 };
@@ -32,19 +30,13 @@ pub async fn plan_opening(
     let mut accounts = earlier.lock;
     for channel in topology.channels_to(&survey.server.key) {
         let Some(old) = surveys.get(&channel.from) else { continue };
-        let users = Vec::from_iter(old.logins.iter().flatten().filter(|login| {
-            !login.is_system && !is_admin(topology, &login.account) && login.account != old.account
-        }));
-        let counterparts = survey
-            .logins
-            .iter()
-            .flatten()
-            .filter(|new| !new.is_system && users.iter().any(|old| is_counterpart(old, new)));
-        accounts.extend(counterparts.map(|login| login.account.clone()));
+
+        accounts.extend(prepared_accounts(topology, old, survey));
         if !topology.is_before_copy || survey.info.grants.has_on_schema(topology.meta_schema(), &["SELECT"]) {
             accounts.extend(read_held_accounts(link, channel).await?);
         }
         accounts = &accounts - &withdrawn_accounts(plan, old);
+
         // An event that no scheduler has run must not wake up, unless it was enabled on this server before.
         let may_run = |name: &TableName| {
             !wakes_events(old, survey) || earlier.events.iter().any(|event| event.name == *name)
@@ -52,10 +44,12 @@ pub async fn plan_opening(
         for event in &plan.server(&channel.from).events {
             events.extend(survey.counterparts(channel, &event.name)?.into_iter().filter(may_run));
         }
+
         let mut handed_over = Vec::new();
         for event in plan.opened.get(&channel.from).iter().flat_map(|opened| &opened.events) {
             handed_over.extend(survey.counterparts(channel, &event.name)?);
         }
+
         // A migrated event follows its counterpart, which the operator may have disabled since the earlier switch.
         // An event that the earlier switch has not enabled there gets its previous state back.
         let is_migrated = |name: &TableName| {
@@ -66,18 +60,33 @@ pub async fn plan_opening(
         events
             .extend(earlier.events.iter().map(|event| event.name.clone()).filter(|name| !is_migrated(name)));
     }
+
     changes.unlock.extend(accounts);
     changes.events = survey.read_events(link).await?;
     changes.events.retain(|event| !event.enabled && events.contains(&event.name));
-    changes.read_only =
-        (survey.info.is_read_only() && survey.info.role() != Role::Secondary).then_some(ReadOnly::Plain);
-    changes.barrier = earlier.barrier.or(changes.barrier.take());
+    let can_clear_read_only = survey.info.is_read_only() && survey.info.role() != Role::Secondary;
+    changes.read_only = can_clear_read_only.then_some(ReadOnly::Plain);
+    if earlier.barrier.is_some() {
+        changes.barrier = earlier.barrier;
+    }
+
     if survey.info.is_tidb() && !changes.unlock.is_empty() {
         let logins = read_logins_if_allowed(link, Vec::new(), Vec::new()).await?.into_iter().flatten();
         let opened = logins.filter(|login| changes.unlock.contains(&login.account));
         changes.tls = opened.filter_map(|login| Some((login.account, login.tls?))).collect();
     }
     Ok(())
+}
+
+/// Returns the locked accounts of the `new` side that were prepared for the users of the `old` side.
+fn prepared_accounts(topology: &Topology, old: &Survey, new: &Survey) -> Vec<Account> {
+    let users = Vec::from_iter(old.logins.iter().flatten().filter(|login| {
+        !login.is_system && !is_admin(topology, &login.account) && login.account != old.account
+    }));
+
+    let is_prepared =
+        |login: &&Login| !login.is_system && users.iter().any(|user| is_counterpart(user, login));
+    new.logins.iter().flatten().filter(is_prepared).map(|login| login.account.clone()).collect()
 }
 
 /// Returns whether only the new side runs the events that are enabled.
@@ -120,13 +129,17 @@ fn withdrawn_accounts(plan: &Plan, old: &Survey) -> BTreeSet<Account> {
 /// Names the accounts that stay locked on the new side, because the operator has withdrawn them since the earlier switch.
 pub fn describe_withdrawn(plan: &Plan, old: &Survey, new: &Survey) -> Option<Problem> {
     let withdrawn = withdrawn_accounts(plan, old);
+    if withdrawn.is_empty() {
+        return None;
+    }
+
     let message = format!(
         "these accounts were dropped or locked on {}, and will not be unlocked on {}: {}",
         old.server,
         new.server,
-        list(&withdrawn)
+        format_list(&withdrawn)
     );
-    (!withdrawn.is_empty()).then(|| Problem::passed("accounts", message))
+    Some(Problem::passed("accounts", message))
 }
 
 #[cfg(test)]

@@ -16,8 +16,9 @@ use dm_worker_db::{
 };
 use dm_worker_objects::accounts::Account;
 
-use super::{Survey, application::grant_digests, closing::list};
+use super::{application::grant_digests, survey::Survey};
 use crate::{
+    names::format_list,
     plan::ServerPlan,
     topology::{Side, Topology},
 };
@@ -63,13 +64,16 @@ impl<'a> Missing<'a> {
     fn for_disconnecting(&mut self) {
         const PURPOSE: &str = "close connections";
         self.global(ListSessions, PURPOSE);
+        if self.survey.writers.kill_procedure.is_some() {
+            return;
+        }
+
         match self.survey.info.withholder(KillSessions).and_then(|provider| provider.kill_procedure()) {
-            _ if self.survey.writers.kill_procedure.is_some() => {}
-            None => self.global(KillSessions, PURPOSE),
-            procedure => {
-                self.procedure = procedure;
+            Some(procedure) => {
+                self.procedure = Some(procedure);
                 self.add_purpose(PURPOSE);
             }
+            None => self.global(KillSessions, PURPOSE),
         }
     }
 
@@ -103,6 +107,7 @@ impl<'a> Missing<'a> {
     fn into_blockers(self, name: &str, way_out: &str) -> Vec<Problem> {
         let Survey { server, account, info, .. } = self.survey;
         let mut lines = Vec::new();
+
         if !self.purposes.is_empty() {
             let message =
                 format!("account {account} lacks the privileges on {server} to {}", self.purposes.join(", "));
@@ -114,6 +119,7 @@ impl<'a> Missing<'a> {
             let advice = format!("Run this SQL on {server}. If you cannot, {way_out}.");
             lines.push(Problem::blocker(name, message, advice).with_grants(server.scope(), statements));
         }
+
         if let Some(provider) = info.provider().filter(|_| !self.impossible.is_empty()) {
             let message = format!(
                 "{provider} makes it impossible for account {account} on {server} to {}",
@@ -137,6 +143,7 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     let mut missing = Missing::new(survey);
     let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
     let is_blind = locks_accounts && survey.logins.is_none();
+
     if is_blind {
         missing.privileges.add_on_schema(survey.info.privileges_for(ReadRows), "mysql");
         missing.add_purpose("find the accounts that can write");
@@ -154,6 +161,7 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     if survey.info.role() == Role::ReadOnly && (plan.read_only.is_some() || !plan.lock.is_empty()) {
         missing.global(SetReadOnly, "change a read-only server");
     }
+
     if survey.server.side == Side::Old {
         missing.on_migrated(&[ManageEvents], "see the events");
         if topology.anticipates_programs() && survey.is_blind() && survey.info.can_obtain(SetDefiner) {
@@ -166,12 +174,14 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
             missing.global(ListXaTransactions, "list prepared XA transactions");
         }
     }
+
     let way_out = if topology.options.stop_writes().is_enforced() {
         "stop the application and its events yourself, and use `--stop-writes manual`"
     } else {
         "switch the application by hand"
     };
     let mut checks = missing.into_blockers(NAME, way_out);
+
     // Proof that the server has no other database avoids a write barrier, whose triggers take time.
     // That does not justify a line of its own.
     if let Some(line) = checks.first_mut()
@@ -183,6 +193,7 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
         let grant = survey.info.grants.grant_globally(&["SHOW DATABASES"]);
         line.grants.push(MissingGrant { on_target: survey.server.side == Side::New, statement: grant });
     }
+
     if checks.is_empty() {
         checks.push(Problem::passed(
             NAME,
@@ -221,9 +232,13 @@ pub fn grant(server: &ServerInfo, capability: Capability) -> String {
 fn check_system_users(survey: &Survey) -> Option<Problem> {
     let mut protected = Vec::from_iter(&survey.method.locked);
     protected.retain(|login| login.has_system_user && !login.locked && !survey.info.can(ManageSystemUsers));
+    if protected.is_empty() {
+        return None;
+    }
+
     let flags: BTreeSet<String> =
         protected.iter().map(|login| format!("--admin {}", shell_word(&login.account.user))).collect();
-    let names = list(protected.iter().map(|login| &login.account));
+    let names = format_list(protected.iter().map(|login| &login.account));
     let check = Problem::blocker(
         NAME,
         format!(
@@ -232,7 +247,7 @@ fn check_system_users(survey: &Survey) -> Option<Problem> {
         ),
         format!("If they are administrators, add `{}`.", Vec::from_iter(flags).join(" ")),
     );
-    protected.first()?;
+
     if survey.info.withholder(ManageSystemUsers).is_some() {
         return Some(check);
     }
@@ -244,13 +259,16 @@ fn check_system_users(survey: &Survey) -> Option<Problem> {
 }
 
 fn check_position(survey: &Survey) -> Option<Problem> {
+    if !survey.info.has_binlog() || survey.info.can(ReadBinlogPosition) {
+        return None;
+    }
+
     let Survey { server, account, .. } = survey;
     let message = format!(
         "account {account} cannot read the binlog position of {server}, so the switch will not record it"
     );
     let check = Problem::warning(NAME, message, format!("Run this statement on {server}."));
-    (survey.info.has_binlog() && !survey.info.can(ReadBinlogPosition))
-        .then(|| check.with_grants(server.scope(), [grant(&survey.info, ReadBinlogPosition)]))
+    Some(check.with_grants(server.scope(), [grant(&survey.info, ReadBinlogPosition)]))
 }
 
 /// Checks the privileges for replicating from the new side to the old side. `name` is the name of the line.
@@ -270,6 +288,7 @@ pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<P
         }
         return lines;
     }
+
     missing.on_migrated(&[WriteRows, ChangeTables, ManageTriggers], "apply changes");
     missing.on_schema(topology.meta_schema(), &[WriteRows, DropTables], "keep a checkpoint");
     missing.for_definers(survey.trigger_definers.iter(), "restore the triggers of other definers");
@@ -282,8 +301,11 @@ pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<P
         missing.global(LogPrograms, "remove and restore triggers");
         alternative = alternative_to_super(&survey.info);
     }
+
     let mut lines = missing.into_blockers(name, WAY_OUT);
-    lines.iter_mut().for_each(|line| line.advice += alternative);
+    for line in &mut lines {
+        line.advice += alternative;
+    }
     lines
 }
 
@@ -292,6 +314,7 @@ pub fn check_switch_back(name: &str, topology: &Topology, survey: &Survey) -> Ve
     let mut missing = Missing::new(survey);
     let method = topology.options.stop_writes();
     let mut lines = Vec::new();
+
     if survey.server.side == Side::Old {
         if topology.selects(ObjectGroup::Triggers) && !survey.trigger_definers.is_empty() {
             missing.on_schema(topology.meta_schema(), &[ManageTriggers], "try the triggers");
@@ -314,6 +337,7 @@ pub fn check_switch_back(name: &str, topology: &Topology, survey: &Survey) -> Ve
     } else if !method.is_enforced() {
         missing.on_migrated(&[LockTables], "wait for open transactions");
     }
+
     lines.extend(missing.into_blockers(name, "plan to stop the writes and to create the objects by hand"));
     for line in &mut lines {
         line.tolerate();

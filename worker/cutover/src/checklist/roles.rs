@@ -5,7 +5,7 @@ use dm_worker_db::{
     server::{Capability, Role, ServerInfo},
 };
 
-use super::{privileges::grant, unless_allowed};
+use super::{privileges::grant, result::unless_allowed};
 use crate::topology::{Server, Side, TARGET};
 
 const NAME: &str = "servers";
@@ -20,6 +20,7 @@ pub fn check_role(options: &CutoverOptions, server: &Server, info: &ServerInfo) 
         ),
         Side::New => (blocks_opening(info)?, "so another server may be its primary", Risk::NewSideRole),
     };
+
     let mut line = if info.may_hide_upstream() && !info.role().is_follower() {
         let message = format!("{server} may be a replica, which the task's account is not allowed to see");
         Problem::warning(NAME, message, format!("Run this statement on {server}."))
@@ -31,6 +32,7 @@ pub fn check_role(options: &CutoverOptions, server: &Server, info: &ServerInfo) 
             advice(server, info),
         )
     };
+
     if is_blocker {
         line = unless_allowed(options, risk, line);
     }

@@ -7,14 +7,16 @@ use dm_worker_db::{failure::Failure, problem::Problem, server::Capability};
 use dm_worker_objects::EventState;
 
 use super::{
-    Checklist, Survey,
-    closing::{is_admin, lax_settings, list},
+    closing::lax_settings,
+    result::{Checklist, unless_allowed},
     roles::check_role,
     settings::compare_settings,
-    unless_allowed,
+    survey::Survey,
 };
 use crate::{
     gate::{Link, check_user_locks},
+    logins::is_admin,
+    names::format_list,
     plan::ServerPlan,
     sessions::undecided_xa,
     topology::Topology,
@@ -34,16 +36,19 @@ pub async fn check_old_server(
     survey: &Survey,
     plan: &ServerPlan,
 ) -> Result<Vec<Problem>, Failure> {
-    let (server, mut checks) = (&survey.server, Vec::new());
+    let server = &survey.server;
     let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
+
+    let mut checks = Vec::new();
     checks.extend(check_role(&topology.options, server, &survey.info));
     checks.extend(check_user_locks(server, &survey.info));
+
+    let needs_writes =
+        topology.options.stop_writes().is_enforced() || topology.options.reverse || !survey.events.is_empty();
     if survey.info.is_on("super_read_only")
         && !survey.info.role().is_follower()
         && !checks.iter().any(Problem::is_blocker)
-        && (topology.options.stop_writes().is_enforced()
-            || topology.options.reverse
-            || !survey.events.is_empty())
+        && needs_writes
     {
         let check = Problem::blocker(
             NAME,
@@ -52,6 +57,7 @@ pub async fn check_old_server(
         );
         checks.push(check.with_statements([survey.info.setting_statement("super_read_only", "OFF")]));
     }
+
     let has_account_lock =
         survey.info.version_at_least(if survey.info.flavor == Flavor::MariaDb { [10, 4] } else { [5, 7] });
     if locks_accounts && !has_account_lock {
@@ -61,13 +67,16 @@ pub async fn check_old_server(
             "Use `--stop-writes databases`, `--stop-writes manual` or `--stop-writes hook`.",
         ));
     }
+
     if !topology.is_before_copy {
         checks.extend(check_transactions(link, survey).await?);
     }
     if checks.is_empty() {
         checks.push(Problem::passed(NAME, format!("{server} can be closed")));
     }
+
     checks.extend(check_events(topology, survey, &survey.read_events(link).await?));
+
     let is_exempt = |user: &String| {
         *user == survey.account.user
             || survey
@@ -81,7 +90,7 @@ pub async fn check_old_server(
     if locks_accounts && plan.barrier.is_none() && !users.is_empty() {
         let message = format!(
             "these users are active in migrated databases on {server}, and will not be locked: {}",
-            list(users)
+            format_list(users)
         );
         checks.push(Problem::warning(
             "accounts",
@@ -99,8 +108,9 @@ fn check_events(topology: &Topology, survey: &Survey, events: &[EventState]) -> 
     for event in &survey.events {
         let due_in =
             survey.schedules.get(&event.name).and_then(|schedule| schedule.due_in(RARE_EVENT_INTERVAL));
-        if let Some(wait) =
-            due_in.filter(|wait| !topology.is_before_copy && *wait < topology.options.timeout() * 4)
+        if let Some(wait) = due_in
+            && !topology.is_before_copy
+            && wait < topology.options.timeout() * 4
         {
             let message = format!(
                 "event {} falls due on {server} in {} s, and is skipped if that is during the pause",
@@ -110,11 +120,12 @@ fn check_events(topology: &Topology, survey: &Survey, events: &[EventState]) -> 
             checks.push(Problem::warning("objects", message, "Switch after it has run."));
         }
     }
+
     let replicated = Vec::from_iter(
         events.iter().filter(|event| event.is_replicated && survey.schemas.contains(&event.name.schema)),
     );
     if !replicated.is_empty() && !survey.info.role().is_follower() {
-        let names = list(replicated.iter().map(|event| &event.name));
+        let names = format_list(replicated.iter().map(|event| &event.name));
         let message = format!(
             "these events were replicated to {server} and do not run there, so they will stay disabled: {names}"
         );
@@ -134,7 +145,9 @@ fn check_events(topology: &Topology, survey: &Survey, events: &[EventState]) -> 
 }
 
 async fn check_transactions(link: &Link, survey: &Survey) -> Result<Vec<Problem>, Failure> {
-    let (server, mut checks) = (&survey.server, Vec::new());
+    let server = &survey.server;
+    let mut checks = Vec::new();
+
     let mut prepared =
         if survey.info.can(Capability::ListXaTransactions) { undecided_xa(link).await? } else { Vec::new() };
     for _ in 1..XA_WAITS {
@@ -147,17 +160,18 @@ async fn check_transactions(link: &Link, survey: &Survey) -> Result<Vec<Problem>
         let advice = "Let the application commit or roll back the transactions that `XA RECOVER` lists.";
         checks.push(Problem::blocker(
             NAME,
-            format!("{server} has prepared XA transactions: {}", list(prepared)),
+            format!("{server} has prepared XA transactions: {}", format_list(prepared)),
             advice,
         ));
     }
+
     if survey.info.grants.has_global(&["PROCESS"]) {
         let sql =
             "SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX WHERE trx_rows_modified > 10000";
         let sessions: Vec<u64> = link.rows("list the open transactions", sql).await?;
         if !sessions.is_empty() {
             let message =
-                format!("these sessions have large open transactions on {server}: {}", list(sessions));
+                format!("these sessions have large open transactions on {server}: {}", format_list(sessions));
             checks.push(Problem::warning(
                 NAME,
                 message,
@@ -175,15 +189,20 @@ pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &
         checks.extend(compare_settings(&old.variables, &new.variables, topology.options.back));
         checks.extend(check_durability(new));
         checks.extend(check_user_locks(&new.server, &new.info));
+
         if !old.sequences.is_empty() && new.info.flavor != Flavor::MariaDb {
-            let message =
-                format!("these sequences are not migrated to {}: {}", new.server, list(&old.sequences));
+            let message = format!(
+                "these sequences are not migrated to {}: {}",
+                new.server,
+                format_list(&old.sequences)
+            );
             checks.push(Problem::warning(
                 "objects",
                 message,
                 "Check that the application does not need them.",
             ));
         }
+
         if old.info.server() == new.info.server() {
             if topology.options.stop_writes() == StopWrites::Accounts {
                 let message = format!(
@@ -203,8 +222,11 @@ pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &
 
 fn check_durability(new: &Survey) -> Option<Problem> {
     let lax: Vec<String> = lax_settings(new).into_iter().map(|(name, _)| name).collect();
+    if lax.is_empty() || new.info.can(Capability::SetDurability) {
+        return None;
+    }
+
     let message =
         format!("a crash of {} right after the switch could lose the last replicated rows", new.server);
-    let warning = Problem::warning("settings", message, format!("Set {} to 1 there.", lax.join(" and ")));
-    (!lax.is_empty() && !new.info.can(Capability::SetDurability)).then_some(warning)
+    Some(Problem::warning("settings", message, format!("Set {} to 1 there.", lax.join(" and "))))
 }

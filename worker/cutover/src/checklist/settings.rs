@@ -12,6 +12,18 @@ const MAX_VALUE_CHARS: usize = 40;
 
 type Variables = BTreeMap<String, String>;
 
+/// The values of one variable on the two sides.
+struct Values {
+    old: String,
+    new: String,
+}
+
+impl Values {
+    fn either(&self, condition: impl Fn(&str) -> bool) -> bool {
+        condition(&self.old) || condition(&self.new)
+    }
+}
+
 /// The difference that can harm an application. OFF counts as less than ON.
 #[derive(Clone, Copy)]
 enum Harm {
@@ -74,14 +86,20 @@ pub fn compare_settings(old: &Variables, new: &Variables, is_back: bool) -> Vec<
             lines.push(Problem::warning(NAME, message, "").into_consequence());
         }
     }
+
     let unclassified = old.keys().filter(|name| {
         !has_word(name, IGNORED_WORDS) && CONSEQUENCES.iter().all(|(known, ..)| known != name)
     });
-    let others = Vec::from_iter(unclassified.filter_map(|name| {
-        let values = differing_values(old, new, name)
-            .filter(|values| !values.iter().any(|value| value.starts_with('/')))?;
-        Some(describe_change(name, &values))
-    }));
+    let mut others = Vec::new();
+    for name in unclassified {
+        // The paths of files and directories differ between any two servers.
+        if let Some(values) = differing_values(old, new, name)
+            && !values.either(|value| value.starts_with('/'))
+        {
+            others.push(describe_change(name, &values));
+        }
+    }
+
     if others.is_empty() {
         lines.push(Problem::passed(NAME, "no unclassified variable differs"));
     } else {
@@ -94,6 +112,7 @@ pub fn compare_settings(old: &Variables, new: &Variables, is_back: bool) -> Vec<
             Problem::passed(NAME, others.join("; ")),
         ]);
     }
+
     if is_back {
         for line in &mut lines {
             line.impact = Impact::None;
@@ -107,18 +126,22 @@ fn has_word(name: &str, words: &str) -> bool {
     name.split('_').any(|part| words.split(' ').any(|word| word == part))
 }
 
-fn differing_values(old: &Variables, new: &Variables, name: &str) -> Option<[String; 2]> {
-    let values = [effective_value(old, name)?, effective_value(new, name)?];
-    (!values[0].eq_ignore_ascii_case(&values[1])).then_some(values)
+fn differing_values(old: &Variables, new: &Variables, name: &str) -> Option<Values> {
+    let old = effective_value(old, name)?;
+    let new = effective_value(new, name)?;
+    if old.eq_ignore_ascii_case(&new) { None } else { Some(Values { old, new }) }
 }
 
-fn is_harmful(harm: Harm, values: &[String; 2]) -> bool {
-    let [old, new] = values.each_ref().map(|value| match value.parse::<f64>() {
+fn is_harmful(harm: Harm, values: &Values) -> bool {
+    let magnitude = |value: &str| match value.parse::<f64>() {
         // A limit of 0 means no limit.
         Ok(number) if number <= 0.0 => f64::INFINITY,
         Ok(number) => number,
         Err(_) => f64::from(value == "ON"),
-    });
+    };
+    let old = magnitude(&values.old);
+    let new = magnitude(&values.new);
+
     match harm {
         Change => true,
         Decrease => new < old,
@@ -126,25 +149,31 @@ fn is_harmful(harm: Harm, values: &[String; 2]) -> bool {
     }
 }
 
-fn describe_change(name: &str, values: &[String; 2]) -> String {
-    let is_text = values.iter().any(|value| value.len() > "OFF".len() && value.parse::<u64>().is_err());
-    let is_long = values.iter().any(|value| value.chars().count() > MAX_VALUE_CHARS);
+fn describe_change(name: &str, values: &Values) -> String {
+    let is_text = values.either(|value| value.len() > "OFF".len() && value.parse::<u64>().is_err());
+    let is_long = values.either(|value| value.chars().count() > MAX_VALUE_CHARS);
+
     if name == "sql_mode" {
         format!("sql_mode {}", describe_mode_change(values))
     } else if is_long || (is_text && has_word(name, SECRET_WORDS)) {
         format!("{name} differs")
     } else {
-        format!("{name} is '{}' instead of '{}'", values[1], values[0])
+        format!("{name} is '{}' instead of '{}'", values.new, values.old)
     }
 }
 
 /// Names only the modes in which the new side differs.
-fn describe_mode_change(values: &[String; 2]) -> String {
-    let [old, new] = values.each_ref().map(|modes| BTreeSet::from_iter(modes.split_terminator(',')));
-    let changes =
-        [("adds", &new - &old), ("lacks", &old - &new)].into_iter().filter(|(_, modes)| !modes.is_empty());
-    Vec::from_iter(changes.map(|(verb, modes)| format!("{verb} {}", Vec::from_iter(modes).join(", "))))
-        .join(", and ")
+fn describe_mode_change(values: &Values) -> String {
+    let old = BTreeSet::from_iter(values.old.split_terminator(','));
+    let new = BTreeSet::from_iter(values.new.split_terminator(','));
+
+    let mut changes = Vec::new();
+    for (verb, modes) in [("adds", &new - &old), ("lacks", &old - &new)] {
+        if !modes.is_empty() {
+            changes.push(format!("{verb} {}", Vec::from_iter(modes).join(", ")));
+        }
+    }
+    changes.join(", and ")
 }
 
 /// Returns a setting without the differences in spelling between server versions.

@@ -11,17 +11,14 @@ use dm_worker_db::{
 };
 use dm_worker_objects::{
     EventState,
-    accounts::{Account, Login, read_logins},
+    accounts::{Account, Login},
     read_event_states,
 };
-use mysql_async::Error;
 
-use super::{
-    closing::is_admin,
-    method::{Clients, Method},
-};
+use super::method::{Clients, Method};
 use crate::{
     gate::{ACCESS_DENIED, Link},
+    logins::{is_admin, read_logins_if_allowed},
     schedule::Schedule,
     sessions::{Session, WriterSessions, list_sessions},
     statement_counts::StatementCounts,
@@ -127,11 +124,13 @@ impl Survey {
             statement_counts: Some(counts),
         };
         survey.all_tables.retain(|table| table.schema != topology.meta_schema());
+
         if topology.channels_to(&server.key).iter().any(|channel| surveyed.contains_key(&channel.from)) {
             survey.derive_migrated(topology, surveyed)?;
         } else {
             survey.read_migrated(&link, topology).await?;
         }
+
         if server.side == Side::Old {
             survey.events = survey.read_events(&link).await?;
             survey.events.retain(|event| event.enabled);
@@ -139,6 +138,7 @@ impl Survey {
             survey.foreign_events =
                 names.filter(|name| !survey.schemas.contains(&name.schema)).cloned().collect();
         }
+
         if !survey.info.is_tidb() {
             survey.read_programs(&link).await?;
             survey.sessions = list_sessions(&link).await?;
@@ -153,6 +153,7 @@ impl Survey {
     pub async fn read_behaviour(&mut self, link: &Link) -> Result<(), Failure> {
         self.variables =
             link.call("read the settings", |conn| Box::pin(ServerInfo::read_all_variables(conn))).await?;
+
         for schema in BTreeSet::from_iter(self.non_transactional.iter().map(|table| &table.schema)) {
             let sql = format!(
                 "SELECT DISTINCT TABLE_NAME FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = {} AND INDEX_TYPE = 'FULLTEXT'",
@@ -175,6 +176,7 @@ impl Survey {
         let migrated = BTreeSet::from_iter(&self.tables);
         let mut objects =
             Vec::from_iter(self.all_tables.iter().filter(|table| !migrated.contains(table)).cloned());
+
         let mut schemas =
             &self.routine_schemas | &self.schedules.keys().map(|name| name.schema.clone()).collect();
         if !self.sees_all_databases() && !self.info.is_tidb() {
@@ -184,6 +186,7 @@ impl Survey {
         }
         objects.extend(schemas.difference(&self.schemas).map(TableName::schema_only));
         objects.retain(|object| object.schema != topology.meta_schema() && !is_system_schema(&object.schema));
+
         // A database from which only single tables are taken stays in use.
         let widen = |object: TableName| {
             if self.whole_schemas.contains(&object.schema) {
@@ -203,6 +206,7 @@ impl Survey {
         if !self.info.grants.has_global(&["SHOW DATABASES"]) {
             return Ok(true);
         }
+
         let databases =
             link.call("list the databases", |conn| Box::pin(catalog::list_user_databases(conn))).await?;
         Ok(databases
@@ -218,6 +222,7 @@ impl Survey {
             other.execute("deactivate the role", &["SET ROLE NONE".to_owned()]).await?;
             self.info_without_role = Some(other.call("read the settings", ServerInfo::read).await?);
         }
+
         let staying = self.read_staying(link, topology).await?;
         self.excluded_tables = staying.iter().filter(|object| !object.is_schema()).cloned().collect();
         let objects = self
@@ -228,8 +233,10 @@ impl Survey {
             .chain(self.schemas.iter().map(TableName::schema_only))
             .collect();
         self.logins = read_logins_if_allowed(link, objects, staying.iter().cloned().collect()).await?;
+
         let is_dedicated = staying.is_empty() && !self.may_hide_databases(link, topology).await?;
         self.clients = self.describe_clients(topology, &staying, is_dedicated);
+
         if !self.info.is_tidb() {
             let sql = "SELECT USER FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
             // Sessions show only the user, so closing them would also hit a provider's account of the same name.
@@ -254,6 +261,7 @@ impl Survey {
         let is_exempt = |login: &Login| {
             login.is_system || own.contains(&login.account.user) || is_admin(topology, &login.account)
         };
+
         let can_write = |account: &Account| {
             logins.iter().any(|login| login.account == *account && login.has_write_grant && !login.is_system)
         };
@@ -272,6 +280,7 @@ impl Survey {
             .tables
             .iter()
             .any(|table| self.info.grants.has_on_table(table, &["INSERT", "UPDATE", "DELETE"]));
+
         Clients {
             writers: logins.iter().filter(|login| login.can_write && !is_exempt(login)).cloned().collect(),
             users_of_other_data: logins
@@ -331,17 +340,20 @@ impl Survey {
         for channel in &channels {
             read_lookalikes(&channel.rules, &channel.subtask, &self.all_tables).await?;
         }
+
         let migrates = |name: &TableName| {
             name.schema != topology.meta_schema()
                 && channels.iter().any(|channel| channel.rules.migrates(name))
         };
         self.tables = self.all_tables.iter().filter(|table| migrates(table)).cloned().collect();
+
         let engines = link
             .call("list the tables", |conn| {
                 Box::pin(catalog::list_non_innodb_tables(conn, catalog::Databases::All))
             })
             .await?;
         self.non_transactional = engines.into_iter().map(|(table, _)| table).filter(migrates).collect();
+
         let mut schemas =
             link.call("list the databases", |conn| Box::pin(catalog::list_user_databases(conn))).await?;
         if topology.is_before_copy && self.is_blind() {
@@ -351,6 +363,7 @@ impl Survey {
         self.whole_schemas.extend(schemas.clone());
         self.schemas =
             schemas.into_iter().chain(self.tables.iter().map(|table| table.schema.clone())).collect();
+
         if self.info.flavor == Flavor::MariaDb {
             self.sequences =
                 link.call("list the sequences", |conn| Box::pin(catalog::list_sequences(conn))).await?;
@@ -374,8 +387,11 @@ impl Survey {
                     continue;
                 };
                 self.schemas.insert(target.schema.clone());
-                self.whole_schemas.extend((table.table == NEW_TABLE).then(|| target.schema.clone()));
-                self.tables.extend((table.table != NEW_TABLE).then_some(target));
+                if table.table == NEW_TABLE {
+                    self.whole_schemas.insert(target.schema);
+                } else {
+                    self.tables.push(target);
+                }
             }
         }
         Ok(())
@@ -388,7 +404,9 @@ impl Survey {
         let kills = routines
             .iter()
             .find(|(_, schema, name)| schema == "mysql" && ["rds_kill", "az_kill"].contains(&name.as_str()));
-        if let Some((_, _, name)) = kills.filter(|_| !self.info.can(Capability::KillSessions)) {
+        if let Some((_, _, name)) = kills
+            && !self.info.can(Capability::KillSessions)
+        {
             // SELECT is enough to see the procedure. No connection has the id 0.
             let procedure = format!("mysql.{name}");
             let (_, error) = link
@@ -397,8 +415,10 @@ impl Survey {
             self.writers.kill_procedure =
                 error.is_none_or(|error| !ACCESS_DENIED.contains(&error.code)).then_some(procedure);
         }
+
         self.routine_schemas = routines.iter().map(|(_, schema, _)| schema.clone()).collect();
         self.schedules = Schedule::read_all(link).await?;
+
         let triggers = format!(
             "SELECT DEFINER, EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS \
              WHERE INSTR(TRIGGER_NAME, '{}') <> 1",
@@ -408,6 +428,7 @@ impl Survey {
         let migrated =
             triggers.iter().filter(|(_, schema, table)| self.tables.contains(&TableName::new(schema, table)));
         self.trigger_definers = migrated.map(|(definer, ..)| Account::parse(definer)).collect();
+
         let programs = routines
             .into_iter()
             .chain(triggers)
@@ -429,21 +450,4 @@ impl Survey {
     pub fn stored_name(&self, name: TableName) -> TableName {
         TableName::new(self.info.stored_name(&name.schema), self.info.stored_name(&name.table))
     }
-}
-
-/// Returns `None` if a grant table is not readable. The checks of the privileges report that, with all else that is missing.
-pub async fn read_logins_if_allowed(
-    link: &Link,
-    objects: Vec<TableName>,
-    staying: Vec<TableName>,
-) -> Result<Option<Vec<Login>>, Failure> {
-    link.call("read the accounts", |conn| {
-        Box::pin(async move {
-            match read_logins(conn, &objects, &staying).await {
-                Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => Ok(None),
-                result => result.map(Some),
-            }
-        })
-    })
-    .await
 }

@@ -18,8 +18,11 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{Checklist, Survey, closing::list};
-use crate::topology::{Channel, Topology};
+use super::{result::Checklist, survey::Survey};
+use crate::{
+    names::format_list,
+    topology::{Channel, Topology},
+};
 
 const NAME: &str = "application";
 /// The number of tables whose definitions are in memory at a time.
@@ -52,6 +55,7 @@ async fn check_tables(
 ) -> Result<(), Failure> {
     let (mut source, mut target) =
         tokio::try_join!(source::connect(&channel.source), target_server::connect(&channel.subtask))?;
+
     let mut tables = Vec::new();
     let mut routes = Vec::new();
     for table in &old.tables {
@@ -68,10 +72,18 @@ async fn check_tables(
             read_definitions(&mut source, tables, Scope::Upstream),
             read_definitions(&mut target, routes, Scope::Downstream)
         )?;
-        for (names, definitions) in tables.iter().zip(routes).zip(on_source.iter().zip(&on_target)) {
+        for ((table, routed), definitions) in tables.iter().zip(routes).zip(on_source.iter().zip(&on_target))
+        {
             // The diff reports a table that one side lacks.
             if let (Some(on_source), Some(on_target)) = definitions {
-                restrictions.extend(restrictions_of(channel, names, (on_source, on_target), same_product)?);
+                restrictions.extend(restrictions_of(
+                    channel,
+                    table,
+                    routed,
+                    on_source,
+                    on_target,
+                    same_product,
+                )?);
             }
         }
     }
@@ -85,6 +97,7 @@ async fn check_tables(
     if !is_ignored(&channel.subtask, json_types::ITEM) {
         lines.extend(json_types::find_typed_json(&mut source, &old.info, &new.info, &tables).await?);
     }
+
     // Both connections were only read from, so a failure to close them changes nothing.
     drop(tokio::join!(source.disconnect(), target.disconnect()));
     Ok(())
@@ -109,13 +122,16 @@ async fn read_definitions(
 /// Describes what can reject a row in the target's table, and names that table in each description.
 fn restrictions_of(
     channel: &Channel,
-    (table, routed): (&TableName, &TableName),
-    (on_source, on_target): (&str, &str),
+    table: &TableName,
+    routed: &TableName,
+    on_source: &str,
+    on_target: &str,
     same_product: bool,
 ) -> Result<Vec<String>, Failure> {
     if on_source == on_target {
         return Ok(Vec::new());
     }
+
     // The definition is not translated, because a substitute for a collation can reject rows too.
     let expected_sql = rename_definition(on_source, table, routed, &channel.rules)?;
     let pair = DefinitionPair {
@@ -137,7 +153,8 @@ fn describe_restrictions(mut restrictions: Vec<String>) -> Option<Problem> {
     // Merged shards share their target table.
     restrictions.sort();
     restrictions.dedup();
-    let message = format!("the target can reject rows that the source accepts: {}", list(restrictions));
+    let message =
+        format!("the target can reject rows that the source accepts: {}", format_list(restrictions));
     let advice = "Unless that is intended, alter these tables on the target before the switch.";
     Some(Problem::warning(NAME, message, advice))
 }

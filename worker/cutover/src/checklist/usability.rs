@@ -11,12 +11,10 @@ use dm_worker_objects::{
 };
 
 use super::{
-    Checklist,
     application::{Sides, check_application},
-    closing::is_admin,
-    unless_allowed,
+    result::{Checklist, unless_allowed},
 };
-use crate::topology::Topology;
+use crate::{logins::is_admin, topology::Topology};
 
 /// Checks each subtask. With a `request` of `check-queries`, checks only the SQL.
 pub async fn check_usability(
@@ -32,10 +30,12 @@ pub async fn check_usability(
         let omits_rejected_objects = topology.tolerance().covers_all(&channel.subtask);
         let sides = Sides { channel, old, new, omits_rejected_objects };
         let objects = read_migrated_objects(&channel.source, &channel.subtask).await?;
+
         if request.is_none() {
             let found = check_accounts(topology, list, &sides, &objects).await;
             lines.extend(apply_allowance(topology, Risk::Accounts, "accounts", found));
         }
+
         let subtasks = topology.channels().len() as u32;
         let found = Box::pin(check_application(&sides, &objects, list.occasion, request, subtasks)).await;
         lines.extend(if request.is_some() {
@@ -82,9 +82,7 @@ fn apply_allowance(
         line.tolerate();
         if was_blocker && !is_waived { unless_allowed(options, risk, line) } else { line }
     };
-    found
-        .unwrap_or_else(|failure| vec![Problem::from_failure(name, &failure)])
-        .into_iter()
-        .map(apply)
-        .collect()
+
+    let lines = found.unwrap_or_else(|failure| vec![Problem::from_failure(name, &failure)]);
+    lines.into_iter().map(apply).collect()
 }

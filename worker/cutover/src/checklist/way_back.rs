@@ -14,9 +14,14 @@ use dm_worker_db::{
     server::Capability,
 };
 
-use super::{Checklist, Survey, closing::list, privileges, survey::NEW_TABLE};
+use super::{
+    privileges,
+    result::Checklist,
+    survey::{NEW_TABLE, Survey},
+};
 use crate::{
-    plan::Position,
+    names::format_list,
+    position::Position,
     reverse_task::{ReverseRules, reverse_files},
     topology::{Channel, TARGET, Topology},
 };
@@ -30,37 +35,46 @@ pub async fn check_way_back(
 ) -> Result<(), Failure> {
     let Some(target) = surveys.get(TARGET) else { return Ok(()) };
     let mut found = Vec::new();
+
     // The privileges below are known even before the account can see a table.
     let is_blind = topology.is_before_copy && target.tables.is_empty();
     if !topology.options.back && !is_blind {
         match invert_rules(topology, surveys, target)? {
-            Ok(rules) => plan.reverse = rules,
-            Err(reason) => {
+            Inversion::Rules(rules) => plan.reverse = rules,
+            Inversion::Impossible(reason) => {
                 let advice = "Switch without `--reverse`. The source then keeps the data as of the switch.";
                 found.push(Problem::blocker(NAME, format!("there is no way back: {reason}"), advice));
             }
         }
     }
+
     let can_invert = found.is_empty();
     if can_invert {
         found.extend(check_binlog(topology, target, surveys));
         found.extend(surveys.values().flat_map(|survey| privileges::check_way_back(NAME, topology, survey)));
         found.extend(surveys.values().filter_map(check_engines));
     }
+
     let is_possible = found.is_empty();
     for channel in &topology.forward {
-        if let Some(rules) = plan.reverse.get(&channel.key).filter(|_| target.info.has_binlog()) {
+        if target.info.has_binlog()
+            && let Some(rules) = plan.reverse.get(&channel.key)
+        {
             let files = reverse_files(topology, channel, rules, &Position::default())?;
             found.extend(pre_check(channel, files, is_possible && !topology.is_before_copy).await?);
             found.extend(warn_about_new_tables(rules));
         }
     }
+
     if topology.options.reverse && !plan.reverse.is_empty() && !topology.options.back {
         found.extend(
             surveys.values().flat_map(|survey| privileges::check_switch_back(NAME, topology, survey)),
         );
     }
-    found.extend(warn_about_left_tables(target).filter(|_| topology.options.back));
+    if topology.options.back {
+        found.extend(warn_about_left_tables(target));
+    }
+
     if !found.iter().any(Problem::is_blocker) {
         let message = if topology.options.reverse {
             "replication will continue in the opposite direction"
@@ -69,6 +83,7 @@ pub async fn check_way_back(
         };
         found.insert(0, Problem::passed(NAME, message));
     }
+
     // The needs of a way back that nobody has requested deserve no warning.
     for check in found.iter_mut().filter(|check| check.impact != Impact::None && !topology.options.reverse) {
         if can_invert {
@@ -96,9 +111,11 @@ fn check_binlog(
         let problem = Problem::blocker(NAME, "the way back needs binlog_format = ROW on the target", "");
         return Some(problem.with_script(server.scope(), [info.setting_statement("binlog_format", "ROW")]));
     }
+
     if info.has_binlog() || info.is_tidb() {
         return None;
     }
+
     let mut script = vec![format!("-- {}", info.binlog_instruction())];
     let mut later = info.clone();
     later.assume_binlog();
@@ -118,11 +135,17 @@ fn check_binlog(
 
 /// Rows can be applied exactly once only to transactional tables.
 fn check_engines(Survey { server, info, non_transactional: tables, .. }: &Survey) -> Option<Problem> {
-    tables.first()?;
-    let message =
-        format!("the way back needs transactional tables on {server}, which these are not: {}", list(tables));
+    if tables.is_empty() {
+        return None;
+    }
+
+    let message = format!(
+        "the way back needs transactional tables on {server}, which these are not: {}",
+        format_list(tables)
+    );
     let advice = "Converting them to InnoDB rebuilds each table, and blocks its writes meanwhile. To leave the source as it is, \
                   switch without `--reverse`.";
+
     // InnoDB rejects ROW_FORMAT = FIXED or PAGE, and these other options of MyISAM and Aria.
     let aria_options = if info.is_mariadb() { " TRANSACTIONAL = DEFAULT" } else { "" };
     let mut statements = vec![ALLOW_ZERO_DATES_SQL.to_owned()];
@@ -137,14 +160,22 @@ fn check_engines(Survey { server, info, non_transactional: tables, .. }: &Survey
     })
 }
 
-/// Returns each source's reverse rules, or the reason why the target's changes cannot be applied to the sources.
+/// Whether the rules of a task can be inverted.
+enum Inversion {
+    /// The reverse rules, by source.
+    Rules(BTreeMap<String, ReverseRules>),
+    /// The reason why the target's changes cannot be applied to the sources.
+    Impossible(String),
+}
+
+/// Derives the rules of the reverse tasks from the tables that exist now.
 fn invert_rules(
     topology: &Topology,
     surveys: &BTreeMap<String, Survey>,
     target: &Survey,
-) -> Result<Result<BTreeMap<String, ReverseRules>, String>, Failure> {
+) -> Result<Inversion, Failure> {
     if target.info.is_tidb() {
-        return Ok(Err("the target is TiDB, which has no binlog".to_owned()));
+        return Ok(Inversion::Impossible("the target is TiDB, which has no binlog".to_owned()));
     }
 
     // The origins of each of the target's tables, and of the tables that may be created in each of its databases.
@@ -152,7 +183,7 @@ fn invert_rules(
     for channel in &topology.forward {
         let Some(source) = surveys.get(&channel.key) else { continue };
         if let Some(reason) = source.tables.iter().find_map(|table| row_difference(channel, table)) {
-            return Ok(Err(reason));
+            return Ok(Inversion::Impossible(reason));
         }
         let new_tables = source.schemas.iter().map(|schema| TableName::new(schema, NEW_TABLE));
         for table in source.tables.iter().chain(&source.sequences).cloned().chain(new_tables) {
@@ -165,11 +196,13 @@ fn invert_rules(
             }
         }
     }
+
     if let Some((name, _)) =
         origins.iter().find(|(name, origins)| name.table != NEW_TABLE && origins.len() > 1)
     {
-        return Ok(Err(format!("several shards are merged into {name}")));
+        return Ok(Inversion::Impossible(format!("several shards are merged into {name}")));
     }
+
     let mut all = BTreeMap::new();
     for Channel { key, rules: forward, .. } in &topology.forward {
         let own = origins.iter().filter_map(|(name, origins)| match origins.as_slice() {
@@ -180,10 +213,11 @@ fn invert_rules(
             own.partition(|(name, _)| name.table == NEW_TABLE);
         if databases.is_empty() && tables.is_empty() {
             // An empty list would select all of the target's databases.
-            return Ok(Err(format!("the task migrates no table of source {key}")));
+            return Ok(Inversion::Impossible(format!("the task migrates no table of source {key}")));
         }
         let databases: BTreeMap<String, String> =
             databases.into_iter().map(|(name, origin)| (name.schema, origin.schema)).collect();
+
         // A statement on the target must not reach a table that only the source has under that name.
         let mut names = BTreeSet::from_iter(target.all_tables.iter().cloned());
         for (schema, origin) in &databases {
@@ -194,6 +228,7 @@ fn invert_rules(
                 .filter(|table| table.schema == *origin);
             names.extend(on_source.map(|table| target.stored_name(TableName::new(schema, &table.table))));
         }
+
         let mut rules = ReverseRules::invert(&tables, databases, &Vec::from_iter(names));
         rules.enable_gtid = target.info.is_mariadb() && target.info.has_portable_gtids();
         let evident = forward.find_lookalikes(tables.values());
@@ -201,13 +236,13 @@ fn invert_rules(
             tables.iter().filter(|(_, from)| forward.lookalikes.contains(from) && !evident.contains(*from));
         rules.lookalikes = hidden.map(|(name, _)| name.table.clone()).collect();
         if let Some(name) = rules.name_with_wildcards() {
-            return Ok(Err(format!(
+            return Ok(Inversion::Impossible(format!(
                 "the rules of a task cannot name `{name}`, because it contains a wildcard character"
             )));
         }
         all.insert(key.clone(), rules);
     }
-    Ok(Ok(all))
+    Ok(Inversion::Rules(all))
 }
 
 /// Returns why the target's rows of a table are not meant to be the same as the source's.
@@ -219,10 +254,14 @@ fn row_difference(Channel { subtask, rules, .. }: &Channel, table: &TableName) -
         rules.dml_verdicts(table).iter().any(|verdict| matches!(verdict, FilterDecision::Skip(_)))
             || subtask.expressions.iter().any(|filter| names_table(&filter.schema, &filter.table))
             || rules.where_condition().is_some();
-    match (is_filtered, rules.extracted_columns(table).is_ok_and(|columns| columns.is_empty())) {
-        (true, _) => Some(format!("the task filters rows of {table}")),
-        (_, false) => Some(format!("a route adds columns to {table}")),
-        _ => None,
+    let adds_columns = !rules.extracted_columns(table).is_ok_and(|columns| columns.is_empty());
+
+    if is_filtered {
+        Some(format!("the task filters rows of {table}"))
+    } else if adds_columns {
+        Some(format!("a route adds columns to {table}"))
+    } else {
+        None
     }
 }
 
@@ -241,6 +280,7 @@ async fn pre_check(
         begins_anew: true,
         ..CheckRequest::default()
     };
+
     let resolved = BTreeSet::from([
         Hazard::Triggers.item(),
         Hazard::Events.item(),
@@ -261,14 +301,14 @@ async fn pre_check(
         let is_binlog_setting = problem.name.starts_with("binlog_") && problem.server_error.is_none();
         !resolved.contains(problem.name.as_str()) && (can_run || is_binlog_setting)
     });
+
     let hosts = HostNames::new(&forward.subtask.target, &forward.source.from);
     for problem in &mut problems {
         NAME.clone_into(&mut problem.name);
-        problem
-            .grants
-            .iter_mut()
-            .chain(&mut problem.script)
-            .for_each(|line| line.on_target = !line.on_target);
+        // The reverse task's source is the target of the cutover.
+        for line in problem.grants.iter_mut().chain(&mut problem.script) {
+            line.on_target = !line.on_target;
+        }
         problem.message = format!("the reverse task: {}", hosts.apply(&problem.message));
         problem.advice = hosts.apply(&problem.advice);
     }
@@ -284,21 +324,27 @@ fn warn_about_left_tables(target: &Survey) -> Option<Problem> {
             .iter()
             .filter(|table| target.schemas.contains(&table.schema) && !migrated.contains(table)),
     );
+    if left.is_empty() {
+        return None;
+    }
+
     let message = format!(
         "these tables are not replicated back, and their rows stay behind on {}: {}",
         target.server,
-        list(&left)
+        format_list(&left)
     );
-    (!left.is_empty())
-        .then(|| Problem::warning(NAME, message, "Copy them yourself if the application needs them."))
+    Some(Problem::warning(NAME, message, "Copy them yourself if the application needs them."))
 }
 
 fn warn_about_new_tables(rules: &ReverseRules) -> Option<Problem> {
     let databases = rules.partial_databases();
+    if databases.is_empty() {
+        return None;
+    }
+
     let message = format!(
         "tables that are created later in these databases of the target are not replicated back: {}",
-        list(&databases)
+        format_list(&databases)
     );
-    (!databases.is_empty())
-        .then(|| Problem::warning(NAME, message, "Create no tables there before `dmctl cutover --finish`."))
+    Some(Problem::warning(NAME, message, "Create no tables there before `dmctl cutover --finish`."))
 }

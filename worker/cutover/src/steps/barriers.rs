@@ -4,10 +4,11 @@ use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 use tokio::time::timeout;
 
-use super::{Steps, confirm::ensure_primary};
+use super::{confirm::ensure_primary, state::Steps};
 use crate::{
-    checklist::{Survey, list},
+    checklist::Survey,
     gate::Gate,
+    names::format_list,
     plan::ServerPlan,
     sessions::{GRACE, LOCK_CONFLICTS},
     topology::{Side, Topology},
@@ -28,13 +29,16 @@ pub async fn install(
 ) -> Result<TriggerWork, Failure> {
     let Some(barrier) = &plan.barrier else { return Ok(TriggerWork::default()) };
     barrier.create_counters(&gate.main).await?;
+
     let mut work = barrier.missing_triggers(&gate.main, topology, tables).await?;
     if has_nowait(gate) {
         work.run_when_free(gate).await?;
     }
+
     // In the pause, the writers of these tables are turned away in any case.
     let written = work.take_written(gate).await?;
     work.run_if_free(gate).await?;
+
     if work.tables().len() > MAX_DEFERRED_TABLES {
         work.run_waiting(gate).await?;
     }
@@ -49,8 +53,11 @@ pub async fn install(
 /// [`remove`] drops whatever remains, so a failure must not prolong the pause.
 pub async fn clear_written_tables(gate: &Gate, plan: &ServerPlan) {
     let Some(barrier) = plan.barrier.as_ref() else { return };
-    let clearing =
-        async { barrier.removal(&gate.pool[0]).await?.take_written(gate).await?.run_if_free(gate).await };
+    let clearing = async {
+        let mut removal = barrier.removal(&gate.pool[0]).await?;
+        let mut written = removal.take_written(gate).await?;
+        written.run_if_free(gate).await
+    };
     if !has_nowait(gate)
         && let Err(error) = Box::pin(clearing).await
     {
@@ -69,6 +76,7 @@ pub async fn close(
 
     let commit = plan.durably(vec!["COMMIT".to_owned()]);
     evict_writers(gate, survey, barrier.close(gate, &commit)).await?;
+
     if !deferred.is_done() {
         survey.writers.disconnect(&gate.main).await?;
         deferred.run_if_free(gate).await?;
@@ -82,6 +90,7 @@ pub async fn close(
         }
         deferred.run_waiting(gate).await?;
     }
+
     if deferred.is_done() { Ok(()) } else { Err(busy_failure(gate, &deferred)) }
 }
 
@@ -92,18 +101,20 @@ async fn evict_writers<T>(
     statement: impl Future<Output = Result<T, Failure>>,
 ) -> Result<(), Failure> {
     let mut statement = Box::pin(statement);
-    while timeout(GRACE, &mut statement).await.ok().transpose()?.is_none() {
+    loop {
+        if let Ok(result) = timeout(GRACE, &mut statement).await {
+            return result.map(drop);
+        }
         survey.writers.disconnect(&gate.main).await?;
         survey.writers.kill_blockers(&gate.main, &gate.info, gate.pool[0].id).await?;
     }
-    Ok(())
 }
 
 fn busy_failure(gate: &Gate, work: &TriggerWork) -> Failure {
     let message = format!(
         "long transactions on {} keep these tables from being closed: {}",
         gate.main.server,
-        list(work.tables())
+        format_list(work.tables())
     );
     Failure::new(Code::CutoverFailed, message).workaround(
         "Wait for the transactions that `information_schema.INNODB_TRX` lists. Then start the switch again.",
@@ -116,9 +127,11 @@ pub async fn remove(steps: &Steps, side: Side) -> Result<String, Failure> {
     let mut note = String::new();
     for server in steps.topology.servers_of(side) {
         let plan = steps.plan.server(&server.key);
-        let Some(barrier) = plan.barrier.as_ref().filter(|_| !steps.is_barred_while_idle(&server.key)) else {
+        let Some(barrier) = &plan.barrier else { continue };
+        if steps.is_barred_while_idle(&server.key) {
             continue;
-        };
+        }
+
         let removal = async {
             let gate = steps.gate(&server.key)?;
             ensure_primary(steps, gate, plan.clone().on(&gate.info)).await?;
@@ -126,10 +139,11 @@ pub async fn remove(steps: &Steps, side: Side) -> Result<String, Failure> {
         };
         let reason = match Box::pin(removal).await {
             Ok(busy) if busy.is_empty() => continue,
-            Ok(busy) => format!("these tables were busy: {}", list(busy)),
+            Ok(busy) => format!("these tables were busy: {}", format_list(busy)),
             Err(failure) if failure.error.is(Code::ServerMoved) => return Err(failure),
             Err(failure) => failure.message_with_cause(),
         };
+
         note += &format!(
             " Warning: triggers named raft_dm_* may remain on {server}, and can be dropped ({reason})."
         );

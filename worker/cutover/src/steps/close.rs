@@ -6,16 +6,17 @@ use dm_worker_core::guards::format_name_list;
 use dm_worker_db::{failure::Failure, server::Capability};
 
 use super::{
-    Steps, barriers,
-    confirm::ensure_primaries,
+    barriers,
+    confirm::{ReadOnlyBySwitch, ensure_primaries},
     events::{set_events, stop_events},
-    now_ms,
+    state::{Steps, now_ms},
 };
 use crate::{
     checklist::Survey,
     gate::{Gate, Link, binlog_end},
     hook::HookEvent,
-    plan::{Position, ServerPlan},
+    plan::ServerPlan,
+    position::Position,
     protocol::StepResult,
     sessions::{lock_tables, try_blocking, undecided_xa, unlock_tables},
     statement_counts::StatementCounts,
@@ -34,6 +35,7 @@ pub async fn close_new_side(steps: &mut Steps) -> Result<(), Failure> {
     for side in [Side::Old, Side::New] {
         shared.on_each(side, |gate, plan| Box::pin(rehearse(shared, gate, plan))).await?;
     }
+
     let closed = shared.on_each(Side::New, |gate, plan| {
         Box::pin(async move {
             let survey = shared.survey(gate.key())?;
@@ -47,6 +49,7 @@ pub async fn close_new_side(steps: &mut Steps) -> Result<(), Failure> {
         })
     });
     closed.await?;
+
     let installed = shared.on_each(Side::Old, |gate, plan| {
         Box::pin(async move {
             barriers::install(&shared.topology, gate, &plan, &shared.survey(gate.key())?.tables).await
@@ -58,8 +61,10 @@ pub async fn close_new_side(steps: &mut Steps) -> Result<(), Failure> {
 
 /// Runs the privileged statements of the pause with the current values. Grants do not show all that a managed service refuses.
 async fn rehearse(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
-    let mut statements =
-        Vec::from_iter(plan.read_only.map(|_| "SET GLOBAL read_only = @@GLOBAL.read_only".to_owned()));
+    let mut statements = Vec::new();
+    if plan.read_only.is_some() {
+        statements.push("SET GLOBAL read_only = @@GLOBAL.read_only".to_owned());
+    }
     if gate.main.server.side == Side::Old {
         statements.extend(plan.unlock_sql());
     } else {
@@ -68,12 +73,11 @@ async fn rehearse(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<(), Fa
         statements.extend(plan.alter_accounts_sql(&(&plan.unlock & &locked), "LOCK"));
         set_events(gate, &plan, false).await?;
     }
+    statements.extend(plan.lax_settings.keys().map(|name| format!("SET GLOBAL {name} = @@GLOBAL.{name}")));
+
     let advice = "Give the task's account that right, or exempt the protected accounts with `--admin`. `--stop-writes databases` \
                   locks no account and sets no `read_only`.";
-    for statement in statements
-        .into_iter()
-        .chain(plan.lax_settings.keys().map(|name| format!("SET GLOBAL {name} = @@GLOBAL.{name}")))
-    {
+    for statement in statements {
         let action = format!("run \"{statement}\"");
         if let (_, Some(error)) = gate.main.execute_until_error(&action, vec![statement]).await? {
             return Err(gate.main.rejection(&action, error).workaround(advice));
@@ -83,24 +87,28 @@ async fn rehearse(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<(), Fa
 }
 
 async fn ensure_both_primaries(steps: &Steps) -> Result<(), Failure> {
-    let (old, new) =
-        tokio::join!(ensure_primaries(steps, Side::Old, false), ensure_primaries(steps, Side::New, false));
+    let (old, new) = tokio::join!(
+        ensure_primaries(steps, Side::Old, ReadOnlyBySwitch::NotYet),
+        ensure_primaries(steps, Side::New, ReadOnlyBySwitch::NotYet)
+    );
     old.and(new)
 }
 
 pub async fn binlog_ends(steps: &Steps) -> StepResult {
-    let (topology, mut step) = (&steps.topology, CutoverStep::default());
-    let (in_charge, is_replicated) = match topology.cutover.has_switched() {
-        true => (Side::New, topology.options.reverse),
-        false => (Side::Old, true),
-    };
+    let topology = &steps.topology;
+    let has_switched = topology.cutover.has_switched();
+    let mut step = CutoverStep::default();
+    if has_switched && !topology.options.reverse {
+        // Nothing replicates from the side in charge, so there is nothing to drain.
+        return Ok(step);
+    }
+
+    let in_charge = if has_switched { Side::New } else { Side::Old };
     for server in topology.servers_of(in_charge) {
-        if is_replicated {
-            let (link, info) = Link::open(server).await?;
-            let end = binlog_end(&link, &info).await?.to_wire();
-            step.drain_to.extend(
-                topology.channels_from(&server.key).iter().map(|channel| (channel.key.clone(), end.clone())),
-            );
+        let (link, info) = Link::open(server).await?;
+        let end = binlog_end(&link, &info).await?.to_wire();
+        for channel in topology.channels_from(&server.key) {
+            step.drain_to.insert(channel.key.clone(), end.clone());
         }
     }
     Ok(step)
@@ -110,6 +118,7 @@ pub async fn announce_closing(steps: &mut Steps) -> StepResult {
     let shared = &*steps;
     shared.on_each(Side::Old, |gate, _| Box::pin(ensure_catalog_unchanged(shared, gate, &[]))).await?;
     shared.on_each(Side::New, |gate, _| Box::pin(gate.verify())).await?;
+
     steps.plan.closed_at_ms = Some(now_ms());
     let changes = steps.audit(Side::Old, ServerPlan::closing_changes);
     let event = format!(
@@ -124,6 +133,7 @@ pub async fn close_old_side(steps: &mut Steps) -> StepResult {
     steps.old_side_is_untouched = false;
     stop_events(steps).await?;
     steps.closed_at = Some(Instant::now());
+
     let shared = &*steps;
     if steps.topology.options.stop_writes() == StopWrites::Hook {
         shared.on_each(Side::Old, |gate, _| Box::pin(shared.run_hook(gate, HookEvent::StopWrites))).await?;
@@ -132,6 +142,7 @@ pub async fn close_old_side(steps: &mut Steps) -> StepResult {
     shared
         .on_each(Side::Old, |gate, _| Box::pin(ensure_catalog_unchanged(shared, gate, &CLOSING_STATEMENTS)))
         .await?;
+
     let channels = steps.topology.channels().iter();
     let drain_to = channels
         .filter_map(|channel| Some((channel.key.clone(), ends.get(&channel.from)?.to_wire())))
@@ -139,6 +150,7 @@ pub async fn close_old_side(steps: &mut Steps) -> StepResult {
     for (key, end) in ends {
         steps.plan.servers.entry(key).or_default().position = Some(end);
     }
+
     let event = format!("Writes on the {} have stopped.", steps.topology.name_of(Side::Old));
     Ok(CutoverStep { drain_to, ..steps.step(event) })
 }
@@ -150,9 +162,12 @@ async fn close_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Po
         let deferred = steps.deferred_triggers.get(gate.key()).cloned().unwrap_or_default();
         Box::pin(lock_out_writers(gate, &plan, survey, deferred)).await?;
     } else {
-        while !lock_tables(&gate.pool[0], &survey.tables).await? {}
+        while !lock_tables(&gate.pool[0], &survey.tables).await? {
+            // A transaction is still open. The switch's timeout limits the attempts.
+        }
         unlock_tables(&gate.pool[0]).await?;
     }
+
     // A prepared XA transaction outlives its connection, and MySQL commits it even under `super_read_only`.
     let may_have_xa = survey.info.can(Capability::ListXaTransactions)
         || StatementCounts::read(&gate.main).await?.has_prepared_xa();
@@ -178,6 +193,7 @@ pub async fn lock_out_writers(
     let set_read_only = || try_blocking(&gate.main, "set read_only", plan.read_only_sql());
     gate.main.execute("lock the accounts", &plan.durably(plan.lock_sql())).await?;
     barriers::close(gate, plan, survey, deferred).await?;
+
     let mut is_read_only = false;
     if survey.uses_xa && plan.barrier.is_none() {
         // `read_only` or a kill could leave a transaction prepared. If the lock is not granted, the kills follow anyway.
@@ -187,6 +203,7 @@ pub async fn lock_out_writers(
     } else {
         is_read_only = set_read_only().await?;
     }
+
     survey.writers.disconnect(&gate.main).await?;
     unlock_tables(&gate.pool[0]).await?;
     if is_read_only || set_read_only().await? {
@@ -212,6 +229,7 @@ async fn ensure_catalog_unchanged(steps: &Steps, gate: &Gate, ignored: &[&str]) 
             }
         }
     }
+
     let Some(statement) = counts.catalog_change_since(before, ignored) else {
         return Ok(());
     };

@@ -6,7 +6,7 @@ use dm_worker_core::guards::format_name_list;
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 use tracing::warn;
 
-use super::Steps;
+use super::state::Steps;
 use crate::{
     applied::{first_missing_write, read_applied},
     gate::Gate,
@@ -14,18 +14,29 @@ use crate::{
     topology::Side,
 };
 
-/// Fails if a server of `side` has been demoted, or if its address leads elsewhere. `is_closed` says whether the switch may
-/// have set `read_only` itself.
-pub async fn ensure_primaries(steps: &Steps, side: Side, is_closed: bool) -> Result<(), Failure> {
+/// Whether the switch itself can be the reason why a server is read-only.
+#[derive(Clone, Copy, PartialEq)]
+pub enum ReadOnlyBySwitch {
+    NotYet,
+    Possible,
+}
+
+/// Fails if a server of `side` has been demoted, or if its address leads elsewhere.
+pub async fn ensure_primaries(steps: &Steps, side: Side, read_only: ReadOnlyBySwitch) -> Result<(), Failure> {
     let confirmed = steps.on_each(side, |gate, mut plan| {
-        plan.read_only.take_if(|_| !is_closed);
+        if read_only == ReadOnlyBySwitch::NotYet {
+            plan.read_only = None;
+        }
         Box::pin(ensure_primary(steps, gate, plan))
     });
     confirmed.await.map(drop)
 }
 
 pub async fn ensure_primary(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
-    find_demotion(steps, gate, &plan).await?.map_or(Ok(()), Err)
+    match find_demotion(steps, gate, &plan).await? {
+        Some(demotion) => Err(demotion),
+        None => Ok(()),
+    }
 }
 
 /// Returns the error for a server that has become a replica or read-only. If its address has moved, this fails and gives up
@@ -34,6 +45,7 @@ async fn find_demotion(steps: &Steps, gate: &Gate, plan: &ServerPlan) -> Result<
     if is_disabled() {
         return Ok(None);
     }
+
     let server = &gate.main.server;
     let identity = gate.info.server();
     let (current, located) = tokio::join!(
@@ -41,6 +53,7 @@ async fn find_demotion(steps: &Steps, gate: &Gate, plan: &ServerPlan) -> Result<
         Box::pin(ServerInfo::locate(&server.endpoint, server.scope(), &identity))
     );
     let current = current?;
+
     let advice = "Wait until the address leads to the primary. If the switch is undone, start it again then.";
     match located {
         Ok(other) if !other.is(&identity) && !other.is_peer_of(&current) => {
@@ -54,13 +67,17 @@ async fn find_demotion(steps: &Steps, gate: &Gate, plan: &ServerPlan) -> Result<
         }
         Err(error) => return Err(error),
     }
+
     // The operator or a hook may set `read_only` to stop the writes, or to protect the idle side.
     let may_be_closed_by_hand =
         !steps.topology.options.stop_writes().is_enforced() || steps.topology.cutover.has_switched();
     let is_expected = server.side == Side::Old && may_be_closed_by_hand && !current.role().is_follower();
+    if is_expected || !plan.is_demoted(&current) {
+        return Ok(None);
+    }
+
     let message = format!("{server} has become {} during the switch", current.describe_role());
-    Ok((plan.is_demoted(&current) && !is_expected)
-        .then(|| Failure::new(Code::ServerNotPrimary, message).scope(server.scope()).workaround(advice)))
+    Ok(Some(Failure::new(Code::ServerNotPrimary, message).scope(server.scope()).workaround(advice)))
 }
 
 /// Returns the note for the timeline if an undo must leave a server as it is. A write on a demoted server would make it differ
@@ -75,6 +92,7 @@ pub async fn reason_to_skip_undo(
     if steps.demotion_seen_at.get_or_init(Instant::now).elapsed() < steps.topology.options.timeout() {
         return Err(demotion);
     }
+
     Ok(Some(format!(
         " Warning: {}, so it was not changed. Run this on its primary: {};",
         demotion.error.message,
@@ -87,6 +105,7 @@ pub async fn ensure_complete(steps: &Steps) -> Result<(), Failure> {
     if is_disabled() {
         return Ok(());
     }
+
     for channel in steps.topology.channels() {
         let old = steps.gate(&channel.from)?;
         let new = &steps.gate(&channel.to)?.main;
@@ -94,19 +113,17 @@ pub async fn ensure_complete(steps: &Steps) -> Result<(), Failure> {
         let missing = match read_applied(new, channel).await? {
             None => "the task's checkpoint".to_owned(),
             Some(applied) => {
-                match Box::pin(first_missing_write(&steps.process, &steps.topology, old, &end, applied))
-                    .await?
-                {
-                    None => continue,
-                    Some(write) => format!(
-                        "the change of {} at {} on {}",
-                        format_name_list(&write.tables),
-                        write.position.to_wire(),
-                        old.main.server
-                    ),
-                }
+                let scan = first_missing_write(&steps.process, &steps.topology, old, &end, applied);
+                let Some(write) = Box::pin(scan).await? else { continue };
+                format!(
+                    "the change of {} at {} on {}",
+                    format_name_list(&write.tables),
+                    write.position.to_wire(),
+                    old.main.server
+                )
             }
         };
+
         let advice = "A server has failed over. Start the switch again when `dmctl query-status` shows that the task has caught up.";
         return Err(
             Failure::new(Code::CutoverFailed, format!("{} lacks {missing}", new.server)).workaround(advice)

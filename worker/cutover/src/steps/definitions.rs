@@ -2,7 +2,7 @@
 use dm_worker_core::checkpoint::switch_start::StartDefinitions;
 use dm_worker_db::{catalog, failure::Failure};
 
-use super::Steps;
+use super::state::Steps;
 use crate::{gate::Gate, statement_counts::StatementCounts, topology::Side};
 
 /// Stores the definitions unless they are current. The first call precedes the pause, so the second rarely has work.
@@ -20,6 +20,7 @@ async fn store_on(steps: &Steps, gate: &Gate) -> Result<StatementCounts, Failure
     let link = &gate.pool[0];
     let topology = &steps.topology;
     let cutover = &topology.cutover;
+
     let stores: Vec<StartDefinitions> = if topology.options.back {
         vec![StartDefinitions::new(topology.meta_schema(), &cutover.task, gate.key())]
     } else {
@@ -29,14 +30,18 @@ async fn store_on(steps: &Steps, gate: &Gate) -> Result<StatementCounts, Failure
             .map(|task| StartDefinitions::new(topology.meta_schema(), task, &cutover.reverse_source))
             .collect()
     };
+
     let stored_at = steps.definitions_stored_at.get(gate.key());
     if stored_at.is_none() {
         link.execute(action, &Vec::from_iter(stores.iter().flat_map(StartDefinitions::create_sql))).await?;
     }
+
+    // Unchanged counts show that no DDL has run since the definitions were stored.
     let counts = StatementCounts::read_table_changes(link).await?;
     if stored_at == Some(&counts) {
         return Ok(counts);
     }
+
     let schemas = steps.survey(gate.key())?.schemas.clone();
     let reading = link.call(action, |conn| {
         Box::pin(async move {
@@ -52,6 +57,7 @@ async fn store_on(steps: &Steps, gate: &Gate) -> Result<StatementCounts, Failure
         })
     });
     let definitions = reading.await?;
+
     for store in stores {
         for statement in store.store_sql(&definitions) {
             link.execute(action, &[statement]).await?;

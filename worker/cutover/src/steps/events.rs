@@ -4,16 +4,16 @@ use std::{collections::BTreeSet, time::Duration};
 use dm_dial::error_number::ER_EVENT_DOES_NOT_EXIST;
 use dm_proto::config::ObjectGroup;
 use dm_worker_db::failure::Failure;
-use dm_worker_objects::LEAVE_DATABASE_SQL;
+use dm_worker_objects::{EventState, LEAVE_DATABASE_SQL};
 
-use super::{Steps, now_ms};
+use super::state::{Steps, now_ms};
 use crate::{
-    checklist::list,
     gate::{Gate, MISSING_TABLE, use_sql},
+    names::format_list,
     plan::ServerPlan,
     schedule::Schedule,
     sessions::wait_for_events,
-    topology::Side,
+    topology::{Channel, Side},
 };
 
 /// A more frequent event runs again before anybody could act on a warning.
@@ -27,6 +27,7 @@ pub async fn stop_events(steps: &mut Steps) -> Result<(), Failure> {
         if plan.events.is_empty() {
             continue;
         }
+
         let gate = steps.gate(&server.key)?;
         let read_at = now_ms();
         let before = Schedule::read_all(&gate.main).await?;
@@ -35,37 +36,51 @@ pub async fn stop_events(steps: &mut Steps) -> Result<(), Failure> {
             set_events(gate, &plan, false).await?;
         }
         wait_for_events(&gate.main, &plan.events).await?;
+
         let after = Schedule::read_all(&gate.main).await?;
         let spent = Vec::from_iter(
             plan.events
                 .extract_if(.., |event| after.get(&event.name).is_none_or(|schedule| schedule.is_spent)),
         );
+
         for event in &plan.events {
             let due_in = before.get(&event.name).and_then(|schedule| schedule.due_in(MIN_REPORTED_INTERVAL));
-            steps
-                .plan
-                .events_due_at_ms
-                .extend(due_in.map(|wait| (event.name.to_string(), read_at + wait.as_millis() as u64)));
+            if let Some(wait) = due_in {
+                steps.plan.events_due_at_ms.insert(event.name.to_string(), read_at + wait.as_millis() as u64);
+            }
         }
         steps.plan.servers.insert(server.key.clone(), plan);
+
         for channel in topology.channels_from(&server.key) {
             for event in &spent {
-                let copies = steps.survey(&channel.to)?.counterparts(channel, &event.name)?;
-                let new = steps.plan.servers.entry(channel.to.clone()).or_default();
-                let copies = Vec::from_iter(new.events.extract_if(.., |copy| copies.contains(&copy.name)));
-                // Not every server logs that an event has dropped itself.
-                if !after.contains_key(&event.name) && channel.subtask.objects.contains(&ObjectGroup::Events)
-                {
-                    for copy in copies {
-                        let drop = [
-                            use_sql(&copy.name.schema),
-                            format!("DROP EVENT IF EXISTS {}", copy.name.quoted()),
-                            LEAVE_DATABASE_SQL.to_owned(),
-                        ];
-                        steps.gate(&channel.to)?.main.execute("drop a completed event", &drop).await?;
-                    }
-                }
+                let has_dropped_itself = !after.contains_key(&event.name);
+                retire_copies(steps, channel, event, has_dropped_itself).await?;
             }
+        }
+    }
+    Ok(())
+}
+
+/// Takes the copies of an event that has had its only execution out of the new side's plan.
+async fn retire_copies(
+    steps: &mut Steps,
+    channel: &Channel,
+    event: &EventState,
+    has_dropped_itself: bool,
+) -> Result<(), Failure> {
+    let names = steps.survey(&channel.to)?.counterparts(channel, &event.name)?;
+    let plan = steps.plan.servers.entry(channel.to.clone()).or_default();
+    let copies = Vec::from_iter(plan.events.extract_if(.., |copy| names.contains(&copy.name)));
+
+    // Not every server logs that an event has dropped itself.
+    if has_dropped_itself && channel.subtask.objects.contains(&ObjectGroup::Events) {
+        for copy in copies {
+            let drop = [
+                use_sql(&copy.name.schema),
+                format!("DROP EVENT IF EXISTS {}", copy.name.quoted()),
+                LEAVE_DATABASE_SQL.to_owned(),
+            ];
+            steps.gate(&channel.to)?.main.execute("drop a completed event", &drop).await?;
         }
     }
     Ok(())
@@ -109,8 +124,9 @@ pub fn missed_events_note(steps: &Steps) -> String {
     if missed.is_empty() {
         return String::new();
     }
+
     format!(
         " Warning: these events fell due during the pause, and that execution was skipped: {}.",
-        list(missed)
+        format_list(missed)
     )
 }

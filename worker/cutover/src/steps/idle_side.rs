@@ -6,7 +6,11 @@ use dm_target::MetaTable;
 use dm_worker_core::guards::{format_name_list, switched_tables::keep_seals};
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 
-use super::{Steps, audit_entry, barriers, confirm::ensure_primaries};
+use super::{
+    barriers,
+    confirm::{ReadOnlyBySwitch, ensure_primaries},
+    state::{Steps, audit_entry},
+};
 use crate::{
     barrier::Barrier,
     gate::{Link, MISSING_TABLE, use_sql},
@@ -21,7 +25,8 @@ use crate::{
 const MAX_TABLE_NAME_CHARS: usize = 64;
 
 pub async fn prepare_reverse(steps: &Steps) -> StepResult {
-    ensure_primaries(steps, Side::Old, true).await?;
+    ensure_primaries(steps, Side::Old, ReadOnlyBySwitch::Possible).await?;
+
     let topology = &steps.topology;
     let saved = steps.on_each(Side::Old, |gate, plan| {
         Box::pin(async move {
@@ -31,8 +36,10 @@ pub async fn prepare_reverse(steps: &Steps) -> StepResult {
                 .await
         })
     });
-    let (saved, side) = (saved.await?.into_values().sum::<usize>(), topology.name_of(Side::Old));
-    ensure_primaries(steps, Side::Old, true).await?;
+    let saved: usize = saved.await?.into_values().sum();
+    ensure_primaries(steps, Side::Old, ReadOnlyBySwitch::Possible).await?;
+
+    let side = topology.name_of(Side::Old);
     let mut step = CutoverStep {
         event: format!(
             "The switch is complete, and changes are replicated to the {side}. Triggers saved and removed there: {saved}."
@@ -40,6 +47,7 @@ pub async fn prepare_reverse(steps: &Steps) -> StepResult {
         changes: steps.audit(Side::Old, ServerPlan::admit_replication_sql),
         ..CutoverStep::default()
     };
+
     let start = steps.plan.server(TARGET).position.unwrap_or_default();
     for channel in &topology.forward {
         if let Some(rules) = steps.plan.reverse.get(&channel.key) {
@@ -55,12 +63,11 @@ pub async fn unbarred_tables(
     link: &Link,
     info: &ServerInfo,
 ) -> Result<Option<(Barrier, TriggerWork)>, Failure> {
-    let plan = steps
-        .plan
-        .idle
-        .get(&link.server.key)
-        .filter(|plan| !plan.is_demoted(info) && !info.is_on("super_read_only"));
-    let Some(mut barrier) = plan.and_then(|plan| plan.barrier.clone()) else { return Ok(None) };
+    let Some(plan) = steps.plan.idle.get(&link.server.key) else { return Ok(None) };
+    if plan.is_demoted(info) || info.is_on("super_read_only") {
+        return Ok(None);
+    }
+    let Some(mut barrier) = plan.barrier.clone() else { return Ok(None) };
     // A promoted replica has the counters. Any other server at this address has nothing to do with the switch.
     if !barrier.has_counters(link).await? {
         return Ok(None);
@@ -69,7 +76,7 @@ pub async fn unbarred_tables(
     let tables = list_migrated_tables(link, &steps.topology).await?;
     barrier.schemas.extend(tables.iter().map(|table| table.schema.clone()));
     let work = barrier.missing_triggers(link, &steps.topology, &tables).await?;
-    Ok((!work.is_done()).then_some((barrier, work)))
+    if work.is_done() { Ok(None) } else { Ok(Some((barrier, work))) }
 }
 
 pub async fn bar_new_tables(steps: &Steps) -> StepResult {
@@ -89,8 +96,7 @@ pub async fn bar_new_tables(steps: &Steps) -> StepResult {
 }
 
 pub async fn clean_up(steps: &Steps) -> StepResult {
-    let (topology, mut step) = (&steps.topology, CutoverStep::default());
-    let (mut restored, mut obsolete, mut saved_tables) = (0, Vec::new(), Vec::new());
+    let topology = &steps.topology;
     // Without a reverse task, nothing was created on the sources, and they may be shut down already.
     let tasks = |server: &Server| {
         if server.key == TARGET {
@@ -106,37 +112,46 @@ pub async fn clean_up(steps: &Steps) -> StepResult {
     };
     let servers: Vec<&Server> =
         topology.servers.iter().filter(|server| !tasks(server).is_empty() && !is_lost(server)).collect();
+
+    let mut restored = 0;
+    let mut obsolete = Vec::new();
+    let mut saved_tables = Vec::new();
     for server in servers {
         let gate = steps.gate(&server.key)?;
         let link = &gate.main;
         let idle = steps.plan.idle.get(&server.key);
         let plan = idle.cloned().unwrap_or_default().on(&gate.info);
         let is_in_charge = server.key == TARGET && topology.cutover.target_in_charge();
+
         // Without its meta tables, a subtask that is still running cannot write, and so cannot fire the triggers.
         let statements =
             [plan.admit_replication_sql(), drop_meta_tables_sql(topology, tasks(server), is_in_charge)]
                 .concat();
         link.execute_tolerating("remove the meta tables", &statements, &MISSING_TABLE).await?;
+
         let saved = SavedTriggers::new(link, topology, steps.plan.idle_switch_id);
-        let (count, names) = if idle.is_some() { saved.restore().await? } else { (0, Vec::new()) };
-        restored += count;
-        obsolete.extend(names);
+        if idle.is_some() {
+            let triggers = saved.restore().await?;
+            restored += triggers.count;
+            obsolete.extend(triggers.obsolete);
+        }
         saved_tables.push((link, plan, saved.table));
     }
-    step.event = format!("The meta tables are removed. Triggers restored on the idle side: {restored}.");
+
+    let event = format!("The meta tables are removed. Triggers restored on the idle side: {restored}.");
+    let mut step = CutoverStep { event, ..CutoverStep::default() };
+
     // Sources on one server share the table, so it is dropped only after all of them are restored.
     for (link, plan, table) in saved_tables {
-        let drop = obsolete
-            .is_empty()
-            .then(|| vec![use_sql(&table.schema), format!("DROP TABLE IF EXISTS {}", table.quoted())]);
-        link.execute_tolerating(
-            "remove the saved triggers",
-            &[drop.unwrap_or_default(), plan.read_only_sql()].concat(),
-            &MISSING_TABLE,
-        )
-        .await?;
+        let mut statements = Vec::new();
+        if obsolete.is_empty() {
+            statements.extend([use_sql(&table.schema), format!("DROP TABLE IF EXISTS {}", table.quoted())]);
+        }
+        statements.extend(plan.read_only_sql());
+        link.execute_tolerating("remove the saved triggers", &statements, &MISSING_TABLE).await?;
         step.changes.extend(audit_entry(&link.server, &plan.read_only_sql()));
     }
+
     for side in [Side::Old, Side::New] {
         step.event += &barriers::remove(steps, side).await?;
     }
@@ -147,8 +162,10 @@ pub async fn clean_up(steps: &Steps) -> StepResult {
             step.event += &format!(" Warning: nothing closes {server} any more if it returns.");
         }
     }
+
     if !obsolete.is_empty() {
-        let (names, task) = (format_name_list(&obsolete), &topology.cutover.task);
+        let names = format_name_list(&obsolete);
+        let task = &topology.cutover.task;
         step.event += &format!(
             " These no longer fit their tables, and remain in the meta table {task}_triggers: {names}."
         );
@@ -166,7 +183,12 @@ fn drop_meta_tables_sql(topology: &Topology, writers: &[String], is_in_charge: b
     let names = names
         .chain(topology.tasks().map(|task| MetaTable::Start.name(task)))
         .filter(|name| name.chars().count() <= MAX_TABLE_NAME_CHARS);
-    let marks = is_in_charge.then(|| keep_seals(schema, &topology.cutover.task)).into_iter().flatten();
-    let drops = names.map(|name| format!("DROP TABLE IF EXISTS {}", TableName::new(schema, name).quoted()));
-    [use_sql(schema)].into_iter().chain(marks).chain(drops).collect()
+
+    let mut statements = vec![use_sql(schema)];
+    if is_in_charge {
+        statements.extend(keep_seals(schema, &topology.cutover.task));
+    }
+    statements
+        .extend(names.map(|name| format!("DROP TABLE IF EXISTS {}", TableName::new(schema, name).quoted())));
+    statements
 }

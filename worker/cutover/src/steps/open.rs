@@ -5,17 +5,17 @@ use dm_worker_objects::accounts::Account;
 use tracing::warn;
 
 use super::{
-    Steps,
     barriers::clear_written_tables,
-    confirm::ensure_primaries,
+    confirm::{ReadOnlyBySwitch, ensure_primaries},
     events::{missed_events_note, start_events},
     forced::recover_source,
     seal::seals,
+    state::Steps,
 };
 use crate::{
-    checklist::read_logins_if_allowed,
     gate::{Gate, MISSING_TABLE},
     hook::HookEvent,
+    logins::read_logins_if_allowed,
     plan::ServerPlan,
     protocol::StepResult,
     topology::Side,
@@ -23,19 +23,18 @@ use crate::{
 
 pub async fn open_new_side(steps: &mut Steps) -> StepResult {
     let shared = &*steps;
-    ensure_primaries(shared, Side::New, true).await?;
+    ensure_primaries(shared, Side::New, ReadOnlyBySwitch::Possible).await?;
+
     let mut notes = String::new();
     if steps.topology.options.force {
-        notes.extend(
-            shared
-                .on_each(Side::New, |gate, plan| Box::pin(recover_source(shared, gate, plan)))
-                .await?
-                .into_values(),
-        );
+        let recovered =
+            shared.on_each(Side::New, |gate, plan| Box::pin(recover_source(shared, gate, plan))).await?;
+        notes.extend(recovered.into_values());
     } else {
         // No server opens unless all can, because the remedy for a lost seal is to reopen the old side.
         shared.on_each(Side::New, |gate, _| Box::pin(ensure_sealed(shared, gate))).await?;
     }
+
     let admitted = shared.on_each(Side::New, |gate, plan| {
         Box::pin(async move {
             clear_written_tables(gate, &plan).await;
@@ -43,15 +42,20 @@ pub async fn open_new_side(steps: &mut Steps) -> StepResult {
         })
     });
     admitted.await?;
+
     // The application must wait neither for the events nor for a commit. `repoint` retries a failed hook.
-    let pause_ms = repoint(steps)
-        .await
-        .inspect_err(|error| warn!(%error, "the hook will be retried"))
-        .ok()
-        .and_then(|step| step.pause_ms);
+    let pause_ms = match repoint(steps).await {
+        Ok(step) => step.pause_ms,
+        Err(error) => {
+            warn!(%error, "the hook will be retried");
+            None
+        }
+    };
     steps.on_each(Side::New, |gate, plan| Box::pin(start_events(gate, plan))).await?;
+
     // A failover in the meantime may have left these statements on the demoted server.
-    ensure_primaries(steps, Side::New, true).await?;
+    ensure_primaries(steps, Side::New, ReadOnlyBySwitch::Possible).await?;
+
     steps.plan.new_side_is_open = true;
     let event = format!(
         "The {} accepts writes.{notes}{}",
@@ -71,6 +75,7 @@ pub async fn repoint(steps: &mut Steps) -> StepResult {
         let shared = &*steps;
         shared.on_each(Side::New, |gate, _| Box::pin(shared.run_hook(gate, HookEvent::Switched))).await?;
     }
+
     let mut event = String::from(if steps.plan.uses_hook { "The hook has run. " } else { "" });
     event.push_str(if steps.topology.options.reverse {
         "Starting replication in the opposite direction."
@@ -90,12 +95,13 @@ pub async fn admit_application(gate: &Gate, plan: ServerPlan) -> Result<(), Fail
     else {
         return Ok(());
     };
+
+    // If the server cannot even be read, the first error is the one to report.
     let info = link.call(action, ServerInfo::read).await.map_err(|_| error)?;
-    let mut parts = vec![
-        ServerPlan { read_only: plan.read_only.filter(|_| info.is_read_only()), ..ServerPlan::default() }
-            .open_sql(),
-    ];
+    let read_only = if info.is_read_only() { plan.read_only } else { None };
+    let mut parts = vec![ServerPlan { read_only, ..ServerPlan::default() }.open_sql()];
     parts.extend(plan.barrier.iter().map(|barrier| barrier.open_sql().to_vec()));
+
     let logins = read_logins_if_allowed(link, Vec::new(), Vec::new()).await?;
     let may_be_locked = |account: &&Account| {
         logins.as_ref().is_none_or(|all| all.iter().any(|login| login.locked && login.account == **account))
@@ -106,8 +112,10 @@ pub async fn admit_application(gate: &Gate, plan: ServerPlan) -> Result<(), Fail
             .filter(may_be_locked)
             .map(|account| plan.alter_accounts_sql(&[account.clone()].into(), "UNLOCK")),
     );
+
     let changed = plan.lax_settings.iter().filter(|(name, value)| info.number(name) != **value);
     parts.extend(changed.map(|(name, value)| vec![format!("SET GLOBAL {name} = {value}")]));
+
     let mut result = Ok(true);
     for part in parts {
         result = result.and(link.execute_tolerating(action, &part, &MISSING_TABLE).await);

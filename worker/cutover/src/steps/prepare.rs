@@ -8,10 +8,11 @@ use dm_worker_objects::{Trigger, prepare_switch};
 use futures::future::try_join_all;
 use tracing::info;
 
-use super::{Steps, forced::abandon_target};
+use super::{forced::abandon_target, state::Steps};
 use crate::{
-    checklist::{Checklist, Occasion, list, plan_opening},
+    checklist::{Checklist, Occasion, plan_opening},
     counters::Counters,
+    names::format_list,
     protocol::StepResult,
     topology::{Channel, Side},
     triggers::{SavedTriggers, qualified_name},
@@ -30,10 +31,13 @@ pub async fn prepare(steps: &mut Steps) -> StepResult {
             format!("accounts, events or settings of the {side} have changed since the checklist was shown");
         return Err(Failure::new(Code::CutoverBlocked, message).workaround("Start the switch again."));
     }
-    (steps.plan, steps.surveys) = (plan, surveys);
+
+    steps.plan = plan;
+    steps.surveys = surveys;
     if topology.options.force {
         return Ok(abandon_target(steps));
     }
+
     steps.old_side_is_untouched = true;
     steps.new_side_is_unsealed = true;
     for server in &topology.servers {
@@ -44,6 +48,7 @@ pub async fn prepare(steps: &mut Steps) -> StepResult {
                 .workaround("Start the switch again."));
         }
     }
+
     let note = copy_objects(steps).await?;
     for server in topology.servers_of(Side::New) {
         // The accounts and events to open may exist only now.
@@ -62,6 +67,7 @@ pub async fn prepare(steps: &mut Steps) -> StepResult {
         steps.plan.servers.insert(server.key.clone(), plan);
     }
     read_counters(steps).await?;
+
     let step = steps.step(format!(
         "The checks have passed, and the objects are ready.{note} The application still writes."
     ));
@@ -84,12 +90,14 @@ async fn copy_objects(steps: &mut Steps) -> Result<String, Failure> {
     for channel in topology.channels() {
         // The objects are copied on other connections, which a successor does not kill.
         steps.gate(&channel.to)?.verify().await?;
+
         let mut saved = Vec::new();
         if steps.plan.idle.contains_key(&channel.to) {
             saved = SavedTriggers::new(&steps.gate(&channel.to)?.main, &topology, steps.plan.idle_switch_id)
                 .read()
                 .await?;
         }
+
         let migrates_triggers = channel.subtask.objects.contains(&ObjectGroup::Triggers);
         let unmigrated = if migrates_triggers { never_migrated(steps, channel, &saved)? } else { Vec::new() };
         let mut prepared =
@@ -101,6 +109,7 @@ async fn copy_objects(steps: &mut Steps) -> Result<String, Failure> {
                 })?;
         left_behind.extend(prepared.left_behind);
         replaced.extend(prepared.replaced);
+
         if topology.options.back && !channel.subtask.definers.is_empty() {
             // Several definers can have the same substitute, so the inverted mapping is not enough.
             for trigger in &mut prepared.triggers {
@@ -111,26 +120,36 @@ async fn copy_objects(steps: &mut Steps) -> Result<String, Failure> {
                 }
             }
         }
+
         let triggers = if migrates_triggers { prepared.triggers } else { saved };
-        let all = steps.triggers.entry(channel.to.clone()).or_default();
-        for trigger in triggers {
-            match all.iter().find(|known| qualified_name(known) == qualified_name(&trigger)) {
-                None => all.push(trigger),
-                // The shards of a merged table have the same triggers.
-                Some(known) if serde_json::json!(known) == serde_json::json!(trigger) => {}
-                Some(_) => {
-                    let message =
-                        format!("the sources have different triggers named {}", qualified_name(&trigger));
-                    return Err(Failure::new(Code::CutoverBlocked, message)
-                        .workaround("Make these triggers identical, or rename one of them."));
-                }
+        merge_triggers(steps.triggers.entry(channel.to.clone()).or_default(), triggers)?;
+    }
+
+    let mut note = String::new();
+    for (title, names) in [("Left behind", left_behind), ("Replaced", replaced)] {
+        if !names.is_empty() {
+            note += &format!(" {title}: {}.", format_list(names));
+        }
+    }
+    Ok(note)
+}
+
+/// Adds the `triggers` of one source to `all` triggers of a server. Fails if two triggers of one name differ.
+fn merge_triggers(all: &mut Vec<Trigger>, triggers: Vec<Trigger>) -> Result<(), Failure> {
+    for trigger in triggers {
+        match all.iter().find(|known| qualified_name(known) == qualified_name(&trigger)) {
+            None => all.push(trigger),
+            // The shards of a merged table have the same triggers.
+            Some(known) if serde_json::json!(known) == serde_json::json!(trigger) => {}
+            Some(_) => {
+                let message =
+                    format!("the sources have different triggers named {}", qualified_name(&trigger));
+                return Err(Failure::new(Code::CutoverBlocked, message)
+                    .workaround("Make these triggers identical, or rename one of them."));
             }
         }
     }
-    let notes = [("Left behind", left_behind), ("Replaced", replaced)]
-        .into_iter()
-        .filter(|(_, names)| !names.is_empty());
-    Ok(notes.map(|(title, names)| format!(" {title}: {}.", list(names))).collect())
+    Ok(())
 }
 
 /// Returns the saved triggers that the earlier switch could not create on the other side. That side lacks them, although
@@ -142,6 +161,7 @@ fn never_migrated(steps: &Steps, channel: &Channel, saved: &[Trigger]) -> Result
     for (schema, name) in &opened.triggers {
         created.extend(survey.counterparts(channel, &TableName::new(schema, name))?);
     }
+
     let is_lost = |trigger: &&Trigger| {
         !created.contains(&qualified_name(trigger)) && survey.all_tables.contains(&trigger.table)
     };
@@ -154,6 +174,7 @@ pub async fn read_counters(steps: &mut Steps) -> Result<(), Failure> {
         let survey = steps.survey(&channel.from)?;
         reads.push(Counters::read(steps.gate(&channel.from)?, channel, &survey.schemas, &survey.sequences));
     }
+
     let read = try_join_all(reads).await?;
     for (channel, counters) in steps.topology.channels().iter().zip(read) {
         steps.counters.entry(channel.to.clone()).or_default().merge(counters);
@@ -163,7 +184,9 @@ pub async fn read_counters(steps: &mut Steps) -> Result<(), Failure> {
 
 /// Raises the new side's counters to the values that were last read, and returns how many were behind.
 pub async fn raise_counters(steps: &mut Steps) -> Result<usize, Failure> {
-    let (mut all, mut runs) = (std::mem::take(&mut steps.counters), Vec::new());
+    // The counters leave `steps` for a moment, because the gates borrow all of it.
+    let mut all = std::mem::take(&mut steps.counters);
+    let mut runs = Vec::new();
     for (key, counters) in &mut all {
         runs.push(counters.raise(steps.gate(key)?));
     }

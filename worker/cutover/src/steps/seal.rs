@@ -6,36 +6,39 @@ use dm_worker_core::guards::format_name_list;
 use dm_worker_db::{failure::Failure, server::Capability};
 
 use super::{
-    Steps,
-    confirm::{ensure_complete, ensure_primaries},
+    confirm::{ReadOnlyBySwitch, ensure_complete, ensure_primaries},
     definitions::store_definitions,
     prepare::raise_counters,
+    state::Steps,
 };
 use crate::{
-    foreign_writes::WriteDetector,
-    gate::Gate,
-    plan::{Position, ServerPlan},
-    protocol::StepResult,
-    topology::Side,
-    triggers::create_triggers,
+    foreign_writes::WriteDetector, gate::Gate, plan::ServerPlan, position::Position, protocol::StepResult,
+    topology::Side, triggers::create_triggers,
 };
 
 pub async fn seal(steps: &mut Steps) -> StepResult {
     // A cancelled query would close its connection, which the undo needs.
-    let (is_primary, is_complete) =
-        tokio::join!(ensure_primaries(steps, Side::New, true), Box::pin(ensure_complete(steps)));
+    let (is_primary, is_complete) = tokio::join!(
+        ensure_primaries(steps, Side::New, ReadOnlyBySwitch::Possible),
+        Box::pin(ensure_complete(steps))
+    );
     is_primary.and(is_complete)?;
+
     steps.new_side_is_unsealed = false;
     store_definitions(steps).await?;
     let raised = raise_counters(steps).await?;
     let shared = &*steps;
     let ends = shared.on_each(Side::New, |gate, plan| Box::pin(seal_server(shared, gate, plan))).await?;
+
     let idle =
         shared.on_each(Side::Old, |gate, plan| Box::pin(ensure_still_closed(shared, gate, plan))).await;
-    let (old, new) =
-        tokio::join!(ensure_primaries(shared, Side::Old, true), ensure_primaries(shared, Side::New, true));
+    let (old, new) = tokio::join!(
+        ensure_primaries(shared, Side::Old, ReadOnlyBySwitch::Possible),
+        ensure_primaries(shared, Side::New, ReadOnlyBySwitch::Possible)
+    );
     // A failover explains any other error.
     let idle = old.and(new).and(idle)?;
+
     for (key, end) in ends {
         steps.plan.servers.entry(key).or_default().position = end;
     }
@@ -44,9 +47,11 @@ pub async fn seal(steps: &mut Steps) -> StepResult {
     let event = format!(
         "Point of no return: the {side} is in charge. Triggers created: {triggers}. Counters raised: {raised}."
     );
+
     // The idle side changes only if this step is committed, so an undo must not find the change in memory.
     let mut plan = steps.plan.clone();
-    (plan.idle_switch_id, plan.idle) = (plan.switch_id, idle);
+    plan.idle_switch_id = plan.switch_id;
+    plan.idle = idle;
     Ok(CutoverStep { plan: Some(plan.to_json()), ..steps.step(event) })
 }
 
@@ -66,11 +71,14 @@ async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Opt
     // A worker that received the source during the drain may be running the subtask again.
     let fences: Vec<String> = seals(steps, gate).into_iter().flat_map(|seal| seal.begin).collect();
     gate.main.execute("fence the task", &fences).await?;
+
     create_triggers(gate, steps.triggers.get(gate.key()).map_or(&[], Vec::as_slice)).await?;
+
     let tables = Vec::from_iter(steps.survey(gate.key())?.tables.iter().map(TableName::quoted));
     let completions =
         seals(steps, gate).into_iter().map(|seal| seal.complete(steps.plan.switch_id, &tables)).collect();
     gate.main.execute("mark the task as switched", &plan.durably(completions)).await?;
+
     if gate.info.has_binlog() && gate.info.can(Capability::ReadBinlogPosition) {
         gate.binlog_end().await.map(Some)
     } else {
@@ -83,22 +91,29 @@ async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Re
     // A session that was running a routine may have been mistaken for its definer's.
     let survey = steps.survey(gate.key())?;
     survey.writers.disconnect(&gate.main).await?;
+
     let must_be_disabled = |schema| plan.barrier.is_none() || survey.schemas.contains(schema);
     let events = survey.read_events(&gate.main).await?;
     if let Some(event) = events.iter().find(|event| event.enabled && must_be_disabled(&event.name.schema)) {
         let message = format!("event {} was enabled on {} during the switch", event.name, gate.main.server);
         return Err(Failure::new(Code::CutoverFailed, message).workaround("Start the switch again."));
     }
-    let (server, closed, end) =
-        (&gate.main.server, plan.position.clone().unwrap_or_default(), gate.binlog_end().await?);
+
+    let server = &gate.main.server;
+    let closed = plan.position.clone().unwrap_or_default();
+    let end = gate.binlog_end().await?;
     if end.in_binlog() == closed.in_binlog() {
         return Ok(plan);
     }
+
     let mut detector =
         WriteDetector::open(&steps.process, &steps.topology, server, &gate.info, closed).await?;
     let Some(write) = detector.first_write_before(&end.in_binlog()).await? else { return Ok(plan) };
-    let (tables, position) = (format_name_list(&write.tables), write.position.to_wire());
-    Err(Failure::new(Code::CutoverFailed, format!("writes have not stopped: {server} changed {tables} at {position}")).workaround(
+
+    let tables = format_name_list(&write.tables);
+    let position = write.position.to_wire();
+    let message = format!("writes have not stopped: {server} changed {tables} at {position}");
+    Err(Failure::new(Code::CutoverFailed, message).workaround(
         "Stop that client, then start the switch again. The task's own account and the accounts in `--admin` are never \
          locked, but `--stop-writes databases` stops them too.",
     ))

@@ -7,11 +7,12 @@ use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 
 use super::{
-    Steps, barriers,
+    barriers,
     confirm::{ensure_primary, reason_to_skip_undo},
     events::{missed_events_note, start_events},
     open::admit_application,
     seal::seals,
+    state::Steps,
 };
 use crate::{
     gate::{Gate, MISSING_TABLE},
@@ -31,11 +32,13 @@ pub async fn reopen_old_side(steps: &mut Steps) -> StepResult {
         steps.plan.closed_at_ms = None;
         return Ok(steps.step("Writes were not stopped.".to_owned()));
     }
+
     let shared = &*steps;
     let notes = shared.on_each(Side::Old, |gate, plan| Box::pin(reopen_server(shared, gate, plan))).await?;
     let notes = String::from_iter(notes.into_values().flatten());
     let pause_ms = steps.end_pause();
     steps.plan.closed_at_ms = None;
+
     let side = steps.topology.name_of(Side::Old);
     let state = if notes.is_empty() { "accepts writes again" } else { "may still be closed" };
     let event = format!("The {side} {state}.{notes}{}", missed_events_note(steps));
@@ -51,6 +54,7 @@ async fn reopen_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<O
     // An interrupted closing may have left table locks or a transaction.
     gate.pool[0].close().await;
     let skipped = reason_to_skip_undo(steps, gate, &plan, &plan.manual_open_sql()).await?;
+
     let mut result = Ok(());
     if skipped.is_none() {
         result = admit_application(gate, plan.clone()).await;
@@ -70,12 +74,16 @@ pub async fn restore_new_side(steps: &Steps) -> StepResult {
     let mut result = Ok(());
     let mut event = String::new();
     for server in steps.topology.servers_of(Side::New) {
-        let restored = Box::pin(restore_server(steps, &server.key)).await;
-        result = result.and(restored.map(|note| event.extend(note)));
+        match Box::pin(restore_server(steps, &server.key)).await {
+            Ok(note) => event.extend(note),
+            Err(failure) => result = result.and(Err(failure)),
+        }
     }
+
     event += &barriers::remove(steps, Side::Old).await?;
     result?;
     event += &barriers::remove(steps, Side::New).await?;
+
     let changes = steps.audit(Side::New, |plan| plan.durably(plan.unlock_sql()));
     Ok(CutoverStep { event, changes, ..CutoverStep::default() })
 }
@@ -85,12 +93,14 @@ async fn restore_server(steps: &Steps, key: &str) -> Result<Option<String>, Fail
     // Otherwise the task is still running, and its guards would take DROP TRIGGER for a sign of a hidden trigger.
     let began_sealing = !steps.new_side_is_unsealed
         && steps.topology.cutover.timeline.iter().any(|event| event.stage() == CutoverStage::CutoverSealing);
+
     // What was closed before this switch stays closed.
-    let barrier = plan.barrier.clone().filter(|_| !steps.is_barred_while_idle(key));
+    let barrier = if steps.is_barred_while_idle(key) { None } else { plan.barrier.clone() };
     let undo = ServerPlan { unlock: plan.lock.clone(), read_only: None, barrier, ..plan };
     if !began_sealing && undo.open_sql().is_empty() && undo.lax_settings.is_empty() {
         return Ok(None);
     }
+
     let gate = steps.gate(key)?;
     let undo = undo.on(&gate.info);
     let mut triggers = Vec::new();
@@ -99,6 +109,7 @@ async fn restore_server(steps: &Steps, key: &str) -> Result<Option<String>, Fail
         triggers.extend(undo.triggers.iter().map(|(schema, name)| TableName::new(schema, name)));
         deletes.extend(seals(steps, gate).into_iter().map(|seal| seal.delete));
     }
+
     let drops = triggers.iter().map(|name| format!("DROP TRIGGER IF EXISTS {}", name.quoted()));
     let statements = Vec::from_iter(drops.chain(deletes.clone()).chain(undo.open_sql()));
     if !statements.is_empty()
@@ -106,6 +117,7 @@ async fn restore_server(steps: &Steps, key: &str) -> Result<Option<String>, Fail
     {
         return Ok(Some(note));
     }
+
     // The seal keeps the task from running while the triggers exist.
     let mut unsealed = drop_triggers(&gate.main, triggers).await;
     if unsealed.is_ok() && began_sealing {
@@ -115,5 +127,6 @@ async fn restore_server(steps: &Steps, key: &str) -> Result<Option<String>, Fail
             .await
             .map(drop);
     }
-    unsealed.and(admit_application(gate, undo).await).map(|()| None)
+    let admitted = admit_application(gate, undo).await;
+    unsealed.and(admitted).map(|()| None)
 }

@@ -4,6 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_binlog::BinlogPosition;
 use dm_proto::{pb, worker::CutoverStep};
 use dm_worker_db::{
     failure::Failure,
@@ -13,12 +14,15 @@ use dm_worker_db::{
 use futures::future::join_all;
 use tracing::{debug, warn};
 
-use super::{Steps, idle_side::unbarred_tables, now_ms};
+use super::{
+    idle_side::unbarred_tables,
+    state::{Steps, Watch, now_ms},
+};
 use crate::{
-    checklist::list,
     foreign_writes::{ForeignWrite, WriteDetector},
     gate::{Link, binlog_end},
-    plan::Position,
+    names::format_list,
+    position::Position,
     topology::{Server, Side},
 };
 
@@ -27,14 +31,11 @@ const WATCH_PERIOD: Duration = Duration::from_secs(2);
 const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_REPORTED_TABLES: usize = 20;
 
-/// The progress on one idle server.
-pub struct Watch {
-    info: ServerInfo,
-    located_at: Instant,
-    /// `None` after an error.
-    detector: Option<WriteDetector>,
-    /// The last position from which the binlog can be read again. It is usually ahead of the stored one.
-    resume_at: Position,
+/// How much of an idle server's binlog a check reads.
+#[derive(Clone, Copy, PartialEq)]
+enum Extent {
+    OnePeriod,
+    ToTheEnd,
 }
 
 /// Reads the idle servers' binlogs for one period. The positions are stored only with a foreign write or a new binlog
@@ -47,22 +48,26 @@ pub async fn watch(steps: &Steps) -> Result<Option<CutoverStep>, Failure> {
     if steps.plan.idle.values().all(|idle| idle.position.is_none()) {
         return std::future::pending().await;
     }
-    check_servers(steps, false).await
+    check_servers(steps, Extent::OnePeriod).await
 }
 
 /// Reads the rest of the idle servers' binlogs, because nobody does so after `--finish`.
 pub async fn check_once_more(steps: &Steps) -> CutoverStep {
     // The idle side may have been shut down already.
-    let checked = check_servers(steps, true)
-        .await
-        .inspect_err(|error| warn!(%error, "cannot check the idle side a last time"));
-    let mut step = checked.ok().flatten().unwrap_or_default();
+    let mut step = match check_servers(steps, Extent::ToTheEnd).await {
+        Ok(step) => step.unwrap_or_default(),
+        Err(error) => {
+            warn!(%error, "cannot check the idle side a last time");
+            CutoverStep::default()
+        }
+    };
+
     for write in step.foreign_writes.iter().filter(|write| !write.tables.is_empty()) {
         let position = write.position.clone().unwrap_or_default();
         step.event += &format!(
             " Warning: the idle side {} has changed {} at {position}, and the side in charge lacks that write.",
             write.address,
-            list(&write.tables)
+            format_list(&write.tables)
         );
     }
     step
@@ -79,21 +84,18 @@ async fn wait_for_return(steps: &Steps) {
     }
 }
 
-async fn check_servers(steps: &Steps, to_the_end: bool) -> Result<Option<CutoverStep>, Failure> {
+async fn check_servers(steps: &Steps, extent: Extent) -> Result<Option<CutoverStep>, Failure> {
     let mut plan = steps.plan.clone();
     let mut runs = Vec::new();
     for server in &steps.topology.servers {
-        if let Some(stored) = plan
-            .idle
-            .get(&server.key)
-            .filter(|idle| !idle.is_abandoned)
-            .and_then(|idle| idle.position.clone())
+        if let Some(idle) = plan.idle.get(&server.key)
+            && !idle.is_abandoned
+            && let Some(stored) = idle.position.clone()
         {
-            runs.push(
-                async move { (server, Box::pin(check_server(steps, server, stored, to_the_end)).await) },
-            );
+            runs.push(async move { (server, Box::pin(check_server(steps, server, stored, extent)).await) });
         }
     }
+
     let mut foreign_writes = Vec::new();
     let mut outcome = Ok(None);
     for (server, result) in join_all(runs).await {
@@ -105,6 +107,7 @@ async fn check_servers(steps: &Steps, to_the_end: bool) -> Result<Option<Cutover
             Err(failure) => outcome = Err(failure.context(format!("cannot watch {server} for writes"))),
         }
     }
+
     if plan == steps.plan {
         return outcome;
     }
@@ -126,7 +129,7 @@ async fn check_server(
     steps: &Steps,
     server: &Server,
     stored: Position,
-    to_the_end: bool,
+    extent: Extent,
 ) -> Result<(Position, Option<ForeignWrite>), Failure> {
     let previous = steps.watches.lock().get_mut(&server.key).map(|watch| Watch {
         info: watch.info.clone(),
@@ -135,11 +138,16 @@ async fn check_server(
         ..*watch
     });
     let resume_at = previous.as_ref().map_or(&stored, |watch| &watch.resume_at).clone();
+
+    // A further period continues in the open stream. The last check starts a new one.
+    let open_stream = match previous {
+        Some(mut watch) if extent == Extent::OnePeriod => {
+            watch.detector.take().map(|detector| (watch, detector))
+        }
+        _ => None,
+    };
     let mut end = None;
-    let (mut watch, mut detector) = match previous
-        .filter(|_| !to_the_end)
-        .and_then(|mut watch| watch.detector.take().map(|detector| (watch, detector)))
-    {
+    let (mut watch, mut detector) = match open_stream {
         Some(open) => open,
         None => {
             let (link, info) = Link::open(server).await?;
@@ -153,42 +161,59 @@ async fn check_server(
                 steps.watches.lock().remove(&server.key);
                 return Ok((current_end, Some(ForeignWrite { position: resume_at, tables: Vec::new() })));
             };
-            end = to_the_end.then(|| current_end.in_binlog());
+
+            if extent == Extent::ToTheEnd {
+                end = Some(current_end.in_binlog());
+            }
             (Watch { info, located_at: Instant::now(), detector: None, resume_at }, detector)
         }
     };
-    let started = Instant::now();
-    let mut found = None::<ForeignWrite>;
-    let mut outcome = Ok(());
-    while outcome.is_ok()
-        && end.as_ref().map_or(started.elapsed() < WATCH_PERIOD, |end| detector.checked.in_binlog() < *end)
-    {
-        match detector.check_next_event().await {
-            Ok(Some(ForeignWrite { position, tables })) => {
-                let all = &mut found.get_or_insert(ForeignWrite { position, tables: Vec::new() }).tables;
-                all.extend(tables);
-                all.sort();
-                all.dedup();
-                all.truncate(MAX_REPORTED_TABLES);
-            }
-            Ok(None) if found.is_none() => publish_clean_position(steps, &detector.checked),
-            Ok(None) => {}
-            Err(failure) => outcome = Err(failure),
-        }
-    }
+
+    let mut found = None;
+    let mut outcome = read_events(steps, &mut detector, end, &mut found).await;
     if found.is_some() {
         // The next period starts from the stored position, so the write is found again if this step is not committed.
         steps.watches.lock().remove(&server.key);
         return Ok((detector.position(), found));
     }
 
-    if outcome.is_ok() && !to_the_end {
+    if outcome.is_ok() && extent == Extent::OnePeriod {
         outcome = keep_watching(steps, server, &mut watch, detector).await;
     }
-    let advances = (&watch.resume_at.server, &watch.resume_at.file) != (&stored.server, &stored.file);
+
+    let advances = watch.resume_at.server != stored.server || watch.resume_at.file != stored.file;
     let position = if advances { watch.resume_at.clone() } else { stored };
     steps.watches.lock().insert(server.key.clone(), watch);
     outcome.map(|()| (position, None))
+}
+
+/// Reads up to `end`, or else for one period. Merges the foreign writes into `found`, which thus survive an error.
+async fn read_events(
+    steps: &Steps,
+    detector: &mut WriteDetector,
+    end: Option<BinlogPosition>,
+    found: &mut Option<ForeignWrite>,
+) -> Result<(), Failure> {
+    let started = Instant::now();
+    let has_more = |detector: &WriteDetector| match &end {
+        Some(end) => detector.checked.in_binlog() < *end,
+        None => started.elapsed() < WATCH_PERIOD,
+    };
+
+    while has_more(detector) {
+        match detector.check_next_event().await? {
+            Some(ForeignWrite { position, tables }) => {
+                let all = &mut found.get_or_insert(ForeignWrite { position, tables: Vec::new() }).tables;
+                all.extend(tables);
+                all.sort();
+                all.dedup();
+                all.truncate(MAX_REPORTED_TABLES);
+            }
+            None if found.is_none() => publish_clean_position(steps, &detector.checked),
+            None => {}
+        }
+    }
+    Ok(())
 }
 
 /// Allows healing on the idle side, unless a foreign write has been reported since the switch.
@@ -209,13 +234,16 @@ async fn keep_watching(
     watch: &mut Watch,
     mut detector: WriteDetector,
 ) -> Result<(), Failure> {
-    if std::mem::take(&mut detector.may_have_new_tables) && steps.is_barred_while_idle(&server.key) {
+    let may_have_new_tables = detector.may_have_new_tables;
+    detector.may_have_new_tables = false;
+    if may_have_new_tables && steps.is_barred_while_idle(&server.key) {
         let (link, info) = Link::open(server).await?;
         if unbarred_tables(steps, &link, &info).await?.is_some() {
             steps.has_open_idle_tables.store(true, Ordering::Relaxed);
             detector.may_have_new_tables = true;
         }
     }
+
     if watch.located_at.elapsed() >= ADDRESS_POLL_INTERVAL {
         watch.located_at = Instant::now();
         let identity = watch.info.server();
@@ -248,9 +276,11 @@ async fn open_detector(
         let is_retained = files.iter().any(|(file, size)| *file == start.file && *size >= start.pos);
         return if is_retained { opening.await.map(Some) } else { Ok(None) };
     }
+
     if start.gtid.is_empty() || !info.has_portable_gtids() || !(info.is_mariadb() || info.enforces_gtids()) {
         return Ok(None);
     }
+
     // The server rejects the GTIDs in place of its first event, which is never a write.
     let first_event = async {
         let mut detector = opening.await?;

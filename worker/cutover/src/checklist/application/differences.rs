@@ -2,23 +2,26 @@
 use std::collections::BTreeSet;
 
 use dm_dial::error_number::ER_PARSE_ERROR;
+use dm_proto::cutover::APPLICATION_CHECK as NAME;
 use dm_schema::{TableName, quote_identifier};
 use dm_worker_db::{catalog, failure::Failure, problem::Problem};
 
 use super::{
-    NAME, Sides,
     session::{SessionStatement, TrialSession},
+    sides::Sides,
     trial::Trial,
 };
-use crate::checklist::{Survey, list};
+use crate::{checklist::survey::Survey, names::format_list};
 
 const NAMES_PER_TRIAL: usize = 64;
 const IS_GENERATED: &str = "EXTRA LIKE '%STORED GENERATED%' OR EXTRA LIKE '%VIRTUAL GENERATED%'";
 
 /// Returns the warnings about time zones, columns and views.
 pub async fn find_differences(sides: &Sides<'_>, trial: &Trial) -> Result<Vec<Problem>, Failure> {
-    let (old, new) = (&sides.old.server, &sides.new.server);
+    let old = &sides.old.server;
+    let new = &sides.new.server;
     let mut lines = Vec::new();
+
     if knows_time_zones(&trial.old).await? && !knows_time_zones(&trial.new).await? {
         let message = format!(
             "only {old} has time zone tables, so CONVERT_TZ() with a named zone returns NULL on {new}"
@@ -35,12 +38,13 @@ pub async fn find_differences(sides: &Sides<'_>, trial: &Trial) -> Result<Vec<Pr
                 .with_script(new.scope(), [format!("-- {advice}")]),
         );
     }
+
     let mut warn = |names: Vec<String>, message: String, advice: &str| {
-        lines.extend(
-            (!names.is_empty())
-                .then(|| Problem::warning(NAME, format!("{message}: {}", list(names)), advice)),
-        );
+        if !names.is_empty() {
+            lines.push(Problem::warning(NAME, format!("{message}: {}", format_list(names)), advice));
+        }
     };
+
     if trial.old.info.is_mariadb() && !trial.new.info.is_mariadb() {
         let columns = read_mariadb_json_columns(sides, trial).await?;
         warn(
@@ -49,6 +53,7 @@ pub async fn find_differences(sides: &Sides<'_>, trial: &Trial) -> Result<Vec<Pr
             "Change them to JSON there, or test the queries that compare them.",
         );
     }
+
     let columns = read_migrated_columns(sides, trial, IS_GENERATED).await?;
     warn(
         select_by_new_side(sides, trial, columns, &format!("NOT ({IS_GENERATED})"), true).await?,
@@ -57,6 +62,7 @@ pub async fn find_differences(sides: &Sides<'_>, trial: &Trial) -> Result<Vec<Pr
         ),
         "Define them as generated columns there, or have the application write them.",
     );
+
     if trial.new.info.is_tidb() {
         let sql = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.VIEWS WHERE IS_UPDATABLE = 'YES'";
         let views: Vec<(String, String)> = trial.old.link.rows("list the views", sql).await?;
@@ -88,10 +94,12 @@ pub async fn find_reserved_words(
         name.starts_with(|c: char| c.is_ascii_alphabetic())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     });
+
     let as_aliases =
         |names: &[String]| SessionStatement::plain(format!("SELECT 1 AS {}", names.join(", 1 AS ")));
     let mut reserved = Vec::new();
     for batch in Vec::from_iter(names).chunks(NAMES_PER_TRIAL) {
+        // One statement tries a whole batch. Only if that fails is each name tried by itself.
         if trial.new.prepare(&as_aliases(batch)).await?.is_none() {
             continue;
         }
@@ -103,20 +111,25 @@ pub async fn find_reserved_words(
             }
         }
     }
-    let message =
-        format!("these names are reserved words only on {}: {}", trial.new.link.server, list(&reserved));
+    if reserved.is_empty() {
+        return Ok(None);
+    }
+
+    let message = format!(
+        "these names are reserved words only on {}: {}",
+        trial.new.link.server,
+        format_list(&reserved)
+    );
     let advice = "Check that the application quotes them. `dmctl check-queries --queries FILE` tries the statements of a query log.";
-    Ok((!reserved.is_empty()).then(|| Problem::warning(NAME, message, advice)))
+    Ok(Some(Problem::warning(NAME, message, advice)))
 }
 
 async fn knows_time_zones(session: &TrialSession) -> Result<bool, Failure> {
     let zones = ["UTC", "America/New_York", "Europe/London", "Europe/Berlin", "Asia/Shanghai"];
     let conversions = zones.map(|zone| format!("CONVERT_TZ('2001-01-01', '+00:00', '{zone}')")).join(", ");
-    Ok(session
-        .link
-        .rows::<bool>("try time zones", format!("SELECT COALESCE({conversions}) IS NOT NULL"))
-        .await?
-        == [true])
+    let sql = format!("SELECT COALESCE({conversions}) IS NOT NULL");
+    let rows: Vec<bool> = session.link.rows("try time zones", sql).await?;
+    Ok(rows == [true])
 }
 
 async fn read_columns(
@@ -157,11 +170,16 @@ async fn read_mariadb_json_columns(
         Box::pin(async move {
             let tables = Vec::from_iter(columns.iter().map(|(table, _)| table));
             let results = catalog::query_each_table(conn, &tables, catalog::show_create_table_sql).await?;
-            let is_json = |name: &str, create: String| {
-                create.contains(&format!("json_valid({})", quote_identifier(name)))
-            };
-            let defined = columns.into_iter().zip(results.into_iter().map(catalog::definition_from_result));
-            Ok(defined.filter_map(|(column, create)| is_json(&column.1, create?).then_some(column)).collect())
+
+            let mut json_columns = Vec::new();
+            for ((table, column), result) in columns.into_iter().zip(results) {
+                let constraint = format!("json_valid({})", quote_identifier(&column));
+                if catalog::definition_from_result(result).is_some_and(|create| create.contains(&constraint))
+                {
+                    json_columns.push((table, column));
+                }
+            }
+            Ok(json_columns)
         })
     });
     reading.await
@@ -179,6 +197,7 @@ async fn select_by_new_side(
     if columns.is_empty() {
         return Ok(names);
     }
+
     let found = read_columns(&trial.new, sides.new, condition).await?;
     let found = BTreeSet::from_iter(found.into_iter().map(|(table, column)| (table, column.to_lowercase())));
     for (table, column) in columns {

@@ -31,6 +31,7 @@ pub fn restore_statement(digest: &str) -> Option<String> {
         text.replace("VALUES (...)", &format!("VALUES ({})", vec!["?"; count_columns(&text)].join(", ")));
     let text = text.replace("(...)", "(?, ?)");
     let tokens = tokenize(&text, SqlMode::default()).ok()?;
+
     let mut sql = String::new();
     for (at, token) in tokens.iter().enumerate() {
         // A built-in function such as COUNT must touch its parenthesis.

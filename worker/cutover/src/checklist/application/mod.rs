@@ -8,19 +8,17 @@ mod digest;
 mod program;
 mod report;
 mod session;
+mod sides;
 mod text;
 mod trial;
 mod workload;
 
+pub use sides::Sides;
 pub use workload::grant_digests;
 
 use std::{cmp::Reverse, time::Duration};
 
-use self::{trial::Verdict, workload::Statement};
-use dm_proto::{
-    cutover::{APPLICATION_CHECK as NAME, MAX_QUERY_CHECK_TIME},
-    pb::QueryCheck,
-};
+use dm_proto::{cutover::MAX_QUERY_CHECK_TIME, pb::QueryCheck};
 use dm_worker_db::{failure::Failure, problem::Problem};
 use dm_worker_objects::{MigratedObject, ObjectKind};
 use tokio::time::Instant;
@@ -28,13 +26,10 @@ use tokio::time::Instant;
 use self::{
     report::Report,
     session::TrialSession,
-    trial::Trial,
-    workload::{Origin, Workload},
+    trial::{Trial, Verdict},
+    workload::{Origin, Statement, Workload},
 };
-use crate::{
-    checklist::{Occasion, Survey},
-    topology::{Channel, TARGET},
-};
+use crate::{checklist::result::Occasion, topology::TARGET};
 
 /// After this time, a checklist tries only the statements of stored programs, and compares no more query plans.
 const CHECKLIST_TIME: Duration = Duration::from_secs(10);
@@ -42,15 +37,6 @@ const MAX_CHECKLIST_LINES: usize = 10;
 /// Each statement is sent in hexadecimal, and can have 64 KiB.
 const STATEMENTS_PER_REQUEST: usize = 24;
 const MAX_LINES: usize = 200;
-
-/// The two servers of one subtask.
-pub struct Sides<'a> {
-    pub channel: &'a Channel,
-    pub old: &'a Survey,
-    pub new: &'a Survey,
-    /// The operator accepts a switch without the objects that the new side rejects.
-    pub omits_rejected_objects: bool,
-}
 
 /// Returns the lines for one subtask, of which the task has `subtasks`. `request` has the options of `check-queries`.
 pub async fn check_application(
@@ -60,49 +46,92 @@ pub async fn check_application(
     request: Option<&QueryCheck>,
     subtasks: u32,
 ) -> Result<Vec<Problem>, Failure> {
-    let time =
-        request.map(|request| Duration::from_millis(request.timeout_ms)).filter(|time| !time.is_zero());
     // A switch needs only the blockers, because its dry run has shown the rest.
     let is_switch = occasion == Occasion::Switch;
     let mut workload = Workload::default();
-    for object in objects.iter().filter(|object| !is_switch || object.wanted.key.kind == ObjectKind::Trigger)
-    {
-        workload.add_program(object);
+    for object in objects {
+        if !is_switch || object.wanted.key.kind == ObjectKind::Trigger {
+            workload.add_program(object);
+        }
     }
     if is_switch && workload.statements.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut trial = Trial {
         old: TrialSession::open(&sides.old.server).await?,
         new: TrialSession::open(&sides.new.server).await?,
         compares_results: request.is_some_and(|request| request.compare_results),
     };
+
     let mut general = Vec::new();
     if !is_switch {
-        match request.filter(|request| !request.statements.is_empty()) {
-            // The digests count the same executions as the log.
-            Some(log) => {
-                workload.executions = log.omitted_executions;
-                log.statements.iter().try_for_each(|logged| workload.add_logged(sides, logged))?;
-            }
-            None => general.extend(workload.add_digests(sides, &trial.old).await?),
-        }
-        general.extend(Box::pin(differences::find_differences(sides, &trial)).await?);
-        // The application has worked on the source, whatever its reserved words.
-        let is_way_back = sides.channel.from == TARGET && request.is_none();
-        if trial.old.info.product_name() != trial.new.info.product_name() && !is_way_back {
-            let names = &differences::read_names(sides, &trial).await? | &workload.names;
-            general.extend(differences::find_reserved_words(&trial, names).await?);
-        }
+        general = add_application_statements(sides, &trial, request, &mut workload).await?;
     }
+
+    // The most important statements come first, in case the time runs out.
     workload.statements.sort_by_key(|statement| match statement.origin {
         Origin::Trigger(_) => (0, Reverse(0)),
         Origin::Executions(count) => (1, Reverse(count)),
         Origin::Program(_) => (2, Reverse(0)),
     });
+
+    let time = match request {
+        Some(request) if request.timeout_ms > 0 => Duration::from_millis(request.timeout_ms),
+        _ => CHECKLIST_TIME,
+    };
+    let deadline = Instant::now() + time.min(MAX_QUERY_CHECK_TIME) / subtasks;
+    let mut report = try_statements(sides, &mut trial, &workload, occasion, request, deadline).await?;
+    trial.old.close().await?;
+    trial.new.close().await?;
+
+    report.abbreviate(if request.is_some() { MAX_LINES } else { MAX_CHECKLIST_LINES });
+    if occasion == Occasion::DryRun {
+        general.push(report.describe_coverage(sides, &workload));
+    }
+    Ok([report.lines, general].concat())
+}
+
+/// Adds the statements of the query log, or else those of the old side's digests, to `workload`. Returns the lines
+/// that concern no single statement.
+async fn add_application_statements(
+    sides: &Sides<'_>,
+    trial: &Trial,
+    request: Option<&QueryCheck>,
+    workload: &mut Workload,
+) -> Result<Vec<Problem>, Failure> {
+    let mut lines = Vec::new();
+    match request.filter(|request| !request.statements.is_empty()) {
+        // The digests count the same executions as the log.
+        Some(log) => {
+            workload.executions = log.omitted_executions;
+            for logged in &log.statements {
+                workload.add_logged(sides, logged)?;
+            }
+        }
+        None => lines.extend(workload.add_digests(sides, &trial.old).await?),
+    }
+    lines.extend(Box::pin(differences::find_differences(sides, trial)).await?);
+
+    // The application has worked on the source, whatever its reserved words.
+    let is_way_back = sides.channel.from == TARGET && request.is_none();
+    if trial.old.info.product_name() != trial.new.info.product_name() && !is_way_back {
+        let names = &differences::read_names(sides, trial).await? | &workload.names;
+        lines.extend(differences::find_reserved_words(trial, names).await?);
+    }
+    Ok(lines)
+}
+
+/// Judges the statements in their order. After the `deadline`, only those of stored programs may still be tried.
+async fn try_statements(
+    sides: &Sides<'_>,
+    trial: &mut Trial,
+    workload: &Workload,
+    occasion: Occasion,
+    request: Option<&QueryCheck>,
+    deadline: Instant,
+) -> Result<Report, Failure> {
     let mut report = Report::default();
-    let mut has_timed_out = false;
-    let deadline = Instant::now() + time.unwrap_or(CHECKLIST_TIME).min(MAX_QUERY_CHECK_TIME) / subtasks;
     for batch in workload.statements.chunks(STATEMENTS_PER_REQUEST) {
         // The triggers decide whether the switch is blocked, so no deadline applies to them.
         let is_due = |statement: &Statement| {
@@ -114,7 +143,8 @@ pub async fn check_application(
                 }
         };
         let due = Vec::from_iter(batch.iter().filter(|statement| is_due(statement)));
-        has_timed_out |= due.len() < batch.len();
+        report.has_timed_out |= due.len() < batch.len();
+
         if occasion == Occasion::BeforeCopy {
             for statement in due {
                 let verdict =
@@ -123,28 +153,23 @@ pub async fn check_application(
             }
             continue;
         }
+
         let texts = Vec::from_iter(due.iter().map(|statement| &statement.new));
         let errors = trial.new.prepare_each(&texts).await?;
         for (statement, error) in due.into_iter().zip(errors) {
             let verdict = match error {
                 Some(error) => Box::pin(trial.judge_error(statement, &error)).await?,
-                None if !is_switch && Instant::now() < deadline => {
+                None if occasion != Occasion::Switch && Instant::now() < deadline => {
                     Box::pin(trial.judge_prepared(statement)).await?
                 }
                 None if is_due(statement) => Verdict::Works,
                 None => {
-                    has_timed_out = true;
+                    report.has_timed_out = true;
                     continue;
                 }
             };
             report.add(sides, statement, &verdict);
         }
     }
-    trial.old.close().await?;
-    trial.new.close().await?;
-    report.abbreviate(if request.is_some() { MAX_LINES } else { MAX_CHECKLIST_LINES });
-    general.extend(
-        (occasion == Occasion::DryRun).then(|| report.describe_coverage(sides, &workload, has_timed_out)),
-    );
-    Ok([report.lines, general].concat())
+    Ok(report)
 }

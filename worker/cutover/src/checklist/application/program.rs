@@ -31,9 +31,11 @@ impl Extractor {
     /// Declares the parameters, and skips the return type or the schedule.
     fn skip_header<'t, 'a>(&mut self, tokens: &'t [Token<'a>]) -> &'t [Token<'a>] {
         let mut c = Cursor::new(tokens);
+        // An event has a schedule instead of parameters.
         if c.is_word("ON") {
             return &tokens[find_outside(tokens, &["DO"]).map_or(0, |at| at + 1)..];
         }
+
         let mut has_parameter = c.eat_punct('(');
         while has_parameter {
             c.eat_any_word(&["IN", "OUT", "INOUT"]);
@@ -41,6 +43,7 @@ impl Extractor {
             c.skip_item();
             has_parameter = c.eat_punct(',');
         }
+
         if c.eat_punct(')') && c.eat_word("RETURNS") {
             c.take();
             c.skip_parens();
@@ -56,6 +59,7 @@ impl Extractor {
             self.add("SELECT ", &rest[..length]);
             length + 1
         };
+
         match tokens[0].text.to_ascii_uppercase().as_str() {
             "IF" | "ELSEIF" | "WHEN" => return take_condition("THEN"),
             "CASE" => return take_condition("WHEN"),
@@ -85,6 +89,7 @@ impl Extractor {
                 break;
             }
         }
+
         if let Some(at) = find_outside(tokens, &["DEFAULT"]) {
             self.add("SELECT ", &tokens[at + 1..]);
         }
@@ -95,14 +100,17 @@ impl Extractor {
         if !prefix.is_empty() && !tokens.iter().any(|token| is_any(token, &["(", "@"])) {
             return;
         }
+
         let is = |at: Option<usize>, words: &[&str]| {
             at.and_then(|at| tokens.get(at)).is_some_and(|token| is_any(token, words))
         };
+        // A column of a trigger's row, such as `NEW.id`, has three tokens and becomes one placeholder.
         let is_row =
             |at: Option<usize>| is(at, &["NEW", "OLD", "`NEW`", "`OLD`"]) && is(at.map(|at| at + 1), &["."]);
         let is_write = prefix.is_empty() && is(Some(0), &["INSERT", "REPLACE", "UPDATE"]);
         let values_start =
             if is_write { find_outside(tokens, &["VALUES", "VALUE", "SELECT", "SET", "ON"]) } else { None };
+
         let replace = |at: usize| {
             let previous = at.checked_sub(1);
             let next = Some(at + 1);
@@ -115,10 +123,13 @@ impl Extractor {
                 tokens[at].identifier().is_some_and(|name| self.variables.contains(&name.to_lowercase()));
             if is_row(previous) || is_row(at.checked_sub(2)) {
                 Some("")
+            } else if is_row(Some(at)) || (is_variable && !is_other_name) {
+                Some("?")
             } else {
-                (is_row(Some(at)) || (is_variable && !is_other_name)).then_some("?")
+                None
             }
         };
+
         self.statements.push(format!("{prefix}{}", join(tokens, replace)));
     }
 }

@@ -2,11 +2,12 @@
 use std::collections::BTreeSet;
 
 use dm_dial::error_number::ER_PARSE_ERROR;
+use dm_proto::cutover::APPLICATION_CHECK as NAME;
 use dm_schema::quote_identifier;
 use dm_worker_db::problem::{Impact, Problem};
 
 use super::{
-    NAME, Sides,
+    sides::Sides,
     text::redact,
     trial::Verdict,
     workload::{Origin, Statement, Workload},
@@ -15,6 +16,8 @@ use super::{
 #[derive(Default)]
 pub struct Report {
     pub lines: Vec<Problem>,
+    /// The deadline has left statements untried.
+    pub has_timed_out: bool,
     /// The programs that already have a failure.
     failed_programs: BTreeSet<String>,
     checked_executions: u64,
@@ -31,16 +34,15 @@ impl Report {
             }
             _ => self.checked_in_programs += 1,
         }
-        self.compared_results += usize::from(matches!(
-            verdict,
-            Verdict::HasEqualResult | Verdict::HasOtherResult(..) | Verdict::HasOtherOrder
-        ));
+        if matches!(verdict, Verdict::HasEqualResult | Verdict::HasOtherResult(..) | Verdict::HasOtherOrder) {
+            self.compared_results += 1;
+        }
+
         let Some(mut line) = describe(sides, statement, verdict) else { return };
-        if let (
-            Verdict::Fails(..) | Verdict::NamesHiddenTable(_),
-            Origin::Trigger(name) | Origin::Program(name),
-        ) = (verdict, &statement.origin)
+        if matches!(verdict, Verdict::Fails(..) | Verdict::NamesHiddenTable(_))
+            && let Origin::Trigger(name) | Origin::Program(name) = &statement.origin
         {
+            // One failure for each program is enough, unless a further one names a missing privilege.
             if line.grants.is_empty() && !self.failed_programs.insert(name.clone()) {
                 return;
             }
@@ -64,13 +66,14 @@ impl Report {
         }
     }
 
-    pub fn describe_coverage(&self, sides: &Sides<'_>, workload: &Workload, has_timed_out: bool) -> Problem {
+    pub fn describe_coverage(&self, sides: &Sides<'_>, workload: &Workload) -> Problem {
         let old = &sides.old.server;
         let total = workload.executions;
         let mut message = match self.checked_executions.saturating_mul(100).checked_div(total) {
             Some(percent) => format!("the tried statements cover {percent} % of {total} executions on {old}"),
             None => format!("no statement of the application is known from the performance_schema of {old}"),
         };
+
         let in_programs = workload
             .statements
             .iter()
@@ -85,7 +88,8 @@ impl Report {
         if self.compared_results > 0 {
             message += &format!("; compared results: {}", self.compared_results);
         }
-        if has_timed_out {
+
+        if self.has_timed_out {
             return Problem::warning(
                 NAME,
                 format!("the time ran out: {message}"),
@@ -102,7 +106,8 @@ impl Report {
 }
 
 fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) -> Option<Problem> {
-    let (old, new) = (&sides.old.server, &sides.new.server);
+    let old = &sides.old.server;
+    let new = &sides.new.server;
     let (subject, place) = match &statement.origin {
         Origin::Trigger(name) | Origin::Program(name) => (name.clone(), format!("on {old}")),
         Origin::Executions(1) => ("a statement that ran once".to_owned(), "in the application".to_owned()),
@@ -113,6 +118,7 @@ fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) -> Opti
     let warn = |predicate: String, advice: String| {
         Problem::warning(NAME, format!("{subject} {predicate}: {}", redact(&statement.tokens())), advice)
     };
+
     Some(match verdict {
         Verdict::Works | Verdict::HasEqualResult | Verdict::Unknown => return None,
         Verdict::Fails(_, error) => warn(

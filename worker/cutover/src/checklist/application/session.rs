@@ -78,6 +78,8 @@ impl TrialSession {
                 "PREPARE trial FROM @dm_trial".to_owned(),
             ]
         }));
+
+        // A request ends at its first error, so the next request starts with the statement after that one.
         let mut errors = Vec::new();
         while errors.len() < scripts.len() {
             let (done, error) =
@@ -133,6 +135,7 @@ impl TrialSession {
         if self.prepare(query).await?.is_some() {
             return Ok(None);
         }
+
         self.set_access_mode("READ ONLY").await?;
         let reading = self.link.call(ACTION, |conn| {
             Box::pin(async move {
@@ -140,9 +143,11 @@ impl TrialSession {
                     let mut result = conn.query_iter("EXECUTE trial").await?;
                     let mut rows = Vec::new();
                     while let Some(row) = result.next().await? {
-                        rows.extend((rows.len() < MAX_ROWS).then(|| convert(row)));
+                        if rows.len() < MAX_ROWS {
+                            rows.push(convert(row));
+                        }
                     }
-                    Ok(Some(rows).filter(|rows| rows.len() < MAX_ROWS))
+                    Ok(if rows.len() < MAX_ROWS { Some(rows) } else { None })
                 };
                 match collecting.await {
                     // The message can quote a value.
@@ -151,6 +156,7 @@ impl TrialSession {
                 }
             })
         });
+
         let Ok(rows) = tokio::time::timeout(EXECUTION_TIMEOUT, reading).await else {
             // The server would continue the query of a closed connection.
             let kill = format!("KILL {}", self.link.id);
@@ -160,6 +166,7 @@ impl TrialSession {
             }
             return Ok(None);
         };
+
         // A server does not even prepare a write in read-only mode.
         self.set_access_mode("READ WRITE").await?;
         rows

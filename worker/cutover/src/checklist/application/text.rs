@@ -95,6 +95,7 @@ pub fn named_tables(tokens: &[Token<'_>], default_schema: &str) -> Vec<TableName
         } else if token.is_punct(')') {
             has_query.pop();
         }
+
         let is_target = c.index() == 1 && is_any(token, &["INSERT", "REPLACE", "UPDATE"]);
         if is_target || token.is_word("JOIN") || (token.is_word("FROM") && has_query.last() == Some(&true)) {
             while c.eat_any_word(&["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "IGNORE", "INTO"]) {}
@@ -121,12 +122,15 @@ pub fn lookup_query(tokens: &[Token<'_>]) -> Option<String> {
     let verb = tokens.first()?;
     if verb.is_word("UPDATE") {
         let tables = tokens.get(1..find_outside(tokens, &["SET"])?)?;
-        Some(format!("SELECT * FROM {} {}", fill(tables), fill(&tokens[find_outside(tokens, &["WHERE"])?..])))
+        let condition = &tokens[find_outside(tokens, &["WHERE"])?..];
+        Some(format!("SELECT * FROM {} {}", fill(tables), fill(condition)))
     } else if verb.is_word("DELETE") {
         Some(format!("SELECT * {}", fill(&tokens[find_outside(tokens, &["FROM"])?..])))
+    } else if is_query(tokens) {
+        let locking_clause = find_outside(tokens, &["FOR", "LOCK"]).unwrap_or(tokens.len());
+        Some(fill(&tokens[..locking_clause]))
     } else {
-        is_query(tokens)
-            .then(|| fill(&tokens[..find_outside(tokens, &["FOR", "LOCK"]).unwrap_or(tokens.len())]))
+        None
     }
 }
 
@@ -147,6 +151,7 @@ pub fn is_repeatable_query(sql: &str, tokens: &[Token<'_>]) -> bool {
     };
     // A read-only session does not prevent a file, and the target may end a string at another quote.
     let may_write_file = ["OUTFILE", "DUMPFILE"].iter().any(|word| sql.to_ascii_uppercase().contains(word));
+
     is_query(tokens)
         && !may_write_file
         && !tokens.iter().any(is_volatile)

@@ -100,6 +100,7 @@ impl Trial {
             let sorts_groups = !self.old.info.is_mysql_since([8]);
             verdict = self.compare_results(statement, defined_result(&tokens, sorts_groups)).await?;
         }
+
         if let Some(sql) = lookup_query(&tokens)
             && !matches!(verdict, Verdict::HasOtherResult(..) | Verdict::HasOtherOrder)
             && let Some(new) =
@@ -144,6 +145,7 @@ impl Trial {
         if ACCESS_DENIED.contains(&code) {
             return self.judge_tables(statement, |_| true).await;
         }
+
         // A server converts a literal to a column's character set, but not always a placeholder.
         if MIXED_COLLATIONS.contains(&code)
             && let Ok(tokens) = tokenize(&statement.new.sql, statement.lexer_mode)
@@ -192,6 +194,7 @@ impl Trial {
             tokio::time::sleep(delay).await;
             let Some(mut old) = self.old.hash_rows(&statement.old).await? else { return Ok(Verdict::Works) };
             let Some(mut new) = self.new.hash_rows(&statement.new).await? else { return Ok(Verdict::Works) };
+
             let has_same_order = old == new;
             old.sort_unstable();
             new.sort_unstable();
@@ -201,6 +204,8 @@ impl Trial {
             if old == new || (defined == DefinedResult::RowCount && old.len() == new.len()) {
                 return Ok(Verdict::HasEqualResult);
             }
+
+            // If a result changes between two attempts, writes are under way, and the difference proves nothing.
             let results = Some((old, new));
             if previous.is_some() && previous != results {
                 return Ok(Verdict::Works);
@@ -222,6 +227,7 @@ fn lost_index<'p>(old: &[TableAccess], new: &'p [TableAccess]) -> Option<&'p Tab
     if new.iter().filter(is_scan).count() <= old.iter().filter(is_scan).count() {
         return None;
     }
+
     new.iter().filter(is_scan).find(|scan| {
         let had_index = old.iter().any(|access| {
             !access.is_scan

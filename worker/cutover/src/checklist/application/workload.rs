@@ -1,7 +1,7 @@
 //! Collects the statements to try: from stored programs, from the old side's digests, and from a query log.
 use std::collections::BTreeSet;
 
-use dm_proto::pb::LoggedStatement;
+use dm_proto::{cutover::APPLICATION_CHECK as NAME, pb::LoggedStatement};
 use dm_schema::{
     SqlMode, TableName,
     lex::{Token, tokenize},
@@ -11,10 +11,10 @@ use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 use dm_worker_objects::{Definition, MigratedObject, ObjectKind, mentions_database};
 
 use super::{
-    NAME, Sides,
     digest::{restore_statement, unqualified_names},
     program::extract_statements,
     session::{SessionStatement, TrialSession},
+    sides::Sides,
     text::is_tried,
 };
 use crate::topology::TARGET;
@@ -66,6 +66,7 @@ impl Workload {
             ObjectKind::Trigger => Origin::Trigger(original.key.to_string()),
             _ => Origin::Program(original.key.to_string()),
         };
+
         let statements = |program: &Definition| {
             let in_session = |sql| SessionStatement {
                 sql,
@@ -74,6 +75,7 @@ impl Workload {
             };
             Vec::from_iter(extract_statements(&program.tokens()).into_iter().map(in_session))
         };
+
         let lexer_mode = original.settings.lexer_mode();
         for (old, new) in statements(original).into_iter().zip(statements(wanted)) {
             self.statements.push(Statement {
@@ -97,7 +99,8 @@ impl Workload {
         let table = TableName::new("performance_schema", DIGESTS);
         if !old.info.is_on("performance_schema") || sides.old.schemas.is_empty() {
             return Ok(None);
-        } else if let Some(grant) = grant_digests(&old.info) {
+        }
+        if let Some(grant) = grant_digests(&old.info) {
             let message =
                 format!("account {} cannot read the application's statements on {server}", sides.old.account);
             return Ok(Some(
@@ -105,6 +108,7 @@ impl Workload {
                     .with_grants(server.scope(), [grant]),
             ));
         }
+
         let sample = if old.info.is_mysql_since([8, 0, 3]) { "QUERY_SAMPLE_TEXT" } else { "''" };
         // The row without a digest counts the statements for which the table had no room.
         let sql = format!(
@@ -115,12 +119,14 @@ impl Workload {
         );
         let rows: Vec<(String, Vec<u8>, Vec<u8>, u64)> =
             old.link.rows("read the statement digests", sql).await?;
+
         for (database, digest, sample, count) in rows {
             let digest = String::from_utf8_lossy(&digest);
             let sample =
                 String::from_utf8(sample).ok().filter(|text| !text.is_empty() && !text.ends_with("..."));
             let is_verbatim = sample.is_some();
             let sql = sample.or_else(|| restore_statement(&digest)).unwrap_or_default();
+
             // The load and the stream have set up their sessions for DDL in the migrated databases of the target.
             let is_session_setup = sides.channel.from == TARGET && digest.starts_with("SET ");
             if !is_own_statement(&digest)
@@ -136,7 +142,7 @@ impl Workload {
     pub fn add_logged(&mut self, sides: &Sides<'_>, logged: &LoggedStatement) -> Result<(), Failure> {
         let schemas = &sides.old.schemas;
         // A log that starts within a session lacks its default database.
-        let only = schemas.first().filter(|_| logged.database.is_empty() && schemas.len() == 1);
+        let only = if logged.database.is_empty() && schemas.len() == 1 { schemas.first() } else { None };
         let database = schemas.get(&logged.database).or(only).cloned();
         let is_relevant =
             database.is_some() || schemas.iter().any(|schema| mentions_database(&logged.sql, schema));
@@ -158,15 +164,18 @@ impl Workload {
         let has_escapes = !sides.old.info.variable("sql_mode").contains("NO_BACKSLASH_ESCAPES");
         let lexer_mode = SqlMode::from_bits(if has_escapes { 0 } else { SqlMode::NO_BACKSLASH_ESCAPES });
         let tokens = tokenize(&sql, lexer_mode).unwrap_or_default();
+
         // DDL and transaction control do not count as workload, but a statement whose text is lost does.
         if tokens.is_empty() || is_tried(&tokens) {
             self.executions = self.executions.saturating_add(count);
         }
         if !is_tried(&tokens) {
             return Ok(());
-        } else if !is_verbatim {
+        }
+        if !is_verbatim {
             self.names.extend(unqualified_names(&tokens));
         }
+
         let old = SessionStatement { sql, database, sql_mode: None };
         let mut new = old.clone();
         if let Some(database) = &old.database {
