@@ -43,7 +43,9 @@ impl AuditLog {
     /// Rebuilds the log from a snapshot's entries, oldest first.
     pub fn restore(entries: Vec<AuditEntry>) -> Self {
         let mut log = Self::default();
-        entries.into_iter().for_each(|entry| log.push(entry));
+        for entry in entries {
+            log.push(entry);
+        }
         log
     }
 }

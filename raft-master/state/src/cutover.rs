@@ -1,13 +1,11 @@
-//! The cutover of a task: its record, and what the record means for the tasks of both directions.
+//! The record of a task's cutover, and what it means for the tasks of both directions.
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
-    pb::{self, CutoverEvent, CutoverOptions, CutoverStage},
+    pb::{self, CutoverEvent, CutoverStage},
     raft::CutoverImage,
     worker::{CutoverRecord, DrainRequest},
 };
-
-use crate::state::State;
 
 /// The first cluster version with cutovers.
 pub const CUTOVERS_SINCE: u64 = 10;
@@ -15,8 +13,6 @@ pub const CUTOVERS_SINCE: u64 = 10;
 pub const SWITCH_OVERRIDES_SINCE: u64 = 11;
 /// A timeline of this length accepts only changes of the stage.
 const MAX_EVENTS: usize = 100;
-const MAX_TASK_NAME_CHARS: usize = 53;
-const MAX_SOURCE_ID_CHARS: usize = 32;
 
 /// The running or the last switch of a task. It outlives the task, so that the task cannot start again by accident.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -44,55 +40,6 @@ pub struct Channel {
 }
 
 impl Cutover {
-    /// Returns the record that a new switch of `task` would start with, but without an ID.
-    pub fn proposed(state: &State, task: &str, options: &CutoverOptions) -> Self {
-        let previous = state.cutovers.get(task).filter(|previous| previous.has_idle_side());
-        let Self { status, record, mut task_configs } = previous.cloned().unwrap_or_default();
-        if let Some(task) = state.tasks.get(task) {
-            task_configs
-                .extend(task.subtasks.iter().map(|(id, subtask)| (id.clone(), subtask.config.clone())));
-        }
-        let mut options = CutoverOptions {
-            reverse: (options.reverse || options.back) && !options.force,
-            ..options.clone()
-        };
-        options.admins.extend(status.options.into_iter().flat_map(|previous| previous.admins));
-        options.admins.sort();
-        options.admins.dedup();
-        let (mut reverse_tasks, mut reverse_source) = (status.reverse_tasks, status.reverse_source);
-        if options.reverse && reverse_source.is_empty() {
-            let reserved = |id: &str| state.cutovers.values().any(|other| other.uses_source(id));
-            let is_taken = |id: &String| state.sources.contains_key(id) || reserved(id);
-            reverse_source = unused_name(task, "_target", MAX_SOURCE_ID_CHARS, is_taken);
-        }
-        while options.reverse && reverse_tasks.len() < task_configs.len() {
-            let is_taken = |name: &String| {
-                name == task
-                    || state.tasks.contains_key(name)
-                    || state.cutover_of(name).is_some()
-                    || reverse_tasks.contains(name)
-            };
-            reverse_tasks.push(unused_name(task, "_reverse", MAX_TASK_NAME_CHARS, is_taken));
-        }
-        Self {
-            status: pb::Cutover {
-                task: task.to_owned(),
-                options: Some(options),
-                reverse_tasks,
-                reverse_source,
-                foreign_writes: status.foreign_writes,
-                ..pb::Cutover::default()
-            },
-            record: CutoverRecord {
-                sources: task_configs.keys().cloned().collect(),
-                plan: record.plan,
-                ever_switched: record.ever_switched,
-                ..CutoverRecord::default()
-            },
-            task_configs,
-        }
-    }
-
     /// Returns the current stage.
     pub fn stage(&self) -> CutoverStage {
         self.status.stage()
@@ -126,13 +73,15 @@ impl Cutover {
             task: task.clone(),
             source_id: source_id.clone(),
         };
-        let (sources, status) = (self.record.sources.iter(), &self.status);
-        match reverse {
-            true => sources
+        let status = &self.status;
+        let sources = self.record.sources.iter();
+        if reverse {
+            sources
                 .zip(&status.reverse_tasks)
                 .map(|(id, task)| channel(id, task, &status.reverse_source))
-                .collect(),
-            false => sources.map(|id| channel(id, &status.task, id)).collect(),
+                .collect()
+        } else {
+            sources.map(|id| channel(id, &status.task, id)).collect()
         }
     }
 
@@ -147,19 +96,9 @@ impl Cutover {
         let has_entered = |stage| self.status.timeline.iter().any(|event| event.stage() == stage);
         let has_reversed =
             has_entered(CutoverStage::CutoverReversing) && has_entered(CutoverStage::CutoverSwitched);
-        self.status.target_in_charge() == (task == self.status.task)
-            || (self.status.has_switched() && !has_reversed)
-    }
-
-    /// Returns the subtasks that have an unconfirmed drain request. `--finish` does not wait for a subtask that
-    /// has been removed or can never run.
-    pub(crate) fn draining_channels(&self, state: &State) -> Vec<Channel> {
-        let mut channels = self.running_channels();
-        channels.retain(|c| !self.record.drained && self.record.drains.contains_key(&c.key));
-        if self.stage() == CutoverStage::CutoverFinishing {
-            channels.retain(|c| state.subtask(&c.task, &c.source_id).is_some() && !self.has_ended(&c.task));
-        }
-        channels
+        let is_reverse_task = task != self.status.task;
+        let writes_to_side_in_charge = self.status.target_in_charge() != is_reverse_task;
+        writes_to_side_in_charge || (self.status.has_switched() && !has_reversed)
     }
 
     /// Returns when the current stage was entered.
@@ -170,11 +109,15 @@ impl Cutover {
 
     /// Returns the drain request for a subtask, if any.
     pub fn drain_for(&self, task: &str, source_id: &str) -> Option<&DrainRequest> {
+        if self.has_ended(task) {
+            return None;
+        }
+
         let key = match self.status.reverse_tasks.iter().position(|name| name == task) {
             Some(index) => self.record.sources.get(index)?,
             None => source_id,
         };
-        self.record.drains.get(key).filter(|_| !self.has_ended(task))
+        self.record.drains.get(key)
     }
 
     /// Returns the complete record, as the coordinator receives it.
@@ -188,12 +131,14 @@ impl Cutover {
         if stage != self.stage() || timeline_accepts {
             self.status.timeline.push(CutoverEvent { at_ms, stage: stage.into(), text: text.to_owned() });
         }
+
         if stage != self.stage() {
             self.record.drains.clear();
             self.record.drained = false;
         }
         self.record.ever_switched |= stage.has_switched();
         self.status.set_stage(stage);
+
         if stage == CutoverStage::CutoverFinished {
             // The record stays indefinitely, so it must not keep passwords.
             self.task_configs.clear();
@@ -213,41 +158,4 @@ impl Cutover {
         let task_configs = image.task_configs.into_iter().map(|(id, config)| (id, config.into())).collect();
         (status.task.clone(), Self { status, record, task_configs })
     }
-}
-
-impl State {
-    /// Returns the active cutover that has `task` as a reverse task, or else the cutover of `task` itself.
-    pub fn cutover_of(&self, task: &str) -> Option<&Cutover> {
-        let reverses = |c: &&Cutover| c.is_active() && c.status.reverse_tasks.iter().any(|name| name == task);
-        self.cutovers.values().find(reverses).or_else(|| self.cutovers.get(task))
-    }
-
-    /// Returns the cutover that uses a source and is not in a settled stage.
-    pub fn unsettled_cutover_on(&self, source_id: &str) -> Option<&Cutover> {
-        self.cutovers.values().find(|cutover| !cutover.stage().is_settled() && cutover.uses_source(source_id))
-    }
-
-    /// Returns whether a switch of `task` with these options is running and is not being undone.
-    pub fn is_switching_with(&self, task: &str, options: &CutoverOptions) -> bool {
-        self.cutovers.get(task).is_some_and(|running| {
-            let stage = running.stage();
-            (stage.can_undo()
-                || matches!(stage, CutoverStage::CutoverOpening | CutoverStage::CutoverReversing))
-                && running.status.options == Cutover::proposed(self, task, options).status.options
-        })
-    }
-
-    /// Returns whether a switch has ended `task`, so that the task must not write to its target.
-    pub fn is_switched(&self, task: &str) -> bool {
-        self.cutover_of(task).is_some_and(|cutover| cutover.has_ended(task))
-    }
-}
-
-/// Appends `suffix` to `stem`, and a number if that name is taken. Truncates the stem to fit `max_chars`.
-fn unused_name(stem: &str, suffix: &str, max_chars: usize, is_taken: impl Fn(&String) -> bool) -> String {
-    let candidate = |number: u64| {
-        let suffix = if number == 1 { suffix.to_owned() } else { format!("{suffix}_{number}") };
-        stem.chars().take(max_chars - suffix.len()).chain(suffix.chars()).collect()
-    };
-    (1..=u64::MAX).map(candidate).find(|name| !is_taken(name)).unwrap_or_default()
 }

@@ -32,8 +32,10 @@ pub fn cutover_commands<'a>(
     let is_current = |r: &&SourceReport| state.binding(&r.source_id).is_some_and(|b| b.epoch == r.epoch);
     let reports: OwnerReports<'_> =
         reports.into_iter().filter(is_current).map(|report| (report.source_id.as_str(), report)).collect();
+
     let next = |cutover: &Cutover| {
-        let (task, id) = (cutover.status.task.clone(), cutover.status.id);
+        let task = cutover.status.task.clone();
+        let id = cutover.status.id;
         undo_reason(state, cutover, &reports, now_ms)
             .map(|reason| Body::UndoSwitch(UndoSwitch { task, id, reason: Some(reason.into()) }))
             .or_else(|| reported_step(state, cutover, &reports))
@@ -55,20 +57,24 @@ fn subtask_report<'a>(
 
 /// Returns why a switch that has not reached the point of no return cannot succeed.
 fn undo_reason(state: &State, cutover: &Cutover, reports: &OwnerReports<'_>, now_ms: u64) -> Option<Error> {
-    let (task, source, record) = (&cutover.status.task, cutover.coordinating_source(), &cutover.record);
+    let task = &cutover.status.task;
+    let source = cutover.coordinating_source();
+    let record = &cutover.record;
     let worker_failure = |what: &str| {
         let advice = "Check the workers with `dmctl list-member --worker`, then start the switch again.";
         Code::CutoverFailed.error(format!("the worker of source {source} {what}")).with_workaround(advice)
     };
+
     match cutover.stage() {
         stage if !stage.can_undo() => None,
-        _ if record.last_step == 0 => (now_ms.saturating_sub(cutover.stage_since_ms()) >= CLAIM_TIMEOUT_MS)
-            .then(|| {
-                worker_failure(&format!(
-                    "did not begin the switch of task {task} within {} s",
-                    CLAIM_TIMEOUT_MS / 1000
-                ))
-            }),
+        _ if record.last_step == 0 => {
+            let waited_ms = now_ms.saturating_sub(cutover.stage_since_ms());
+            if waited_ms < CLAIM_TIMEOUT_MS {
+                return None;
+            }
+            let seconds = CLAIM_TIMEOUT_MS / 1000;
+            Some(worker_failure(&format!("did not begin the switch of task {task} within {seconds} s")))
+        }
         _ if state.binding(source).is_none_or(|binding| binding.epoch != record.step_epoch) => {
             Some(worker_failure(&format!("was lost or replaced during the switch of task {task}")))
         }
@@ -93,33 +99,44 @@ fn replication_failure(state: &State, reports: &OwnerReports<'_>, channel: &Chan
 /// Returns the command that commits the coordinator's pending step.
 fn reported_step(state: &State, cutover: &Cutover, reports: &OwnerReports<'_>) -> Option<Body> {
     let source = reports.get(cutover.coordinating_source())?;
-    let (task, id, epoch) = (&cutover.status.task, cutover.status.id, source.epoch);
+    let task = &cutover.status.task;
+    let id = cutover.status.id;
+    let epoch = source.epoch;
     let step =
         source.cutovers.iter().find(|report| report.task == *task && report.id == id)?.step.as_ref()?;
-    accepts_step(state, task, id, epoch, step).then(|| {
-        Body::AdvanceCutover(AdvanceCutover { task: task.clone(), id, epoch, step: Some(step.clone()) })
-    })
+
+    if !accepts_step(state, task, id, epoch, step) {
+        return None;
+    }
+    Some(Body::AdvanceCutover(AdvanceCutover { task: task.clone(), id, epoch, step: Some(step.clone()) }))
 }
 
 /// Returns the command that confirms the drain requests, once every subtask has fulfilled its request.
 fn fulfilled_drain(state: &State, cutover: &Cutover, reports: &OwnerReports<'_>) -> Option<Body> {
-    let drain_id = cutover.record.drains.values().next().filter(|_| !cutover.record.drained)?.id;
+    if cutover.record.drained {
+        return None;
+    }
+
+    let drain_id = cutover.record.drains.values().next()?.id;
     let is_drained = |channel| subtask_report(state, reports, channel).is_some_and(|s| s.drained == drain_id);
-    let channels = cutover.draining_channels(state);
-    let task = cutover.status.task.clone();
-    channels.iter().all(is_drained).then_some(Body::ConfirmDrain(ConfirmDrain { task, drain_id }))
+    if !cutover.draining_channels(state).iter().all(is_drained) {
+        return None;
+    }
+    Some(Body::ConfirmDrain(ConfirmDrain { task: cutover.status.task.clone(), drain_id }))
 }
 
 /// Returns the command that records that a diff has resolved the foreign writes, or that removes an obsolete record.
 fn resolve_foreign_writes(state: &State, cutover: &Cutover, reports: &OwnerReports<'_>) -> Option<Body> {
     let task = &cutover.status.task;
     let put = |text| {
-        let (kind, name) = (RESOLVED_WRITE_KIND.to_owned(), task.clone());
-        Body::PutDocument(PutDocument { kind, name, text })
+        Body::PutDocument(PutDocument { kind: RESOLVED_WRITE_KIND.to_owned(), name: task.clone(), text })
     };
+
     if !cutover.has_idle_side() {
+        // An empty text deletes the document.
         return state.documents.get(RESOLVED_WRITE_KIND, task).map(|_| put(String::new()));
     }
+
     let found_at_ms = cutover.unresolved_writes(state).last()?.found_at_ms;
     let is_equal = |channel: &Channel| {
         let diff = &state.diff(&channel.task)?.desired;
@@ -127,25 +144,32 @@ fn resolve_foreign_writes(state: &State, cutover: &Cutover, reports: &OwnerRepor
         let result = report.diff.as_ref().filter(|result| result.id == diff.id)?;
         // A repair selects only the tables that the diff before it has found different.
         let all_verified = report.verification.as_ref().is_some_and(|tables| {
-            [tables.never_verified, tables.outdated, tables.different] == [0; 3]
+            tables.never_verified == 0
+                && tables.outdated == 0
+                && tables.different == 0
                 && tables.oldest_verified_at_ms > found_at_ms
         });
         let is_complete =
             (diff.tables.is_empty() || all_verified) && result.stage() == DiffStage::DiffFinished;
         Some(is_complete && diff.started_at_ms > found_at_ms && result.tables_equal == result.tables)
     };
+
     let channels = cutover.running_channels();
     let is_resolved = !channels.is_empty() && channels.iter().all(|channel| is_equal(channel) == Some(true));
     let text = found_at_ms.to_string();
-    (is_resolved && state.documents.has_room(text.len())).then(|| put(text))
+    if is_resolved && state.documents.has_room(text.len()) { Some(put(text)) } else { None }
 }
 
 impl Cutover {
     /// Returns the foreign writes on the idle side after which no complete diff has found both sides equal.
     pub fn unresolved_writes(&self, state: &State) -> Vec<&ForeignWrite> {
+        if !self.has_idle_side() {
+            return Vec::new();
+        }
+
         let resolved = state.documents.get(RESOLVED_WRITE_KIND, &self.status.task);
         let resolved_ms: Option<u64> = resolved.and_then(|text| text.parse().ok());
-        let writes = self.status.foreign_writes.iter();
-        writes.filter(|write| self.has_idle_side() && Some(write.found_at_ms) > resolved_ms).collect()
+        let is_unresolved = |write: &&ForeignWrite| resolved_ms.is_none_or(|ms| write.found_at_ms > ms);
+        self.status.foreign_writes.iter().filter(is_unresolved).collect()
     }
 }

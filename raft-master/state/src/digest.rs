@@ -6,7 +6,10 @@
 use dm_proto::{peer::StateDigest, raft::Hold};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{HISTORY_SINCE, State, Subtask};
+use crate::{
+    history::HISTORY_SINCE,
+    state::{State, Subtask},
+};
 
 /// Any change of the image requires a new version, except a record that only a new cluster version can produce.
 const IMAGE_VERSION: u32 = 1;
@@ -16,10 +19,12 @@ pub fn state_digest(state: &State, index: u64) -> Option<StateDigest> {
     if state.cluster_version < HISTORY_SINCE {
         return None;
     }
+
     let mut image = CanonicalImage(Xxh3::new());
     let counters = [state.cluster_version, state.epoch_counter, state.revision_counter, state.last_diff_id];
     image.add(&["cluster", &state.cluster_id, &state.retirement], &counters);
     image.add(&["history"], &[state.history.generation, state.lost_entry.is_some().into()]);
+
     for (name, worker) in &state.workers {
         image.add(&["worker", name, &worker.address], &[worker.incarnation, worker.checkpoint_format.into()]);
     }
@@ -29,22 +34,27 @@ pub fn state_digest(state: &State, index: u64) -> Option<StateDigest> {
             image.add(&["binding", &binding.worker], &[binding.incarnation, binding.epoch]);
         }
     }
+
     for (name, task) in &state.tasks {
         image.add(&["task", name], &[task.diff.as_ref().map_or(0, |diff| diff.desired.id)]);
         let mut previous_config = None;
         for (source, subtask) in &task.subtasks {
-            if previous_config.replace(&subtask.config) != Some(&subtask.config) {
+            // Subtasks that were started together share their file, which is hashed once.
+            if previous_config != Some(&subtask.config) {
                 image.add(&["config", &subtask.config], &[]);
             }
+            previous_config = Some(&subtask.config);
             image.add_subtask(source, subtask);
         }
     }
+
     for (task, cutover) in &state.cutovers {
         image.add(
             &["cutover", task, &cutover.record.plan],
             &[cutover.stage() as u64, cutover.record.last_step],
         );
     }
+
     for task in &state.unconfirmed_cutovers {
         image.add(&["unconfirmed cutover", task], &[]);
     }
@@ -54,6 +64,7 @@ pub fn state_digest(state: &State, index: u64) -> Option<StateDigest> {
     for document in state.documents.to_image() {
         image.add(&["document", &document.kind, &document.name, &document.text], &[]);
     }
+
     Some(StateDigest { version: IMAGE_VERSION, index, hash: image.0.digest() })
 }
 
@@ -84,6 +95,7 @@ impl CanonicalImage {
             limit.bytes_per_second,
         ];
         self.add(&["subtask", source, &subtask.start_time], &numbers);
+
         if subtask.hold != Hold::None {
             self.add(&["hold"], &[subtask.hold as u64]);
         }

@@ -36,6 +36,7 @@ impl Documents {
         if c.text.is_empty() {
             return done(self.0.remove(&key).is_some(), 0);
         }
+
         let others = self.0.iter().filter(|(k, _)| **k != key).map(|(_, text)| text.len()).sum::<usize>();
         if others + c.text.len() > MAX_BYTES {
             let message = format!("documents may have {MAX_BYTES} bytes together; remove one first");
@@ -45,6 +46,7 @@ impl Documents {
             let message = format!("{MAX_DOCUMENTS} documents are kept already; remove one first");
             return refused(code::OPERATION_INVALID, message);
         }
+
         let before = self.0.insert(key, c.text.clone());
         done(before.as_ref() != Some(&c.text), 0)
     }

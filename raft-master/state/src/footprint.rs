@@ -2,7 +2,7 @@
 
 use dm_proto::raft::{self, command::Body};
 
-use crate::State;
+use crate::state::State;
 
 /// Returns the sources whose assignments can change when `body` is applied to `state`, or `None` for all workers.
 pub fn affected_sources(state: &State, body: &Body) -> Option<Vec<String>> {
@@ -44,6 +44,7 @@ pub fn affects_placement(state: &State, body: &Body) -> bool {
         let mut subtasks = state.tasks.get(&c.task).into_iter().flat_map(|task| task.subtasks.keys());
         return subtasks.any(|source_id| state.binding(source_id).is_none());
     }
+
     !matches!(
         body,
         Body::Note(_)
@@ -60,6 +61,7 @@ fn sources_of_task(state: &State, name: &str, selected: &[String]) -> Option<Vec
     if state.cutover_of(name).is_some() || state.cutovers.contains_key(name) {
         return None;
     }
+
     let Some(task) = state.tasks.get(name) else { return Some(Vec::new()) };
     let is_sharded = task.subtasks.values().any(|subtask| subtask.shards.is_some());
     Some(if selected.is_empty() || is_sharded {

@@ -42,13 +42,15 @@ impl State {
     pub fn format_to_record(&self, worker: &str, incarnation: u64, reported: u32) -> Option<Body> {
         let registered =
             self.workers.get(worker).filter(|w| w.incarnation == incarnation && incarnation != 0)?;
-        (self.cluster_version >= FORMATS_SINCE && registered.checkpoint_format < reported).then(|| {
-            Body::SetWorkerFormat(SetWorkerFormat {
-                name: worker.to_owned(),
-                incarnation,
-                checkpoint_format: reported,
-            })
-        })
+        if self.cluster_version < FORMATS_SINCE || registered.checkpoint_format >= reported {
+            return None;
+        }
+
+        Some(Body::SetWorkerFormat(SetWorkerFormat {
+            name: worker.to_owned(),
+            incarnation,
+            checkpoint_format: reported,
+        }))
     }
 
     /// Raises the checkpoint format of the source's subtasks that have meta rows to that of the bound worker,
@@ -59,6 +61,7 @@ impl State {
         else {
             return;
         };
+
         let subtasks = self.tasks.values_mut().filter_map(|task| task.subtasks.get_mut(source_id));
         for subtask in subtasks.filter(|subtask| subtask.meta != MetaStage::MetaNone) {
             subtask.checkpoint_format = subtask.checkpoint_format.max(format);

@@ -6,7 +6,10 @@ use dm_proto::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{Incompatible, State, holds::resolve_holds, outcome::done, recovery::supersede_lost_changes};
+use crate::{
+    holds::resolve_holds, incompatible::Incompatible, outcome::done, recovery::supersede_lost_changes,
+    state::State,
+};
 
 /// The first cluster version that records the history, compares states, and can be retired.
 pub const HISTORY_SINCE: u64 = 12;
@@ -36,8 +39,10 @@ pub(crate) fn accept_history(state: &mut State, c: &AcceptHistory) -> Result<Out
     let Some(lost) = &state.lost_entry else { return Ok(done(false, 0)) };
     let seen = lost.seen.as_ref().map_or(0, |seen| seen.generation);
     state.history.generation = state.history.generation.max(seen).saturating_add(1);
+
     supersede_lost_changes(state);
     resolve_holds(state, &c.verdicts)?;
+
     for key in &c.pause {
         if let Some(subtask) = state.subtask_mut(&key.task, &key.source_id)
             && subtask.desired == Stage::Running

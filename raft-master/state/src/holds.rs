@@ -1,14 +1,19 @@
 //! Keeps a restored state from repeating the past.
 //!
 //! The lost masters may have stopped, paused, changed or switched any task after the state was saved. So each running
-//! subtask is *held* until the last assignment of a worker confirms it, and each cutover until the marks on the servers do.
+//! subtask is *held* until the last assignment of a worker confirms it, and each cutover until the marks on the
+//! servers do.
 
 use dm_proto::{
     raft::{Hold, HoldVerdict, Outcome},
     worker::{LastAssignment, Stage},
 };
 
-use crate::{Incompatible, State, Subtask, outcome::done};
+use crate::{
+    incompatible::Incompatible,
+    outcome::done,
+    state::{State, Subtask},
+};
 
 /// The first cluster version with holds.
 pub const HOLDS_SINCE: u64 = 14;

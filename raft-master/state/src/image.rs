@@ -123,38 +123,43 @@ fn source_image(id: &str, source: &Source) -> SourceImage {
 /// is omitted.
 fn task_image(name: &str, task: &Task, configs_once: bool) -> TaskImage {
     let mut previous_config: Option<&Arc<str>> = None;
-    let mut config = |config| match configs_once && previous_config.replace(config) == Some(config) {
-        true => (String::new(), true),
-        false => (config.to_string(), false),
-    };
-    let subtasks = task.subtasks.iter().map(|(source_id, s)| (source_id, s, config(&s.config)));
-    let subtasks = subtasks.map(|(source_id, s, (config, config_as_before))| SubtaskImage {
-        source_id: source_id.clone(),
-        desired: s.desired.into(),
-        meta: s.meta.into(),
-        adopt_meta: s.adopt_meta,
-        resume_serial: s.resume_serial,
-        config,
-        config_as_before,
-        revision: s.revision,
-        remove_meta: s.remove_meta,
-        start_time: s.start_time.clone(),
-        safe_mode_until: s.safe_mode_until,
-        start_position: s.start_position.clone(),
-        created_at_ms: s.created_at_ms,
-        operators: s.operators.iter().cloned().collect(),
-        load_limit: s.load_limit,
-        shards: s.shards.as_ref().map(Shards::to_image),
-        validation: s.validation.clone(),
-        adopts: s.adopts.clone(),
-        checkpoint_format: s.checkpoint_format,
-        hold: s.hold.into(),
-    });
+    let mut subtasks = Vec::with_capacity(task.subtasks.len());
+    for (source_id, subtask) in &task.subtasks {
+        let config_as_before = configs_once && previous_config == Some(&subtask.config);
+        subtasks.push(subtask_image(source_id, subtask, config_as_before));
+        previous_config = Some(&subtask.config);
+    }
+
     TaskImage {
         name: name.to_owned(),
-        subtasks: subtasks.collect(),
+        subtasks,
         diff: task.diff.as_ref().map(Diff::to_image),
         had_full_diff: task.had_full_diff,
+    }
+}
+
+fn subtask_image(source_id: &str, subtask: &Subtask, config_as_before: bool) -> SubtaskImage {
+    SubtaskImage {
+        source_id: source_id.to_owned(),
+        desired: subtask.desired.into(),
+        meta: subtask.meta.into(),
+        adopt_meta: subtask.adopt_meta,
+        resume_serial: subtask.resume_serial,
+        config: if config_as_before { String::new() } else { subtask.config.to_string() },
+        config_as_before,
+        revision: subtask.revision,
+        remove_meta: subtask.remove_meta,
+        start_time: subtask.start_time.clone(),
+        safe_mode_until: subtask.safe_mode_until,
+        start_position: subtask.start_position.clone(),
+        created_at_ms: subtask.created_at_ms,
+        operators: subtask.operators.iter().cloned().collect(),
+        load_limit: subtask.load_limit,
+        shards: subtask.shards.as_ref().map(Shards::to_image),
+        validation: subtask.validation.clone(),
+        adopts: subtask.adopts.clone(),
+        checkpoint_format: subtask.checkpoint_format,
+        hold: subtask.hold.into(),
     }
 }
 
@@ -163,6 +168,7 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
     if image.format != FORMAT || image.cluster_version > known_version() {
         return Err(RestoreError::Later { format: image.format, cluster_version: image.cluster_version });
     }
+
     let mut state = State {
         cluster_id: image.cluster_id,
         former_clusters: image.former_clusters,
@@ -182,9 +188,11 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
         meta_to_remove: image.forgotten.into_iter().map(|f| (f.task, f.source_id)).collect(),
         ..State::default()
     };
+
     for WorkerImage { name, address, incarnation, checkpoint_format } in image.workers {
         state.workers.insert(name, Worker { address, incarnation, checkpoint_format });
     }
+
     for s in image.sources {
         let binding =
             s.binding.map(|b| Binding { worker: b.worker, incarnation: b.incarnation, epoch: b.epoch });
@@ -192,6 +200,7 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
             Source { config: s.config.into(), binding, created_at_ms: s.created_at_ms, relay: s.relay };
         state.sources.insert(s.source_id, source);
     }
+
     for t in image.tasks {
         let mut previous_config = Arc::default();
         let subtasks = t.subtasks.into_iter().map(|s| restore_subtask(s, &mut previous_config));
@@ -212,6 +221,7 @@ fn restore_subtask(
     if !s.config_as_before && **previous_config != *s.config {
         *previous_config = s.config.into();
     }
+
     let desired = Stage::try_from(s.desired)
         .map_err(|_| RestoreError::BadValue { field: "desired", value: s.desired })?;
     let meta =
@@ -219,6 +229,7 @@ fn restore_subtask(
     let hold = Hold::try_from(s.hold).map_err(|_| RestoreError::BadValue { field: "hold", value: s.hold })?;
     let operators = Operators::restore(s.operators)
         .map_err(|value| RestoreError::BadValue { field: "operator kind", value })?;
+
     let subtask = Subtask {
         config: previous_config.clone(),
         revision: s.revision,

@@ -1,12 +1,11 @@
-//! The replicated state of the cluster, and the scheduler: values in, values out.
-//!
-//! Nothing here reads a clock, a socket, a task or a file. Times and ids come inside the commands, so that every
-//! replica that applies the same log holds the same state, byte for byte.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod apply;
 mod audit;
 mod cutover;
 mod cutover_commands;
+mod cutover_lookup;
+mod cutover_proposal;
 mod diff;
 mod digest;
 mod documents;

@@ -15,17 +15,19 @@ pub fn plan(state: &State, liveness: &Liveness) -> Vec<Body> {
     let mut commands = Vec::new();
     for (name, worker) in &state.workers {
         if worker.incarnation != 0 && liveness.condition(name, worker.incarnation) == Condition::Released {
-            commands
-                .push(Body::WorkerGone(WorkerGone { name: name.clone(), incarnation: worker.incarnation }));
+            let gone = WorkerGone { name: name.clone(), incarnation: worker.incarnation };
+            commands.push(Body::WorkerGone(gone));
         } else {
             commands.extend(format_to_record(state, liveness, name));
         }
     }
+
     // A worker whose format is about to be recorded may be the least loaded, so assign sources only
     // afterwards.
     if commands.iter().any(|command| matches!(command, Body::SetWorkerFormat(_))) {
         return commands;
     }
+
     let mut load = live_load(state, liveness);
     for (source_id, source) in &state.sources {
         if liveness.not_movable.contains(source_id) {
@@ -86,9 +88,12 @@ fn schedule_source(
         None if state.is_source_held(source_id) => return None,
         None => (0, 0),
         Some(b) => {
-            let found = liveness.epochs_found.get(source_id);
-            let floor =
-                found.filter(|(epoch, found)| *epoch == b.epoch && *found >= b.epoch).map_or(0, |f| f.1);
+            // A worker that has found a newer epoch on a target needs a binding above it.
+            let floor = match liveness.epochs_found.get(source_id) {
+                Some(&(bound, found)) if bound == b.epoch && found >= b.epoch => found,
+                _ => 0,
+            };
+
             // The condition of the worker's registered process; 0 means that it has left.
             let registered = state.workers.get(&b.worker).map_or(0, |w| w.incarnation);
             let condition = match registered {
@@ -118,15 +123,18 @@ fn schedule_source(
             }
         }
     };
+
     if load.is_empty() {
         return None;
     }
+
     let format = state.checkpoint_format(source_id);
     let readers = load.iter().filter(|(name, _)| state.worker_supports_format(name, format));
-    // Such a worker is still the last resort, because its access may have been repaired since the check.
+    // A worker without access is still the last resort, because its access may have been repaired since the check.
     let lacks_access =
         |name: &String| liveness.without_access.get(source_id).is_some_and(|workers| workers.contains(name));
     let (worker, _) = readers.min_by_key(|(name, count)| (lacks_access(name), **count, (*name).clone()))?;
+
     let worker = worker.clone();
     *load.entry(worker.clone()).or_default() += 1;
     Some(bind_command(state, source_id, &worker, expected_epoch, floor))

@@ -34,23 +34,27 @@ pub fn next_move(state: &State, receivers: &BTreeSet<String>, pinned: &BTreeSet<
             sources.push((binding.epoch, id));
         }
     }
+
     let counted = sources_by_worker.iter().map(|(name, sources)| (sources.len(), *name));
     let emptiest_first: BTreeSet<(usize, &String)> =
         counted.filter(|(_, name)| receivers.contains(*name)).collect();
     let formats = state.checkpoint_formats();
-    emptiest_first.into_iter().find_map(|(least, to)| {
+
+    for (least, to) in emptiest_first {
+        let can_move = |id: &String| {
+            !pinned.contains(id) && state.worker_supports_format(to, formats.get(id).copied().unwrap_or(0))
+        };
         let fuller = sources_by_worker.iter().filter(|(_, sources)| sources.len() >= least + 2);
-        let movable = fuller.filter_map(|(from, sources)| {
-            let can_move = |id: &String| {
-                !pinned.contains(id)
-                    && state.worker_supports_format(to, formats.get(id).copied().unwrap_or(0))
-            };
-            // Pick the most recently bound source, which probably failed over from the worker that is now
-            // idle.
-            let last = sources.iter().filter(|(_, id)| can_move(id)).max()?;
-            Some((Reverse(sources.len()), *from, last.1))
+        let candidates = fuller.filter_map(|(from, sources)| {
+            // Pick the most recently bound source, which probably failed over from the worker that is now idle.
+            let (_epoch, source_id) = sources.iter().filter(|(_, id)| can_move(id)).max()?;
+            Some((Reverse(sources.len()), *from, *source_id))
         });
-        let (_, from, source) = movable.min()?;
-        Some(Move { source_id: source.clone(), from: from.clone(), to: to.clone() })
-    })
+
+        // The fullest worker gives up a source, and the name breaks a tie.
+        if let Some((_, from, source_id)) = candidates.min() {
+            return Some(Move { source_id: source_id.clone(), from: from.clone(), to: to.clone() });
+        }
+    }
+    None
 }

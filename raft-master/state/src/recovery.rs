@@ -5,9 +5,10 @@ use dm_proto::{
 };
 
 use crate::{
-    DIFFS_SINCE, HOLDS_SINCE, State,
     apply::set_desired,
-    holds::{hold_cutovers, hold_subtasks},
+    diff::DIFFS_SINCE,
+    holds::{HOLDS_SINCE, hold_cutovers, hold_subtasks},
+    state::State,
 };
 
 /// How far recovery advances epochs and diff ids. The lost members may have assigned values that this state
@@ -16,7 +17,7 @@ const RECOVERY_EPOCH_GAP: u64 = 1 << 32;
 
 /// Returns the state of a new cluster that inherits the workers and targets of the lost cluster. Pending
 /// requests to discard a checkpoint (`--remove-meta`, `--start-time`) are cancelled, and their subtasks are
-/// paused. The other running subtasks and the cutovers are [held](crate::holds).
+/// paused. The other running subtasks and the cutovers are held; see `holds.rs`.
 ///
 /// Every source is unbound, and is later rebound with an epoch above any that a target can hold. That fences
 /// a worker that still follows the lost cluster.
@@ -26,6 +27,7 @@ pub fn recovered(mut state: State, cluster_id: &str) -> State {
     if !previous.is_empty() {
         state.former_clusters.push(previous);
     }
+
     state.history = LogHistory::default();
     state.retirement.clear();
     // The new cluster's only master runs this version, and a master that would ignore the holds must not join.
@@ -42,10 +44,12 @@ pub(crate) fn supersede_lost_changes(state: &mut State) {
     if state.cluster_version >= DIFFS_SINCE {
         state.last_diff_id = state.last_diff_id.saturating_add(RECOVERY_EPOCH_GAP);
     }
+
     // A repair that the lost cluster has stopped or replaced must not run again.
     for task in state.tasks.values_mut() {
         task.diff = None;
     }
+
     // The meta rows on the target may already have been removed. Resuming from them is safer than starting
     // over.
     state.meta_to_remove.clear();
@@ -55,6 +59,7 @@ pub(crate) fn supersede_lost_changes(state: &mut State) {
         subtask.start_time.clear();
         subtask.set_desired(Stage::Paused);
     }
+
     for source in state.sources.values_mut() {
         source.binding = None;
     }
@@ -77,6 +82,7 @@ fn abandon_running_cutovers(state: &mut State) {
     for cutover in state.cutovers.values_mut().filter(|cutover| !cutover.stage().is_settled()) {
         let text = "The cluster was recovered during the cutover. Check by hand which side accepts writes.";
         cutover.enter(CutoverStage::CutoverFinished, 0, text);
+
         // A finished cutover no longer keeps its reverse tasks from resuming.
         state
             .tasks

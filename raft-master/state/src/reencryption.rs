@@ -7,7 +7,7 @@ use std::{
 use dm_proto::raft::{Outcome, Reencrypt};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{State, cutover_commands::RESOLVED_WRITE_KIND, outcome::done};
+use crate::{cutover_commands::RESOLVED_WRITE_KIND, outcome::done, state::State};
 
 /// The first cluster version that can rotate the key.
 pub const REENCRYPTION_SINCE: u64 = 13;
@@ -42,9 +42,11 @@ impl State {
 pub(crate) fn reencrypt(state: &mut State, command: &Reencrypt) -> Outcome {
     let replacements: BTreeMap<_, Arc<str>> =
         command.configs.iter().map(|file| (&file.previous_hash, file.config.as_str().into())).collect();
+
     let sources = state.sources.values_mut().map(|source| &mut source.config);
     let subtasks = state.tasks.values_mut().flat_map(|task| task.subtasks.values_mut());
     let switched = state.cutovers.values_mut().flat_map(|cutover| cutover.task_configs.values_mut());
+
     let mut changed = false;
     for config in sources.chain(subtasks.map(|subtask| &mut subtask.config)).chain(switched) {
         if let Some(replacement) = replacements.get(&config_hash(config)) {
@@ -52,6 +54,7 @@ pub(crate) fn reencrypt(state: &mut State, command: &Reencrypt) -> Outcome {
             changed = true;
         }
     }
+
     for text in state.documents.texts_mut() {
         if let Some(replacement) = replacements.get(&config_hash(text)) {
             *text = replacement.to_string();

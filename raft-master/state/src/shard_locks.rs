@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     shard_order::{executing_sources, reported_shards},
-    shards::{PendingDdl, target_key},
+    shards::{PendingDdl, TargetKey, target_key},
     state::{State, Task},
 };
 
@@ -71,9 +71,25 @@ impl ShardLock {
     }
 }
 
+/// A target table, with the progress of each of its shards.
+struct MergedTable<'a> {
+    schema: &'a str,
+    table: &'a str,
+    shards: Vec<ShardProgress<'a>>,
+}
+
+impl<'a> MergedTable<'a> {
+    fn new(schema: &'a str, table: &'a str) -> Self {
+        Self { schema, table, shards: Vec::new() }
+    }
+}
+
+/// How far one shard has come in its DDL statements. A pending statement counts as applied.
 struct ShardProgress<'a> {
     shard: Shard,
+    /// The last statement, or an empty string.
     ddl: &'a str,
+    /// The number of statements.
     ddls: u32,
     shape: &'a str,
     open: Option<&'a PendingDdl>,
@@ -87,6 +103,17 @@ impl ShardProgress<'_> {
     fn is_staged(&self) -> bool {
         self.open.is_none() && self.shape.contains(STAGING_COLUMN_PREFIX)
     }
+
+    /// Returns whether this shard has applied or reached the statement of `owner`.
+    fn has_caught_up_with(&self, owner: &Self) -> bool {
+        // A shard that still uses the old column is behind, even if it has run the same statement earlier.
+        if owner.is_staged() && !self.is_staged() {
+            return false;
+        }
+        self.ddl == owner.ddl
+            || self.ddls > owner.ddls
+            || (self.shape == owner.shape && !self.shape.is_empty())
+    }
 }
 
 /// Returns the shard DDL locks of a task, or of all tasks if `task` is empty.
@@ -98,15 +125,36 @@ pub fn shard_locks(state: &State, task: &str) -> Vec<ShardLock> {
 /// Counts the task's merged tables that have a shard waiting for other shards or for the operator.
 pub fn waiting_tables(task: &Task) -> usize {
     let executing = executing_sources(task);
-    let open =
-        reported_shards(task).filter_map(|shards| shards.open.as_ref()).map(|open| (open.target_key(), open));
-    let waiting = open.filter(|(target, open)| !open.wait_reason(executing.get(target).copied()).is_empty());
-    waiting.map(|(target, _)| target).collect::<BTreeSet<_>>().len()
+    let mut waiting = BTreeSet::new();
+    for open in reported_shards(task).filter_map(|shards| shards.open.as_ref()) {
+        let target = open.target_key();
+        if !open.wait_reason(executing.get(&target).copied()).is_empty() {
+            waiting.insert(target);
+        }
+    }
+    waiting.len()
 }
 
 fn task_locks(name: &str, task: &Task) -> Vec<ShardLock> {
-    type Table<'a> = (&'a str, &'a str, Vec<ShardProgress<'a>>);
-    let mut tables: BTreeMap<(String, String), Table<'_>> = BTreeMap::new();
+    let unreported: Vec<Shard> = task
+        .subtasks
+        .iter()
+        .filter(|(_, subtask)| subtask.shards.is_none())
+        .map(|(id, _)| Shard { source_id: id.clone(), ..Shard::default() })
+        .collect();
+    let executing = executing_sources(task);
+
+    merged_tables(task)
+        .into_iter()
+        .filter_map(|(target, merged)| {
+            table_lock(name, &merged, executing.get(&target).copied(), &unreported)
+        })
+        .collect()
+}
+
+/// Groups the reported shards of a task by their target table.
+fn merged_tables(task: &Task) -> BTreeMap<TargetKey, MergedTable<'_>> {
+    let mut tables = BTreeMap::new();
     for (id, subtask) in &task.subtasks {
         let Some(shards) = &subtask.shards else { continue };
         let shard = |schema: &str, table: &str| Shard {
@@ -114,49 +162,41 @@ fn task_locks(name: &str, task: &Task) -> Vec<ShardLock> {
             schema: schema.to_owned(),
             table: table.to_owned(),
         };
-        let mut before = 0;
-        for t in &shards.report.tables {
+
+        // The shard with the pending DDL is added after the loop, because its table may not be reported yet.
+        let mut ddls_before_pending = 0;
+        for table in &shards.report.tables {
             let merged = tables
-                .entry(target_key(&t.target_schema, &t.target_table))
-                .or_insert_with(|| (&t.target_schema, &t.target_table, Vec::new()));
-            if shards.open.as_ref().is_some_and(|open| open.applies_to(t)) {
-                before = t.ddls;
+                .entry(target_key(&table.target_schema, &table.target_table))
+                .or_insert_with(|| MergedTable::new(&table.target_schema, &table.target_table));
+            if shards.open.as_ref().is_some_and(|open| open.applies_to(table)) {
+                ddls_before_pending = table.ddls;
                 continue;
             }
-            let (ddl, shape) = (shards.text(t.ddl), shards.text(t.shape));
-            merged.2.push(ShardProgress {
-                shard: shard(&t.schema, &t.table),
-                ddl,
-                ddls: t.ddls,
-                shape,
+            merged.shards.push(ShardProgress {
+                shard: shard(&table.schema, &table.table),
+                ddl: shards.text(table.ddl),
+                ddls: table.ddls,
+                shape: shards.text(table.shape),
                 open: None,
             });
         }
+
         if let Some(open) = &shards.open {
-            let (request, ddls) = (&open.request, before + 1);
+            let request = &open.request;
             let merged = tables
                 .entry(open.target_key())
-                .or_insert_with(|| (&request.target_schema, &request.target_table, Vec::new()));
-            let shard = shard(&request.schema, &request.table);
-            merged.2.push(ShardProgress {
-                shard,
+                .or_insert_with(|| MergedTable::new(&request.target_schema, &request.target_table));
+            merged.shards.push(ShardProgress {
+                shard: shard(&request.schema, &request.table),
                 ddl: &request.ddl,
-                ddls,
+                ddls: ddls_before_pending + 1,
                 shape: &request.shape,
                 open: Some(open),
             });
         }
     }
-    let unreported = task.subtasks.iter().filter(|(_, s)| s.shards.is_none());
-    let unreported: Vec<Shard> =
-        unreported.map(|(id, _)| Shard { source_id: id.clone(), ..Shard::default() }).collect();
-    let executing = executing_sources(task);
     tables
-        .into_iter()
-        .filter_map(|(target, (schema, table, entries))| {
-            table_lock(name, schema, table, entries, executing.get(&target).copied(), &unreported)
-        })
-        .collect()
 }
 
 /// Returns the shard DDL lock of one target table, or `None` if no reported shard is blocked at a DDL or
@@ -164,24 +204,20 @@ fn task_locks(name: &str, task: &Task) -> Vec<ShardLock> {
 /// `unreported` lists the sources that have not reported their tables.
 fn table_lock(
     task: &str,
-    schema: &str,
-    table: &str,
-    entries: Vec<ShardProgress<'_>>,
+    merged: &MergedTable<'_>,
     executing_source: Option<&str>,
     unreported: &[Shard],
 ) -> Option<ShardLock> {
-    let first = entries.iter().filter_map(|e| Some((e.open?.serial, e))).min_by_key(|(serial, _)| *serial);
-    let ahead = || entries.iter().filter(|e| !e.ddl.is_empty()).max_by_key(|e| (e.is_staged(), e.ddls));
-    let first = first.map(|(_, entry)| entry).or_else(ahead)?;
-    let has = |e: &&ShardProgress<'_>| {
-        // A shard that still uses the old column is behind, even if it has run the same statement earlier.
-        if first.is_staged() && !e.is_staged() {
-            return false;
-        }
-        e.ddl == first.ddl || e.ddls > first.ddls || (e.shape == first.shape && !e.shape.is_empty())
+    // The owner is the shard that has been blocked longest or, if none is blocked, the one that is furthest ahead.
+    let entries = &merged.shards;
+    let first_blocked =
+        entries.iter().filter_map(|e| Some((e.open?.serial, e))).min_by_key(|(serial, _)| *serial);
+    let owner = match first_blocked {
+        Some((_, entry)) => entry,
+        None => entries.iter().filter(|e| !e.ddl.is_empty()).max_by_key(|e| (e.is_staged(), e.ddls))?,
     };
-    let (synced, unsynced): (Vec<&ShardProgress<'_>>, Vec<&ShardProgress<'_>>) =
-        entries.iter().partition(has);
+
+    let (synced, unsynced): (Vec<_>, Vec<_>) = entries.iter().partition(|e| e.has_caught_up_with(owner));
     let at_ddl: Vec<ShardAtDdl> = entries
         .iter()
         .filter_map(|e| {
@@ -198,18 +234,20 @@ fn table_lock(
     if at_ddl.is_empty() && unsynced.is_empty() {
         return None;
     }
-    let mut ddls: Vec<String> = vec![first.ddl.to_owned()];
+
+    let mut ddls: Vec<String> = vec![owner.ddl.to_owned()];
     for ddl in entries.iter().filter(|e| e.open.is_some()).map(|e| e.ddl) {
         if !ddls.iter().any(|known| known == ddl) {
             ddls.push(ddl.to_owned());
         }
     }
+
     let names = |entries: &[&ShardProgress<'_>]| entries.iter().map(|e| e.shard.clone()).collect::<Vec<_>>();
     Some(ShardLock {
         task: task.to_owned(),
-        schema: schema.to_owned(),
-        table: table.to_owned(),
-        owner: first.shard.clone(),
+        schema: merged.schema.to_owned(),
+        table: merged.table.to_owned(),
+        owner: owner.shard.clone(),
         ddls,
         synced: names(&synced),
         unsynced: [&names(&unsynced), unreported].concat(),

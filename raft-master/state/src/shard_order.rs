@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_proto::worker::{ShardGroup, ShardOrder, ShardPause, ShardTable, ShardTurn, ShardVerdict, Stage};
 
 use crate::{
-    shards::{PendingDdl, Shards, target_key},
+    shards::{PendingDdl, Shards, TargetKey, target_key},
     state::{State, Task},
 };
 
@@ -48,18 +48,26 @@ pub(crate) fn reported_shards(task: &Task) -> impl Iterator<Item = &Shards> {
 
 /// Describes the distinct statements that the other shards of the target table are at or have last applied.
 fn other_statements(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<String> {
-    let (mut pending, mut applied, target) = (Vec::new(), Vec::new(), own.target_key());
+    let target = own.target_key();
+    let mut pending = Vec::new();
+    let mut applied = Vec::new();
     for (id, subtask) in &task.subtasks {
         let Some(shards) = &subtask.shards else { continue };
         let open = shards.open.as_ref().filter(|open| open.target_key() == target);
-        if let Some(PendingDdl { request, .. }) = open.filter(|_| id != source_id) {
+        if let Some(PendingDdl { request, .. }) = open
+            && id != source_id
+        {
             pending.push((request.ddl.as_str(), &request.schema, &request.table, id));
         }
-        let tables =
-            shards.report.tables.iter().filter(|t| t.ddl != 0 && !open.is_some_and(|o| o.applies_to(t)));
-        let tables = tables.filter(|t| target_key(&t.target_schema, &t.target_table) == target);
-        applied.extend(tables.map(|t| (shards.text(t.ddl), &t.schema, &t.table, id)));
+
+        for table in &shards.report.tables {
+            let has_applied_ddl = table.ddl != 0 && !open.is_some_and(|open| open.applies_to(table));
+            if has_applied_ddl && is_merged_into(table, &target) {
+                applied.push((shards.text(table.ddl), &table.schema, &table.table, id));
+            }
+        }
     }
+
     let mut seen = BTreeSet::new();
     let distinct =
         pending.into_iter().chain(applied).filter(|(ddl, ..)| seen.insert(*ddl)).take(MAX_STATEMENTS);
@@ -70,6 +78,10 @@ fn other_statements(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<Strin
         .collect()
 }
 
+fn is_merged_into(table: &ShardTable, target: &TargetKey) -> bool {
+    target_key(&table.target_schema, &table.target_table) == *target
+}
+
 /// Returns whether `own` waits, and so do all sources with shards of its table, and all sources for which those wait.
 fn is_deadlocked(task: &Task, own: &PendingDdl) -> bool {
     // A waiting source still confirms a pause.
@@ -77,11 +89,13 @@ fn is_deadlocked(task: &Task, own: &PendingDdl) -> bool {
     if !waits(own) {
         return false;
     }
-    let (mut targets, mut seen) = (vec![own.target_key()], BTreeSet::from([own.target_key()]));
+
+    let mut targets = vec![own.target_key()];
+    let mut seen = BTreeSet::from([own.target_key()]);
     while let Some(target) = targets.pop() {
         for subtask in task.subtasks.values().filter(|s| s.desired != Stage::Stopped) {
             let Some(shards) = &subtask.shards else { return false };
-            if !shards.report.tables.iter().any(|t| target_key(&t.target_schema, &t.target_table) == target) {
+            if !shards.report.tables.iter().any(|table| is_merged_into(table, &target)) {
                 continue;
             }
             let Some(open) = shards.open.as_ref().filter(|open| waits(open)) else { return false };
@@ -94,10 +108,10 @@ fn is_deadlocked(task: &Task, own: &PendingDdl) -> bool {
 }
 
 /// Returns, for each column of a target table, the DDL serial at which it was last added.
-fn column_creation_serials(task: &Task, target_table: &(String, String)) -> BTreeMap<String, u64> {
+fn column_creation_serials(task: &Task, target_table: &TargetKey) -> BTreeMap<String, u64> {
     let mut made = BTreeMap::new();
     let tables = reported_shards(task).flat_map(|shards| &shards.report.tables);
-    for table in tables.filter(|t| target_key(&t.target_schema, &t.target_table) == *target_table) {
+    for table in tables.filter(|table| is_merged_into(table, target_table)) {
         for (column, seen) in &table.made {
             let last = made.entry(column.clone()).or_insert(0);
             *last = (*last).max(*seen);
@@ -116,6 +130,7 @@ fn other_shard_groups(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<Sha
             all.push(ShardGroup { source_id: id.clone(), ..ShardGroup::default() });
             continue;
         };
+
         let pending = shards.open.as_ref().filter(|open| open.target_key() == target_table);
         let new_group = |shape: &str| ShardGroup {
             source_id: id.clone(),
@@ -124,7 +139,10 @@ fn other_shard_groups(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<Sha
             paused: pause.as_ref().is_some_and(|pause| shards.report.pauses.contains(pause)),
             ..ShardGroup::default()
         };
-        if let Some(open) = pending.filter(|_| id != source_id) {
+
+        if let Some(open) = pending
+            && id != source_id
+        {
             // The table may be missing from the report, because this DDL may create it.
             let reported = shards.report.tables.iter().find(|table| open.applies_to(table));
             all.push(ShardGroup {
@@ -135,11 +153,12 @@ fn other_shard_groups(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<Sha
                 ..new_group(&open.request.shape)
             });
         }
+
         let mut groups = BTreeMap::new();
-        let same = |t: &&ShardTable| target_key(&t.target_schema, &t.target_table) == target_table;
-        for table in
-            shards.report.tables.iter().filter(same).filter(|t| !pending.is_some_and(|o| o.applies_to(t)))
-        {
+        for table in &shards.report.tables {
+            if !is_merged_into(table, &target_table) || pending.is_some_and(|open| open.applies_to(table)) {
+                continue;
+            }
             let group = groups.entry(shards.text(table.shape)).or_insert_with_key(|shape| new_group(shape));
             group.tables.push(format!("`{}`.`{}`", table.schema, table.table));
             for (column, drops) in &table.drops {
@@ -149,6 +168,7 @@ fn other_shard_groups(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<Sha
         }
         all.extend(groups.into_values());
     }
+
     for group in all.iter_mut().filter(|group| group.tables.len() > MAX_LISTED_TABLES) {
         let more = group.tables.split_off(MAX_LISTED_TABLES).len();
         group.tables.push(format!("{more} more"));
@@ -158,7 +178,7 @@ fn other_shard_groups(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<Sha
 
 /// Returns, by target table, the source that the operator has told to execute its DDL and that has not
 /// finished yet.
-pub(crate) fn executing_sources(task: &Task) -> BTreeMap<(String, String), &str> {
+pub(crate) fn executing_sources(task: &Task) -> BTreeMap<TargetKey, &str> {
     let open =
         task.subtasks.iter().filter_map(|(id, s)| Some((id.as_str(), s.shards.as_ref()?.open.as_ref()?)));
     open.filter(|(_, open)| open.verdict == ShardVerdict::ShardExec)

@@ -33,19 +33,25 @@ pub(crate) struct PendingDdl {
     pub verdict: ShardVerdict,
 }
 
+/// The schema and the name of a target table, in lower case.
+pub(crate) type TargetKey = (String, String);
+
 /// Returns a case-insensitive key for a target table.
-pub(crate) fn target_key(schema: &str, table: &str) -> (String, String) {
+pub(crate) fn target_key(schema: &str, table: &str) -> TargetKey {
     (schema.to_lowercase(), table.to_lowercase())
 }
 
 impl PendingDdl {
-    pub fn target_key(&self) -> (String, String) {
+    pub fn target_key(&self) -> TargetKey {
         target_key(&self.request.target_schema, &self.request.target_table)
     }
 
     /// Returns the pause of the other sources' writes that the DDL needs, if any.
     pub fn pause(&self) -> Option<ShardPause> {
-        (self.request.pause_round != 0).then(|| ShardPause {
+        if self.request.pause_round == 0 {
+            return None;
+        }
+        Some(ShardPause {
             target_schema: self.request.target_schema.clone(),
             target_table: self.request.target_table.clone(),
             since: self.serial,
@@ -104,8 +110,8 @@ impl Shards {
     /// Rebuilds the report from a snapshot. The error is the number of an unknown verdict.
     pub(crate) fn restore(image: ShardsImage) -> Result<Self, i32> {
         let verdict = ShardVerdict::try_from(image.verdict).map_err(|_| image.verdict)?;
-        let (serial, granted) = (image.serial, image.granted);
-        let open = image.ddl.map(|request| PendingDdl { request, serial, granted, verdict });
+        let serial = image.serial;
+        let open = image.ddl.map(|request| PendingDdl { request, serial, granted: image.granted, verdict });
         Ok(Self { report: image.held.unwrap_or_default(), open, serial })
     }
 }

@@ -255,10 +255,10 @@ impl Subtask {
     pub fn has_same_start_point(&self, start: &raft::StartTask) -> bool {
         let resumes =
             start.replaces && !start.remove_meta && !start.adopt_meta && start.start_time.is_empty();
-        resumes
-            || self.remove_meta == start.remove_meta
-                && self.adopt_meta == start.adopt_meta
-                && self.start_time == start.start_time
+        let is_same = self.remove_meta == start.remove_meta
+            && self.adopt_meta == start.adopt_meta
+            && self.start_time == start.start_time;
+        resumes || is_same
     }
 
     /// Returns whether the subtask ignores the checkpoint that a previous subtask left on the target.

@@ -1,10 +1,22 @@
 //! Versions of the command set.
 
-/// Version of the command set that this program can propose and apply. 2: requests are remembered; 3: the load's limit; 4: sealed
-/// configurations; 5: the audit log, stopped tasks, replaced configurations, documents; 6: merged shards, relay logs,
-/// validation, each task's configuration once in a snapshot; 7: a start takes over from another cluster; 8: checkpoint formats;
-/// 9: diffs; 10: cutovers; 11: forced switches, accepted risks and write barriers; 12: the history of the log, retirement,
-/// initial stages; 13: rotation of the secret key; 14: holds of restored subtasks and cutovers.
+/// The version of the command set that this program can propose and apply.
+///
+/// | version | adds |
+/// |---|---|
+/// | 2 | deduplication of requests |
+/// | 3 | the load's limit |
+/// | 4 | sealed configurations |
+/// | 5 | the audit log, stopped tasks, replaced configurations, documents |
+/// | 6 | merged shards, relay logs, validation, each task's configuration once in a snapshot |
+/// | 7 | a start that takes over from another cluster |
+/// | 8 | checkpoint formats |
+/// | 9 | diffs |
+/// | 10 | cutovers |
+/// | 11 | forced switches, accepted risks, write barriers |
+/// | 12 | the history of the log, retirement, initial stages |
+/// | 13 | rotation of the secret key |
+/// | 14 | holds of restored subtasks and cutovers |
 pub const CLUSTER_VERSION: u64 = 14;
 
 /// Returns the newest version of the command set that this program can apply.

@@ -39,17 +39,22 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
         }
         _ => {}
     }
-    match (options.back, previous.is_some_and(|previous| previous.status.target_in_charge())) {
-        (true, false) => return Some(format!("task {task} has not been switched to its target")),
-        (false, true) => return Some(format!("task {task} has already been switched to its target")),
-        _ => {}
+
+    let target_in_charge = previous.is_some_and(|previous| previous.status.target_in_charge());
+    if options.back && !target_in_charge {
+        return Some(format!("task {task} has not been switched to its target"));
     }
+    if !options.back && target_in_charge {
+        return Some(format!("task {task} has already been switched to its target"));
+    }
+
     let proposed = Cutover::proposed(state, task, options);
     if proposed.record.sources.is_empty() {
         return Some(format!("task {task} does not exist"));
     }
+
     for Channel { task: name, source_id, .. } in proposed.running_channels() {
-        let subtask = state.subtask(&name, &source_id).filter(|_| !state.is_switched(&name));
+        let subtask = if state.is_switched(&name) { None } else { state.subtask(&name, &source_id) };
         match subtask.map(|subtask| subtask.desired) {
             _ if options.force => {}
             Some(Stage::Running) => {}
@@ -59,6 +64,7 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
             _ => return Some(format!("task {name} is not running on source {source_id}")),
         }
     }
+
     // One switch could unlock an account that the other has found locked.
     let other = proposed
         .record
@@ -79,20 +85,24 @@ pub fn start_switch(state: &mut State, c: &raft::StartSwitch, at_ms: u64) -> Out
     if state.is_switching_with(&c.task, &options) {
         return done(false, 0);
     }
+
     if let Some(obstacle) = switch_obstacle(state, &c.task, &options) {
         return rejected(obstacle);
     }
+
     // A diff holds replication, and its snapshots block ALTER TABLE and CREATE TRIGGER.
     for task in std::iter::once(&c.task).chain(&cutover.status.reverse_tasks) {
         if let Some(id) = state.diff(task).map(|diff| diff.desired.id) {
             stop_diff(state, task, id, None);
         }
     }
+
     state.revision_counter += 1;
     cutover.status.id = state.revision_counter;
     cutover.record.plan_digest.clone_from(&c.plan_digest);
     cutover.enter(CutoverPreparing, at_ms, "The switch was requested.");
     state.cutovers.insert(c.task.clone(), cutover);
+
     done(true, 0)
 }
 
@@ -101,7 +111,10 @@ pub fn accepts_step(state: &State, task: &str, id: u64, epoch: u64, step: &Cutov
     let Some(cutover) = state.cutovers.get(task).filter(|c| c.status.id == id && c.is_active()) else {
         return false;
     };
-    let (record, from, to) = (&cutover.record, cutover.stage(), step.to());
+    let record = &cutover.record;
+    let from = cutover.stage();
+    let to = step.to();
+
     // A successor cannot know whether the old side has stayed closed, so it may only undo.
     let is_successor = record.last_step != 0 && record.step_epoch != epoch;
     let is_allowed = match (from, to) {
@@ -122,10 +135,12 @@ pub fn accepts_step(state: &State, task: &str, id: u64, epoch: u64, step: &Cutov
         }
         _ => from == to,
     };
+
     let is_valid_drain = match to {
         CutoverClosing | CutoverDraining => step.drain_to.keys().eq(&record.sources),
         _ => to == CutoverFinishing,
     };
+
     is_allowed
         && (step.drain_to.is_empty() || is_valid_drain)
         && ![0, record.last_step].contains(&step.id)
@@ -156,16 +171,20 @@ pub fn advance_cutover(
             ));
         }
     };
+
     cutover.enter(to, at_ms, &step.event);
     record_step(&mut cutover, &step, c.epoch, at_ms);
     audit_changes(state, &cutover, &step, at_ms);
+
     if !step.drain_to.is_empty() {
         state.revision_counter += 1;
-        let (id, stop) = (state.revision_counter, to != CutoverClosing);
+        let id = state.revision_counter;
+        let stop = to != CutoverClosing;
         let request = |(key, position)| (key, DrainRequest { id, position: Some(position), stop });
         cutover.record.drains = step.drain_to.clone().into_iter().map(request).collect();
         cutover.record.drained = false;
     }
+
     match (step.from(), to) {
         (CutoverReversing, CutoverSwitched) => start_opposite_direction(state, &cutover, &step, at_ms),
         (CutoverPreparing, CutoverOpening) => set_desired(state, &cutover.channels(true), Stage::Paused),
@@ -173,13 +192,16 @@ pub fn advance_cutover(
         (CutoverFinishing, _) if step.drain_to.is_empty() => remove_tasks(state, &cutover),
         _ => {}
     }
+
     state.cutovers.insert(c.task.clone(), cutover);
     Ok(done(true, 0))
 }
 
 /// Copies the values that `step` sets into the record.
 fn record_step(Cutover { status, record, .. }: &mut Cutover, step: &CutoverStep, epoch: u64, at_ms: u64) {
-    (record.last_step, record.step_epoch) = (step.id, epoch);
+    record.last_step = step.id;
+    record.step_epoch = epoch;
+
     if let Some(plan) = &step.plan {
         record.plan.clone_from(plan);
     }
@@ -188,17 +210,20 @@ fn record_step(Cutover { status, record, .. }: &mut Cutover, step: &CutoverStep,
     }
     status.pause_ms = status.pause_ms.or(step.pause_ms);
     status.failure = status.failure.take().or_else(|| step.failure.clone());
+
     if step.from().can_undo() && step.to() == CutoverOpening {
         // Those writes concern the side that is now in charge.
         status.foreign_writes.clear();
     }
+
     // The time is compared with the start of a diff, so it comes from the leader's clock and always increases.
-    let found_at_ms =
-        at_ms.max(status.foreign_writes.last().map_or(0, |last| last.found_at_ms.saturating_add(1)));
-    status
-        .foreign_writes
-        .extend(step.foreign_writes.iter().map(|write| ForeignWrite { found_at_ms, ..write.clone() }));
-    status.foreign_writes.drain(..status.foreign_writes.len().saturating_sub(MAX_FOREIGN_WRITES));
+    let after_last_write = status.foreign_writes.last().map_or(0, |last| last.found_at_ms.saturating_add(1));
+    let found_at_ms = at_ms.max(after_last_write);
+    for write in &step.foreign_writes {
+        status.foreign_writes.push(ForeignWrite { found_at_ms, ..write.clone() });
+    }
+    let excess = status.foreign_writes.len().saturating_sub(MAX_FOREIGN_WRITES);
+    status.foreign_writes.drain(..excess);
 }
 
 /// Records the step's changes of accounts and settings in the audit log, under the coordinator's name.
@@ -239,6 +264,7 @@ fn start_opposite_direction(state: &mut State, cutover: &Cutover, step: &Cutover
                 continue;
             }
         };
+
         let sources = vec![source_id.clone()];
         let start = raft::StartTask {
             task,
@@ -249,6 +275,7 @@ fn start_opposite_direction(state: &mut State, cutover: &Cutover, step: &Cutover
             ..Default::default()
         };
         tasks::start_task(state, &start, at_ms);
+
         if let Some(subtask) = state.subtask_mut(&start.task, &source_id) {
             subtask.start_position = switch_position(cutover, step, &key);
         }
@@ -262,7 +289,9 @@ pub(crate) fn set_desired(state: &mut State, channels: &[Channel], stage: Stage)
             && subtask.desired != stage
         {
             subtask.set_desired(stage);
-            subtask.resume_serial += u64::from(stage == Stage::Running);
+            if stage == Stage::Running {
+                subtask.resume_serial += 1;
+            }
         }
     }
 }
@@ -281,11 +310,13 @@ pub fn confirm_drain(state: &mut State, c: &raft::ConfirmDrain, at_ms: u64) -> O
     let Some(cutover) = state.cutovers.get_mut(&c.task).filter(|cutover| !cutover.record.drained) else {
         return done(false, 0);
     };
+
     let Some(stop) =
         cutover.record.drains.values().find(|drain| drain.id == c.drain_id).map(|drain| drain.stop)
     else {
         return done(false, 0);
     };
+
     if cutover.stage() == CutoverDraining {
         cutover.enter(
             CutoverSealing,
@@ -294,6 +325,7 @@ pub fn confirm_drain(state: &mut State, c: &raft::ConfirmDrain, at_ms: u64) -> O
         );
     }
     cutover.record.drained = true;
+
     if stop {
         let channels = cutover.running_channels();
         set_desired(state, &channels, Stage::Paused);
@@ -322,6 +354,7 @@ pub fn finish_cutover(state: &mut State, c: &raft::FinishCutover, at_ms: u64) ->
     let not_switched = || rejected(format!("task {} has not been switched", c.task));
     let is_held = state.has_held_cutover(&c.task);
     let Some(cutover) = state.cutovers.get_mut(&c.task) else { return not_switched() };
+
     match cutover.stage() {
         CutoverFinished => return done(false, 0),
         CutoverFinishing if !c.force => return done(false, 0),

@@ -29,12 +29,14 @@ pub fn cutover_conflict<'a>(state: &'a State, body: &Body) -> Option<(&'a Cutove
         }
         _ => return None,
     };
+
     let cutover = state.cutover_of(task)?;
-    let (stage, owner) = (cutover.stage(), &cutover.status.task);
-    let is_own_source = |id: &String| match task == owner {
-        true => cutover.record.sources.contains(id),
-        false => *id == cutover.status.reverse_source,
+    let stage = cutover.stage();
+    let owner = &cutover.status.task;
+    let is_own_source = |id: &String| {
+        if task == owner { cutover.record.sources.contains(id) } else { *id == cutover.status.reverse_source }
     };
+
     let message = match body {
         _ if !stage.is_settled() => format!("the cutover of task {owner} is {}", stage.label()),
         Body::StartTask(c) if c.remove_meta && stage == CutoverStage::CutoverFinished => return None,

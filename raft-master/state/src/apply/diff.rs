@@ -25,6 +25,7 @@ pub fn start_diff(
         Ok(all) => all.keys().filter(|id| c.sources.is_empty() || c.sources.contains(id)).cloned().collect(),
         Err(outcome) => return Ok(outcome),
     };
+
     let current = &mut state.tasks.entry(c.task.clone()).or_default().diff;
     match current {
         Some(diff) if c.automatic && (diff.is_active() || diff.desired.id != c.previous_id) => {
@@ -32,13 +33,16 @@ pub fn start_diff(
         }
         Some(diff) if diff.is_active() && diff.matches(mode, &sources, &c.tables) => {
             // A user now waits for the result, so the diff must no longer be replaced.
-            return Ok(done(std::mem::take(&mut diff.automatic), 0));
+            let was_automatic = diff.automatic;
+            diff.automatic = false;
+            return Ok(done(was_automatic, 0));
         }
         Some(diff) if diff.is_active() && !diff.automatic => {
             return Ok(refused(code::DIFF_REJECTED, format!("task {} has another diff", c.task)));
         }
         _ => {}
     }
+
     // Targets store results by id and outlive clusters. With a plain counter, a new cluster would take the
     // result of an earlier cluster's diff for its own.
     state.last_diff_id = state.last_diff_id.saturating_add(1).max(proposed_at_ms);
@@ -62,9 +66,12 @@ pub fn stop_diff(state: &mut State, task: &str, id: u64, ended_at_ms: Option<u64
     else {
         return done(false, 0);
     };
+
     let changed = diff.is_active() || ended_at_ms.is_some();
     diff.desired.stopped = true;
     diff.ended_at_ms = ended_at_ms;
-    task.had_full_diff |= diff.desired.tables.is_empty() && diff.desired.sources.len() == task.subtasks.len();
+
+    let is_full = diff.desired.tables.is_empty() && diff.desired.sources.len() == task.subtasks.len();
+    task.had_full_diff |= is_full;
     done(changed, 0)
 }

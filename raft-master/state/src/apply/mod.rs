@@ -43,12 +43,16 @@ pub fn apply(state: &mut State, command: &Command) -> Result<Outcome, Incompatib
     if remembered && command.body.is_some() && state.requests.contains(&command.request) {
         return Ok(done(false, 0));
     }
+
     let outcome = execute_command(state, command)?;
+
     // Record the id even if nothing changed, so that a delayed earlier attempt cannot take effect later.
     if remembered && matches!(&outcome.result, Some(raft::outcome::Result::Done(_))) {
         state.requests.push(command.request.clone());
     }
-    if let Some(action) = command.audited.as_ref().filter(|_| state.cluster_version >= AUDIT_SINCE) {
+    if let Some(action) = &command.audited
+        && state.cluster_version >= AUDIT_SINCE
+    {
         state.audit.record(command.proposed_at_ms, action, &outcome);
     }
     Ok(outcome)
@@ -61,10 +65,12 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
     if command.body.is_none() && crate::versions::simulates_next_version() {
         return Ok(done(true, 0));
     }
+
     let body = command.body.as_ref().ok_or(Incompatible::UnknownKind)?;
     if let Some((_, reason)) = cutover_conflict(state, body) {
         return Ok(refused(code::TASK_SWITCHED, reason));
     }
+
     match body {
         Body::InitCluster(c) => init_cluster(state, c),
         Body::RegisterWorker(c) => Ok(workers::register_worker(state, c)),
@@ -102,7 +108,9 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
         Body::ResolveHolds(c) => holds::resolve_holds(state, &c.verdicts),
         Body::ConfirmCutover(c) => Ok(done(state.unconfirmed_cutovers.remove(&c.task), 0)),
         Body::SetRetired(c) => {
-            Ok(done(std::mem::replace(&mut state.retirement, c.reason.clone()) != c.reason, 0))
+            let changed = state.retirement != c.reason;
+            state.retirement.clone_from(&c.reason);
+            Ok(done(changed, 0))
         }
         Body::Reencrypt(c) => Ok(reencrypt(state, c)),
         Body::Note(_) => Ok(done(true, 0)),
@@ -118,6 +126,7 @@ fn init_cluster(state: &mut State, c: &raft::InitCluster) -> Result<Outcome, Inc
     if c.cluster_id.is_empty() {
         return Ok(refused(code::FOREIGN_CLUSTER, "an empty cluster id"));
     }
+
     if state.cluster_id.is_empty() {
         state.cluster_id.clone_from(&c.cluster_id);
         state.cluster_version = version;

@@ -24,7 +24,8 @@ pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Ou
         OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite => false,
         OperatorKind::OperatorReplace | OperatorKind::OperatorInject => true,
     };
-    if needs_statements == requested.sqls.is_empty() || requested.sqls.len() > MAX_STATEMENTS {
+    let has_statements = !requested.sqls.is_empty();
+    if has_statements != needs_statements || requested.sqls.len() > MAX_STATEMENTS {
         let message =
             format!("replace and inject take 1 to {MAX_STATEMENTS} statements, and skip takes none");
         return Ok(refused(code::OPERATION_INVALID, message));
@@ -32,6 +33,7 @@ pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Ou
     if requested.file.is_empty() || requested.pos == 0 {
         return Ok(refused(code::OPERATION_INVALID, "an operator needs a binlog file and position"));
     }
+
     let id = state.revision_counter + 1;
     let subtasks = match state.subtasks_mut(&c.task, std::slice::from_ref(&c.source_id)) {
         Ok(subtasks) => subtasks,
@@ -40,20 +42,22 @@ pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Ou
     let Some(subtask) = subtasks.get_mut(&c.source_id) else {
         return Ok(refused(code::TASK_NOT_EXIST, format!("task {} is not on {}", c.task, c.source_id)));
     };
+
     let existing = subtask.operators.at(&requested.file, requested.pos);
-    let same = existing.is_some_and(|o| {
+    let is_already_pending = existing.is_some_and(|o| {
         o.kind == requested.kind
             && o.sqls == requested.sqls
             && (o.gtid == requested.gtid || requested.gtid.is_empty())
     });
-    if !same && existing.is_none() && subtask.operators.len() >= MAX_OPERATORS {
+    if existing.is_none() && subtask.operators.len() >= MAX_OPERATORS {
         let message = format!("{MAX_OPERATORS} operators are pending; revert those that are not needed");
         return Ok(refused(code::OPERATION_INVALID, message));
     }
+
     // Resume the subtask even if the operator is already pending.
     subtask.set_desired(Stage::Running);
     subtask.resume_serial += 1;
-    if !same {
+    if !is_already_pending {
         subtask.operators.put(ErrorOperator { id, ..requested.clone() });
         // Ids come from the counter of task revisions, so that they are unique and only grow.
         state.revision_counter = id;
@@ -63,8 +67,8 @@ pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Ou
 
 /// Removes a binlog operator by id, or by position if the id is 0.
 pub fn remove_operator(state: &mut State, c: &raft::RemoveOperator) -> raft::Outcome {
-    let subtask = state.tasks.get_mut(&c.task).and_then(|t| t.subtasks.get_mut(&c.source_id));
-    let Some(subtask) = subtask else { return done(false, 0) };
+    let Some(subtask) = state.subtask_mut(&c.task, &c.source_id) else { return done(false, 0) };
+
     let removed = subtask.operators.retain(|o| match c.id {
         0 => o.file != c.file || o.pos != c.pos,
         id => o.id != id,

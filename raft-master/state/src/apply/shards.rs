@@ -10,7 +10,7 @@ use crate::{
     incompatible::Incompatible,
     outcome::{code, done, refused},
     shard_order::executing_sources,
-    shards::{PendingDdl, Shards, target_key},
+    shards::{PendingDdl, Shards, TargetKey, target_key},
     state::{State, Task},
 };
 
@@ -18,11 +18,12 @@ use crate::{
 /// table next. Rejects a report from an outdated epoch or task revision, and a partial report whose digest
 /// differs from the stored one.
 pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
-    let epoch = state.sources.get(&c.source_id).and_then(|s| s.binding.as_ref()).map_or(0, |b| b.epoch);
+    let epoch = state.binding(&c.source_id).map_or(0, |binding| binding.epoch);
     if epoch != c.epoch || epoch == 0 {
         let message = format!("source {} has epoch {epoch}, not {}", c.source_id, c.epoch);
         return refused(code::INVALID_TRANSITION, message);
     }
+
     let task = state.tasks.get_mut(&c.task);
     let subtask =
         task.and_then(|t| t.subtasks.get_mut(&c.source_id)).filter(|s| s.revision == c.task_revision);
@@ -31,6 +32,7 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
             format!("task {} with revision {} is not on source {}", c.task, c.task_revision, c.source_id);
         return refused(code::TASK_NOT_EXIST, message);
     };
+
     if subtask.shards.as_ref().is_some_and(|shards| shards.matches_report(report)) {
         return done(false, 0);
     }
@@ -38,10 +40,9 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
     if !report.whole && previous.report.digest != report.digest {
         return refused(code::INVALID_TRANSITION, "the tables of these shards are not known");
     }
-    let held = match report.whole {
-        true => ShardReport { ddl: None, ..report.clone() },
-        false => previous.report,
-    };
+    let held = if report.whole { ShardReport { ddl: None, ..report.clone() } } else { previous.report };
+
+    // A DDL that is reported again keeps its serial, and so its place in the queue for the turn.
     let serial = state.revision_counter + 1;
     let open = report.ddl.clone().map(|request| {
         match previous.open.filter(|open| open.request.transaction == request.transaction) {
@@ -49,12 +50,14 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
             None => PendingDdl { request, serial, granted: false, verdict: ShardVerdict::ShardOpen },
         }
     });
+
     let is_new = open.as_ref().is_some_and(|open| open.serial == serial);
     if is_new {
         state.revision_counter = serial;
     }
     subtask.shards =
         Some(Shards { report: held, open, serial: if is_new { serial } else { previous.serial } });
+
     if let Some(task) = state.tasks.get_mut(&c.task) {
         grant_turns(task);
     }
@@ -68,7 +71,8 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
 pub fn grant_turns(task: &mut Task) {
     let executing = executing_sources(task);
     let mut taken = BTreeSet::new();
-    let mut first: BTreeMap<(String, String), (u64, String)> = BTreeMap::new();
+    // By target table: the serial and the source of the earliest eligible DDL.
+    let mut earliest: BTreeMap<TargetKey, (u64, String)> = BTreeMap::new();
     for (source, subtask) in &task.subtasks {
         let Some(open) = subtask.shards.as_ref().and_then(|s| s.open.as_ref()) else { continue };
         if open.granted {
@@ -76,14 +80,18 @@ pub fn grant_turns(task: &mut Task) {
         } else if !open.request.waits
             && (open.verdict != ShardVerdict::ShardSkip || !executing.contains_key(&open.target_key()))
         {
-            let this = (open.serial, source.clone());
-            let best = first.entry(open.target_key()).or_insert_with(|| this.clone());
-            if this < *best {
-                *best = this;
+            let candidate = (open.serial, source.clone());
+            let best = earliest.entry(open.target_key()).or_insert_with(|| candidate.clone());
+            if candidate < *best {
+                *best = candidate;
             }
         }
     }
-    for (_, source) in first.into_iter().filter(|(target, _)| !taken.contains(target)).map(|(_, who)| who) {
+
+    for (target, (_, source)) in earliest {
+        if taken.contains(&target) {
+            continue;
+        }
         let open = task.subtasks.get_mut(&source).and_then(|s| s.shards.as_mut()?.open.as_mut());
         if let Some(open) = open {
             open.granted = true;
@@ -99,6 +107,7 @@ pub fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcom
     let Some(task) = state.tasks.get_mut(&c.task) else {
         return Ok(refused(code::TASK_NOT_EXIST, format!("task {} does not exist", c.task)));
     };
+
     let mut changed = false;
     for decision in &c.words {
         let verdict = ShardVerdict::try_from(decision.verdict)
@@ -106,16 +115,20 @@ pub fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcom
         let shards = task.subtasks.get_mut(&decision.source_id).and_then(|s| s.shards.as_mut());
         let open = shards.and_then(|s| s.open.as_mut()).filter(|open| open.target_key() == wanted);
         let Some(open) = open else { continue };
+
         if c.release {
             changed |= open.granted || !open.request.waits || open.verdict != ShardVerdict::ShardOpen;
+            open.granted = false;
+            open.request.waits = true;
             // An earlier decision is dropped too: other shards may wait for it.
-            (open.granted, open.request.waits, open.verdict) = (false, true, ShardVerdict::ShardOpen);
+            open.verdict = ShardVerdict::ShardOpen;
             open.request.pause_round = 0;
         } else {
             changed |= open.verdict != verdict;
             open.verdict = verdict;
         }
     }
+
     grant_turns(task);
     Ok(done(changed, 0))
 }

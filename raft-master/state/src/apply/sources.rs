@@ -42,12 +42,14 @@ pub fn remove_source(state: &mut State, c: &raft::RemoveSource) -> Outcome {
     if !state.sources.contains_key(&c.source_id) {
         return done(false, 0);
     }
+
     let tasks: Vec<&str> = state.tasks_of(&c.source_id).map(|(name, _)| name.as_str()).collect();
     if !tasks.is_empty() {
         let message =
             format!("source with name {} need to operate has existing tasks {tasks:?}", c.source_id);
         return refused(code::SOURCE_HAS_TASKS, message);
     }
+
     state.sources.remove(&c.source_id);
     done(true, 0)
 }
@@ -61,6 +63,7 @@ pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
     if worker.incarnation != c.incarnation || c.incarnation == 0 {
         return refused(code::INVALID_TRANSITION, format!("dm-worker {} is another process now", c.worker));
     }
+
     let format = state.checkpoint_format(&c.source_id);
     if worker.checkpoint_format < format {
         let message = format!(
@@ -69,6 +72,7 @@ pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
         );
         return refused(code::WORKER_TOO_OLD, message);
     }
+
     let Some(source) = state.sources.get_mut(&c.source_id) else {
         return refused(code::SOURCE_NOT_EXIST, format!("source config with ID {} not exists", c.source_id));
     };
@@ -76,13 +80,16 @@ pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
     if current_epoch != c.expected_epoch {
         // A retried command finds the binding that its first attempt created.
         if let Some(b) = &source.binding
-            && (b.worker == c.worker && b.incarnation == c.incarnation && b.epoch > c.epoch_floor)
+            && b.worker == c.worker
+            && b.incarnation == c.incarnation
+            && b.epoch > c.epoch_floor
         {
             return done(false, b.epoch);
         }
         let message = format!("source {} has epoch {current_epoch}, not {}", c.source_id, c.expected_epoch);
         return refused(code::INVALID_TRANSITION, message);
     }
+
     let Some(epoch) = state.epoch_counter.max(c.epoch_floor).checked_add(1) else {
         return refused(code::INVALID_TRANSITION, "no epoch is left above the one found in a target");
     };
@@ -104,7 +111,8 @@ pub fn unbind(state: &mut State, c: &raft::Unbind) -> Outcome {
     }
 }
 
-/// Sets the desired state of a relay log. Starting one that is running counts as a resume: it may have stopped with an error.
+/// Sets the desired state of a relay log. Starting one that is running counts as a resume: it may have stopped with
+/// an error.
 pub fn set_relay(state: &mut State, c: &raft::SetRelay) -> Result<Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "stage", value: c.stage };
     let stage = Stage::try_from(c.stage).map_err(|_| unknown)?;
@@ -116,9 +124,11 @@ pub fn set_relay(state: &mut State, c: &raft::SetRelay) -> Result<Outcome, Incom
         let message = format!("source config with ID {} not exists", c.source_id);
         return Ok(refused(code::SOURCE_NOT_EXIST, message));
     };
+
     let previous = source.relay.unwrap_or_default();
     let resume_serial = previous.resume_serial + u64::from(stage == Stage::Running);
     let desired = DesiredRelay { desired: stage.into(), resume_serial };
-    let changed = source.relay.replace(desired) != Some(desired);
+    let changed = source.relay != Some(desired);
+    source.relay = Some(desired);
     Ok(done(changed, 0))
 }

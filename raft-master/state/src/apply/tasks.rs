@@ -24,27 +24,30 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
     if let Some(unknown) = c.sources.iter().find(|s| !state.sources.contains_key(*s)) {
         return refused(code::SOURCE_NOT_EXIST, format!("source config with ID {unknown} not exists"));
     }
+
     let empty = BTreeMap::new();
     let existing = state.tasks.get(&c.task).map_or(&empty, |t| &t.subtasks);
-    let same = |s: &String| {
-        existing.get(s).is_some_and(|x| {
-            *x.config == c.config
-                && x.has_same_start_point(c)
-                && (x.desired == Stage::Stopped) == (initial_stage(c, s) == Stage::Stopped)
-                // A paused subtask has not been restarted yet.
-                && (!c.replaces || c.stopped || x.desired == Stage::Running)
+    let is_as_requested = |source: &String| {
+        existing.get(source).is_some_and(|subtask| {
+            *subtask.config == c.config
+&& subtask.has_same_start_point(c)
+&& (subtask.desired == Stage::Stopped) == (initial_stage(c, source) == Stage::Stopped)
+// A paused subtask has not been restarted yet.
+&& (!c.replaces || c.stopped || subtask.desired == Stage::Running)
         })
     };
     let replaces_task = c.stopped && c.replaces;
     let keeps_sources = !replaces_task || existing.keys().all(|s| c.sources.contains(s));
-    if c.sources.iter().all(same) && keeps_sources {
+    if c.sources.iter().all(is_as_requested) && keeps_sources {
         return done(false, 0);
     }
+
     let taken: Vec<&String> = c.sources.iter().filter(|s| existing.contains_key(*s)).collect();
     if !taken.is_empty() && !c.replaces {
         let message = format!("subtasks with name {} for sources {taken:?} already exist", c.task);
         return refused(code::SUBTASK_EXISTS, message);
     }
+
     // An undone or finished cutover describes a previous run.
     state.cutovers.retain(|task, cutover| *task != c.task || cutover.is_active());
     state.revision_counter += 1;
@@ -53,9 +56,11 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
     // The diff describes the previous tables and rules.
     task.diff = None;
     task.had_full_diff = false;
-    let mut previous = match replaces_task {
-        true => std::mem::take(&mut task.subtasks),
-        false => c.sources.iter().filter_map(|s| task.subtasks.remove_entry(s)).collect(),
+
+    let mut previous = if replaces_task {
+        std::mem::take(&mut task.subtasks)
+    } else {
+        c.sources.iter().filter_map(|s| task.subtasks.remove_entry(s)).collect()
     };
     let config: Arc<str> = c.config.as_str().into();
     for source in &c.sources {
@@ -84,6 +89,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
         }
         task.subtasks.insert(source.clone(), subtask);
     }
+
     grant_turns(task);
     done(true, 0)
 }
@@ -111,6 +117,7 @@ pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incom
         Ok(task) => task,
         Err(outcome) => return Ok(outcome),
     };
+
     let mut changed = false;
     for (source, subtask) in task {
         if !c.sources.is_empty() && !c.sources.contains(source) {
@@ -120,6 +127,7 @@ pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incom
         if stage == Stage::Paused && subtask.desired == Stage::Stopped {
             continue;
         }
+
         // A running subtask is resumed too: it may have stopped with an error.
         changed |= subtask.desired != stage || stage == Stage::Running || subtask.hold != raft::Hold::None;
         subtask.set_desired(stage);
@@ -137,6 +145,7 @@ pub fn set_load_limit(state: &mut State, c: &raft::SetLoadLimit) -> Outcome {
         Ok(task) => task,
         Err(outcome) => return outcome,
     };
+
     let mut changed = false;
     for (_, subtask) in task.iter_mut().filter(|(id, _)| c.sources.is_empty() || c.sources.contains(id)) {
         changed |= subtask.load_limit != c.limit;
@@ -149,6 +158,7 @@ pub fn set_load_limit(state: &mut State, c: &raft::SetLoadLimit) -> Outcome {
 /// start deletes the meta rows on the target.
 pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
     let Some(task) = state.tasks.get_mut(&c.task) else { return done(false, 0) };
+
     let before = task.subtasks.len();
     let meta_to_remove = &mut state.meta_to_remove;
     task.subtasks.retain(|source, subtask| {
@@ -164,6 +174,7 @@ pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
         // The remaining sources alone could report equal for a table that the removed source found different.
         task.diff = None;
     }
+
     grant_turns(task);
     if task.subtasks.is_empty() {
         state.tasks.remove(&c.task);
@@ -180,7 +191,8 @@ pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
 pub fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "meta", value: c.meta };
     let meta = MetaStage::try_from(c.meta).map_err(|_| unknown)?;
-    let epoch = state.sources.get(&c.source_id).and_then(|s| s.binding.as_ref()).map_or(0, |b| b.epoch);
+
+    let epoch = state.binding(&c.source_id).map_or(0, |binding| binding.epoch);
     if epoch != c.epoch || epoch == 0 {
         let message = format!("source {} has epoch {epoch}, not {}", c.source_id, c.epoch);
         return Ok(refused(code::INVALID_TRANSITION, message));
@@ -191,12 +203,14 @@ pub fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompa
             format!("task {} with revision {} is not on source {}", c.task, c.task_revision, c.source_id);
         return Ok(refused(code::TASK_NOT_EXIST, message));
     };
+
     if subtask.meta as i32 >= meta as i32 {
         return Ok(done(false, 0));
     }
     if meta as i32 != subtask.meta as i32 + 1 {
         return Ok(refused(code::INVALID_TRANSITION, "meta rows are created before they exist"));
     }
+
     subtask.meta = meta;
     if meta == MetaStage::MetaCreating {
         subtask.adopts.clone_from(&c.adopts);

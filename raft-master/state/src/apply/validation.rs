@@ -22,13 +22,16 @@ pub fn set_validation(state: &mut State, c: &raft::SetValidation) -> Result<raft
         let message = format!("a validation can't be asked to be {}", stage.as_str_name());
         return Ok(refused(code::STAGE_INVALID, message));
     }
+
     // The revision must be unique even across removed tasks, because the target stores it.
     let revision = state.revision_counter + 1;
     let subtasks = match state.subtasks_mut(&c.task, &c.sources) {
         Ok(subtasks) => subtasks,
         Err(outcome) => return Ok(outcome),
     };
-    let (mut changed, mut started) = (false, false);
+
+    let mut changed = false;
+    let mut started = false;
     for (_, subtask) in subtasks.iter_mut().filter(|(id, _)| c.sources.is_empty() || c.sources.contains(id)) {
         let validation = subtask.validation.get_or_insert_with(Validation::default);
         let differs = |given: &String, current: &String| !given.is_empty() && given != current;
@@ -47,6 +50,7 @@ pub fn set_validation(state: &mut State, c: &raft::SetValidation) -> Result<raft
         changed |= starts || validation.stage() != stage;
         validation.set_stage(stage);
     }
+
     if started {
         state.revision_counter = revision;
     }
@@ -62,11 +66,13 @@ pub fn judge_rows(state: &mut State, c: &raft::JudgeRows) -> Result<raft::Outcom
     if kind == RowVerdictKind::VerdictNone || verdict.first == 0 || verdict.last < verdict.first {
         return Ok(refused(code::OPERATION_INVALID, "a verdict needs a kind and ids of errors"));
     }
+
     let id = state.revision_counter + 1;
     let subtasks = match state.subtasks_mut(&c.task, &c.sources) {
         Ok(subtasks) => subtasks,
         Err(outcome) => return Ok(outcome),
     };
+
     let full = |v: &Option<Validation>| v.as_ref().is_some_and(|v| v.verdicts.len() >= MAX_VERDICTS);
     if subtasks.values().any(|s| full(&s.validation)) {
         let message = format!(
@@ -75,16 +81,19 @@ pub fn judge_rows(state: &mut State, c: &raft::JudgeRows) -> Result<raft::Outcom
         );
         return Ok(refused(code::OPERATION_INVALID, message));
     }
+
     let mut changed = false;
     // The command names only sources whose validation has found errors.
     for (_, subtask) in subtasks.iter_mut().filter(|(id, _)| c.sources.contains(id)) {
         let verdicts = &mut subtask.validation.get_or_insert_with(Validation::default).verdicts;
         // The same verdict twice in a row counts once.
-        if verdicts.last().is_none_or(|last| RowVerdict { id: last.id, ..verdict } != *last) {
+        let is_repeated = verdicts.last().is_some_and(|last| RowVerdict { id: last.id, ..verdict } == *last);
+        if !is_repeated {
             verdicts.push(RowVerdict { id, ..verdict });
             changed = true;
         }
     }
+
     if changed {
         // Ids come from the counter of task revisions, as those of operators do.
         state.revision_counter = id;
@@ -107,6 +116,7 @@ pub fn set_cutover(state: &mut State, c: &raft::SetCutover) -> raft::Outcome {
         Ok(subtasks) => subtasks,
         Err(outcome) => return outcome,
     };
+
     let mut changed = false;
     for (_, subtask) in subtasks.iter_mut().filter(|(id, _)| c.sources.is_empty() || c.sources.contains(id)) {
         if subtask.validation.is_none() && c.binlog.is_empty() && c.gtid.is_empty() {

@@ -14,13 +14,15 @@ pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
             "a worker registers with a name, an address and an incarnation",
         );
     }
+
     // A new process may run a different version, so it does not inherit the format.
-    let same = state.workers.get(&c.name).filter(|w| w.incarnation == c.incarnation);
-    let checkpoint_format = same.map_or(0, |w| w.checkpoint_format);
+    let same_process = state.workers.get(&c.name).filter(|w| w.incarnation == c.incarnation);
+    let checkpoint_format = same_process.map_or(0, |w| w.checkpoint_format);
     let worker = Worker { address: c.address.clone(), incarnation: c.incarnation, checkpoint_format };
     if state.workers.get(&c.name) == Some(&worker) {
         return done(false, 0);
     }
+
     if let Some((other, _)) =
         state.workers.iter().find(|(n, w)| **n != c.name && w.incarnation == c.incarnation)
     {
@@ -38,6 +40,7 @@ pub fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcom
     let Some(worker) = process.filter(|w| w.checkpoint_format < c.checkpoint_format) else {
         return done(false, 0);
     };
+
     worker.checkpoint_format = c.checkpoint_format;
     // The worker may already have sources that were bound before the cluster recorded formats.
     let sources: Vec<String> = state.sources_of(&c.name).map(|(id, _)| id.clone()).collect();
@@ -53,6 +56,7 @@ pub fn worker_gone(state: &mut State, c: &raft::WorkerGone) -> Outcome {
     if worker.incarnation != c.incarnation || c.incarnation == 0 {
         return done(false, 0);
     }
+
     worker.incarnation = 0;
     for source in state.sources.values_mut() {
         if source.binding.as_ref().is_some_and(|b| b.worker == c.name && b.incarnation == c.incarnation) {
@@ -71,6 +75,7 @@ pub fn remove_worker(state: &mut State, c: &raft::RemoveWorker) -> Outcome {
         let message = format!("dm-worker with name {} is online again", c.name);
         return refused(code::WORKER_ONLINE, message);
     }
+
     for source in state.sources.values_mut() {
         if source.binding.as_ref().is_some_and(|b| b.worker == c.name) {
             source.binding = None;
