@@ -14,7 +14,7 @@ use tonic::Status;
 
 use crate::{
     Machine,
-    clones::find_original,
+    clones::{MemberProcess, find_original},
     codec,
     identity::Identity,
     network::{Channels, hello},
@@ -31,14 +31,17 @@ async fn check_address(
     identity: &Identity,
     channels: &Channels,
     timeout: Duration,
-    (id, node): (u64, &PeerNode),
+    id: u64,
+    node: &PeerNode,
 ) -> Result<pb::HelloResponse, Status> {
-    let (name, addr) = (&node.name, &node.peer_addr);
+    let name = &node.name;
+    let addr = &node.peer_addr;
     let reason = match hello(identity, channels, addr, timeout).await {
         Ok(hello) if hello.node_id == id => return Ok(hello),
         Ok(hello) => format!("that address belongs to `{}`", hello.node.unwrap_or_default().name),
         Err(status) => status.message().to_owned(),
     };
+
     let rejection = MasterRejection::Unreachable(format!("the leader cannot reach it at {addr}: {reason}"));
     identity.rejected.record(name, &node.client_addr, rejection);
     Err(Status::failed_precondition(format!(
@@ -63,6 +66,7 @@ pub async fn admit_member<M: Machine>(
         identity.rejected.record(&node.name, &node.client_addr, rejection);
         Ok(pb::JoinResponse { refused, ..Default::default() })
     };
+
     if request.node_id == 0 || node.name.is_empty() || node.peer_addr.is_empty() {
         return Err(Status::invalid_argument("the join request lacks the member's id, name or peer address"));
     }
@@ -74,6 +78,7 @@ pub async fn admit_member<M: Machine>(
             format!("this is cluster {cluster_id}, but {} belongs to {}", node.name, request.cluster_id);
         return refused(MasterRejection::OtherCluster(request.cluster_id), message);
     }
+
     let metrics = raft.metrics().borrow_watched().clone();
     let membership = metrics.membership_config.membership();
     if metrics.current_leader != Some(identity.node_id) {
@@ -81,6 +86,7 @@ pub async fn admit_member<M: Machine>(
         let leader_peer_addr = leader.map(|leader| leader.peer_addr.clone()).unwrap_or_default();
         return Ok(pb::JoinResponse { leader_peer_addr, ..Default::default() });
     }
+
     let taken = membership.nodes().find(|(id, known)| **id != request.node_id && known.name == node.name);
     if let Some((id, known)) = taken {
         let message = format!(
@@ -89,16 +95,18 @@ pub async fn admit_member<M: Machine>(
         );
         return refused(MasterRejection::NameTaken, message);
     }
+
     let known = membership.get_node(&request.node_id).cloned();
-    let voter = membership.voter_ids().any(|id| id == request.node_id);
+    let is_voter = membership.voter_ids().any(|id| id == request.node_id);
+
     // The leader need not be able to reach its own address.
     if node != identity.node {
         let incarnation =
-            check_address(identity, channels, timeout, (request.node_id, &node)).await?.incarnation;
-        if let Some(known) = known.as_ref().filter(|known| known.peer_addr != node.peer_addr)
-            && let Some(reason) =
-                find_original(identity, channels, timeout, (request.node_id, incarnation), &known.peer_addr)
-                    .await
+            check_address(identity, channels, timeout, request.node_id, &node).await?.incarnation;
+        let process = MemberProcess { id: request.node_id, incarnation };
+        if let Some(known) = &known
+            && known.peer_addr != node.peer_addr
+            && let Some(reason) = find_original(identity, channels, timeout, process, &known.peer_addr).await
         {
             return refused(MasterRejection::Cloned, reason);
         }
@@ -113,12 +121,13 @@ pub async fn admit_member<M: Machine>(
         }
         None => tracing::info!(name = %node.name, id = request.node_id, "admitting a new member"),
     }
-    if !voter {
+
+    if !is_voter {
         let added = raft.add_learner(request.node_id, node.clone(), false).await.map_err(change_failed)?;
         // openraft's own wait tolerates a lag of thousands of entries, and would promote a member that has died.
         // The caller bounds this wait.
         loop {
-            let hello = check_address(identity, channels, timeout, (request.node_id, &node)).await?;
+            let hello = check_address(identity, channels, timeout, request.node_id, &node).await?;
             if has_caught_up(raft, &hello, added.log_id.index) {
                 break;
             }

@@ -21,7 +21,7 @@ use tonic::{Code, Status, transport::Channel};
 use crate::{
     FatalError, Machine,
     candidacy::Candidacy,
-    clones::find_original,
+    clones::{MemberProcess, find_original},
     codec,
     fatal::FatalFlag,
     identity::Identity,
@@ -36,6 +36,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between log lines that explain why this member has not joined yet.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// Limits the addresses that one attempt to join tries, because each response can add some.
+const MAX_JOIN_ADDRESSES: usize = 32;
 
 /// Brings this member into its cluster, and keeps its addresses in the membership up to date.
 pub struct Bootstrap<M: Machine> {
@@ -71,10 +73,12 @@ struct ListedMaster<'a> {
 }
 
 impl ListedMaster<'_> {
-    /// Returns the master's cluster. An outdated address can lead to a master of an unrelated cluster, so the name must match.
+    /// Returns the master's cluster. An outdated address can lead to a master of an unrelated cluster, so the name
+    /// must match.
     fn cluster_id(&self) -> Option<&str> {
         let hello = self.response.as_ref().ok()?;
-        (hello.initialized && hello.node.as_ref()?.name == self.name).then_some(&hello.cluster_id)
+        let is_listed_member = hello.initialized && hello.node.as_ref()?.name == self.name;
+        is_listed_member.then_some(&hello.cluster_id)
     }
 }
 
@@ -82,7 +86,6 @@ impl<M: Machine> Bootstrap<M> {
     /// Makes this member a voter with its current addresses, then keeps checking its membership. Returns only
     /// after raising a fatal error, for example because the member was rejected or removed.
     pub async fn run(self) {
-        let mut logged: Option<std::time::Instant> = None;
         let mut removal = RemovalDetector {
             identity: self.identity.clone(),
             channels: self.channels.clone(),
@@ -93,10 +96,13 @@ impl<M: Machine> Bootstrap<M> {
             reported_once: false,
             listed_address: None,
         };
+
         if let Err(error) = self.check_not_cloned().await {
             return self.fatal_flag.raise(error);
         }
         self.candidacy.update(|restrictions| restrictions.is_starting = false);
+
+        let mut last_logged: Option<std::time::Instant> = None;
         loop {
             let step = match self.step(removal.listed_address.take()).await {
                 Ok(step) => step,
@@ -105,6 +111,7 @@ impl<M: Machine> Bootstrap<M> {
             if let Some(removed) = removal.check(&self.metrics()).await {
                 return self.fatal_flag.raise(removed);
             }
+
             let pause = match step {
                 Progress::Done => MEMBERSHIP_CHECK_INTERVAL,
                 Progress::NameTaken(reason) => {
@@ -114,8 +121,8 @@ impl<M: Machine> Bootstrap<M> {
                     MEMBERSHIP_CHECK_INTERVAL
                 }
                 Progress::Retry(reason) => {
-                    if logged.is_none_or(|at| at.elapsed() > LOG_INTERVAL) {
-                        logged = Some(std::time::Instant::now());
+                    if last_logged.is_none_or(|at| at.elapsed() > LOG_INTERVAL) {
+                        last_logged = Some(std::time::Instant::now());
                         tracing::info!(why = %reason, "not a member of a cluster yet");
                     }
                     RETRY_DELAY
@@ -133,7 +140,7 @@ impl<M: Machine> Bootstrap<M> {
         let Some(recorded) = metrics.membership_config.membership().get_node(&identity.node_id) else {
             return Ok(());
         };
-        let process = (identity.node_id, identity.incarnation);
+        let process = MemberProcess { id: identity.node_id, incarnation: identity.incarnation };
         match find_original(identity, &self.channels, self.timeout, process, &recorded.peer_addr).await {
             Some(reason) => Err(FatalError::Refused(reason)),
             None => Ok(()),
@@ -163,8 +170,11 @@ impl<M: Machine> Bootstrap<M> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let own = membership.get_node(&self.identity.node_id);
-        let voter = membership.voter_ids().any(|id| id == self.identity.node_id);
-        if let (Some(own), true) = (own, voter) {
+        let is_voter = membership.voter_ids().any(|id| id == self.identity.node_id);
+
+        if let Some(own) = own
+            && is_voter
+        {
             if !self.identity.was_voter() {
                 let marked = self.identity.mark_voter().await;
                 marked.map_err(|error| {
@@ -173,10 +183,12 @@ impl<M: Machine> Bootstrap<M> {
                     ))
                 })?;
             }
+
             // A copy of this member may have changed the address while this process was down.
             if *own == self.identity.node && listed_address.is_none_or(|listed| listed == own.peer_addr) {
                 return Ok(Progress::Done);
             }
+
             // This member's addresses have changed, and those of the other members may have changed too.
             if metrics.current_leader.is_none() {
                 self.discover_moved_members(membership).await;
@@ -186,6 +198,7 @@ impl<M: Machine> Bootstrap<M> {
             others.push(self.identity.node.peer_addr.clone());
             return self.request_join(others).await;
         }
+
         if self.identity.was_voter() {
             return Ok(Progress::Retry(
                 "this member is not in its local copy of the membership; waiting for the leader to report \
@@ -209,8 +222,8 @@ impl<M: Machine> Bootstrap<M> {
     async fn discover_moved_members(&self, membership: &Membership) {
         for addr in self.configured_addresses() {
             let Ok(hello) = hello(&self.identity, &self.channels, addr, self.timeout).await else { continue };
-            let ours = self.identity.cluster_id().is_some_and(|own| own == hello.cluster_id);
-            if let Some(node) = membership.get_node(&hello.node_id).filter(|_| ours) {
+            let is_same_cluster = self.identity.cluster_id().is_some_and(|own| own == hello.cluster_id);
+            if is_same_cluster && let Some(node) = membership.get_node(&hello.node_id) {
                 self.channels.record_move(hello.node_id, &node.peer_addr, addr);
             }
         }
@@ -227,6 +240,7 @@ impl<M: Machine> Bootstrap<M> {
             }
         }))
         .await;
+
         let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for master in &listed {
             if let Some(cluster_id) = master.cluster_id() {
@@ -238,6 +252,7 @@ impl<M: Machine> Bootstrap<M> {
                 "the masters in initial-cluster belong to different clusters, {clusters:?}; stop those of the replaced cluster"
             )));
         }
+
         let members = clusters.into_values().next();
         match members {
             Some(members) => self.request_join(members).await,
@@ -248,7 +263,8 @@ impl<M: Machine> Bootstrap<M> {
     /// Checks that all initial members respond and agree on `initial-cluster`, then initialises the Raft group if this
     /// member is the first by name. Returns `Retry` even on success.
     async fn found_cluster(&self, others: Vec<ListedMaster<'_>>) -> Result<Progress, FatalError> {
-        let founder = self.initial_cluster.first().is_some_and(|(name, _)| *name == self.identity.node.name);
+        let is_founder =
+            self.initial_cluster.first().is_some_and(|(name, _)| *name == self.identity.node.name);
         let mut nodes = BTreeMap::from([(self.identity.node_id, self.identity.node.clone())]);
         for ListedMaster { name, addr, response } in others {
             let hello = match response {
@@ -262,6 +278,7 @@ impl<M: Machine> Bootstrap<M> {
                     node.name
                 )));
             }
+
             let own = self.identity.cluster_id();
             if let Some(own) = &own
                 && !hello.cluster_id.is_empty()
@@ -279,35 +296,24 @@ impl<M: Machine> Bootstrap<M> {
                     node.name
                 )));
             }
-            if own.is_none() && !hello.cluster_id.is_empty() && founder {
+            if own.is_none() && !hello.cluster_id.is_empty() && is_founder {
                 return Ok(Progress::Retry(format!("{name} is joining cluster {}", hello.cluster_id)));
             }
             nodes.insert(hello.node_id, node);
         }
-        if !founder {
+
+        if !is_founder {
             return Ok(Progress::Retry("waiting for the first member of initial-cluster".into()));
         }
+
         if self.identity.cluster_id().is_none() {
-            // With a previous data directory, this member may have founded a cluster that still runs, with
-            // members that joined later and are not in the list. A second cluster would share its workers.
-            // Those members send requests for the previous directory to this address, so wait for such a
-            // request. A request that arrived while initial members were missing does not count: its sender
-            // may be one of them, and may have been wiped since.
-            let listens = nodes.len() == 1 || self.identity.forget_misdirected();
-            let listen = if listens { self.contact_time } else { Duration::ZERO };
-            if let Some(cluster_id) = self.identity.wait_for_misdirected_request(listen).await {
-                return Err(FatalError::Refused(format!(
-                    "members of cluster {cluster_id} expect a different data directory at {}, and none of them is in \
-                     initial-cluster; add them there, or use --join. {}. See \
-                     docs/reference/recovery.md if a majority is lost",
-                    self.identity.node.peer_addr,
-                    self.new_directory_hint()
-                )));
-            }
+            self.check_no_previous_cluster(nodes.len() == 1).await?;
         }
-        let fresh = format!("{:032x}", rand::random::<u128>());
-        let adopted = self.identity.adopt_cluster(&fresh).await;
+
+        let cluster_id = format!("{:032x}", rand::random::<u128>());
+        let adopted = self.identity.adopt_cluster(&cluster_id).await;
         adopted.map_err(|error| FatalError::Storage(format!("cannot store the cluster id: {error}")))?;
+
         for (name, listed) in &self.initial_cluster {
             let mismatched = nodes.values().find(|node| node.name == *name && node.peer_addr != *listed);
             if let Some(node) = mismatched {
@@ -316,6 +322,7 @@ impl<M: Machine> Bootstrap<M> {
                  advertise-peer-urls");
             }
         }
+
         match self.raft.initialize(nodes).await {
             Ok(()) => tracing::info!("founded the cluster"),
             // This member initialised the group before a restart.
@@ -323,6 +330,29 @@ impl<M: Machine> Bootstrap<M> {
             Err(error) => return Err(FatalError::Engine(format!("cannot initialise the cluster: {error}"))),
         }
         Ok(Progress::Retry("waiting for the first election".into()))
+    }
+
+    /// Fails if a running cluster expects another data directory at this address.
+    ///
+    /// With a previous data directory, this member may have founded a cluster that still runs, with members that joined
+    /// later and are not in `initial-cluster`. A second cluster would share its workers. Those members send requests
+    /// for the previous directory to this address, so this function waits for such a request.
+    async fn check_no_previous_cluster(&self, is_only_initial_member: bool) -> Result<(), FatalError> {
+        // A request that arrived while initial members were missing does not count: its sender may be one of them, and
+        // may have been wiped since.
+        let must_wait = is_only_initial_member || self.identity.forget_misdirected();
+        let wait = if must_wait { self.contact_time } else { Duration::ZERO };
+
+        match self.identity.wait_for_misdirected_request(wait).await {
+            Some(cluster_id) => Err(FatalError::Refused(format!(
+                "members of cluster {cluster_id} expect a different data directory at {}, and none of them is in \
+                 initial-cluster; add them there, or use --join. {}. See \
+                 docs/reference/recovery.md if a majority is lost",
+                self.identity.node.peer_addr,
+                self.new_directory_hint()
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Decides whether a rejected join is fatal. The leader rejects a new data directory only because its name is taken.
@@ -339,8 +369,8 @@ impl<M: Machine> Bootstrap<M> {
     async fn request_join(&self, mut addrs: Vec<String>) -> Result<Progress, FatalError> {
         let mut reason = "no other member is configured".to_owned();
         let mut next = 0;
-        // A response may add the leader's address to the list. At most 32 addresses are tried.
-        while next < addrs.len().min(32) {
+        // A response may add the leader's address to the list.
+        while next < addrs.len().min(MAX_JOIN_ADDRESSES) {
             let addr = addrs[next].clone();
             next += 1;
             // A member's previous address can belong to another cluster by now, whose rejection would be fatal.
@@ -351,6 +381,7 @@ impl<M: Machine> Bootstrap<M> {
                     continue;
                 }
             }
+
             let request = pb::JoinRequest {
                 node_id: self.identity.node_id,
                 node: Some(codec::node_to_pb(&self.identity.node)),
@@ -368,8 +399,10 @@ impl<M: Machine> Bootstrap<M> {
                 tokio::time::timeout(self.admission_timeout + self.timeout, client.join(request)).await;
             // The address may lead elsewhere by the next attempt.
             self.channels.close(&addr);
+
             match response {
                 Err(_) => reason = format!("the join request to {addr} timed out"),
+                // The address may be a master's client port, which can list the peer addresses.
                 Ok(Err(status)) if status.code() == Code::Unimplemented => {
                     match tokio::time::timeout(self.timeout, fetch_peer_addresses(channel)).await {
                         Ok(Ok(peers)) => {

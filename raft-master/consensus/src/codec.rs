@@ -30,10 +30,11 @@ pub fn vote_to_pb(vote: &Vote) -> pb::Vote {
 
 pub fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
     let vote = vote.ok_or(Malformed("the vote is missing"))?;
-    Ok(match vote.committed {
-        true => Vote::new_committed(vote.term, vote.voted_for),
-        false => Vote::new(vote.term, vote.voted_for),
-    })
+    if vote.committed {
+        Ok(Vote::new_committed(vote.term, vote.voted_for))
+    } else {
+        Ok(Vote::new(vote.term, vote.voted_for))
+    }
 }
 
 pub fn node_to_pb(node: &PeerNode) -> pb::Node {
@@ -64,6 +65,7 @@ fn membership_from_pb(membership: pb::Membership) -> Result<Membership, Malforme
         membership.configs.into_iter().map(|set| set.ids.into_iter().collect()).collect();
     let nodes: BTreeMap<u64, PeerNode> =
         membership.nodes.into_iter().map(|(id, node)| (id, node_from_pb(node))).collect();
+
     if configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
@@ -96,12 +98,12 @@ pub fn entry_to_pb(entry: &Entry) -> pb::Entry {
 
 pub fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
     let id = entry.log_id.map(log_id_from_pb).ok_or(Malformed("a log entry has no log id"))?;
+
     // An unknown kind of entry decodes to no payload. It must stop the member: skipping the entry would make
     // its state diverge.
-    let payload = match entry
-        .payload
-        .ok_or(Malformed("a log entry is of a kind that this version does not support"))?
-    {
+    let payload =
+        entry.payload.ok_or(Malformed("a log entry is of a kind that this version does not support"))?;
+    let payload = match payload {
         pb::entry::Payload::Blank(_) => EntryPayload::Blank,
         pb::entry::Payload::Command(bytes) => EntryPayload::Normal(Command(bytes)),
         pb::entry::Payload::Membership(membership) => {

@@ -144,6 +144,7 @@ impl ConsensusConfig {
         if !self.initial_cluster.is_empty() && !self.join.is_empty() {
             return Err(StartError::Config("initial-cluster and join are mutually exclusive".into()));
         }
+
         self.peer_listen = peer_address(&self.peer_listen)?;
         self.advertise_peer = peer_address(&self.advertise_peer)?;
         self.advertise_client = peer_address(&self.advertise_client)?;
@@ -153,10 +154,12 @@ impl ConsensusConfig {
         for (_, addr) in &mut self.initial_cluster {
             *addr = peer_address(addr)?;
         }
+
         if self.initial_cluster.is_empty() && self.join.is_empty() {
             self.initial_cluster = vec![(self.name.clone(), self.advertise_peer.clone())];
         }
         self.initial_cluster.sort();
+
         // An unlisted master joins later, but the founders would wait for ever for one with a misspelled name.
         if !self.initial_cluster.iter().any(|(name, _)| *name == self.name)
             && let Some((listed, _)) =

@@ -64,6 +64,7 @@ impl DataDir {
             let what = format!("{what} {}", path.display());
             move |error: io::Error| StartError::io(what, error)
         };
+
         disk::create_private_dir(path).map_err(io("cannot create the data directory"))?;
         check_access(path, &["lock", MEMBER_FILE, "sentinel", "log", "snapshots"])?;
         let lock = File::create(path.join("lock")).map_err(io("cannot lock the data directory"))?;
@@ -73,46 +74,21 @@ impl DataDir {
             // A mounted volume may belong to another user. Its subdirectories belong to this process's user.
             tracing::warn!(path = %path.display(), %error, "cannot restrict the permissions of the data directory; other users can read it");
         }
-        let text = match fs::read(path.join(MEMBER_FILE)) {
-            Ok(text) => Some(text),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(StartError::io("cannot read member.json", error)),
-        };
-        let refused =
-            |what: String| StartError::Refused(format!("{what} in {}. {REJOIN_ADVICE}", path.display()));
-        let remains =
-            ["sentinel", "log", "snapshots", "recovering"].iter().find(|part| path.join(part).exists());
-        let member = match (text, remains) {
-            (None, Some(part)) => {
-                return Err(refused(format!("`{part}` exists but there is no member.json")));
-            }
-            (None, None) => None,
-            (Some(text), _) => {
-                LaterVersion::check_json(MEMBER_FILE, &text, FORMAT)
-                    .map_err(|later| io("cannot read")(later.into()))?;
-                let member: MemberFile = serde_json::from_slice(&text)
-                    .map_err(|error| refused(format!("member.json is damaged ({error})")))?;
-                if member.format != FORMAT {
-                    return Err(refused(format!(
-                        "the directory layout has format {}, not {FORMAT},",
-                        member.format
-                    )));
-                }
-                // A member with an unfinished directory has promised nothing, so the directory is recreated
-                // with a new id.
-                member.ready.then_some(member)
-            }
-        };
-        let member = match member {
+
+        let member = match read_ready_member(path)? {
             Some(member) => member,
             None => Self::create(path, name, create_log).map_err(io("cannot create the data directory"))?,
         };
         if member.name != name {
-            return Err(refused(format!("the data belongs to member `{}`, not `{name}`,", member.name)));
+            return Err(refused(
+                path,
+                &format!("the data belongs to member `{}`, not `{name}`,", member.name),
+            ));
         }
+
         for part in ["sentinel", "log/db", "snapshots"] {
             if !path.join(part).try_exists().map_err(io("cannot read the data directory"))? {
-                return Err(refused(format!("`{part}` is missing")));
+                return Err(refused(path, &format!("`{part}` is missing")));
             }
         }
         for part in ["log", "snapshots"] {
@@ -151,6 +127,7 @@ impl DataDir {
             was_voter: false,
         };
         write_member_file(path, &member)?;
+
         for (part, remove) in [
             ("sentinel", fs::remove_file as fn(PathBuf) -> io::Result<()>),
             ("log", fs::remove_dir_all),
@@ -161,11 +138,13 @@ impl DataDir {
                 _ => {}
             }
         }
+
         fs::create_dir(path.join("snapshots"))?;
         Sentinel::create(&path.join("sentinel"), node_id)?;
         create_log(&path.join("log"))?;
         disk::sync_dir(path)?;
         hold(Failpoint::HalfMade);
+
         member.ready = true;
         write_member_file(path, &member)?;
         tracing::info!(path = %path.display(), node_id, "created a new data directory");
@@ -216,6 +195,40 @@ impl Drop for DataDir {
     fn drop(&mut self) {
         self.release();
     }
+}
+
+/// Returns the error for a data directory that must not be used.
+fn refused(path: &Path, what: &str) -> StartError {
+    StartError::Refused(format!("{what} in {}. {REJOIN_ADVICE}", path.display()))
+}
+
+/// Reads `member.json`. Returns `None` if the directory is new or unfinished, and so has to be created.
+fn read_ready_member(path: &Path) -> Result<Option<MemberFile>, StartError> {
+    let text = match fs::read(path.join(MEMBER_FILE)) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let parts = ["sentinel", "log", "snapshots", "recovering"];
+            return match parts.iter().find(|part| path.join(part).exists()) {
+                Some(part) => Err(refused(path, &format!("`{part}` exists but there is no member.json"))),
+                None => Ok(None),
+            };
+        }
+        Err(error) => return Err(StartError::io("cannot read member.json", error)),
+    };
+
+    LaterVersion::check_json(MEMBER_FILE, &text, FORMAT)
+        .map_err(|later| StartError::io(format!("cannot read {}", path.display()), later.into()))?;
+    let member: MemberFile = serde_json::from_slice(&text)
+        .map_err(|error| refused(path, &format!("member.json is damaged ({error})")))?;
+    if member.format != FORMAT {
+        return Err(refused(
+            path,
+            &format!("the directory layout has format {}, not {FORMAT},", member.format),
+        ));
+    }
+
+    // A member with an unfinished directory has promised nothing, so the directory is recreated with a new id.
+    Ok(member.ready.then_some(member))
 }
 
 fn write_member_file(path: &Path, member: &MemberFile) -> io::Result<()> {

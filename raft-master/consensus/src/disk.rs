@@ -61,6 +61,7 @@ pub fn replace_atomically(dir: &Path, name: &str, parts: &[&[u8]]) -> io::Result
     }
     file.sync_all()?;
     drop(file);
+
     hold(Failpoint::BeforeRename);
     fs::rename(&temporary, dir.join(name))?;
     sync_dir(dir)

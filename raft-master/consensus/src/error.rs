@@ -48,9 +48,10 @@ impl StartError {
     /// Wraps the I/O error of the operation `what`. Returns `Refused` if the cause is data written by a later
     /// version.
     pub(crate) fn io(what: impl Into<String>, source: std::io::Error) -> Self {
-        match LaterVersion::is_cause_of(&source) {
-            true => Self::Refused(format!("{}: {source}", what.into())),
-            false => Self::Io { what: what.into(), source },
+        if LaterVersion::is_cause_of(&source) {
+            Self::Refused(format!("{}: {source}", what.into()))
+        } else {
+            Self::Io { what: what.into(), source }
         }
     }
 }

@@ -16,8 +16,8 @@ impl FatalFlag {
         Self::default()
     }
 
-    /// Records a fatal error, unless there is one already. It writes no log line: the log file may be on the disk that hangs, and the error
-    /// must be known before anything waits for that disk.
+    /// Records a fatal error, unless there is one already. It writes no log line: the log file may be on the disk that
+    /// hangs, and the error must be known before anything waits for that disk.
     pub fn raise(&self, error: FatalError) {
         self.first.send_if_modified(|first| {
             let is_first = first.is_none();

@@ -141,7 +141,8 @@ impl Identity {
     /// Records durably that this member belongs to a cluster, unless it belongs to one already. Returns the
     /// cluster that it belongs to.
     pub async fn adopt_cluster(self: &Arc<Self>, cluster_id: &str) -> std::io::Result<String> {
-        let (this, wanted) = (self.clone(), cluster_id.to_owned());
+        let this = self.clone();
+        let wanted = cluster_id.to_owned();
         let adopt = move || {
             let mut dir = this.dir();
             if let Some(known) = dir.member().cluster_id.clone() {
@@ -153,6 +154,7 @@ impl Identity {
             this.cluster.send_replace(Some(wanted.clone()));
             Ok(wanted)
         };
+
         let adopted = disk::blocking(adopt).await?;
         if let Err(error) = &adopted {
             self.fatal_flag.raise(FatalError::Storage(format!("cannot store the cluster id: {error}")));
@@ -182,6 +184,7 @@ impl Identity {
         if header.cluster_id.is_empty() {
             return Err(Status::invalid_argument("the Raft request has no cluster id"));
         }
+
         let own = match self.cluster_id() {
             Some(own) => own,
             None => self
@@ -195,6 +198,7 @@ impl Identity {
                 header.cluster_id
             )));
         }
+
         self.record_peer_contact(header.from_node);
         Ok(())
     }

@@ -47,6 +47,6 @@ fn applied_joint<M: Machine>(raft: &Raft<TypeConfig, AppliedState<M>>) -> Option
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let entry = *metrics.membership_config.log_id();
-    let joint = metrics.membership_config.membership().get_joint_config().len() > 1;
-    entry.filter(|_| joint && entry <= metrics.last_applied)
+    let is_joint = metrics.membership_config.membership().get_joint_config().len() > 1;
+    if is_joint && entry <= metrics.last_applied { entry } else { None }
 }

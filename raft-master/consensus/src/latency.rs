@@ -29,6 +29,7 @@ pub async fn warn_about_high_latency<M: Machine>(
     let mut measured = BTreeSet::from([identity.node.name.clone()]);
     // The last third of the heartbeat timeout is reserved for the follower's disk.
     let allowed = config.heartbeat * 2;
+
     loop {
         let members = leadership::members(&raft.metrics().borrow_watched());
         let members = members.into_iter().map(|member| (member.name, member.peer_addr));
@@ -42,7 +43,8 @@ pub async fn warn_about_high_latency<M: Machine>(
                 continue;
             };
             if trip > allowed {
-                let (round_trip_ms, heartbeat_ms) = (trip.as_millis(), config.heartbeat.as_millis());
+                let round_trip_ms = trip.as_millis();
+                let heartbeat_ms = config.heartbeat.as_millis();
                 tracing::warn!(master = %name, round_trip_ms, heartbeat_ms, "the network latency to a master is too high: {}", advice(trip));
             }
             measured.insert(name);

@@ -63,6 +63,7 @@ impl<M: Machine> LeaderExitWatch<M> {
         if !is_following || !self.has_exited(leader).await {
             return Ok(());
         }
+
         tracing::warn!(term = vote.leader_id.term, "the leader refuses connections, ending its lease");
         // openraft ends a lease only for a leadership transfer. A transfer to the leader itself has no other effect.
         match self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await? {
@@ -92,16 +93,27 @@ impl<M: Machine> LeaderExitWatch<M> {
     /// Takes turns with the other voters to start an election, until a later vote replaces `exited` or the lease would
     /// have expired. The regular timers continue from there.
     async fn campaign(&self, exited: Vote) -> Result<(), Fatal<TypeConfig>> {
-        let (own, started) = (self.identity.node_id, Instant::now());
+        let own = self.identity.node_id;
+        let started = Instant::now();
         let others = self.raft.voter_ids().filter(|id| ![own, exited.leader_id.voted_for].contains(id));
         // The probes also open the connections for the votes.
         let probes = others.map(|id| async move { (id, self.probe(id).await.is_ok(), started.elapsed()) });
-        let (mut rank, mut voters, mut turn) = (0, 1, MIN_TURN);
-        for (id, _, round_trip) in join_all(probes).await.into_iter().filter(|(_, responds, _)| *responds) {
-            rank += u32::from(id < own);
+
+        // The voters that respond take turns in the order of their ids.
+        let mut rank = 0;
+        let mut voters = 1;
+        let mut turn = MIN_TURN;
+        for (id, responds, round_trip) in join_all(probes).await {
+            if !responds {
+                continue;
+            }
+            if id < own {
+                rank += 1;
+            }
             voters += 1;
             turn = turn.max(round_trip * ROUND_TRIPS_PER_TURN);
         }
+
         sleep(turn * rank).await;
         while started.elapsed() < self.config.election_max
             && self.candidacy.restrictions().allow_election()

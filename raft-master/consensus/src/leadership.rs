@@ -30,6 +30,7 @@ pub fn watch_leadership(
                 membership_id = *now.membership_config.log_id();
                 channels.set_members(&members(&now));
             }
+
             let mut leadership = leadership(&now, own_id, &sender.borrow());
             // An engine that has stopped does not lead.
             leadership.is_leader &= running.is_ok();
@@ -38,6 +39,7 @@ pub fn watch_leadership(
                 *old = leadership;
                 changed
             });
+
             if let Err(error) = running {
                 if !stop.is_cancelled() {
                     fatal_flag.raise(match error {
@@ -47,6 +49,7 @@ pub fn watch_leadership(
                 }
                 return;
             }
+
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() {
                     if !stop.is_cancelled() {

@@ -1,7 +1,4 @@
-//! openraft on sled: log, vote, snapshots, peer network.
-//!
-//! [`Consensus`] runs one member of a Raft group over a [`Machine`]: commands are opaque bytes, the applied state is
-//! in memory, log and vote are on disk before they are acknowledged.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod admission;
 mod bootstrap;

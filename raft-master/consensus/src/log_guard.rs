@@ -33,7 +33,9 @@ impl LogGuard {
         let mut observed = self.0.lock();
         // That leader may be the minority, and its entries must not keep the others from electing a successor.
         observed.committed = None;
-        std::mem::replace(&mut observed.conflicting_term, term) != term
+        let is_new = observed.conflicting_term != term;
+        observed.conflicting_term = term;
+        is_new
     }
 
     /// Returns whether a candidate whose log ends with `last` has all entries that are known to be committed. Among

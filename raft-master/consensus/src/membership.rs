@@ -32,15 +32,17 @@ impl<M: Machine> Consensus<M> {
         if metrics.current_leader != Some(self.inner.identity.node_id) {
             return Err(MembershipError::NotLeader { leader: self.other_leader() });
         }
+
         let membership = metrics.membership_config.membership();
         if membership.get_node(&id).is_none() {
             return Err(MembershipError::Rejected(format!("there is no member {id:x}")));
         }
-        let voter = membership.voter_ids().any(|voter| voter == id);
-        if voter && membership.voter_ids().count() == 1 {
+
+        let is_voter = membership.voter_ids().any(|voter| voter == id);
+        if is_voter && membership.voter_ids().count() == 1 {
             return Err(MembershipError::Rejected("cannot remove the last voter of the cluster".into()));
         }
-        if voter {
+        if is_voter {
             let all: BTreeSet<u64> = membership.voter_ids().collect();
             let rest: BTreeSet<u64> = all.iter().copied().filter(|other| *other != id).collect();
             let enough = |up: &BTreeSet<u64>| is_majority(up, &all) && is_majority(up, &rest);
@@ -52,11 +54,10 @@ impl<M: Machine> Consensus<M> {
                 ));
             }
         }
+
         let ids = BTreeSet::from([id]);
-        let change = match voter {
-            true => ChangeMembers::RemoveVoters(ids),
-            false => ChangeMembers::RemoveNodes(ids),
-        };
+        let change =
+            if is_voter { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) };
         let removing = async { self.inner.raft.change_membership(change, false).await.map(drop) };
         self.run_membership_change(removing).await
     }
@@ -74,8 +75,9 @@ impl<M: Machine> Consensus<M> {
         let heard = async {
             loop {
                 let metrics = watch.borrow_watched().clone();
-                let Some(acked) = metrics.heartbeat.filter(|_| metrics.current_leader == Some(own)) else {
-                    return Err(MembershipError::NotLeader { leader: self.other_leader() });
+                let acked = match metrics.heartbeat {
+                    Some(acked) if metrics.current_leader == Some(own) => acked,
+                    _ => return Err(MembershipError::NotLeader { leader: self.other_leader() }),
                 };
                 let fresh = acked.iter().filter(|(_, at)| at.is_some_and(|at| *at >= now)).map(|(id, _)| *id);
                 if enough(&fresh.chain([own]).collect()) {
@@ -94,15 +96,19 @@ impl<M: Machine> Consensus<M> {
     pub async fn reachable_members(&self, timeout: Duration) -> BTreeSet<u64> {
         let own = self.inner.identity.node_id;
         let watch = self.inner.raft.metrics();
+        // The time since each member's last acknowledgement, if it has sent any.
         let silences = || {
             let metrics = watch.borrow_watched().clone();
-            let acked = metrics.heartbeat.filter(|_| metrics.current_leader == Some(own)).unwrap_or_default();
-            let silence = |id, at: Option<SerdeInstant<InstantOf<TypeConfig>>>| match id == own {
-                true => Some(Duration::ZERO),
-                false => at.map(|at| at.elapsed()),
+            if metrics.current_leader != Some(own) {
+                return BTreeMap::new();
+            }
+            let acked = metrics.heartbeat.unwrap_or_default();
+            let silence = |id, at: Option<SerdeInstant<InstantOf<TypeConfig>>>| {
+                if id == own { Some(Duration::ZERO) } else { at.map(|at| at.elapsed()) }
             };
             acked.into_iter().map(|(id, at)| (id, silence(id, at))).collect::<BTreeMap<_, _>>()
         };
+
         let mut changes = self.inner.raft.metrics();
         let all_heard = async {
             // An error means that the engine has stopped, so no more acknowledgements will arrive.
@@ -110,6 +116,7 @@ impl<M: Machine> Consensus<M> {
         };
         // After the timeout, the silent members are simply missing from the result.
         let _ = tokio::time::timeout(timeout, all_heard).await;
+
         let heard =
             |silence: &Option<Duration>| silence.is_some_and(|silence| silence < self.unreachable_timeout());
         silences().into_iter().filter(|(_, silence)| heard(silence)).map(|(id, _)| id).collect()
@@ -126,6 +133,7 @@ impl<M: Machine> Consensus<M> {
             ReadError::NoQuorum(reason) => MembershipError::Unknown(reason),
             ReadError::Fatal(reason) => MembershipError::Fatal(reason),
         })?;
+
         match tokio::time::timeout(self.inner.config.request_timeout, change).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {

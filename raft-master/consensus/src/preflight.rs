@@ -22,13 +22,16 @@ pub fn check_stored_formats<M: Machine>(config: &ConsensusConfig, machine: &mut 
         Ok(_) | Err(StartError::Io { .. }) => return Ok(()),
         Err(error) => return Err(error),
     };
+
     let scratch = dir.path().join(SCRATCH_DIR);
     let io = |error: io::Error| StartError::io(format!("cannot remove {}", scratch.display()), error);
     // A process that was killed during start-up may have left a copy behind.
     disk::remove_dir(&scratch).map_err(io)?;
+
     let initial = machine.snapshot();
     let replayed = replay(&dir, &scratch, machine);
     disk::remove_dir(&scratch).map_err(io)?;
+
     match replayed {
         Ok(_) => {}
         Err(error @ StartError::Refused(_)) => return Err(error),

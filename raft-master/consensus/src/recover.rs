@@ -45,7 +45,7 @@ impl<M: Machine> SurvivingState<M> {
     /// must be an empty, owner-only directory with enough space for a copy of the log.
     pub fn read(dir: &Path, scratch: &Path, mut machine: M) -> Result<Self, StartError> {
         let dir = DataDir::open_read_only(dir)?;
-        let (last, problems) = replay(&dir, scratch, &mut machine)?;
+        let Replayed { last, problems } = replay(&dir, scratch, &mut machine)?;
         let member = dir.member();
         Ok(Self {
             member: Some(member.name.clone()),
@@ -58,21 +58,26 @@ impl<M: Machine> SurvivingState<M> {
     }
 }
 
-/// Applies a data directory's snapshot and log to `machine`, reading the log from a copy in `scratch`.
-/// Returns the last applied entry and a list of what is damaged or missing. Fails with `Refused` if a later
-/// version has written to the directory.
-pub fn replay<M: Machine>(
-    dir: &DataDir,
-    scratch: &Path,
-    machine: &mut M,
-) -> Result<(Option<LogId>, Vec<String>), StartError> {
+/// The result of [`replay`].
+pub struct Replayed {
+    /// The last applied entry.
+    last: Option<LogId>,
+    /// What is damaged or missing.
+    problems: Vec<String>,
+}
+
+/// Applies a data directory's snapshot and log to `machine`, reading the log from a copy in `scratch`. Fails with
+/// `Refused` if a later version has written to the directory.
+pub fn replay<M: Machine>(dir: &DataDir, scratch: &Path, machine: &mut M) -> Result<Replayed, StartError> {
     let path = dir.path();
     let io = |what: &'static str| move |error| StartError::io(format!("{what} of {}", path.display()), error);
     let refused = |what: String| StartError::Refused(format!("cannot read {}: {what}", path.display()));
+
     let acknowledged = match Sentinel::open_read_only(&path.join("sentinel")) {
         Err(error) if LaterVersion::is_cause_of(&error) => return Err(refused(error.to_string())),
         sentinel => sentinel.map(|sentinel| sentinel.tail()),
     };
+
     let snapshots = SnapshotDir::new(path.join("snapshots"));
     let (stored, mut problems) = snapshots.newest().map_err(io("cannot read the snapshots"))?;
     let mut last = None;
@@ -80,11 +85,12 @@ pub fn replay<M: Machine>(
         machine.restore(&stored.data).map_err(|error| refused(error.to_string()))?;
         last = stored.meta.last_log_id;
     }
+
     // Opening sled's files changes them.
     copy_dir(&path.join("log"), &scratch.join("log")).map_err(io("cannot copy the Raft log"))?;
     let mut unknown = None;
     let tail = acknowledged.as_ref().ok().copied().flatten();
-    let read = entries_after(&scratch.join("log"), (last, tail), |entry| {
+    let read = entries_after(&scratch.join("log"), last, tail, |entry| {
         if let EntryPayload::Normal(command) = &entry.payload
             && let Err(error) = machine.apply(entry.log_id.index, &command.0)
         {
@@ -94,6 +100,7 @@ pub fn replay<M: Machine>(
         last = Some(entry.log_id);
         true
     });
+
     if let Some(unknown) = unknown {
         return Err(refused(unknown));
     }
@@ -102,6 +109,7 @@ pub fn replay<M: Machine>(
         Err(error) if LaterVersion::is_cause_of(&error) => return Err(refused(error.to_string())),
         Err(damage) => problems.push(damage.to_string()),
     }
+
     match acknowledged {
         Ok(tail) if tail > last => problems.push(format!(
             "the log ends with entry {}, but this member had stored entries up to {}: the changes in \
@@ -112,7 +120,7 @@ pub fn replay<M: Machine>(
         Ok(_) => {}
         Err(error) => problems.push(format!("cannot check whether the end of the log is missing: {error}")),
     }
-    Ok((last, problems))
+    Ok(Replayed { last, problems })
 }
 
 /// Creates the data directory of a new single-member cluster whose log starts after `index`. Rejects a
@@ -131,6 +139,7 @@ pub fn create_recovered<M: Machine>(
     let config = config.clone().validated()?;
     let path = &config.data_dir;
     let io = |error| StartError::io(format!("cannot create the data directory {}", path.display()), error);
+
     let existing_owner = Owner::of(path).map_err(io)?;
     disk::create_private_dir(path).map_err(io)?;
     if let (None, Some(owner)) = (existing_owner, default_owner) {
@@ -143,6 +152,7 @@ pub fn create_recovered<M: Machine>(
         );
         return Err(StartError::Refused(message));
     }
+
     let unfinished = path.join("recovering");
     disk::remove_dir(&unfinished).map_err(io)?;
     let mut dir = DataDir::open(&unfinished, &config.name)?;
@@ -156,6 +166,7 @@ pub fn create_recovered<M: Machine>(
     SnapshotDir::new(unfinished.join("snapshots"))
         .write(&meta, cluster_id, &machine.snapshot())
         .map_err(io)?;
+
     dir.set_cluster_id(cluster_id).map_err(io)?;
     drop(dir);
     if let Some(owner) = existing_owner.or(default_owner) {

@@ -43,13 +43,15 @@ impl RemovalDetector {
         let in_contact =
             identity.has_leader_contact(self.leader_timeout) || metrics.state == ServerState::Leader;
         if !identity.was_voter() || in_contact {
-            (self.last_poll, self.reported_once) = (None, false);
+            self.last_poll = None;
+            self.reported_once = false;
             return None;
         }
         if self.last_poll.is_some_and(|at| at.elapsed() < POLL_INTERVAL) {
             return None;
         }
         self.last_poll = Some(Instant::now());
+
         let own = identity.cluster_id()?;
         let membership = metrics.membership_config.membership();
         let others = membership.nodes().filter(|(id, _)| **id != identity.node_id);
@@ -57,16 +59,23 @@ impl RemovalDetector {
         addresses.extend(self.configured.iter().cloned());
         addresses.sort();
         addresses.dedup();
+
         for address in addresses.iter().filter(|address| **address != identity.node.peer_addr) {
             let Ok(hello) = hello(identity, &self.channels, address, self.timeout).await else { continue };
             if !hello.leads || hello.cluster_id != own {
                 continue;
             }
+
             self.listed_address = Some(hello.your_address).filter(|address| !address.is_empty());
-            if hello.knows_you || !std::mem::replace(&mut self.reported_once, true) {
-                self.reported_once &= !hello.knows_you;
+            if hello.knows_you {
+                self.reported_once = false;
                 return None;
             }
+            if !self.reported_once {
+                self.reported_once = true;
+                return None;
+            }
+
             let leader = hello.node.unwrap_or_default().name;
             return Some(FatalError::Refused(format!(
                 "`{}` was removed from cluster {own}, according to the leader `{leader}`. To add it \

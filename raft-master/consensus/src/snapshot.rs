@@ -19,6 +19,10 @@ use crate::{
 pub const MAX_SNAPSHOT: u64 = 1 << 30;
 /// The file signature. Its last character is the format version.
 const MAGIC: &[u8; 8] = b"RDMSNAP1";
+/// The offsets of the fields that follow the signature.
+const HEADER_LENGTH_OFFSET: usize = 8;
+const HEADER_CRC_OFFSET: usize = 12;
+const HEADER_OFFSET: usize = 16;
 const SUFFIX: &str = ".snapshot";
 const KEPT_GENERATIONS: usize = 2;
 
@@ -48,6 +52,7 @@ impl SnapshotDir {
         hold(Failpoint::BeforeSnapshot);
         disk::replace_atomically(&self.path, &name, &[&header, data])?;
         hold(Failpoint::AfterSnapshot);
+
         for (_, path) in self.files()?.into_iter().skip(KEPT_GENERATIONS) {
             fs::remove_file(path)?;
         }
@@ -104,12 +109,14 @@ pub fn read_snapshot(path: &Path) -> io::Result<StoredSnapshot> {
     if fs::metadata(path)?.len() > 2 * MAX_SNAPSHOT {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large for a snapshot"));
     }
+
     let bytes = SnapshotData::from(fs::read(path)?);
     let bad = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let word = |at: usize| {
         let word = bytes.get(at..at + 4).and_then(|word| word.try_into().ok());
         word.map(u32::from_be_bytes).ok_or_else(|| bad("the file is too short"))
     };
+
     let [letters @ .., known] = MAGIC;
     match bytes.strip_prefix(letters).and_then(<[u8]>::first) {
         Some(format) if format == known => {}
@@ -119,13 +126,17 @@ pub fn read_snapshot(path: &Path) -> io::Result<StoredSnapshot> {
         }
         _ => return Err(bad("not a snapshot file")),
     }
-    let (length, crc) = (word(8)? as usize, word(12)?);
-    let header = bytes.get(16..16 + length).ok_or_else(|| bad("the file is too short"))?;
+
+    let length = word(HEADER_LENGTH_OFFSET)? as usize;
+    let crc = word(HEADER_CRC_OFFSET)?;
+    let data_offset = HEADER_OFFSET + length;
+    let header = bytes.get(HEADER_OFFSET..data_offset).ok_or_else(|| bad("the file is too short"))?;
     if crc32fast::hash(header) != crc {
         return Err(bad("the header's checksum does not match"));
     }
     let header = pb::SnapshotMeta::decode(header).map_err(|error| bad(&error.to_string()))?;
-    let data = bytes.slice(16 + length..);
+
+    let data = bytes.slice(data_offset..);
     check_data(&header, &data).map_err(bad)?;
     let cluster_id = header.cluster_id.clone();
     let meta = codec::snapshot_meta_from_pb(header).map_err(|error| bad(&error.to_string()))?;

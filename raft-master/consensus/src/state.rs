@@ -68,6 +68,7 @@ impl<M: Machine> AppliedState<M> {
         for problem in &problems {
             tracing::warn!(%problem, "ignoring a damaged snapshot");
         }
+
         let snapshot_end = stored.as_ref().and_then(|stored| stored.meta.last_log_id);
         if snapshot_end < purged {
             return Err(StartError::Refused(format!(
@@ -77,7 +78,8 @@ impl<M: Machine> AppliedState<M> {
                 if problems.is_empty() { "a snapshot is missing".into() } else { problems.join("; ") },
             )));
         }
-        let mut inner_meta = SnapshotMeta::default();
+
+        let mut meta = SnapshotMeta::default();
         if let Some(stored) = stored {
             let known = cluster_id.borrow().clone();
             if known.as_deref().unwrap_or_default() != stored.cluster_id {
@@ -86,14 +88,12 @@ impl<M: Machine> AppliedState<M> {
                 )));
             }
             machine.restore(&stored.data).map_err(|error| StartError::Refused(error.to_string()))?;
-            inner_meta = stored.meta;
+            meta = stored.meta;
         }
-        let applied = watch::channel(inner_meta.last_log_id.map_or(0, |id| id.index)).0;
-        let inner = RwLock::new(Inner {
-            machine,
-            last_applied: inner_meta.last_log_id,
-            membership: inner_meta.last_membership,
-        });
+
+        let applied = watch::Sender::new(meta.last_log_id.map_or(0, |id| id.index));
+        let inner =
+            RwLock::new(Inner { machine, last_applied: meta.last_log_id, membership: meta.last_membership });
         let files = Mutex::new(());
         Ok(Self { shared: Arc::new(Shared { inner, applied, snapshots, files, cluster_id, fatal_flag }) })
     }
@@ -138,31 +138,32 @@ impl<M: Machine> AppliedState<M> {
     /// Applies one log entry and returns its response. An unsupported command raises a fatal error.
     fn apply_entry(
         &self,
-        index: LogId,
+        log_id: LogId,
         payload: &EntryPayload<crate::types::Command, Membership>,
     ) -> io::Result<Vec<u8>> {
         let mut inner = self.write();
         let response = match payload {
             EntryPayload::Blank => Vec::new(),
-            EntryPayload::Normal(command) => match inner.machine.apply(index.index, &command.0) {
+            EntryPayload::Normal(command) => match inner.machine.apply(log_id.index, &command.0) {
                 Ok(response) => response,
                 Err(error) => {
-                    let error = FatalError::Incompatible(format!("log entry {}: {error}", index.index));
+                    let error = FatalError::Incompatible(format!("log entry {}: {error}", log_id.index));
                     self.shared.fatal_flag.raise(error.clone());
                     return Err(io::Error::other(error));
                 }
             },
             EntryPayload::Membership(membership) => {
-                inner.membership = StoredMembership::new(Some(index), membership.clone());
+                inner.membership = StoredMembership::new(Some(log_id), membership.clone());
                 Vec::new()
             }
         };
+
         let command = match payload {
             EntryPayload::Normal(command) => Some(command.0.as_slice()),
             _ => None,
         };
-        inner.machine.record_entry(index.leader_id.term, index.index, command);
-        inner.last_applied = Some(index);
+        inner.machine.record_entry(log_id.leader_id.term, log_id.index, command);
+        inner.last_applied = Some(log_id);
         Ok(response)
     }
 

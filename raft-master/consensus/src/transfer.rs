@@ -29,9 +29,11 @@ impl<M: Machine> Consensus<M> {
         self.ensure_running().map_err(MembershipError::Fatal)?;
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let own = self.inner.identity.node_id;
-        let Some(replication) = metrics.replication.filter(|_| metrics.current_leader == Some(own)) else {
-            return Err(MembershipError::NotLeader { leader: self.other_leader() });
+        let replication = match metrics.replication {
+            Some(replication) if metrics.current_leader == Some(own) => replication,
+            _ => return Err(MembershipError::NotLeader { leader: self.other_leader() }),
         };
+
         let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
         let mut others: Vec<_> =
             replication.iter().filter(|(id, _)| **id != own && voters.contains(id)).collect();
@@ -50,6 +52,7 @@ impl<M: Machine> Consensus<M> {
                 )
             })?,
         };
+
         // The deadline must also apply if the caller stops waiting.
         let transfer = tokio::spawn(self.clone().run_transfer(metrics.current_term, target));
         match transfer.await.map_err(engine_error)?? {
@@ -67,6 +70,7 @@ impl<M: Machine> Consensus<M> {
             let hello = network::hello(&inner.identity, &inner.channels, &address, inner.config.peer_timeout);
             hello.await.ok().filter(|hello| hello.node_id == id && !hello.disqualified)
         };
+
         let mut responses: FuturesOrdered<_> = voters.iter().copied().map(probe).collect();
         let mut fallback = None;
         while let Some(response) = responses.next().await {
@@ -113,6 +117,7 @@ impl<M: Machine> Consensus<M> {
         if vote.leader_id.term != term {
             return Ok(());
         }
+
         tracing::warn!(term, "the leadership transfer has timed out, starting an election");
         // Voting for the target ends the term. The response is not sent, so the vote counts only if the target
         // requests it, and openraft compares the logs at that time.
@@ -122,6 +127,7 @@ impl<M: Machine> Consensus<M> {
             leadership_transfer_from: Some(vote),
         };
         raft.vote(request).await.map_err(engine_error)?;
+
         if !self.inner.candidacy.restrictions().allow_last_resort() {
             return Ok(());
         }

@@ -27,12 +27,14 @@ impl<M: Machine> Consensus<M> {
     }
 
     async fn probe(&self, member: Member, timeout: Duration) -> PeerProbe {
-        let (identity, channels) = (&self.inner.identity, &self.inner.channels);
+        let identity = &self.inner.identity;
+        let channels = &self.inner.channels;
         let address = channels.address(member.id).unwrap_or_else(|| member.peer_addr.clone());
         let response = network::hello_with_health(identity, channels, &address, timeout).await;
         if let Ok(hello) = &response {
             self.notice_other_cluster(&member, hello);
         }
+
         let response = response.ok().filter(|hello| hello.node_id == member.id);
         PeerProbe { response, heard_ago: identity.peer_heard_ago(member.id), member }
     }

@@ -118,11 +118,13 @@ impl<M: Machine> Consensus<M> {
     /// Proposes a command and waits until it is committed and applied on this member, which must be the
     /// leader. After `Unknown`, as on a timeout, the command may still be committed.
     pub async fn propose(&self, command: Vec<u8>) -> Result<Proposed, ProposeError> {
-        let (size, max) = (command.len(), self.inner.config.max_command);
+        let size = command.len();
+        let max = self.inner.config.max_command;
         if size > max {
             return Err(ProposeError::TooLarge { size, max });
         }
         self.ensure_running().map_err(ProposeError::Fatal)?;
+
         let permits = u32::try_from(size.max(1)).unwrap_or(u32::MAX);
         let proposal = async {
             // A proposal that times out here was never submitted. The caller cannot tell, so `Unknown` is the
@@ -135,11 +137,8 @@ impl<M: Machine> Consensus<M> {
                 Ok(ClientWriteResponse { log_id, data, .. }) => {
                     // If the other disks go back in time, only the commit index keeps the next leader from
                     // overwriting this member's copy of the command.
-                    self.inner
-                        .store
-                        .sync()
-                        .await
-                        .map_err(|error| ProposeError::Unknown(error.to_string()))?;
+                    let synced = self.inner.store.sync().await;
+                    synced.map_err(|error| ProposeError::Unknown(error.to_string()))?;
                     Ok(Proposed { index: log_id.index, term: log_id.leader_id.term, response: data })
                 }
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
@@ -151,6 +150,7 @@ impl<M: Machine> Consensus<M> {
                 }
             }
         };
+
         match tokio::time::timeout(self.inner.config.request_timeout, proposal).await {
             Ok(outcome) => outcome,
             Err(_) => Err(ProposeError::Unknown(format!(
@@ -183,6 +183,7 @@ impl<M: Machine> Consensus<M> {
                 .map_err(|error| ReadError::Fatal(error.to_string()))?;
             Ok(index)
         };
+
         match tokio::time::timeout(self.inner.config.request_timeout, barrier).await {
             Ok(outcome) => outcome,
             Err(_) => Err(ReadError::NoQuorum("the request timed out".into())),
@@ -246,6 +247,7 @@ impl<M: Machine> Consensus<M> {
         if self.ensure_running().is_err() || !self.inner.leadership.borrow().is_leader {
             return false;
         }
+
         let alone = self.inner.raft.voter_ids().all(|id| id == self.inner.identity.node_id);
         alone || leader.last_quorum_acked().is_some_and(|at| at.elapsed() < self.inner.config.election_max)
     }
@@ -271,7 +273,7 @@ impl<M: Machine> Consensus<M> {
 
     /// Returns the index up to which the log has been purged.
     pub fn purged_index(&self) -> Option<u64> {
-        self.inner.store.ends().1.map(|id| id.index)
+        self.inner.store.ends().purged.map(|id| id.index)
     }
 
     /// Waits for an error that requires the process to exit. Never completes after [`Self::shutdown`].
@@ -292,6 +294,7 @@ impl<M: Machine> Consensus<M> {
         if inner.stopped.swap(true, Ordering::AcqRel) {
             return;
         }
+
         inner.in_flight.close();
         inner.stop.cancel();
         match tokio::time::timeout_at(deadline, inner.raft.shutdown()).await {
@@ -299,6 +302,7 @@ impl<M: Machine> Consensus<M> {
             Ok(Err(error)) => tracing::warn!(%error, "the consensus engine panicked"),
             Err(_) => tracing::warn!("timed out stopping the consensus engine"),
         }
+
         let tasks = std::mem::take(&mut *inner.tasks.lock());
         for mut task in tasks {
             if tokio::time::timeout_at(deadline, &mut task).await.is_err() {
@@ -306,6 +310,7 @@ impl<M: Machine> Consensus<M> {
                 task.abort();
             }
         }
+
         let this = inner.clone();
         let closing = disk::blocking(move || {
             this.store.close();

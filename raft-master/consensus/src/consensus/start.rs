@@ -68,11 +68,13 @@ impl<M: Machine> Consensus<M> {
         let version = machine.version();
         let fatal_flag = FatalFlag::new();
         let opening = {
-            let (config, fatal_flag) = (config.clone(), fatal_flag.clone());
+            let config = config.clone();
+            let fatal_flag = fatal_flag.clone();
             move || open_storage(&config, machine, fatal_flag)
         };
         let opened = disk::blocking(opening).await;
-        let (identity, store, state) = opened.map_err(|error| StartError::Engine(error.to_string()))??;
+        let OpenedStorage { identity, store, state } =
+            opened.map_err(|error| StartError::Engine(error.to_string()))??;
 
         let channels = Arc::new(Channels::new(config.security.clone(), config.election_max));
         let log_guard = Arc::new(LogGuard::default());
@@ -97,14 +99,7 @@ impl<M: Machine> Consensus<M> {
             Some(FatalError::Incompatible(text)) => StartError::Refused(text),
             _ => StartError::Engine(error.to_string()),
         })?;
-        // A simulated disk has nothing to watch.
-        let watchdog = match store.write_timers() {
-            write_timers if write_timers.is_empty() => None,
-            write_timers => Some(
-                Watchdog::start(write_timers, config.append_timeout, fatal_flag.clone(), config.force_exit)
-                    .map_err(|error| StartError::io("cannot start the disk watchdog", error))?,
-            ),
-        };
+        let watchdog = start_watchdog(&store, &config, &fatal_flag)?;
 
         let stop = CancellationToken::new();
         let (leadership_task, leadership) = leadership::watch_leadership(
@@ -120,6 +115,7 @@ impl<M: Machine> Consensus<M> {
             // A member that has failed never campaigns again.
             move |enabled| raft.runtime_config().elect(enabled && fatal_flag.get().is_none())
         }));
+
         let health = watch::Sender::new(None);
         let service = PeerService {
             state: state.clone(),
@@ -133,6 +129,8 @@ impl<M: Machine> Consensus<M> {
             version,
             candidacy: candidacy.clone(),
         };
+
+        // A closed peer connection is the first sign that the leader has exited.
         let closed = Arc::new(Notify::new());
         let exit_watch = LeaderExitWatch {
             raft: raft.clone(),
@@ -145,13 +143,16 @@ impl<M: Machine> Consensus<M> {
         let incoming =
             incoming.map_ok(move |connection| WatchedConnection { connection, closed: closed.clone() });
         let serving = {
-            let (stop, fatal_flag, security) = (stop.clone(), fatal_flag.clone(), config.security.clone());
+            let stop = stop.clone();
+            let fatal_flag = fatal_flag.clone();
+            let security = config.security.clone();
             async move {
                 if let Err(error) = network::serve(incoming, service, security, stop).await {
                     fatal_flag.raise(FatalError::Engine(format!("the peer service stopped: {error}")));
                 }
             }
         };
+
         let bootstrap = Bootstrap {
             candidacy: candidacy.clone(),
             raft: raft.clone(),
@@ -173,30 +174,15 @@ impl<M: Machine> Consensus<M> {
                 stop.run_until_cancelled(bootstrap.run()).await;
             }
         };
+
         let timers = Timers {
             raft: raft.clone(),
             identity: identity.clone(),
             config: config.clone(),
             candidacy: candidacy.clone(),
         };
-        let timing = {
-            let (stop, fatal_flag, raft) = (stop.clone(), fatal_flag.clone(), raft.clone());
-            async move {
-                tokio::select! {
-                    biased;
-                    () = stop.cancelled() => {}
-                    error = fatal_flag.wait() => {
-                        // The process may take a while to exit. Let the other members elect a leader in the
-                        // meantime.
-                        raft.runtime_config().heartbeat(false);
-                        raft.runtime_config().elect(false);
-                        tracing::error!(%error, "this master must exit after a fatal error");
-                    }
-                    never = timers.run() => match never {},
-                    never = exit_watch.run() => match never {},
-                }
-            }
-        };
+        let timing = run_timers(timers, exit_watch, fatal_flag.clone(), stop.clone());
+
         let finishing = joint_membership::complete_interrupted_changes(raft.clone(), config.election_max);
         let measuring = latency::warn_about_high_latency(
             raft.clone(),
@@ -205,6 +191,7 @@ impl<M: Machine> Consensus<M> {
             config.clone(),
         );
         let until_stop = stop.clone().run_until_cancelled_owned(futures::future::join(finishing, measuring));
+
         let tasks = vec![
             tokio::spawn(leadership_task),
             tokio::spawn(serving),
@@ -212,6 +199,7 @@ impl<M: Machine> Consensus<M> {
             tokio::spawn(timing),
             tokio::spawn(until_stop.map(drop)),
         ];
+
         let in_flight = Semaphore::new(config.max_in_flight);
         let inner = Inner {
             raft,
@@ -236,7 +224,11 @@ impl<M: Machine> Consensus<M> {
     }
 }
 
-type OpenedStorage<M> = (Arc<Identity>, Log, AppliedState<M>);
+struct OpenedStorage<M> {
+    identity: Arc<Identity>,
+    store: Log,
+    state: AppliedState<M>,
+}
 
 /// Opens the data directory and the log, and restores `machine` from the newest snapshot. Blocks on disk I/O.
 fn open_storage<M: Machine>(
@@ -253,13 +245,53 @@ fn open_storage<M: Machine>(
     };
     #[cfg(feature = "simulation")]
     let (dir, store) = Log::open(config, &fatal_flag)?;
-    let cluster = watch::channel(dir.member().cluster_id.clone()).0;
+
+    let cluster = watch::Sender::new(dir.member().cluster_id.clone());
     let snapshots = SnapshotDir::new(dir.path().join("snapshots"));
-    let purged = store.ends().1;
+    let purged = store.ends().purged;
     let state = AppliedState::open(snapshots, machine, purged, cluster.subscribe(), fatal_flag.clone())?;
     let node = PeerNode::new(&config.name, &config.advertise_peer, &config.advertise_client);
     let identity = Identity::new(dir, node, &config.initial_cluster, cluster, store.clone(), fatal_flag);
-    Ok((identity, store, state))
+    Ok(OpenedStorage { identity, store, state })
+}
+
+/// Starts the thread that detects a hung disk. A simulated disk has nothing to watch.
+fn start_watchdog(
+    store: &Log,
+    config: &ConsensusConfig,
+    fatal_flag: &FatalFlag,
+) -> Result<Option<Watchdog>, StartError> {
+    let write_timers = store.write_timers();
+    if write_timers.is_empty() {
+        return Ok(None);
+    }
+
+    let watchdog =
+        Watchdog::start(write_timers, config.append_timeout, fatal_flag.clone(), config.force_exit)
+            .map_err(|error| StartError::io("cannot start the disk watchdog", error))?;
+    Ok(Some(watchdog))
+}
+
+/// Triggers heartbeats and elections until the member is shut down or has a fatal error.
+async fn run_timers<M: Machine>(
+    timers: Timers<M>,
+    exit_watch: LeaderExitWatch<M>,
+    fatal_flag: FatalFlag,
+    stop: CancellationToken,
+) {
+    let raft = timers.raft.clone();
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        error = fatal_flag.wait() => {
+            // The process may take a while to exit. Let the other members elect a leader in the meantime.
+            raft.runtime_config().heartbeat(false);
+            raft.runtime_config().elect(false);
+            tracing::error!(%error, "this master must exit after a fatal error");
+        }
+        never = timers.run() => match never {},
+        never = exit_watch.run() => match never {},
+    }
 }
 
 fn millis(duration: Duration) -> u64 {

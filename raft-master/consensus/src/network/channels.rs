@@ -103,6 +103,7 @@ impl Channels {
         if let Some(channel) = open.get(&key) {
             return Ok(channel.clone());
         }
+
         let channel = Endpoint::from_shared(format!("http://{addr}"))?
             .connect_timeout(self.connect_timeout)
             .tcp_nodelay(true)
@@ -112,6 +113,7 @@ impl Channels {
             .keep_alive_timeout(Duration::from_secs(2))
             .keep_alive_while_idle(true);
         let channel = self.security.connect_lazy(channel);
+
         if open.len() >= MAX_OPEN_CHANNELS {
             open.clear();
         }

@@ -100,12 +100,14 @@ impl Client {
         let addr = self.factory.channels.address(self.target);
         let addr = addr.as_ref().unwrap_or(&self.addr);
         let channel = self.factory.channels.get(addr, self.purpose).map_err(|error| unreachable(&error))?;
+
         let peers = &self.factory.peers;
         let timed_out = || {
             peers.record_failure(self.target, &self.name, addr, "the request timed out");
             let id = self.factory.identity.node_id;
             RPCError::Timeout(Timeout { action, id, target: self.target, timeout })
         };
+
         match tokio::time::timeout(timeout, call(peer_client(channel))).await {
             Err(_) => Err(timed_out()),
             Ok(Ok(response)) => {
@@ -132,6 +134,7 @@ impl Client {
         if !self.factory.log_guard.allows_candidate(request.last_log_id) {
             return Err(unreachable(&Malformed("this member lacks committed entries")));
         }
+
         let message = pb::VoteRequest {
             header: self.header()?,
             vote: Some(codec::vote_to_pb(&request.vote)),
@@ -142,12 +145,10 @@ impl Client {
         let timeout = option.hard_ttl();
         let response = self
             .call(RPCTypes::Vote, timeout, |mut client| async move {
-                match is_pre_vote {
-                    true => client.pre_vote(message).await,
-                    false => client.vote(message).await,
-                }
+                if is_pre_vote { client.pre_vote(message).await } else { client.vote(message).await }
             })
             .await?;
+
         Ok(VoteResponse {
             vote: codec::vote_from_pb(response.vote).map_err(malformed)?,
             vote_granted: response.granted,
@@ -171,6 +172,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             entries: request.entries.iter().map(codec::entry_to_pb).collect(),
             leader_commit: request.leader_commit.as_ref().map(codec::log_id_to_pb),
         };
+
         // The engine's timeout for entries equals the heartbeat timeout, which is too short for many entries
         // on a busy disk.
         let timeout = match self.purpose {
@@ -185,6 +187,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let response = self
             .call(RPCTypes::AppendEntries, timeout, |mut client| async move { client.append(message).await })
             .await?;
+
         match (&response.result, request.last_log_id()) {
             (Some(pb::append_response::Result::Success(_)), Some(last)) => {
                 peers.record_acknowledged(self.target, term, last.index)
@@ -235,6 +238,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             pb::SnapshotChunk { data: data[start..end].to_vec(), ..Default::default() }
         });
         let stream = tokio_stream::iter(std::iter::once(first).chain(chunks));
+
         let send = self.call(RPCTypes::InstallSnapshot, option.hard_ttl(), |mut client| async move {
             client.snapshot(Request::new(stream)).await
         });
@@ -262,6 +266,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 client.transfer_leader(message).await
             })
             .await?;
+
         if response.log_not_flushed {
             let expected = request.last_log_id().copied();
             let actual = response.actual_log_id.map(codec::log_id_from_pb);

@@ -41,6 +41,7 @@ async fn send_hello(
         from_node: identity.node_id,
         with_health,
     };
+
     let mut client = peer_client(channel);
     match tokio::time::timeout(timeout, client.hello(request)).await {
         Ok(response) => {

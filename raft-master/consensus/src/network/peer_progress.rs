@@ -43,14 +43,20 @@ impl PeerProgress {
     }
 
     pub fn record_success(&self, id: u64, master: &str) {
-        if self.update(id, |peer| std::mem::take(&mut peer.is_logged_as_failing)) {
+        let was_failing = self.update(id, |peer| {
+            let was_failing = peer.is_logged_as_failing;
+            peer.is_logged_as_failing = false;
+            was_failing
+        });
+        if was_failing {
             tracing::info!(master, "the master responds to Raft requests again");
         }
     }
 
     /// Returns whether the peer has acknowledged entry `index` to the leader of `term`.
     pub fn has_acknowledged(&self, id: u64, term: u64, index: u64) -> bool {
-        self.update(id, |peer| peer.acknowledged.is_some_and(|last| last.0 == term && last.1 >= index))
+        let acknowledged = self.update(id, |peer| peer.acknowledged);
+        acknowledged.is_some_and(|(last_term, last_index)| last_term == term && last_index >= index)
     }
 
     pub fn record_acknowledged(&self, id: u64, term: u64, index: u64) {

@@ -77,6 +77,7 @@ where
     let service = Routes::new(InterceptedService::new(service, only_nodes));
     let service =
         Routes::from(service.into_axum_router().fallback(unknown_path).layer(from_fn(track_request)));
+
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(5)))
         .http2_keepalive_timeout(Some(Duration::from_secs(5)))
@@ -87,6 +88,7 @@ where
         result = &mut server => return result,
         () = stop.cancelled() => {}
     }
+
     // Idle connections close immediately. A request that does not finish in time is aborted.
     match tokio::time::timeout(Duration::from_secs(1), server).await {
         Ok(result) => result,
@@ -138,6 +140,7 @@ impl<M: Machine> PeerService<M> {
         if term < own.leader_id.term {
             return Ok(());
         }
+
         let message = "the leader's log contradicts entries that this master has applied, so this master keeps its state";
         if self.log_guard.record_conflict(term) {
             tracing::error!(term, "{message}; run `dmctl doctor`");
@@ -182,9 +185,9 @@ impl<M: Machine> Peer for PeerService<M> {
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
-        let (channels, timeout) = (&self.channels, self.timeout);
         let request = request.into_inner();
-        let admission = admission::admit_member(&self.raft, &self.identity, channels, timeout, request);
+        let admission =
+            admission::admit_member(&self.raft, &self.identity, &self.channels, self.timeout, request);
         match tokio::time::timeout(self.admission_timeout, admission).await {
             Ok(response) => response.map(Response::new),
             Err(_) => Err(Status::deadline_exceeded(
@@ -196,7 +199,9 @@ impl<M: Machine> Peer for PeerService<M> {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let mut request = request.into_inner();
         self.identity.check_header(request.header.take()).await?;
-        Ok(vote_response(self.raft.vote(self.vote_request(request).await?).await.map_err(stopped_status)?))
+        let request = self.vote_request(request).await?;
+        let response = self.raft.vote(request).await.map_err(stopped_status)?;
+        Ok(vote_response(response))
     }
 
     async fn pre_vote(
@@ -205,9 +210,9 @@ impl<M: Machine> Peer for PeerService<M> {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let mut request = request.into_inner();
         self.identity.check_header(request.header.take()).await?;
-        Ok(vote_response(
-            self.raft.pre_vote(self.vote_request(request).await?).await.map_err(stopped_status)?,
-        ))
+        let request = self.vote_request(request).await?;
+        let response = self.raft.pre_vote(request).await.map_err(stopped_status)?;
+        Ok(vote_response(response))
     }
 
     async fn append(
@@ -217,6 +222,7 @@ impl<M: Machine> Peer for PeerService<M> {
         let request = request.into_inner();
         self.identity.check_header(request.header).await?;
         self.identity.record_leader_contact();
+
         let entries: Result<Vec<_>, _> = request.entries.into_iter().map(codec::entry_from_pb).collect();
         let request = AppendEntriesRequest::<TypeConfig> {
             vote: codec::vote_from_pb(request.vote).map_err(malformed)?,
@@ -224,11 +230,13 @@ impl<M: Machine> Peer for PeerService<M> {
             entries: entries.map_err(malformed)?,
             leader_commit: request.leader_commit.map(codec::log_id_from_pb),
         };
+
         let mut sent_ids = request.entries.iter().map(|entry| entry.log_id).chain(request.prev_log_id);
         if self.state.last_applied().is_some_and(|applied| sent_ids.any(|id| entries_conflict(applied, id))) {
             self.reject_other_history(request.vote).await?;
         }
         self.log_guard.record_commit(request.vote.leader_id.term, request.leader_commit);
+
         let last_sent = request.last_log_id();
         let result = self.raft.append_entries(request).await.map_err(stopped_status)?;
         Ok(Response::new(codec::append_result_to_pb(&result, last_sent)))
@@ -241,6 +249,7 @@ impl<M: Machine> Peer for PeerService<M> {
         let mut chunks = request.into_inner();
         let timed_out =
             |_| Status::deadline_exceeded("timed out waiting for the next chunk of the Raft snapshot");
+
         let first = tokio::time::timeout(SNAPSHOT_CHUNK_TIMEOUT, chunks.next()).await.map_err(timed_out)?;
         let first = first.ok_or_else(|| Status::invalid_argument("the Raft snapshot stream is empty"))??;
         self.identity.check_header(first.header).await?;
@@ -250,6 +259,7 @@ impl<M: Machine> Peer for PeerService<M> {
         if header.data_bytes > MAX_SNAPSHOT {
             return Err(Status::resource_exhausted("the Raft snapshot exceeds the limit of 1 GiB"));
         }
+
         let mut data = first.data;
         while let Some(chunk) =
             tokio::time::timeout(SNAPSHOT_CHUNK_TIMEOUT, chunks.next()).await.map_err(timed_out)?
@@ -261,6 +271,7 @@ impl<M: Machine> Peer for PeerService<M> {
         }
         snapshot::check_data(&header, &data).map_err(Status::data_loss)?;
         let meta = codec::snapshot_meta_from_pb(header).map_err(malformed)?;
+
         if self.state.with(|machine, _| machine.conflicts_with(&data)) {
             self.reject_other_history(vote).await?;
         }
@@ -278,6 +289,7 @@ impl<M: Machine> Peer for PeerService<M> {
         let from = codec::vote_from_pb(request.from_leader).map_err(malformed)?;
         let last = request.last_log_id.map(codec::log_id_from_pb);
         let request = TransferLeaderRequest::new(from, request.to_node, last);
+
         let response = match self.raft.handle_transfer_leader(request).await.map_err(stopped_status)? {
             Ok(()) => pb::TransferResponse::default(),
             Err(TransferLeaderError::VoteChanged { actual, .. }) => {

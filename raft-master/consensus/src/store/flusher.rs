@@ -83,6 +83,7 @@ impl FlushContext {
             let Ok(first) = jobs.recv() else { return };
             let group: Vec<Job> =
                 std::iter::once(first).chain(jobs.try_iter().take(MAX_GROUP_SIZE)).collect();
+
             if failed.is_none() {
                 let tail = group.iter().rev().find_map(|job| match job {
                     Job::Append { tail, .. } => Some(*tail),
@@ -94,6 +95,7 @@ impl FlushContext {
                     failed = Some((error.kind(), error.to_string()));
                 }
             }
+
             let result = || match &failed {
                 None => Ok(()),
                 Some((kind, text)) => Err(io::Error::new(*kind, text.clone())),

@@ -38,6 +38,7 @@ pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> io::Result<()> {
     let length = u32::try_from(message.encoded_len()).map_err(io::Error::other)?;
     body.extend_from_slice(&length.to_be_bytes());
     message.encode(&mut body).map_err(io::Error::other)?;
+
     for (part, bytes) in body.chunks(PART_BYTES).enumerate() {
         let part = u16::try_from(part)
             .map_err(|_| io::Error::other("a Raft log entry exceeds the limit of 250 MB"))?;
@@ -103,6 +104,7 @@ impl EntryAssembler {
                 None => LogDamage::Value { index, damage },
             }
         })?;
+
         if part == 0 {
             self.finish()?;
             let (length, bytes) =
@@ -116,12 +118,14 @@ impl EntryAssembler {
             self.body.extend_from_slice(bytes);
         }
         self.next_part = part.checked_add(1).ok_or_else(|| wrong("too many parts"))?;
+
         if self.body.len() < self.length {
             return Ok(None);
         }
         if self.body.len() > self.length {
             return Err(wrong("it is longer than its declared length"));
         }
+
         let message = pb::Entry::decode(self.body.as_slice()).map_err(|error| wrong(&error.to_string()))?;
         if message.payload.is_none() {
             return Err(LaterVersion(format!(

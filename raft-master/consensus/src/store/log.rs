@@ -19,7 +19,7 @@ use super::{
     Sentinel, WriteTimer,
     flusher::{FlushContext, Flusher, Job},
     keys::{self, EntryAssembler},
-    open,
+    open::{self, OpenedLog},
     trees::{COMMITTED, LogSummary, PURGED, Trees, VOTE, next_index},
 };
 use crate::{
@@ -41,50 +41,73 @@ pub struct LogStore {
     shared: Arc<Shared>,
 }
 
+/// The bounds of the log.
+#[derive(Debug, Clone, Copy)]
+pub struct LogEnds {
+    /// The last entry, or `purged` when there is none.
+    pub last: Option<LogId>,
+    /// The last entry that was purged.
+    pub purged: Option<LogId>,
+}
+
 #[derive(Debug)]
 struct Shared {
     trees: Trees,
     sentinel: Arc<Mutex<Sentinel>>,
     state: Mutex<LogSummary>,
     flusher: Flusher,
-    write_timers: [WriteTimer; 2],
+    flusher_timer: WriteTimer,
+    engine_timer: WriteTimer,
 }
 
 impl LogStore {
     /// Opens and verifies the Raft log of a data directory, completes an interrupted purge or truncation, and
     /// starts the flush thread.
     pub fn open(dir: &DataDir, fatal_flag: FatalFlag) -> Result<Self, StartError> {
-        let (trees, mut sentinel, file, found) = open::open(dir)?;
+        let OpenedLog { trees, mut sentinel, file, summary } = open::open(dir)?;
         let io = |error| StartError::io("cannot sync the Raft log to disk", error);
+
+        // A crash can leave the sentinel file behind `member.json` and the log.
         if let Some(cluster_id) = &dir.member().cluster_id
             && sentinel.cluster_id().is_none()
         {
             sentinel.save_cluster(cluster_id).map_err(io)?;
         }
-        if let Some(vote) = &found.vote
+        if let Some(vote) = &summary.vote
             && sentinel.vote().as_ref() != Some(vote)
         {
             sentinel.save_vote(vote).map_err(io)?;
         }
+
         let sentinel = Arc::new(Mutex::new(sentinel));
-        let write_timers = [WriteTimer::default(), WriteTimer::default()];
+        let flusher_timer = WriteTimer::default();
+        let engine_timer = WriteTimer::default();
         let durable = FlushContext {
             db: trees.db.clone(),
             file,
             sentinel: sentinel.clone(),
-            timer: write_timers[0].clone(),
+            timer: flusher_timer.clone(),
             fatal_flag,
         };
         // Entries that were written before a restart and never acknowledged count as durable from now on.
         durable.flush().map_err(io)?;
-        if let Some(last) = found.last {
+        if let Some(last) = summary.last {
             durable.sentinel().raise_tail_durably(last).map_err(io)?;
         }
+
         let flusher = Flusher::start(durable).map_err(io)?;
         let store = Self {
-            shared: Arc::new(Shared { trees, sentinel, state: Mutex::new(found), flusher, write_timers }),
+            shared: Arc::new(Shared {
+                trees,
+                sentinel,
+                state: Mutex::new(summary),
+                flusher,
+                flusher_timer,
+                engine_timer,
+            }),
         };
-        let (last, purged) = store.ends();
+
+        let LogEnds { last, purged } = store.ends();
         store
             .remove_before(next_index(purged))
             .map_err(|error| StartError::io("cannot remove purged entries from the Raft log", error))?;
@@ -96,7 +119,7 @@ impl LogStore {
 
     /// Returns the write timers of the engine and the flush thread, for the watchdog.
     pub fn write_timers(&self) -> Vec<WriteTimer> {
-        self.shared.write_timers.to_vec()
+        vec![self.shared.flusher_timer.clone(), self.shared.engine_timer.clone()]
     }
 
     /// Writes the cluster id to the sentinel file.
@@ -105,9 +128,9 @@ impl LogStore {
     }
 
     /// Returns the ids of the last entry and of the last purged entry.
-    pub fn ends(&self) -> (Option<LogId>, Option<LogId>) {
+    pub fn ends(&self) -> LogEnds {
         let state = self.state();
-        (state.last, state.purged)
+        LogEnds { last: state.last, purged: state.purged }
     }
 
     /// Waits until everything written so far is durable, including the commit index.
@@ -130,7 +153,7 @@ impl LogStore {
 
     /// Runs `write` under the watchdog's timer.
     fn timed<R>(&self, write: impl FnOnce() -> io::Result<R>) -> io::Result<R> {
-        self.shared.write_timers[1].time(write)
+        self.shared.engine_timer.time(write)
     }
 
     /// Stores `message` under `key` in the metadata tree, without a flush.
@@ -165,6 +188,7 @@ impl LogStore {
         if end.is_some_and(|end| start >= end) {
             return Ok(entries);
         }
+
         let from = Bound::Included(keys::key(start, 0));
         let to = end.map_or(Bound::Unbounded, |end| Bound::Excluded(keys::key(end, 0)));
         let mut assembler = EntryAssembler::default();
@@ -234,8 +258,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let (last_log_id, last_purged_log_id) = self.ends();
-        Ok(LogState { last_purged_log_id, last_log_id })
+        let LogEnds { last, purged } = self.ends();
+        Ok(LogState { last_purged_log_id: purged, last_log_id: last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -284,10 +308,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             keys::insert(&mut batch, &entry)?;
             tail = Some(entry.log_id);
         }
+
         let Some(tail) = tail else {
             callback.io_completed(Ok(()));
             return Ok(());
         };
+
         hold(Failpoint::BeforeAppend);
         self.timed(|| self.shared.trees.log.apply_batch(batch).map_err(io::Error::other))?;
         self.state().last = Some(tail);
@@ -295,11 +321,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
-        let (last, purged) = self.ends();
+        let LogEnds { last, purged } = self.ends();
         let start = next_index(last_log_id);
         if next_index(last) <= start {
             return Ok(());
         }
+
         hold(Failpoint::BeforeTruncate);
         // Appends still in the flusher's queue would raise the tail again.
         self.shared.flusher.sync().await?;

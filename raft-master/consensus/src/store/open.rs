@@ -19,19 +19,29 @@ fn damaged(path: &Path, what: &str) -> StartError {
 /// Returns the start-up error for a log that cannot be read, because it is corrupt or a later version wrote
 /// it.
 fn unreadable(path: &Path, error: io::Error) -> StartError {
-    match LaterVersion::is_cause_of(&error) {
-        true => StartError::io(format!("cannot read {}", path.display()), error),
-        false => damaged(path, &error.to_string()),
+    if LaterVersion::is_cause_of(&error) {
+        StartError::io(format!("cannot read {}", path.display()), error)
+    } else {
+        damaged(path, &error.to_string())
     }
 }
 
-/// Opens the Raft log, and rejects it if it is corrupt or lacks entries that the sentinel file records as
-/// durable. The returned `File` is sled's data file, for syncing. The summary has the newer of the log's and
-/// the sentinel's votes.
-pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, LogSummary), StartError> {
+/// A verified log.
+pub struct OpenedLog {
+    pub trees: Trees,
+    pub sentinel: Sentinel,
+    /// sled's data file, for syncing.
+    pub file: File,
+    /// The summary has the newer of the log's and the sentinel's votes.
+    pub summary: LogSummary,
+}
+
+/// Opens the Raft log, and rejects it if it is corrupt or lacks entries that the sentinel file records as durable.
+pub fn open(dir: &DataDir) -> Result<OpenedLog, StartError> {
     let path = dir.path().join("log");
     let refused =
         |what: String| StartError::Refused(format!("{what} in {}. {REJOIN_ADVICE}", dir.path().display()));
+
     let sentinel = Sentinel::open(&dir.path().join("sentinel")).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => refused(error.to_string()),
         _ => StartError::io(format!("cannot read the sentinel file of {}", dir.path().display()), error),
@@ -44,6 +54,7 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, LogSummary), StartE
     if sentinel.cluster_id().is_some() && sentinel.cluster_id() != member.cluster_id.as_deref() {
         return Err(refused("member.json and the sentinel file belong to different clusters".into()));
     }
+
     let trees = open_trees(&path)?.map_err(|error| unreadable(&path, error))?;
     let scanned = catch_panic("reading the log", || {
         let found = trees.scan(sentinel.tail())?;
@@ -69,6 +80,7 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, LogSummary), StartE
             }
         }
     }
+
     found.vote = match (found.vote, sentinel.vote()) {
         (Some(a), Some(b)) => match a.partial_cmp(&b) {
             Some(std::cmp::Ordering::Less) => Some(b),
@@ -79,5 +91,5 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, LogSummary), StartE
         },
         (a, b) => a.or(b),
     };
-    Ok((trees, sentinel, file, found))
+    Ok(OpenedLog { trees, sentinel, file, summary: found })
 }

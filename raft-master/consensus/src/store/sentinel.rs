@@ -22,6 +22,9 @@ use crate::{
 /// The format of each record. A record without a `format` field has format 1.
 const FORMAT: u32 = 1;
 const SLOT_BYTES: usize = 4096;
+/// The first slot of each pair.
+const VOTE_SLOTS: usize = 0;
+const TAIL_SLOTS: usize = 2;
 const TAIL_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -68,8 +71,8 @@ impl Sentinel {
         file.set_len(4 * SLOT_BYTES as u64)?;
         let vote = VoteRecord { seq: 1, node_id, cluster_id: None, vote: None };
         let tail = TailRecord { seq: 1, node_id, tail: None };
-        write_slot(&file, 0, &vote)?;
-        write_slot(&file, 2, &tail)?;
+        write_slot(&file, VOTE_SLOTS, &vote)?;
+        write_slot(&file, TAIL_SLOTS, &tail)?;
         file.sync_all()
     }
 
@@ -84,8 +87,8 @@ impl Sentinel {
     }
 
     fn from_file(file: File) -> io::Result<Self> {
-        let (vote, vote_slot) = newest_record(&file, 0, |record: &VoteRecord| record.seq)?;
-        let (tail, tail_slot) = newest_record(&file, 2, |record: &TailRecord| record.seq)?;
+        let (vote, vote_slot) = newest_record(&file, VOTE_SLOTS, |record: &VoteRecord| record.seq)?;
+        let (tail, tail_slot) = newest_record(&file, TAIL_SLOTS, |record: &TailRecord| record.seq)?;
         if vote.node_id != tail.node_id {
             return Err(damaged_error("its parts belong to different nodes"));
         }
@@ -104,10 +107,8 @@ impl Sentinel {
 
     /// Returns the newest recorded vote.
     pub fn vote(&self) -> Option<Vote> {
-        self.vote.vote.map(|(term, node, committed)| match committed {
-            true => Vote::new_committed(term, node),
-            false => Vote::new(term, node),
-        })
+        let (term, node, committed) = self.vote.vote?;
+        Some(if committed { Vote::new_committed(term, node) } else { Vote::new(term, node) })
     }
 
     /// Returns the last log entry that is known to be durable.
@@ -129,7 +130,7 @@ impl Sentinel {
 
     fn write_vote(&mut self) -> io::Result<()> {
         self.vote.seq += 1;
-        write_slot(&self.file, self.vote_slot, &self.vote)?;
+        write_slot(&self.file, VOTE_SLOTS + self.vote_slot, &self.vote)?;
         self.file.sync_data()?;
         self.vote_slot ^= 1;
         Ok(())
@@ -168,7 +169,7 @@ impl Sentinel {
     fn write_tail(&mut self, tail: Option<LogId>) -> io::Result<()> {
         self.tail.tail = tail.map(|id| (id.leader_id.term, id.index));
         self.tail.seq += 1;
-        write_slot(&self.file, 2 + self.tail_slot, &self.tail)
+        write_slot(&self.file, TAIL_SLOTS + self.tail_slot, &self.tail)
     }
 
     /// Syncs the sentinel file and switches to the other tail slot, so that the next write cannot tear the
@@ -185,6 +186,7 @@ fn damaged_error(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the sentinel file is damaged: {what}"))
 }
 
+/// Writes a record as its CRC-32 (4 bytes), its length (2 bytes) and its JSON text.
 fn write_slot<T: Serialize>(file: &File, slot: usize, record: &T) -> io::Result<()> {
     let body = serde_json::to_vec(&Versioned { format: FORMAT, record }).map_err(io::Error::other)?;
     let length = u16::try_from(body.len()).map_err(io::Error::other)?;
@@ -204,6 +206,7 @@ fn read_slot<T: DeserializeOwned>(file: &File, slot: usize) -> io::Result<Option
         }
         other => other?,
     }
+
     let length = usize::from(u16::from_be_bytes([bytes[4], bytes[5]]));
     let Some(body) = bytes.get(6..6 + length) else { return Ok(None) };
     if crc32fast::hash(body).to_be_bytes() != bytes[..4] {

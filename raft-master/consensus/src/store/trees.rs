@@ -73,17 +73,20 @@ impl Trees {
         let vote = vote.map(|vote| codec::vote_from_pb(Some(vote))).transpose().map_err(invalid_data)?;
         let purged = self.meta::<pb::LogId>(PURGED)?.map(codec::log_id_from_pb);
         let committed = self.meta::<pb::LogId>(COMMITTED)?.map(codec::log_id_from_pb);
+
         let mut last: Option<LogId> = None;
         let gap = self.walk(next_index(purged), |Entry { log_id: id, .. }| {
-            match last.replace(id).is_some_and(|before| id.leader_id < before.leader_id) {
-                true => Err(invalid_data(format!(
+            if last.is_some_and(|previous| id.leader_id < previous.leader_id) {
+                return Err(invalid_data(format!(
                     "log entry {} has a lower term than the previous entry",
                     id.index
-                ))),
-                false => Ok(true),
+                )));
             }
+            last = Some(id);
+            Ok(true)
         })?;
         let last = last.max(purged);
+
         if let Some(gap) = gap {
             // Earlier versions lowered the sentinel's tail and then truncated from the front. If that was
             // interrupted, the gap starts right after the tail, nothing in or after the gap is committed, and
@@ -98,8 +101,8 @@ impl Trees {
         Ok(LogSummary { vote, purged, last })
     }
 
-    /// Reads the pages before the first entry, which [`Self::scan`] skips. Every purge reads them, and would report damage
-    /// there as an I/O error.
+    /// Reads the pages before the first entry, which [`Self::scan`] skips. Every purge reads them, and would report
+    /// damage there as an I/O error.
     pub fn check_purged_pages(&self, purged: Option<LogId>) -> io::Result<()> {
         self.log
             .range(..keys::key(next_index(purged), 0))
@@ -120,7 +123,8 @@ impl Trees {
                 && (index, part) != (next, 0)
                 && assembler.finish().is_ok()
             {
-                return Ok(Some(next..index.saturating_add((part > 0).into())));
+                let gap_end = if part > 0 { index.saturating_add(1) } else { index };
+                return Ok(Some(next..gap_end));
             }
             if let Some(entry) = assembler.push(&key, &value)? {
                 next += 1;
@@ -196,6 +200,7 @@ pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
                 .map_err(|error| StartError::io("cannot remove a temporary file of the Raft log", error))?;
         }
     }
+
     loop {
         let error = match catch_panic("opening the log store", || Trees::open(path)) {
             Ok(Ok(trees)) => return Ok(Ok(trees)),
@@ -210,12 +215,14 @@ pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
             Ok(Err(error)) => return Ok(Err(invalid_data(error))),
             Err(panic) => return Ok(Err(panic)),
         };
+
         let text = error.to_string();
         if text.contains("acquire lock") {
             if started.elapsed() > LOCK_TIMEOUT {
                 return Err(StartError::InUse(path.display().to_string()));
             }
-            // This process has the lock of the data directory, so sled's lock is left from an instance that is being closed.
+            // This process has the lock of the data directory, so sled's lock is left from an instance that is being
+            // closed.
             std::thread::sleep(Duration::from_millis(20));
         } else if error.raw_os_error().is_some() || error.kind() == io::ErrorKind::StorageFull {
             return Err(StartError::io("cannot open the Raft log", error));
@@ -230,19 +237,22 @@ pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
 /// have received the preceding entries.
 pub fn entries_after(
     path: &Path,
-    (last, tail): (Option<LogId>, Option<LogId>),
+    last: Option<LogId>,
+    tail: Option<LogId>,
     mut visit: impl FnMut(Entry) -> bool,
 ) -> io::Result<()> {
     let unopened = |error: &dyn std::fmt::Display| invalid_data(format!("cannot open the Raft log: {error}"));
     let trees = open_trees(path).map_err(|error| unopened(&error))?;
     let trees =
         trees.map_err(|error| if LaterVersion::is_cause_of(&error) { error } else { unopened(&error) })?;
+
     let end = match catch_panic("reading the log", || trees.scan(tail)).and_then(|found| found) {
         Ok(found) => next_index(found.last),
         Err(error) if LaterVersion::is_cause_of(&error) => return Err(error),
         // The damage may be in entries that are not needed.
         Err(_) => u64::MAX,
     };
+
     let walk = || trees.walk(next_index(last), |entry| Ok(entry.log_id.index < end && visit(entry)));
     match catch_panic("reading the log", walk)?? {
         Some(gap) if gap.start < end => Err(missing_entries_error(&gap)),

@@ -69,10 +69,10 @@ impl Watchdog {
         let (stop, stopped) = mpsc::channel::<()>();
         let tick = (timeout / 10).clamp(Duration::from_millis(10), Duration::from_secs(1));
         let watch = move || {
-            let mut since: Option<Instant> = None;
+            let mut fatal_since: Option<Instant> = None;
             while let Err(mpsc::RecvTimeoutError::Timeout) = stopped.recv_timeout(tick) {
                 if let Some(fatal) = fatal_flag.get() {
-                    if since.get_or_insert_with(Instant::now).elapsed() < FORCE_EXIT_DELAY {
+                    if fatal_since.get_or_insert_with(Instant::now).elapsed() < FORCE_EXIT_DELAY {
                         continue;
                     }
                     if let Some(end) = force_exit {
@@ -80,6 +80,7 @@ impl Watchdog {
                     }
                     return;
                 }
+
                 if let Some(pending) =
                     write_timers.iter().map(WriteTimer::pending).find(|pending| *pending > timeout)
                 {
@@ -92,6 +93,7 @@ impl Watchdog {
                 }
             }
         };
+
         let thread = std::thread::Builder::new().name("raft-watchdog".into()).spawn(watch)?;
         Ok(Self { stop, thread: Some(thread) })
     }

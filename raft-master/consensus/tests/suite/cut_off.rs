@@ -73,7 +73,7 @@ async fn assert_store_usable(path: &Path, indexes: Range<u64>) {
     let mut expected: Vec<Entry> = indexes.clone().map(large_entry).collect();
     for index in [indexes.end, indexes.end + 1] {
         let (mut store, _dir) = open(path).unwrap();
-        assert_eq!(store.ends().0, expected.last().map(|entry| entry.log_id));
+        assert_eq!(store.ends().last, expected.last().map(|entry| entry.log_id));
         assert!(store.try_get_log_entries(..).await.unwrap() == expected, "other entries than {indexes:?}");
         expected.push(entry(2, index, 10));
         store.blocking_append([entry(2, index, 10)]).await.unwrap();

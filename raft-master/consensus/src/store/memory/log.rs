@@ -16,7 +16,7 @@ use crate::{
     ConsensusConfig, StartError,
     data_dir::DataDir,
     fatal::FatalFlag,
-    store::{LogStore, WriteTimer},
+    store::{LogStore, WriteTimer, log::LogEnds},
     types::{Entry, LogId, TypeConfig, Vote},
 };
 
@@ -40,6 +40,7 @@ impl Log {
             let store = LogStore::open(&dir, fatal_flag.clone())?;
             return Ok((dir, Self::Sled(store)));
         };
+
         let create_placeholder = |path: &Path| {
             fs::create_dir(path)?;
             fs::write(path.join("db"), b"")
@@ -66,12 +67,12 @@ impl Log {
     }
 
     /// See [`LogStore::ends`].
-    pub fn ends(&self) -> (Option<LogId>, Option<LogId>) {
+    pub fn ends(&self) -> LogEnds {
         match self {
             Self::Sled(store) => store.ends(),
             Self::Memory(log) => {
                 let disk = log.disk();
-                (disk.written.last(), disk.written.purged)
+                LogEnds { last: disk.written.last(), purged: disk.written.purged }
             }
         }
     }
@@ -126,8 +127,8 @@ impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let (last_log_id, last_purged_log_id) = self.ends();
-        Ok(LogState { last_purged_log_id, last_log_id })
+        let LogEnds { last, purged } = self.ends();
+        Ok(LogState { last_purged_log_id: purged, last_log_id: last })
     }
 
     async fn get_log_reader(&mut self) -> Self {

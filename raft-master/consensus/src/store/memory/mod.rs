@@ -1,7 +1,7 @@
 //! The log of a simulation, in memory. Its disk loses what was not flushed when the power fails.
 //!
-//! Calls wait for a flush exactly where those of [`super::LogStore`] do. sled itself is not simulated, because of its threads; it has tests of
-//! its own.
+//! Calls wait for a flush exactly where those of [`super::LogStore`] do. sled itself is not simulated, because of its
+//! threads; it has tests of its own.
 mod log;
 
 use std::{
@@ -136,8 +136,10 @@ impl MemoryLog {
                 self.work.notified().await;
                 continue;
             }
+
             let limit = u64::try_from(max_flush_time.as_micros()).unwrap_or(u64::MAX);
             tokio::time::sleep(Duration::from_micros(rand::random_range(0..=limit))).await;
+
             let mut disk = self.disk();
             let vote = disk.durable.vote;
             disk.durable = image;
@@ -145,6 +147,7 @@ impl MemoryLog {
                 disk.durable.vote = vote;
             }
             drop(disk);
+
             for job in jobs {
                 match job {
                     Job::Append(callback) => callback.io_completed(Ok(())),
