@@ -89,12 +89,14 @@ impl ClusterClient {
         let request_id = format!("{:032x}", rand::random::<u128>());
         let mut result =
             send(self.client.clone(), build_request(message.clone(), options, &request_id)).await;
+
         if result.as_ref().is_err_and(is_retryable) {
             (self.address, self.client) =
                 connect_to_any(&self.security, &self.addresses, &mut self.cluster).await?;
             result =
                 send(self.client.clone(), build_retry_request(message.clone(), options, &request_id)).await;
         }
+
         // Another master may be able to reach the leader, or this address may not be a master at all.
         let mut untried = self.addresses.clone();
         while result.as_ref().is_err_and(should_try_other_address) {
@@ -135,11 +137,11 @@ fn build_request<Q>(message: Q, options: CallOptions, request_id: &str) -> Reque
     if let Some(timeout) = options.timeout {
         request.set_timeout(timeout);
     }
-    for (key, _) in [(ADOPT_META, options.adopt_meta), (WITH_PASSWORDS, options.with_passwords)]
-        .into_iter()
-        .filter(|(_, is_set)| *is_set)
-    {
-        request.metadata_mut().insert(key, MetadataValue::from_static("true"));
+    if options.adopt_meta {
+        request.metadata_mut().insert(ADOPT_META, MetadataValue::from_static("true"));
+    }
+    if options.with_passwords {
+        request.metadata_mut().insert(WITH_PASSWORDS, MetadataValue::from_static("true"));
     }
     request
 }
@@ -172,11 +174,13 @@ fn connect_to_any<'a>(
                 write_stderr(&format!("warning: {}. Using cluster {id}\n", error.message));
             }
         }
+
         if let Some(master) = survey.masters_of(cluster.as_deref()).first() {
             let client =
                 MasterClient::new(master.channel.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES);
             return Ok((master.address.clone(), client));
         }
+
         let failures = survey.failures.iter().map(|(address, cause)| format!("{address}: {cause}"));
         let foreign =
             survey.masters.iter().map(|master| format!("{}: belongs to another cluster", master.address));
@@ -196,6 +200,7 @@ pub fn parse_addresses(text: &str) -> Result<Vec<String>, Failure> {
             None => Err(Failure::message(format!("address {address}: missing port in address"))),
         }
     });
+
     let list = items.collect::<Result<Vec<_>, _>>()?;
     if list.is_empty() {
         Err(Failure::message(

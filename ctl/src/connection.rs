@@ -29,8 +29,8 @@ pub enum ClusterChoice {
     Masters,
     /// The private cluster of a migration has this data directory.
     Private(PathBuf),
-    /// `migrate` starts a private cluster, and other commands use the profile. A profile is set once and then forgotten,
-    /// so it must not move a migration and its passwords to a shared cluster.
+    /// `migrate` starts a private cluster, and other commands use the profile. A profile is set once and then
+    /// forgotten, so it must not move a migration and its passwords to a shared cluster.
     Unspecified,
 }
 
@@ -73,6 +73,7 @@ impl ClusterGuard {
         if needed_servers(command) != Some(Servers::MasterAndWorker) {
             return Ok(());
         }
+
         let mut needs_catch_up = true;
         if let Some(Command::Cutover(args)) = command {
             self.cutover = Some(CutoverClient::new(context, resolve_task_name(args.task.clone())));
@@ -86,10 +87,12 @@ impl ClusterGuard {
                 "`dmctl migrate` is not running, so changes are replicated only until this command exits.\n",
             );
         }
+
         let is_resuming = |subtask: &SubtaskView| match subtask.state() {
             NoWorker | StateUnknown => true,
             Starting => needs_catch_up,
-            state => needs_catch_up && state == Replicating && subtask.caught_up_poll == 0,
+            Replicating => needs_catch_up && subtask.caught_up_poll == 0,
+            _ => false,
         };
         let started = Instant::now();
         while started.elapsed() < context.rpc_timeout
@@ -120,6 +123,7 @@ impl ClusterGuard {
                 ),
             });
         }
+
         if let Some(cluster) = self.started {
             Box::pin(cluster.stop()).await;
         }
@@ -157,7 +161,8 @@ pub async fn check_reachable(flags: &ConnectionArgs, command: Option<&Command>) 
     Ok(())
 }
 
-/// Connects to the cluster, after starting a stopped private cluster for `command`. Waits for other masters until `deadline`.
+/// Connects to the cluster, after starting a stopped private cluster for `command`. Waits for other masters until
+/// `deadline`.
 pub async fn connect(
     flags: &ConnectionArgs,
     command: Option<&Command>,
@@ -167,18 +172,16 @@ pub async fn connect(
     let ClusterChoice::Private(path) = ClusterChoice::new(flags)? else {
         return connect_to_masters(flags, deadline).await;
     };
+
     let directory = DataDir::new(&path)?;
     guard.client_lock = directory.register_client().await?;
     if guard.client_lock.is_some() {
         return directory.connect().await;
     }
+
     let servers = needed_servers(command).ok_or_else(|| not_running_error(&path))?;
-    guard
-        .started
-        .insert(Box::pin(PrivateCluster::start_existing(directory, servers)).await?)
-        .directory()
-        .connect()
-        .await
+    let cluster = Box::pin(PrivateCluster::start_existing(directory, servers)).await?;
+    guard.started.insert(cluster).directory().connect().await
 }
 
 /// Connects to a master with the addresses, certificates and join token that [`Profile`] resolves.
@@ -190,18 +193,21 @@ pub async fn connect_to_masters(
         // As in DM, the addresses in the file are ignored, but an unreadable file is an error.
         std::fs::read_to_string(path).map_err(|e| Failure::message(format!("open {path}: {e}")))?;
     }
+
     let profile = Profile::resolve(flags)?;
     let keys =
         TlsKeys { ca: profile.ssl_ca, cert: profile.ssl_cert, key: profile.ssl_key, ..TlsKeys::default() };
     let tls = TlsConfig::from_keys(keys).and_then(|tls| Security::for_client(tls.as_ref()));
     let security =
         tls.map_err(|error| Code::CtlTls.error(error.message.clone()).with_cause(&error.raw_cause))?;
+
     // The token is optional because scripts are configured with it before the cluster is.
     let token = profile
         .join_token_path
         .filter(|path| !path.is_empty())
         .map(|path| JoinTokenConfig { path: path.into(), optional: true });
     let security = security.with_join_token(token.as_ref())?;
+
     let addresses = client::parse_addresses(&profile.master_addr.unwrap_or_default())?;
     // An invalid flag is reported even if no master responds.
     rpc_timeout(flags)?;

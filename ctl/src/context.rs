@@ -68,9 +68,12 @@ impl Context {
     pub(crate) fn print_notice(&self, text: &str) {
         let screen = if self.prints_tables() { Screen::detect() } else { Screen::PIPE };
         let line = format_text(text, &screen) + "\n";
-        self.progress.suspend(|| match self.prints_strict_json() {
-            true => write_stderr(&line),
-            false => _ = write_stdout(&line),
+        self.progress.suspend(|| {
+            if self.prints_strict_json() {
+                write_stderr(&line);
+            } else {
+                write_stdout(&line);
+            }
         });
     }
 
@@ -99,6 +102,7 @@ impl Context {
             rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush)
                 .map_err(|error| Failure::message(format!("cannot control the terminal: {error}")))?;
         }
+
         write_stderr(&format!("{question} [y/N] "));
         let answer = self.read_line().await?;
         write_stderr("\n");

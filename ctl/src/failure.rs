@@ -2,7 +2,7 @@
 
 use crate::args::OutputFormat;
 use crate::error_parts::split_error_lines;
-use crate::jsonpb::format_value;
+use crate::go_json::format_value;
 use crate::passwords::mask_quoted_arguments;
 use crate::terminal::{Screen, escape_controls, wrap_lines};
 use crate::wording::Wording;
@@ -24,6 +24,13 @@ pub enum Failure {
     Help(String),
     /// A report of `doctor`, `diff` or `cutover` whose exit code is not 0, and the error that follows it, if any.
     Report { code: u8, stdout: String, error: Option<String> },
+}
+
+/// The texts that a failure prints.
+#[derive(Debug)]
+pub struct FailureOutput {
+    pub stdout: String,
+    pub stderr: String,
 }
 
 /// DM's error message for invalid arguments, which is printed after the help.
@@ -52,13 +59,13 @@ impl Failure {
             Self::Message(text) | Self::UnknownCommand(text) | Self::Usage { reason: text, .. } => {
                 text.clone()
             }
-            other => other.stdout_and_stderr().1,
+            other => other.output().stderr,
         }
     }
 
-    /// Returns the texts to print on standard output and on standard error.
-    pub fn stdout_and_stderr(&self) -> (String, String) {
-        match self {
+    /// Returns the texts to print, in DM's format.
+    pub fn output(&self) -> FailureOutput {
+        let (stdout, stderr) = match self {
             Self::Message(text) => (String::new(), format!("Error: {}\n", escape_controls(text))),
             Self::Usage { help, reason } => {
                 (format!("{help}\n"), format!("Error: {USAGE_ERROR}\n{}\n", escape_controls(reason)))
@@ -67,12 +74,13 @@ impl Failure {
                 (String::new(), format!("Error: {}\nRun 'dmctl --help' for usage.\n", escape_controls(text)))
             }
             Self::Report { stdout, error: Some(error), .. } => {
-                (stdout.clone(), Self::message(error).stdout_and_stderr().1)
+                (stdout.clone(), Self::message(error).output().stderr)
             }
             Self::Help(text) | Self::Report { stdout: text, error: None, .. } => {
                 (text.clone(), String::new())
             }
-        }
+        };
+        FailureOutput { stdout, stderr }
     }
 
     /// Returns the exit code of dmctl outside the interactive mode. `error_code` is the command's code for
@@ -85,21 +93,27 @@ impl Failure {
         }
     }
 
-    /// Returns the texts for standard output and standard error in the format `output`, without the passwords
-    /// in the arguments `words`.
-    pub fn format(&self, output: Option<OutputFormat>, words: &[String]) -> (String, String) {
-        let (out, error) = self.stdout_and_stderr();
-        let (error, screen) = (mask_quoted_arguments(&error, words), Screen::detect());
-        match (self, output) {
-            (_, None) | (Self::Help(_) | Self::Report { .. }, Some(OutputFormat::Json)) => (out, error),
-            (_, Some(OutputFormat::Json)) => {
+    /// Returns the texts to print in the format `output`, without the passwords in the arguments `words`.
+    pub fn format(&self, output: Option<OutputFormat>, words: &[String]) -> FailureOutput {
+        let FailureOutput { mut stdout, stderr } = self.output();
+        let mut stderr = mask_quoted_arguments(&stderr, words);
+        let screen = Screen::detect();
+
+        match output {
+            None => {}
+            // These failures have their own standard output.
+            Some(OutputFormat::Json) if matches!(self, Self::Help(_) | Self::Report { .. }) => {}
+            Some(OutputFormat::Json) => {
                 let message = mask_quoted_arguments(&self.text(), words);
                 let code = code_numbers(&message).next();
-                (format_value(&json!({ "result": false, "msg": message, "code": code })) + "\n", error)
+                stdout = format_value(&json!({ "result": false, "msg": message, "code": code })) + "\n";
             }
-            _ if error.is_empty() || screen.is_pipe() => (out, error),
-            _ => (out, wrap_lines(&split_error_lines(error.trim_end()), screen.columns).join("\n") + "\n"),
+            Some(_) if stderr.is_empty() || screen.is_pipe() => {}
+            Some(_) => {
+                stderr = wrap_lines(&split_error_lines(stderr.trim_end()), screen.columns).join("\n") + "\n"
+            }
         }
+        FailureOutput { stdout, stderr }
     }
 }
 

@@ -39,24 +39,26 @@ pub fn decode_lossily(bytes: &[u8]) -> String {
 
 /// Decodes UTF-8, or the UTF-16 that Windows editors and shells write, and removes a byte order mark.
 fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
-    let pairs = |from_pair: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = bytes.as_chunks::<2>();
-        let text = String::from_utf16(&pairs.iter().copied().map(from_pair).collect::<Vec<_>>());
-        text.ok()
-            .filter(|_| odd.is_empty())
-            .ok_or_else(|| "the file is not valid UTF-16: save it as UTF-8".to_owned())
-    };
     // Without a byte order mark, assume that the first character is ASCII.
     let text = match bytes.as_slice() {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => pairs(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => pairs(u16::from_be_bytes)?,
+        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => decode_utf16(&bytes, u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => decode_utf16(&bytes, u16::from_be_bytes)?,
         _ => String::from_utf8(bytes).map_err(|error| {
             let before = error.as_bytes().get(..error.utf8_error().valid_up_to()).unwrap_or_default();
             let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
             format!("line {line} is not valid UTF-8: save the file as UTF-8")
         })?,
     };
-    Ok(text.strip_prefix('\u{feff}').map_or_else(|| text.clone(), str::to_owned))
+    Ok(text.strip_prefix('\u{feff}').unwrap_or(&text).to_owned())
+}
+
+fn decode_utf16(bytes: &[u8], from_pair: fn([u8; 2]) -> u16) -> Result<String, String> {
+    let (pairs, odd_byte) = bytes.as_chunks::<2>();
+    let units: Vec<u16> = pairs.iter().copied().map(from_pair).collect();
+    match String::from_utf16(&units) {
+        Ok(text) if odd_byte.is_empty() => Ok(text),
+        _ => Err("the file is not valid UTF-16: save it as UTF-8".to_owned()),
+    }
 }
 
 #[cfg(test)]

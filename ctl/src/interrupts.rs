@@ -20,7 +20,10 @@ impl Interrupts {
     /// Waits for a termination signal that no command catches.
     pub async fn wait_for_exit_signal(&self) -> SignalKind {
         let mut kinds = vec![SignalKind::terminate(), SignalKind::interrupt(), SignalKind::quit()];
-        kinds.extend((!ignores_hangup()).then(SignalKind::hangup));
+        if !ignores_hangup() {
+            kinds.push(SignalKind::hangup());
+        }
+
         while let Ok(signals) = Signals::listen(&kinds) {
             let signal = signals.first().await;
             if signal != SignalKind::interrupt() || !self.deliver() {

@@ -6,8 +6,8 @@ use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage, Value};
 
 use crate::failure::Failure;
+use crate::go_json::{self, INDENT, needs_unicode_escape};
 
-const INDENT: &str = "    ";
 /// DM has no such fields. They are omitted when empty, so the status of a healthy task matches DM's output.
 const ADDED_FIELDS: [&str; 4] = [
     "pb.ListTaskConfigsResponse.stages",
@@ -23,10 +23,12 @@ pub fn format_message(message: &impl Message, name: &str) -> Result<String, Fail
         .get_or_init(|| DescriptorPool::decode(dm_proto::DESCRIPTORS).map_err(|e| e.to_string()))
         .as_ref()
         .map_err(Failure::message)?;
+
     let kind = pool.get_message_by_name(&format!("pb.{name}"));
     let kind = kind.ok_or_else(|| {
         Failure::message(format!("cannot format the response: unknown protobuf message type pb.{name}"))
     })?;
+
     let message =
         DynamicMessage::decode(kind, message.encode_to_vec().as_slice()).map_err(Failure::message)?;
     let mut out = String::new();
@@ -44,9 +46,11 @@ fn write_message(out: &mut String, message: &DynamicMessage, indent: &str) {
         if optional && !message.has_field(&field) {
             continue;
         }
-        if !std::mem::take(&mut first) {
+        if !first {
             out.push_str(",\n");
         }
+        first = false;
+
         out.push_str(&inner);
         write_string(out, field.name());
         out.push_str(": ");
@@ -172,43 +176,19 @@ pub fn write_string(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// Returns true for the characters that Go escapes to make JSON safe in HTML and JavaScript, and for DEL and
-/// the C1 controls.
-fn needs_unicode_escape(c: char) -> bool {
-    matches!(c, '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\u{7f}'..='\u{9f}')
-}
-
 /// Formats a value that is not a protobuf message like Go's encoding/json, which prints an empty list as
 /// `[]`.
 pub fn format_struct(value: &impl serde::Serialize) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    let formatter = serde_json::ser::PrettyFormatter::with_indent(INDENT.as_bytes());
-    value
-        .serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter))
-        .map_err(Failure::message)?;
-    let text = String::from_utf8(bytes).map_err(Failure::message)?;
-    // These characters occur only inside strings, so escaping them afterwards is safe.
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        if needs_unicode_escape(c) {
-            let _ = write!(out, "\\u{:04x}", u32::from(c));
-        } else {
-            out.push(c);
-        }
-    }
-    Ok(out)
-}
-
-/// Formats a JSON value like [`format_struct`], and escapes terminal control characters.
-pub fn format_value(value: &serde_json::Value) -> String {
-    crate::terminal::escape_controls_in_json(&format_struct(value).unwrap_or_else(|_| value.to_string()))
+    go_json::to_string(value).map_err(Failure::Message)
 }
 
 fn encode_base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut out = String::new();
     for chunk in bytes.chunks(3) {
-        let word = chunk.iter().fold(0_u32, |word, b| word << 8 | u32::from(*b)) << (8 * (3 - chunk.len()));
+        // Three bytes form a word of 24 bits, which yields four digits of 6 bits.
+        let bits = chunk.iter().fold(0_u32, |word, b| word << 8 | u32::from(*b));
+        let word = bits << (8 * (3 - chunk.len()));
         for n in 0..4 {
             let digit = DIGITS[(word >> (18 - 6 * n) & 63) as usize];
             out.push(if n <= chunk.len() { char::from(digit) } else { '=' });

@@ -1,20 +1,21 @@
-//! dmctl, the command-line client of a raft-dm cluster. It runs one command, or reads commands line by line.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 pub mod args;
-pub mod client;
+mod client;
 mod cluster_files;
-pub mod commands;
+mod commands;
 mod connection;
-pub mod context;
+mod context;
 mod cutover;
 mod diff;
 mod error_parts;
-pub mod failure;
+mod failure;
 mod files;
+mod go_json;
 mod help;
 mod interactive;
 mod interrupts;
-pub mod jsonpb;
+mod jsonpb;
 mod manual;
 mod migrate;
 mod output;
@@ -69,26 +70,14 @@ pub fn main() -> ExitCode {
 
 /// Runs dmctl with the arguments that follow the program name, and returns the exit code.
 async fn run(words: Vec<String>) -> u8 {
-    let words = normalise_bool_flags(
-        normalize_long_flags(args::trim_lists(words), |flag| SINGLE_DASH_FLAGS.contains(&flag)),
-        &Root::command(),
-    );
-    let root = std::iter::once("dmctl".to_owned()).chain(words.iter().cloned());
-    let root = match Root::try_parse_from(root) {
+    let words = normalize_long_flags(args::trim_lists(words), |flag| SINGLE_DASH_FLAGS.contains(&flag));
+    let words = normalise_bool_flags(words, &Root::command());
+    let command_line = std::iter::once("dmctl".to_owned()).chain(words.iter().cloned());
+    let root = match Root::try_parse_from(command_line) {
         Ok(root) => root,
-        Err(error) => {
-            let root = Root::command();
-            let name = words.iter().find(|word| root.find_subcommand(word).is_some());
-            let code =
-                if name.is_some_and(|name| name == "diff" || name == "migrate" || name == "check-queries") {
-                    DIFF_ERROR_CODE
-                } else {
-                    ERROR_CODE
-                };
-            let output = OutputFormat::from_invalid_arguments(&words);
-            return print_result(Err(Failure::from_clap(&error, root, &words)), code, output, &words);
-        }
+        Err(error) => return print_parse_error(&error, &words),
     };
+
     let output = root.output;
     if root.check_usage {
         let checked = connection::check_reachable(&root.connection, root.command.as_ref()).await;
@@ -101,36 +90,54 @@ async fn run(words: Vec<String>) -> u8 {
         let result = migrate::run_migrate(*args, &root.connection, &root.source, output).await;
         return print_result(result, migrate::ERROR_CODE, output.or(Some(OutputFormat::Auto)), &words);
     }
+    run_on_cluster(root, &words).await
+}
+
+/// Prints why the arguments `words` were rejected, or the help that they request. Returns the exit code.
+fn print_parse_error(error: &clap::Error, words: &[String]) -> u8 {
+    let root = Root::command();
+    let name = words.iter().find(|word| root.find_subcommand(word).is_some());
+    let code = match name.map(String::as_str) {
+        Some("diff" | "migrate" | "check-queries") => DIFF_ERROR_CODE,
+        _ => ERROR_CODE,
+    };
+
+    let output = OutputFormat::from_invalid_arguments(words);
+    print_result(Err(Failure::from_clap(error, root, words)), code, output, words)
+}
+
+/// Runs a command that needs the masters until it ends or a signal arrives, and prints its result. Returns the exit
+/// code.
+async fn run_on_cluster(root: Root, words: &[String]) -> u8 {
     let interactive = root.command.is_none();
     let is_comparison = matches!(root.command, Some(Command::Diff(_) | Command::CheckQueries(_)));
+    let is_cutover = matches!(root.command, Some(Command::Cutover(_)));
+    let error_code = if is_comparison { DIFF_ERROR_CODE } else { ERROR_CODE };
     // These commands exit with 0 only for a result, so SIGTERM must not do so.
-    let signal_code = match root.command {
-        Some(Command::Diff(_) | Command::CheckQueries(_)) => Some(DIFF_ERROR_CODE),
-        Some(Command::Cutover(_)) => Some(ERROR_CODE),
-        _ => (root.exit_code == Some(true)).then_some(ERROR_CODE),
-    };
+    let signal_is_error = is_comparison || is_cutover || root.exit_code == Some(true);
     // These commands print tables on a terminal by default, so their errors are formatted too.
-    let output = output
-        .or((is_comparison || matches!(root.command, Some(Command::Cutover(_))))
-            .then_some(OutputFormat::Auto));
-    let interrupts = Interrupts::default();
-    let hint = matches!(&root.command, Some(Command::QueryStatus(args)) if args.watch.is_none())
+    let output =
+        if is_comparison || is_cutover { root.output.or(Some(OutputFormat::Auto)) } else { root.output };
+    let shows_hint = matches!(&root.command, Some(Command::QueryStatus(args)) if args.watch.is_none())
         && root.output.is_none()
         && std::io::stdout().is_terminal()
         && is_interactive_job();
+
+    let interrupts = Interrupts::default();
     let mut guard = connection::ClusterGuard::default();
     let outcome = tokio::select! {
         result = run_command(root, interrupts.clone(), &mut guard) => Ok(result),
-        code = wait_for_exit_signal(interactive, &interrupts) => Err(signal_code.unwrap_or(code)),
+        code = wait_for_exit_signal(interactive, &interrupts) => Err(code),
     };
-    guard.release(outcome.is_err()).await;
+    let was_interrupted = outcome.is_err();
+    guard.release(was_interrupted).await;
+
     let code = match outcome {
-        Ok(result) => {
-            print_result(result, if is_comparison { DIFF_ERROR_CODE } else { ERROR_CODE }, output, &words)
-        }
+        Ok(result) => print_result(result, error_code, output, words),
+        Err(_) if signal_is_error => return error_code,
         Err(code) => return code,
     };
-    if hint && code == 0 {
+    if shows_hint && code == 0 {
         // A closed standard error must not fail the command.
         let _ = writeln!(
             std::io::stderr(),
@@ -151,17 +158,21 @@ fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, F
         write_stderr(&format!("Release Version: v{version}\n"));
         return Some(Ok(String::new()));
     }
-    if words.is_empty()
-        && profile::Profile::path(&root.connection).is_none()
-        && matches!(
-            connection::ClusterChoice::new(&root.connection),
-            Ok(connection::ClusterChoice::Unspecified)
-        )
-    {
+
+    let names_no_cluster = || {
+        profile::Profile::path(&root.connection).is_none()
+            && matches!(
+                connection::ClusterChoice::new(&root.connection),
+                Ok(connection::ClusterChoice::Unspecified)
+            )
+    };
+    if words.is_empty() && names_no_cluster() {
         write_stdout(&help::render_help(Root::command(), &[]));
         // A script that sends commands without an address must still fail.
-        return (std::io::stdin().is_terminal() && is_interactive_job()).then(|| Ok(String::new()));
+        let is_user = std::io::stdin().is_terminal() && is_interactive_job();
+        return if is_user { Some(Ok(String::new())) } else { None };
     }
+
     commands::run_locally(root.command.as_ref()?, root.output)
 }
 
@@ -180,15 +191,17 @@ async fn run_command(
     let masters = progress.show_during(shows_progress(root.output), connect).await?;
     let mut context = connection::new_context(masters, &root.connection, root.output, interrupts)?;
     Box::pin(guard.prepare(&mut context, root.command.as_ref())).await?;
+
     let stdout = match root.command {
         Some(command) => commands::execute(&mut context, command, root.source).await,
         None => interactive::run_interactive(&mut context).await.map(|()| String::new()),
     };
     let stdout = stdout.map_err(|failure| failure.reworded(context.wording))?;
-    match context.has_failed && root.exit_code == Some(true) {
-        true => Err(Failure::Report { code: ERROR_CODE, stdout, error: None }),
-        false => Ok(stdout),
+
+    if context.has_failed && root.exit_code == Some(true) {
+        return Err(Failure::Report { code: ERROR_CODE, stdout, error: None });
     }
+    Ok(stdout)
 }
 
 /// Prints the output or the error of a command, and returns the exit code.
@@ -198,21 +211,25 @@ fn print_result(
     output: Option<OutputFormat>,
     words: &[String],
 ) -> u8 {
-    let (out, error, code) = match result {
-        Ok(out) => (out, String::new(), 0),
-        Err(failure) => {
-            let (out, error) = failure.format(output, words);
-            (out, error, failure.exit_code(error_code))
+    match result {
+        Ok(stdout) => {
+            write_stdout(&stdout);
+            0
         }
-    };
-    write_stdout(&out);
-    write_stderr(&error);
-    code
+        Err(failure) => {
+            let printed = failure.format(output, words);
+            write_stdout(&printed.stdout);
+            write_stderr(&printed.stderr);
+            failure.exit_code(error_code)
+        }
+    }
 }
 
 /// Waits for a termination signal and returns the exit code: 0 for SIGTERM and for Ctrl-C in the interactive
 /// mode, otherwise 1. Skips a Ctrl-C that the command catches.
 async fn wait_for_exit_signal(interactive: bool, interrupts: &Interrupts) -> u8 {
     let signal = interrupts.wait_for_exit_signal().await;
-    u8::from(signal != SignalKind::terminate() && !(interactive && signal == SignalKind::interrupt()))
+    let is_regular_exit =
+        signal == SignalKind::terminate() || (interactive && signal == SignalKind::interrupt());
+    if is_regular_exit { 0 } else { ERROR_CODE }
 }

@@ -15,9 +15,11 @@ pub fn completion_script(shell: Shell) -> Result<String, Failure> {
 
 /// Writes a manual page for dmctl and for each command into `dir`, and returns the message to print.
 pub fn write_man_pages(dir: &Path) -> Result<String, Failure> {
-    std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Root::command(), dir)).map_err(
-        |error| Failure::message(format!("cannot write the manual pages to {}: {error}", dir.display())),
-    )?;
+    let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Root::command(), dir));
+    written.map_err(|error| {
+        Failure::message(format!("cannot write the manual pages to {}: {error}", dir.display()))
+    })?;
+
     Ok(format!(
         "wrote the manual pages to {}; read them with `man -l {}`",
         dir.display(),

@@ -15,6 +15,7 @@ impl Failure {
         if masked == words {
             return convert(error, root, words);
         }
+
         // clap can quote any fragment of an argument, so the message must come from the masked arguments.
         match root.clone().no_binary_name(true).try_get_matches_from(&masked) {
             Err(error) => convert(&error, root, &masked),
@@ -28,10 +29,13 @@ impl Failure {
 fn convert(error: &clap::Error, mut root: Command, words: &[String]) -> Failure {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     root.build();
-    let (flag, name) = (context(ContextKind::InvalidArg), context(ContextKind::InvalidSubcommand));
+    let flag = context(ContextKind::InvalidArg);
+    let name = context(ContextKind::InvalidSubcommand);
+    // The words before an unknown command select the help to print.
     let understood = words.split(|word| !name.is_empty() && *word == name).next().unwrap_or_default();
     let (command, path) = find_command(&root, understood);
     let usage = |reason| Failure::Usage { help: render_help(root.clone(), understood), reason };
+
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             Failure::Help(render_help(root.clone(), words))
@@ -98,6 +102,7 @@ fn unknown_command(root: &Command, name: &str, similar: &str) -> Failure {
         let is_visible = |name: &&str| command_names(root).any(|known| known == *name);
         near.extend(similar.rsplit(", ").filter(is_visible).take(MAX_SIMILAR));
     }
+
     let mut text = format!("unknown command \"{name}\" for \"dmctl\"");
     if !near.is_empty() {
         text.push_str(&format!("\n\nDid you mean this?\n\t{}\n", near.join("\n\t")));

@@ -1,12 +1,14 @@
 //! Keeps passwords in arguments out of error messages.
 
+use std::ops::Range;
+
 const MASK: &str = "******";
 
 /// Masks the password in an argument such as `mysql://user:password@host`, even if the URL is malformed.
 pub fn mask_password(word: &str) -> String {
     const PARAMETER: &str = "password=";
     let masked = match password_range(word) {
-        Some((start, end)) => format!("{}{MASK}{}", &word[..start], &word[end..]),
+        Some(range) => format!("{}{MASK}{}", &word[..range.start], &word[range.end..]),
         None => word.to_owned(),
     };
     match masked.to_ascii_lowercase().find(PARAMETER) {
@@ -15,16 +17,19 @@ pub fn mask_password(word: &str) -> String {
     }
 }
 
-fn password_range(word: &str) -> Option<(usize, usize)> {
+fn password_range(word: &str) -> Option<Range<usize>> {
     let colon = word.find(':')?;
     let has_scheme = word[colon..].starts_with("://");
-    let start = if has_scheme { colon + 1 + word[colon + 1..].find(':')? } else { colon } + 1;
+    let colon_after_user = if has_scheme { colon + 1 + word[colon + 1..].find(':')? } else { colon };
+    let start = colon_after_user + 1;
     if let Some(length) = word[start..].rfind('@') {
-        return Some((start, start + length));
+        return Some(start..start + length);
     }
+
     // The shell may have ended the argument at a special character in the password.
     let is_port = word[start..].split(['/', ',', '?']).next()?.parse::<u16>().is_ok();
-    (has_scheme && !is_port && !word[..start].contains(['@', '['])).then_some((start, word.len()))
+    let follows_host = word[..start].contains(['@', '[']);
+    if has_scheme && !is_port && !follows_host { Some(start..word.len()) } else { None }
 }
 
 /// Masks the passwords of those `words` that `text` quotes.
@@ -35,5 +40,9 @@ pub fn mask_quoted_arguments(text: &str, words: &[String]) -> String {
     });
     // A flag that takes a list quotes only one of its items.
     let values = values.flat_map(|value| std::iter::once(value).chain(value.split(',')));
-    values.fold(text.to_owned(), |text, value| text.replace(value, &mask_password(value)))
+    let mut text = text.to_owned();
+    for value in values {
+        text = text.replace(value, &mask_password(value));
+    }
+    text
 }

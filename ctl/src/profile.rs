@@ -43,6 +43,7 @@ impl Profile {
     fn read(path: &str) -> Result<Self, Error> {
         let text = read_file(path).map_err(|failure| Code::ProfileInvalid.error(failure.text()))?;
         let mut profile: Self = decode_toml(&text, &format!("profile {path}"), Code::ProfileInvalid)?;
+
         // The profile may be a symbolic link, or a pipe, which has no canonical path.
         let location = std::fs::canonicalize(path).unwrap_or_else(|_| path.into());
         let directory = location.parent().unwrap_or(Path::new(""));

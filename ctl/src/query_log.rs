@@ -8,6 +8,22 @@ const MAX_STATEMENT_BYTES: usize = 64 << 10;
 /// Limits the examples in memory and in the request.
 const MAX_TOTAL_BYTES: usize = 32 << 20;
 const MAX_SESSIONS: usize = 100_000;
+/// The connection of all statements in a format that does not name connections.
+const ONLY_CONNECTION: u64 = 0;
+
+/// The user and the default database of a connection.
+#[derive(Clone, Default)]
+struct Session {
+    user: String,
+    database: String,
+}
+
+/// A line of a general log.
+struct GeneralLine<'a> {
+    connection: u64,
+    command: &'a str,
+    argument: &'a str,
+}
 
 /// The contents of a log.
 #[derive(Default)]
@@ -17,8 +33,8 @@ pub struct QueryLog {
     /// The executions of the statements that exceed a limit.
     pub omitted: u64,
     total_bytes: usize,
-    /// The user and the default database of each connection of a general log. Other formats have only the entry 0.
-    sessions: HashMap<u64, (String, String)>,
+    /// By connection.
+    sessions: HashMap<u64, Session>,
     /// The connection and the text of the statement that may continue on the next line.
     pending: Option<(u64, String)>,
     is_general: bool,
@@ -29,6 +45,7 @@ impl QueryLog {
         if let [0x1f, 0x8b, ..] | [0xff, 0xfe, ..] | [0xfe, ..] = input.fill_buf()? {
             return Err(io::Error::other("the file is compressed, binary or UTF-16, instead of UTF-8 text"));
         }
+
         let mut log = Self::default();
         let mut line = Vec::new();
         while input.by_ref().take(2 * MAX_STATEMENT_BYTES as u64).read_until(b'\n', &mut line)? > 0 {
@@ -49,47 +66,46 @@ impl QueryLog {
         let is_banner = line.ends_with("started with:")
             || line.starts_with("Tcp port: ")
             || (line.starts_with("Time") && line.ends_with("Argument"));
+
         if is_banner {
             self.end_statement();
-        } else if let Some((id, command, argument)) = parse_general_line(line) {
+        } else if let Some(general) = parse_general_line(line) {
             self.is_general = true;
             self.end_statement();
-            self.add_command(id, command, argument);
+            self.add_command(general);
         } else if let Some(account) = line.strip_prefix("# User@Host: ") {
             self.end_statement();
-            self.session(0).0 = account.split('[').next().unwrap_or_default().to_owned();
+            self.session(ONLY_CONNECTION).user = account.split('[').next().unwrap_or_default().to_owned();
         } else if let Some((_, text)) = &mut self.pending {
             if text.len() <= MAX_STATEMENT_BYTES {
                 text.extend(["\n", line]);
             }
-        } else if !(self.is_general
-            || line.trim().is_empty()
-            || line.starts_with('#')
-            || line.starts_with("--"))
-        {
-            self.pending = Some((0, line.to_owned()));
+        } else if !self.is_general && !is_comment_or_blank(line) {
+            self.pending = Some((ONLY_CONNECTION, line.to_owned()));
         }
+
         if !self.is_general && line.trim_end().ends_with(';') {
             self.end_statement();
         }
     }
 
-    fn add_command(&mut self, id: u64, command: &str, argument: &str) {
+    fn add_command(&mut self, line: GeneralLine<'_>) {
+        let GeneralLine { connection: id, command, argument } = line;
         match command {
             "Query" | "Execute" => self.pending = Some((id, argument.to_owned())),
-            "Init DB" => self.session(id).1 = argument.to_owned(),
+            "Init DB" => self.session(id).database = argument.to_owned(),
             "Connect" | "Change user" => {
                 let (account, rest) = argument.split_once(" on ").unwrap_or_default();
-                let user = account.rsplit_once('@').unwrap_or_default().0;
-                *self.session(id) =
-                    (user.to_owned(), rest.split(" using ").next().unwrap_or_default().to_owned());
+                let (user, _host) = account.rsplit_once('@').unwrap_or_default();
+                let database = rest.split(" using ").next().unwrap_or_default();
+                *self.session(id) = Session { user: user.to_owned(), database: database.to_owned() };
             }
             "Quit" => drop(self.sessions.remove(&id)),
             _ => {}
         }
     }
 
-    fn session(&mut self, id: u64) -> &mut (String, String) {
+    fn session(&mut self, id: u64) -> &mut Session {
         // The log has no entry for the end of an aborted connection.
         if self.sessions.len() >= MAX_SESSIONS {
             self.sessions.clear();
@@ -100,13 +116,17 @@ impl QueryLog {
     fn end_statement(&mut self) {
         let Some((id, text)) = self.pending.take() else { return };
         let sql = text.trim().trim_end_matches(';');
-        if let Some((_, name)) = sql.split_once(' ').filter(|(verb, _)| verb.eq_ignore_ascii_case("USE")) {
-            self.session(id).1 = name.trim().trim_matches('`').to_owned();
-            return;
-        } else if sql.is_empty() || (sql.starts_with("SET ") && sql.contains("timestamp=")) {
+        if let Some((verb, name)) = sql.split_once(' ')
+            && verb.eq_ignore_ascii_case("USE")
+        {
+            self.session(id).database = name.trim().trim_matches('`').to_owned();
             return;
         }
-        let (user, database) = self.session(id).clone();
+        if sql.is_empty() || (sql.starts_with("SET ") && sql.contains("timestamp=")) {
+            return;
+        }
+
+        let Session { user, database } = self.session(id).clone();
         let key = (database.clone(), fingerprint(sql));
         if let Some(known) = self.statements.get_mut(&key) {
             known.count += 1;
@@ -119,17 +139,20 @@ impl QueryLog {
     }
 }
 
-/// Splits a line of a general log into the connection, the command and its argument. MariaDB omits an unchanged time.
-fn parse_general_line(line: &str) -> Option<(u64, &str, &str)> {
+fn is_comment_or_blank(line: &str) -> bool {
+    line.trim().is_empty() || line.starts_with('#') || line.starts_with("--")
+}
+
+/// Parses a line of a general log. MariaDB omits an unchanged time.
+fn parse_general_line(line: &str) -> Option<GeneralLine<'_>> {
     let (time, rest) = line.split_once('\t')?;
     let (head, argument) = rest.trim_start().split_once('\t')?;
     let (id, command) = head.split_once(' ')?;
     let has_time = time.starts_with(|c: char| c.is_ascii_digit()) || line.starts_with("\t\t");
-    (has_time && command.starts_with(|c: char| c.is_ascii_uppercase())).then_some((
-        id.parse().ok()?,
-        command,
-        argument,
-    ))
+    if !has_time || !command.starts_with(|c: char| c.is_ascii_uppercase()) {
+        return None;
+    }
+    Some(GeneralLine { connection: id.parse().ok()?, command, argument })
 }
 
 /// Removes the literals and the separators from a statement, so that lists of any length are equal.

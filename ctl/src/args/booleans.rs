@@ -12,11 +12,8 @@ pub fn normalise_bool_flags(words: Vec<String>, root: &Command) -> Vec<String> {
     let mut normalised = Vec::new();
     for word in words {
         after_separator |= word == "--";
-        let flag = word.split_once('=').filter(|(name, _)| name.starts_with('-') && !after_separator);
-        let value = flag.and_then(|(name, value)| {
-            Some((name, bool_flag_kind(root, command, name)?, parse_go_bool(value)?))
-        });
-        match value {
+        let bool_flag = if after_separator { None } else { parse_bool_flag(root, command, &word) };
+        match bool_flag {
             Some((name, BoolFlagKind::Switch, true)) => normalised.push(name.to_owned()),
             Some((_, BoolFlagKind::Switch, false)) => {}
             Some((name, BoolFlagKind::TakesValue, value)) => normalised.push(format!("{name}={value}")),
@@ -35,6 +32,19 @@ enum BoolFlagKind {
     Switch,
     /// The flag takes `true` or `false`.
     TakesValue,
+}
+
+/// Returns the name, the kind and the value of `word` if it has the form `--flag=BOOL` for a boolean flag.
+fn parse_bool_flag<'a>(
+    root: &Command,
+    command: &Command,
+    word: &'a str,
+) -> Option<(&'a str, BoolFlagKind, bool)> {
+    let (name, value) = word.split_once('=')?;
+    if !name.starts_with('-') {
+        return None;
+    }
+    Some((name, bool_flag_kind(root, command, name)?, parse_go_bool(value)?))
 }
 
 /// Returns how `flag` of `command` or `root` takes its value, or `None` if it is not a boolean flag.

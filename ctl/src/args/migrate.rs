@@ -212,15 +212,12 @@ fn parse_secret(text: &str) -> Result<Secret, Infallible> {
 /// Also accepts the tab or the space with which backup tools separate the two values.
 fn parse_position(text: &str) -> Result<(String, u32), &'static str> {
     let words = Vec::from_iter(text.split([':', ' ', '\t', '\r', '\n']).filter(|word| !word.is_empty()));
-    match words.as_slice() {
-        [file, offset] => offset
-            .parse()
-            .ok()
-            .filter(|offset| *offset >= 4)
-            .map(|offset| (file.trim_start_matches("./").to_owned(), offset)),
-        _ => None,
+    if let [file, offset] = words.as_slice()
+        && let Ok(offset @ 4..) = offset.parse::<u32>()
+    {
+        return Ok((file.trim_start_matches("./").to_owned(), offset));
     }
-    .ok_or("expected a file and an offset, such as binlog.000042:1234")
+    Err("expected a file and an offset, such as binlog.000042:1234")
 }
 
 /// An empty set usually comes from an unset shell variable, and would replay the entire binlog.

@@ -54,6 +54,7 @@ impl Authority {
             new_params(&format!("raft-dm CA {:08x}", rand::random::<u32>()), Vec::new(), CA_DAYS)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
         directory.write("ca.pem", params.self_signed(&key).map_err(signing_error)?.pem());
         directory.write("ca.key", key.serialize_pem());
         Self::open(directory, days)
@@ -67,6 +68,7 @@ impl Authority {
         let (_, pem) =
             x509_parser::pem::parse_x509_pem(certificate.as_bytes()).map_err(|e| damaged(&path, e))?;
         let parsed = pem.parse_x509().map_err(|e| damaged(&path, e))?;
+
         if *parsed.public_key().subject_public_key.data != *key.public_key_raw() {
             return Err(damaged(&path, "the certificate does not belong to ca.key"));
         }
@@ -77,6 +79,7 @@ impl Authority {
                 error.with_workaround("Lower --days, or change the CA as docs/reference/tls.md describes.")
             );
         }
+
         let issuer = Issuer::from_ca_cert_pem(&certificate, key).map_err(|e| damaged(&path, e))?;
         Ok(Self { issuer, certificate, days })
     }
@@ -101,6 +104,7 @@ impl Authority {
             }
             Holder::User(user) => new_params(user, Vec::new(), self.days)?,
         };
+
         params.use_authority_key_identifier_extension = true;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -109,6 +113,7 @@ impl Authority {
         if matches!(holder, Holder::Host(_)) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
+
         let key = read_key(directory, &holder.credential("key"))?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(signing_error)?;
         directory.write(&holder.credential("pem"), certificate.pem());

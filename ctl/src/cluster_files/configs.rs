@@ -11,6 +11,35 @@ pub const MASTER_FILE: &str = "dm-master.toml";
 pub const WORKER_FILE: &str = "dm-worker.toml";
 pub const PROFILE_FILE: &str = "profile.toml";
 
+/// The keys of one address on which a program listens.
+struct AddressKeys {
+    listen_key: &'static str,
+    advertise_key: &'static str,
+    scheme: &'static str,
+    default_port: &'static str,
+}
+
+const MASTER_ADDRESSES: &[AddressKeys] = &[
+    AddressKeys {
+        listen_key: "master-addr",
+        advertise_key: "advertise-addr",
+        scheme: "",
+        default_port: "8261",
+    },
+    AddressKeys {
+        listen_key: "peer-urls",
+        advertise_key: "advertise-peer-urls",
+        scheme: "http://",
+        default_port: "8291",
+    },
+];
+const WORKER_ADDRESSES: &[AddressKeys] = &[AddressKeys {
+    listen_key: "worker-addr",
+    advertise_key: "advertise-addr",
+    scheme: "",
+    default_port: "8262",
+}];
+
 /// Returns the path of the file `name` of each host that has it.
 pub fn host_files(directory: &Directory, hosts: &[String], name: &str) -> Vec<String> {
     hosts.iter().map(|host| Holder::Host(host).file(name)).filter(|file| directory.has(file)).collect()
@@ -26,17 +55,12 @@ pub fn add_host_file(
     let file = Holder::Host(host).file(name);
     let is_ipv6 = host.contains(':');
     let advertised = if is_ipv6 { format!("[{host}]") } else { host.to_owned() };
-    let addresses: &[_] = match name {
-        MASTER_FILE => &[
-            ("master-addr", "advertise-addr", "", "8261"),
-            ("peer-urls", "advertise-peer-urls", "http://", "8291"),
-        ],
-        _ => &[("worker-addr", "advertise-addr", "", "8262")],
-    };
+    let addresses = if name == MASTER_FILE { MASTER_ADDRESSES } else { WORKER_ADDRESSES };
+
     directory.write(&file, template);
     edit(directory, &file, |config| {
         config["name"] = value(host);
-        for (listen_key, advertise_key, scheme, default_port) in addresses {
+        for AddressKeys { listen_key, advertise_key, scheme, default_port } in addresses {
             let listen = config.get(listen_key).and_then(|address| address.as_str()?.rsplit_once(':'));
             let port = listen.map_or(*default_port, |(_, port)| port).to_owned();
             // Debian resolves a host's own name to a loopback address, so a member cannot listen on that name.
@@ -78,6 +102,7 @@ pub fn set_masters(
         .collect();
     let clients: Vec<_> = masters.iter().map(|master| master.advertise_addr.clone()).collect();
     let profiles = users.iter().map(|user| Holder::User(user).file(PROFILE_FILE)).collect();
+
     for (files, key, addresses) in [
         (host_files(directory, hosts, MASTER_FILE), "initial-cluster", &peers),
         (host_files(directory, hosts, WORKER_FILE), "join", &clients),

@@ -1,6 +1,7 @@
 //! `cluster init`, `add-host`, `add-user` and `renew-certs`. They write local files, and contact nothing.
 //!
-//! The directory is the only record of the cluster: `hosts/NAME` has a host's `/etc/raft-dm`, and `users/NAME` has a profile.
+//! The directory is the only record of the cluster: `hosts/NAME` has a host's `/etc/raft-dm`, and `users/NAME` has a
+//! profile.
 
 mod alternative_names;
 mod authority;
@@ -35,6 +36,7 @@ fn init(args: &ClusterFilesArgs, hosts: &[String], further_names: &[String]) -> 
     let mut directory = Directory::create(&args.dir)?;
     alternative_names::add(&mut directory, further_names)?;
     let authority = Authority::create(&mut directory, args.days)?;
+
     let secret_key = hex::encode(rand::random::<[u8; 32]>()) + "\n";
     for (index, host) in hosts.iter().enumerate() {
         check_new_host(host, &hosts[..index])?;
@@ -43,10 +45,12 @@ fn init(args: &ClusterFilesArgs, hosts: &[String], further_names: &[String]) -> 
         configs::add_host_file(&mut directory, host, MASTER_FILE, include_str!("dm-master.toml").into())?;
         configs::add_host_file(&mut directory, host, WORKER_FILE, include_str!("dm-worker.toml").into())?;
     }
+
     let profile = add_profile(&mut directory, &authority, FIRST_USER)?;
     let masters = configs::read_masters(&directory, hosts)?;
     configs::set_masters(&mut directory, &masters, hosts, &[FIRST_USER.to_owned()])?;
     directory.save()?;
+
     let warning =
         if hosts.len() < 3 { "The cluster needs three hosts to survive the loss of one.\n" } else { "" };
     Ok(format!(
@@ -64,6 +68,7 @@ fn add_host(args: &ClusterFilesArgs, host: &str, worker_only: bool) -> Result<St
     let mut hosts = directory.list("hosts")?;
     check_new_host(host, &hosts)?;
     configs::check_hosts(&directory, &hosts)?;
+
     authority.enrol(&mut directory, Holder::Host(host))?;
     let worker = read_template(&directory, &hosts, WORKER_FILE)?;
     configs::add_host_file(&mut directory, host, WORKER_FILE, worker)?;
@@ -99,11 +104,13 @@ fn add_user(args: &ClusterFilesArgs, user: &str, role: &str) -> Result<String, E
     check_new_user(user, &directory.list("users")?)?;
     let hosts = directory.list("hosts")?;
     configs::check_hosts(&directory, &hosts)?;
+
     configs::grant_role(&mut directory, &hosts, user, role)?;
     add_profile(&mut directory, &authority, user)?;
     let masters = configs::read_masters(&directory, &hosts)?;
     configs::set_masters(&mut directory, &masters, &[], &[user.to_owned()])?;
     directory.save()?;
+
     Ok(format!(
         "Give {user} the directory {}.\nMembers read the roles at start-up. Install the files, then restart\n\
          the hosts' services one at a time.\n\n{}",
@@ -116,6 +123,7 @@ fn renew_certificates(args: &ClusterFilesArgs, further_names: &[String]) -> Resu
     let mut directory = Directory::open(&args.dir);
     alternative_names::add(&mut directory, further_names)?;
     let authority = Authority::open(&directory, args.days)?;
+
     let hosts = directory.list("hosts")?;
     let users = directory.list("users")?;
     for holder in
@@ -124,6 +132,7 @@ fn renew_certificates(args: &ClusterFilesArgs, further_names: &[String]) -> Resu
         authority.issue(&mut directory, holder)?;
     }
     directory.save()?;
+
     Ok(format!(
         "Renewed all certificates for {} days.\nEach user needs the new user.pem: {}.\n\
          Install the hosts' files, which needs no restart:\n\n{}",

@@ -42,6 +42,7 @@ pub(super) async fn balance_sources(context: &mut Context, dry_run: bool) -> Res
         Some(Member::Worker(list)) => Some(list.workers),
         _ => None,
     });
+
     let mut outcome = BalanceOutput { result: true, msg: String::new(), moves: Vec::new() };
     let moves = plan_transfers(&workers.unwrap_or_default());
     let steps = moves.len();

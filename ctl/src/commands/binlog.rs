@@ -52,12 +52,13 @@ async fn show_failed_transactions(
     if !response.result {
         return Err(Failure::message(response.msg));
     }
-    Ok(match context.output_or_auto().is_table() {
-        true => view::render_failed_transactions(&task, &response.transactions, &Screen::detect()),
-        false => {
-            escape_controls_in_json(&jsonpb::format_message(&response, "GetFailedTransactionsResponse")?)
-        }
-    } + "\n")
+
+    let text = if context.output_or_auto().is_table() {
+        view::render_failed_transactions(&task, &response.transactions, &Screen::detect())
+    } else {
+        escape_controls_in_json(&jsonpb::format_message(&response, "GetFailedTransactionsResponse")?)
+    };
+    Ok(text + "\n")
 }
 
 /// Runs `handle-error`, the older form of `binlog skip`, `replace` and `revert`.
@@ -76,14 +77,13 @@ pub(super) async fn run_handle_error(
             )));
         }
     };
-    if (op == ErrorOp::Replace) == args.sql.is_empty() {
-        let message = if op == ErrorOp::Replace {
-            "must specify the replace SQLs for replace operation"
-        } else {
-            "only replace operation takes SQLs"
-        };
-        return Err(Failure::message(message));
+    if op == ErrorOp::Replace && args.sql.is_empty() {
+        return Err(Failure::message("must specify the replace SQLs for replace operation"));
     }
+    if op != ErrorOp::Replace && !args.sql.is_empty() {
+        return Err(Failure::message("only replace operation takes SQLs"));
+    }
+
     send_binlog_operator(context, op, args.task, &args.binlog_pos, &args.sql, sources).await
 }
 
@@ -102,6 +102,7 @@ async fn send_binlog_operator(
         [] => Vec::new(),
         words => split_statements(words).map_err(Failure::message)?,
     };
+
     let request =
         HandleErrorRequest { op: op.into(), task: resolve_task_name(task), sources, binlog_pos, sqls };
     let response = context

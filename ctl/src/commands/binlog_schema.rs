@@ -72,6 +72,7 @@ pub(super) async fn run_operate_schema(
     if sources.is_empty() {
         return Err(Failure::message("must specify at least one source (`-s` / `--source`)"));
     }
+
     let schema = match (&args.schema_file, op) {
         (Some(file), SchemaOp::SetSchema) => read_file(file)?,
         (None, SchemaOp::SetSchema) => {
@@ -79,6 +80,7 @@ pub(super) async fn run_operate_schema(
         }
         _ => String::new(),
     };
+
     let request = OperateSchemaRequest {
         op: op.into(),
         task: resolve_task_name(args.task),

@@ -25,8 +25,10 @@ pub(super) async fn run_check_queries(context: &Context, args: CheckQueriesArgs)
         compare_results: args.compare_results,
         timeout_ms: args.timeout.as_millis() as u64,
     };
+
     let checks = CutoverClient::new(context, resolve_task_name(args.task)).check_queries(request).await?;
     let has_passed = checks.iter().all(|check| check.state() == CutoverCheckState::CutoverCheckPassed);
+
     let text = if context.output_or_auto().is_table() {
         let screen = Screen::detect();
         screen.render(&render_checklist(&checks, true, &screen))

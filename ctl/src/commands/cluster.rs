@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::retry::retry_until;
 use crate::terminal::{Screen, escape_controls_in_json};
-use crate::{jsonpb, view};
+use crate::{go_json, jsonpb, view};
 use dm_proto::pb::{ClusterOp, OperateClusterRequest};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -22,6 +22,7 @@ pub(super) async fn show_status(context: &mut Context, deadline: Option<Instant>
         let checked = retry_until(deadline, async || send(context, request.clone()).await).await?;
         checked.ok_or_else(|| unsupported_command_error("cluster status --wait"))?;
     }
+
     let response = fetch_overview_or_quorum_loss(&mut context.masters, "", &[], context.rpc_timeout).await?;
     let mut overview = response.ok_or_else(|| unsupported_command_error("cluster status"))?;
     if overview.quorum_loss.is_some() {
@@ -30,15 +31,17 @@ pub(super) async fn show_status(context: &mut Context, deadline: Option<Instant>
     if !overview.result {
         return Err(Failure::message(overview.msg));
     }
+
     overview.findings.retain(|finding| finding.task.is_empty() && finding.source.is_empty());
     if context.output_or_auto().is_table() {
         let screen = Screen::detect();
         return Ok(screen.render(&view::render_cluster(&overview, &screen)) + "\n");
     }
+
     let json = jsonpb::format_message(&overview, "GetOverviewResponse")?;
     let mut fields: serde_json::Map<String, Value> = serde_json::from_str(&json).map_err(Failure::message)?;
     fields.retain(|name, _| STATUS_FIELDS.contains(&name.as_str()));
-    Ok(escape_controls_in_json(&jsonpb::format_value(&fields.into())) + "\n")
+    Ok(escape_controls_in_json(&go_json::format_value(&fields.into())) + "\n")
 }
 
 pub(super) async fn operate(context: &mut Context, command: ClusterCommand) -> Result<String, Failure> {

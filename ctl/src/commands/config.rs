@@ -62,7 +62,10 @@ async fn fetch_config(
     let options = CallOptions { timeout: Some(context.rpc_timeout), ..CallOptions::default() };
     let request = GetCfgRequest { r#type: kind.into(), name };
     let mut response = context.masters.call(request, options, async |mut c, r| c.get_cfg(r).await).await?;
-    if let Some(file) = file.filter(|_| response.result) {
+
+    if let Some(file) = file
+        && response.result
+    {
         export::write_private_file(&file, &response.cfg).map_err(|error| {
             Failure::message(format!("cannot write config to file {}: {error}", file.display()))
         })?;

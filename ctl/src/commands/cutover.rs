@@ -47,6 +47,11 @@ impl Printer {
         self.print(lines) && self.print(&[Line::default()])
     }
 
+    /// Prints the plan of a switch, unless the JSON document replaces it.
+    fn print_plan(&self, plan: &OperateCutoverResponse) {
+        self.print_result(&view::render_switch_plan(plan, self.verbose, &self.screen));
+    }
+
     /// Prints `lines` unless the JSON document replaces them.
     fn print_result(&self, lines: &[Line]) {
         if !self.is_json {
@@ -75,6 +80,7 @@ pub(crate) async fn run_cutover(
     if let Ok(Some(overview)) = fetch_overview(&mut context.masters, &task, &[], OVERVIEW_TIMEOUT).await {
         context.masters.add_addresses(overview.masters.into_iter().map(|master| master.address));
     }
+
     let is_json = !context.output_or_auto().is_table();
     let printer = Printer {
         is_json,
@@ -83,10 +89,14 @@ pub(crate) async fn run_cutover(
     };
     let client = CutoverClient::new(context, task.clone());
     let mut command = CutoverCommand { context, client, printer, task };
+
     let outcome = Box::pin(command.run_action(&args, &sources)).await;
+    if !is_json {
+        return outcome.map(|_| String::new());
+    }
+
     let report = &command.client.report;
     match outcome {
-        _ if !is_json => outcome.map(|_| String::new()),
         Ok(message) => Ok(format_report(report, true, &message)? + "\n"),
         Err(failure) => {
             let stdout = format_report(report, false, &failure.text())? + "\n";
@@ -101,6 +111,7 @@ impl CutoverCommand<'_> {
             let message = format!("a cutover applies to all sources of task {}", self.task);
             return Err(Code::CutoverRejected.error(message).with_workaround("Omit --source.").into());
         }
+
         let mut cutover = self.client.fetch().await?;
         if args.dry_run {
             return self.dry_run(&args.options()).await;
@@ -114,6 +125,7 @@ impl CutoverCommand<'_> {
         } else {
             cutover = self.switch(&cutover, &args.options(), args.yes).await?;
         }
+
         Ok(match &self.client.report.marks {
             Some(marks) => view::summarise_marks(&self.task, marks),
             None => view::summarise(&self.task, &cutover),
@@ -122,12 +134,10 @@ impl CutoverCommand<'_> {
 
     async fn dry_run(&mut self, options: &CutoverOptions) -> Result<String, Failure> {
         let plan = self.check(options).await?;
-        let (message, command) = ("Nothing blocks the switch.", switch_command(&self.task, options));
-        self.printer.print_result(&view::render_switch_plan(
-            &plan,
-            self.printer.verbose,
-            &self.printer.screen,
-        ));
+        let message = "Nothing blocks the switch.";
+        let command = switch_command(&self.task, options);
+
+        self.printer.print_plan(&plan);
         self.printer.print_result(&[
             Line::default(),
             Line::styled(Tone::Good, message),
@@ -144,11 +154,8 @@ impl CutoverCommand<'_> {
         let progress = Progress::new("checking the task and the databases");
         let plan = progress.show_during(self.shows_progress(), Box::pin(self.client.check(options))).await?;
         let Some(error) = self.client.report.blocker_error(options) else { return Ok(plan) };
-        self.printer.print_result(&view::render_switch_plan(
-            &plan,
-            self.printer.verbose,
-            &self.printer.screen,
-        ));
+
+        self.printer.print_plan(&plan);
         Err(error.into())
     }
 
@@ -161,7 +168,8 @@ impl CutoverCommand<'_> {
                 fetch_overview(&mut self.context.masters, &self.task, &[], OVERVIEW_TIMEOUT).await
             && overview.subtasks.iter().any(|subtask| subtask.is_healing())
         {
-            if !std::mem::replace(&mut is_announced, true) {
+            if !is_announced {
+                is_announced = true;
                 self.printer
                     .print_block(&[Line::plain("Waiting until the task has verified its changed tables.")]);
             }
@@ -189,7 +197,11 @@ impl CutoverCommand<'_> {
             let id = self.start(&plan, current).await?;
             self.follow(id, Some(cancel)).await?
         };
-        switch_error(&cutover).map_or(Ok(cutover), |error| Err(error.into()))
+
+        match switch_error(&cutover) {
+            Some(error) => Err(error.into()),
+            None => Ok(cutover),
+        }
     }
 
     /// Prints the plan and, unless the switch is already `confirmed`, asks the user.
@@ -203,24 +215,23 @@ impl CutoverCommand<'_> {
             let message = format!("the switch of task {} was not started, because {reason}", self.task);
             Err(Code::CutoverRejected.error(message).with_workaround(advice).into())
         };
-        if !self.printer.print_block(&view::render_switch_plan(
-            plan,
-            self.printer.verbose,
-            &self.printer.screen,
-        )) {
+        let lines = view::render_switch_plan(plan, self.printer.verbose, &self.printer.screen);
+        if !self.printer.print_block(&lines) {
             let advice = "Send the output to a terminal or a writable file.".to_owned();
             return rejected("the SQL that reopens the old side cannot be printed", advice);
-        }
-        // The last line before the question says how old the evidence is.
-        let is_verified = |check: &&CutoverCheck| {
-            check.name == "diff" && check.state() == CutoverCheckState::CutoverCheckPassed
-        };
-        if let Some(check) = plan.checks.iter().find(is_verified).filter(|_| !confirmed) {
-            self.printer.print_block(&[Line::plain(format!("Verification: {}.", check.message))]);
         }
         if confirmed {
             return Ok(());
         }
+
+        // The last line before the question says how old the evidence is.
+        let is_verified = |check: &&CutoverCheck| {
+            check.name == "diff" && check.state() == CutoverCheckState::CutoverCheckPassed
+        };
+        if let Some(check) = plan.checks.iter().find(is_verified) {
+            self.printer.print_block(&[Line::plain(format!("Verification: {}.", check.message))]);
+        }
+
         if !std::io::stdin().is_terminal() {
             let advice = format!("Run `{} --yes`.", switch_command(&self.task, options));
             return rejected("there is no terminal to confirm it", advice);
@@ -229,10 +240,12 @@ impl CutoverCommand<'_> {
     }
 
     async fn start(&mut self, plan: &OperateCutoverResponse, previous: &Cutover) -> Result<u64, Failure> {
-        let (notice, visible) = (self.detach_notice(), self.shows_progress());
-        let (progress, start) =
-            (Progress::new("starting the switch"), Box::pin(self.client.start(plan, previous)));
+        let notice = self.detach_notice();
+        let visible = self.shows_progress();
+        let progress = Progress::new("starting the switch");
+        let start = Box::pin(self.client.start(plan, previous));
         let started = with_interrupt_notice(&notice, progress.show_during(visible, start)).await;
+
         // The masters repeat the checks, and can find a new blocker.
         let blockers: Vec<_> = self.client.report.checks.iter().filter(|c| c.is_blocker()).cloned().collect();
         self.printer.print_result(&view::render_checklist(
@@ -251,6 +264,7 @@ impl CutoverCommand<'_> {
             self.client.report.now_ms,
             &self.printer.screen,
         ));
+
         let changes_nothing = match current.stage() {
             CutoverStage::CutoverNone | CutoverStage::CutoverFinished => true,
             CutoverStage::CutoverFinishing => !force,
@@ -265,6 +279,7 @@ impl CutoverCommand<'_> {
             self.printer.print_block(&plan);
             self.confirm("Finish the cutover?").await?;
         }
+
         // The advice is no reason to keep a cutover from ending.
         let cleanup = self.client.check_finish(force).await.unwrap_or_else(|failure| {
             vec![CutoverCheck::passed(
@@ -275,8 +290,10 @@ impl CutoverCommand<'_> {
                 ),
             )]
         });
+
         self.client.finish(force, &args.allow).await?;
         let cutover = self.wait_for(current.id, CutoverStage::CutoverFinished).await?;
+
         let settings =
             self.changed_settings(current).unwrap_or_else(|error| vec![format!("-- {}", error.message)]);
         self.printer.print(&view::render_cleanup(&cleanup, &settings, &self.printer.screen));
@@ -311,7 +328,9 @@ impl CutoverCommand<'_> {
         if cutover.stage() == expected {
             return Ok(cutover);
         }
-        let (task, stage) = (&self.task, cutover.stage().label());
+
+        let task = &self.task;
+        let stage = cutover.stage().label();
         let message = format!("the cutover of task {task} is {stage} instead of {}", expected.label());
         let advice = format!("`{}` shows which side is in charge.", cutover_command(task, "--status"));
         Err(Code::CutoverFailed.error(message).with_workaround(advice).into())
@@ -319,13 +338,16 @@ impl CutoverCommand<'_> {
 
     /// Prints the timeline of switch `id` as it grows, and then the outcome.
     async fn follow(&mut self, id: u64, cancel: Option<oneshot::Receiver<()>>) -> Result<Cutover, Failure> {
-        let (printer, notice, visible) = (self.printer, self.detach_notice(), self.shows_progress());
+        let printer = self.printer;
+        let notice = self.detach_notice();
+        let visible = self.shows_progress();
         let progress = Progress::new("waiting for the next step");
         let show = |update: CutoverUpdate<'_>| {
             progress.suspend(|| {
                 printer.print(&view::render_update(&update, &self.task, &printer.screen));
             });
         };
+
         let follow = Box::pin(self.client.follow(id, cancel, show));
         let settled = with_interrupt_notice(&notice, progress.show_during(visible, follow)).await;
         printer.print_result(&[Line::default()]);

@@ -16,15 +16,15 @@ pub(super) async fn run_legacy_command(
     match command {
         Command::SqlSkip(args) => {
             let verb = BinlogCommand::Skip { task: args.task.clone() };
-            run_legacy_operator(context, ("sql-skip", "binlog skip"), args, verb, sources).await
+            run_legacy_operator(context, "sql-skip", "binlog skip", args, verb, sources).await
         }
         Command::SqlReplace(args) => {
             let verb = BinlogCommand::Replace { task: args.task.clone(), sql: args.sql.clone() };
-            run_legacy_operator(context, ("sql-replace", "binlog replace"), args, verb, sources).await
+            run_legacy_operator(context, "sql-replace", "binlog replace", args, verb, sources).await
         }
         Command::SqlInject(args) => {
             let verb = BinlogCommand::Inject { task: args.task.clone(), sql: args.sql.clone() };
-            run_legacy_operator(context, ("sql-inject", "binlog inject"), args, verb, sources).await
+            run_legacy_operator(context, "sql-inject", "binlog inject", args, verb, sources).await
         }
         Command::QueryError(args) => {
             print_new_name("query-error", "query-status", &args.worker);
@@ -67,7 +67,8 @@ pub(super) async fn run_legacy_command(
 /// command.
 async fn run_legacy_operator(
     context: &mut Context,
-    (old, new): (&str, &str),
+    old: &str,
+    new: &str,
     args: LegacyOperatorArgs,
     verb: BinlogCommand,
     sources: Vec<String>,

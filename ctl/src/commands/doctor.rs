@@ -17,6 +17,7 @@ pub(super) async fn run_doctor(context: &mut Context, sources: &[String]) -> Res
     if !sources.is_empty() {
         return Err(Failure::message("doctor always checks the whole cluster: omit `-s`"));
     }
+
     let options = CallOptions { timeout: Some(context.rpc_timeout), ..Default::default() };
     let call = context
         .masters
@@ -28,6 +29,7 @@ pub(super) async fn run_doctor(context: &mut Context, sources: &[String]) -> Res
     if !response.result {
         return Err(Failure::message(response.msg));
     }
+
     let own_facts = dm_net::process_facts(context.masters.security(), "");
     response.findings.extend(certificate_expiry_finding(
         "this user (--ssl-cert)",
@@ -35,15 +37,17 @@ pub(super) async fn run_doctor(context: &mut Context, sources: &[String]) -> Res
         response.now_ms,
     ));
     response.findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+
     // DM has no such command, so no existing script expects JSON on a terminal.
-    let text = match context.output_or_auto().is_table() {
-        true => view::render_doctor_report(&response, response.now_ms, &Screen::detect()),
-        false => escape_controls_in_json(&jsonpb::format_message(&response, "DiagnoseResponse")?),
-    } + "\n";
-    match response.findings.iter().any(|finding| finding.severity() == Severity::Critical) {
-        true => Err(Failure::Report { code: 2, stdout: text, error: None }),
-        false => Ok(text),
-    }
+    let text = if context.output_or_auto().is_table() {
+        view::render_doctor_report(&response, response.now_ms, &Screen::detect())
+    } else {
+        escape_controls_in_json(&jsonpb::format_message(&response, "DiagnoseResponse")?)
+    };
+    let stdout = text + "\n";
+
+    let is_critical = response.findings.iter().any(|finding| finding.severity() == Severity::Critical);
+    if is_critical { Err(Failure::Report { code: 2, stdout, error: None }) } else { Ok(stdout) }
 }
 
 /// Replaces the error about a missing leader by a report of the masters, if the output is a table.

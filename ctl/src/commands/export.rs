@@ -35,6 +35,7 @@ pub(super) async fn export_configs(
     with_passwords: bool,
 ) -> Result<String, Failure> {
     check_export_format(dir)?;
+
     let options = CallOptions { with_passwords, ..CallOptions::default() };
     let sources = context.masters.call((), options, async |mut c, r| c.list_source_configs(r).await).await?;
     if !sources.result {
@@ -44,6 +45,7 @@ pub(super) async fn export_configs(
     if !tasks.result {
         return Err(Failure::message(tasks.msg));
     }
+
     // Files are written only after both calls have succeeded.
     let mut messages = write_config_files(&dir.join(SOURCES_DIR), &sources.source_configs)?;
     messages.extend(write_config_files(&dir.join(TASKS_DIR), &tasks.task_configs)?);
@@ -54,6 +56,7 @@ pub(super) async fn export_configs(
         write_private_file(&file, &(json + "\n"))
             .map_err(|error| Failure::message(format!("cannot write {}: {error}", file.display())))?;
     }
+
     let files = sources.source_configs.values().chain(tasks.task_configs.values());
     let hidden = files.filter(|text| text.contains(PASSWORD_PLACEHOLDER)).count();
     if hidden > 0 {
@@ -106,6 +109,7 @@ fn write_config_files(dir: &Path, files: &BTreeMap<String, String>) -> Result<Ve
         write_private_file(&path, text).map_err(|e| failed(&path, e))?;
         written.insert(path);
     }
+
     // An earlier export may contain a task that has since been removed, and an import must not start it
     // again.
     let mut messages = Vec::new();
@@ -136,8 +140,8 @@ pub(super) fn write_private_file(file: &Path, text: &str) -> std::io::Result<()>
 /// Skips existing sources and tasks. Continues after a failed request, and returns an error at the end.
 pub(super) async fn import_configs(context: &mut Context, dir: &Path) -> Result<String, Failure> {
     check_export_format(dir)?;
-    let (sources, tasks) =
-        (read_config_files(&dir.join(SOURCES_DIR))?, read_config_files(&dir.join(TASKS_DIR))?);
+    let sources = read_config_files(&dir.join(SOURCES_DIR))?;
+    let tasks = read_config_files(&dir.join(TASKS_DIR))?;
     if sources.is_empty() && tasks.is_empty() {
         let message = format!(
             "nothing to import: `{}` has no files in `{SOURCES_DIR}` or `{TASKS_DIR}`; specify the directory of \
@@ -147,65 +151,116 @@ pub(super) async fn import_configs(context: &mut Context, dir: &Path) -> Result<
         return Err(Failure::message(message));
     }
     let stages = Stages::read(dir)?;
-    let mut relays_to_pause = Vec::new();
-    let (mut messages, mut failed) = (Vec::new(), false);
-    let mut note = |file: &Path, outcome: Result<String, Failure>| {
-        failed |= outcome.is_err();
-        let text = outcome.unwrap_or_else(|failure| failure.stdout_and_stderr().1.trim_end().to_owned());
-        messages.push(format!("{}: {text}", file.display()));
-    };
-    let (progress, steps, mut done) = (context.progress.clone(), sources.len() + tasks.len(), 0);
-    let mut begin = |action: &str, file: &Path| {
-        progress.set_step(
-            done,
-            steps,
-            &format!("{action} {}", file.file_stem().unwrap_or_default().display()),
-        );
-        done += 1;
-    };
-    for (file, text) in sources {
-        begin("creating source", &file);
-        let request = OperateSourceRequest {
-            op: SourceOp::StartSource.into(),
-            config: vec![text],
-            ..Default::default()
-        };
-        let options = CallOptions::default();
-        let response =
-            context.masters.call(request, options, async |mut c, r| c.operate_source(r).await).await;
-        let created =
-            response.iter().filter(|response| response.result).flat_map(|response| &response.sources);
-        relays_to_pause
-            .extend(created.map(|row| row.source.clone()).filter(|id| stages.paused_relays.contains(id)));
-        note(&file, response.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));
-    }
+
+    let steps = sources.len() + tasks.len();
+    let mut import =
+        Import { context, stages, steps, steps_done: 0, messages: Vec::new(), has_failed: false };
+    let relays_to_pause = import.create_sources(sources).await;
     if !relays_to_pause.is_empty() {
-        let request = OperateWorkerRelayRequest { op: RelayOp::PauseRelay.into(), sources: relays_to_pause };
-        let call = context
-            .masters
-            .call(request, CallOptions::default(), async |mut c, r| c.operate_worker_relay_task(r).await);
-        note(&dir.join(STAGES_FILE), call.await.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));
+        import.pause_relays(relays_to_pause, &dir.join(STAGES_FILE)).await;
     }
-    for (file, task) in tasks {
-        begin("starting task", &file);
-        let request = stages.start_request(task);
-        let options = CallOptions::default();
-        let response = context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await;
-        note(&file, response.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));
-    }
-    for source in read_relay_sources(&dir.join(RELAY_WORKERS_FILE))? {
-        progress.set_step(steps, steps, &format!("starting the relay log of {source}"));
-        let request = OperateRelayRequest { op: RelayOpV2::StartRelayV2.into(), source, worker: Vec::new() };
-        let (options, file) = (CallOptions::default(), format!("{RELAY_WORKERS_FILE}, {}", request.source));
-        let response =
-            context.masters.call(request, options, async |mut c, r| c.operate_relay(r).await).await;
-        note(Path::new(&file), response.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));
-    }
-    if failed {
+    import.start_tasks(tasks).await;
+    import.start_relays(read_relay_sources(&dir.join(RELAY_WORKERS_FILE))?).await;
+
+    let Import { mut messages, has_failed, .. } = import;
+    if has_failed {
         return Err(Failure::message(format!("some files could not be imported\n{}", messages.join("\n"))));
     }
     messages.push(format!("import configs from directory `{}` succeed", dir.display()));
     Ok(messages.join("\n"))
+}
+
+/// A running `config import`.
+struct Import<'a> {
+    context: &'a mut Context,
+    stages: Stages,
+    /// The number of source and task files.
+    steps: usize,
+    steps_done: usize,
+    /// One line for each request.
+    messages: Vec<String>,
+    has_failed: bool,
+}
+
+impl Import<'_> {
+    /// Returns the created sources whose relay logs were paused at the export.
+    async fn create_sources(&mut self, files: Vec<(PathBuf, String)>) -> Vec<String> {
+        let mut relays_to_pause = Vec::new();
+        for (file, text) in files {
+            self.begin_step("creating source", &file);
+            let request = OperateSourceRequest {
+                op: SourceOp::StartSource.into(),
+                config: vec![text],
+                ..Default::default()
+            };
+            let options = CallOptions::default();
+            let response =
+                self.context.masters.call(request, options, async |mut c, r| c.operate_source(r).await).await;
+
+            if let Ok(response) = &response
+                && response.result
+            {
+                let created = response.sources.iter().map(|row| row.source.clone());
+                relays_to_pause.extend(created.filter(|id| self.stages.paused_relays.contains(id)));
+            }
+            self.record(&file, response.and_then(|r| import_outcome(r.result, &r.msg, &r.sources)));
+        }
+        relays_to_pause
+    }
+
+    async fn pause_relays(&mut self, sources: Vec<String>, stages_file: &Path) {
+        let request = OperateWorkerRelayRequest { op: RelayOp::PauseRelay.into(), sources };
+        let options = CallOptions::default();
+        let response = self
+            .context
+            .masters
+            .call(request, options, async |mut c, r| c.operate_worker_relay_task(r).await)
+            .await;
+        self.record(stages_file, response.and_then(|r| import_outcome(r.result, &r.msg, &r.sources)));
+    }
+
+    async fn start_tasks(&mut self, files: Vec<(PathBuf, String)>) {
+        for (file, task) in files {
+            self.begin_step("starting task", &file);
+            let request = self.stages.start_request(task);
+            let options = CallOptions::default();
+            let response =
+                self.context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await;
+            self.record(&file, response.and_then(|r| import_outcome(r.result, &r.msg, &r.sources)));
+        }
+    }
+
+    async fn start_relays(&mut self, sources: Vec<String>) {
+        for source in sources {
+            self.context.progress.set_step(
+                self.steps,
+                self.steps,
+                &format!("starting the relay log of {source}"),
+            );
+            let label = format!("{RELAY_WORKERS_FILE}, {source}");
+            let request =
+                OperateRelayRequest { op: RelayOpV2::StartRelayV2.into(), source, worker: Vec::new() };
+            let options = CallOptions::default();
+            let response =
+                self.context.masters.call(request, options, async |mut c, r| c.operate_relay(r).await).await;
+            self.record(
+                Path::new(&label),
+                response.and_then(|r| import_outcome(r.result, &r.msg, &r.sources)),
+            );
+        }
+    }
+
+    fn begin_step(&mut self, action: &str, file: &Path) {
+        let name = file.file_stem().unwrap_or_default().display();
+        self.context.progress.set_step(self.steps_done, self.steps, &format!("{action} {name}"));
+        self.steps_done += 1;
+    }
+
+    fn record(&mut self, file: &Path, outcome: Result<String, Failure>) {
+        self.has_failed |= outcome.is_err();
+        let text = outcome.unwrap_or_else(|failure| failure.output().stderr.trim_end().to_owned());
+        self.messages.push(format!("{}: {text}", file.display()));
+    }
 }
 
 /// Returns the message to print for the import of one file. An existing source or task counts as success.
@@ -213,13 +268,16 @@ pub(super) async fn import_configs(context: &mut Context, dir: &Path) -> Result<
 fn import_outcome(result: bool, message: &str, rows: &[CommonWorkerResponse]) -> Result<String, Failure> {
     let failed: Vec<String> =
         rows.iter().filter(|r| !r.result).map(|r| format!("{}: {}", r.source, r.msg)).collect();
-    match result {
-        true if failed.is_empty() => Ok("done".to_owned()),
-        false if has_code(message, Code::SourceExists) || has_code(message, Code::SubtaskExists) => {
-            Ok("already exists, left unchanged".to_owned())
-        }
-        _ => Err(Failure::message([&[message.to_owned()][..], &failed].concat().join("\n").trim())),
+    if result && failed.is_empty() {
+        return Ok("done".to_owned());
     }
+    if !result && (has_code(message, Code::SourceExists) || has_code(message, Code::SubtaskExists)) {
+        return Ok("already exists, left unchanged".to_owned());
+    }
+
+    let mut lines = vec![message.to_owned()];
+    lines.extend(failed);
+    Err(Failure::message(lines.join("\n").trim()))
 }
 
 /// Returns the sources that had a relay log according to DM's export, or none if `file` does not exist.

@@ -39,7 +39,7 @@ use crate::args::{BinlogCommand, ClusterCommand, Command, LockCommand, OutputFor
 use crate::context::{Context, shows_progress};
 use crate::failure::Failure;
 use crate::terminal::{Progress, escape_controls_in_json};
-use crate::{cluster_files, jsonpb, manual, table};
+use crate::{cluster_files, go_json, manual, table};
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 
@@ -52,6 +52,7 @@ pub async fn execute(
     if let Some(done) = run_locally(&command, context.output) {
         return done;
     }
+
     let message = progress_message(&command);
     let progress = Progress::new(message.unwrap_or_default());
     context.progress = progress.clone();
@@ -106,6 +107,7 @@ async fn dispatch_command(
             "warning: `--source` is ignored, because this command applies to all sources"
         );
     }
+
     let text_field = text_field(&command);
     // A status query has succeeded even if it shows a failed source.
     let is_status = matches!(command, Command::QueryStatus(_) | Command::QueryError(_));
@@ -172,6 +174,7 @@ async fn dispatch_command(
         Command::UnlockDdlLock(args) => locks::unlock_shard_lock(context, args, sources).await,
         old => dm_1_0::run_legacy_command(context, old, sources).await,
     }?;
+
     if !is_status {
         context.record_response(&text);
     }
@@ -220,5 +223,5 @@ fn text_field(command: &Command) -> &'static str {
 pub(crate) fn wrap_in_json(field: &str, text: &str) -> String {
     let mut response = json!({ "result": true, "msg": "" });
     response[field] = text.into();
-    jsonpb::format_value(&response) + "\n"
+    go_json::format_value(&response) + "\n"
 }

@@ -46,7 +46,14 @@ pub(super) async fn fetch_overview_or_quorum_loss(
             result => none_if_unimplemented(result),
         }
     });
-    Box::pin(call).await.or_else(|failure| without_leader.take().map(Some).ok_or(failure))
+
+    match Box::pin(call).await {
+        Ok(response) => Ok(response),
+        Err(failure) => match without_leader.take() {
+            Some(response) => Ok(Some(response)),
+            None => Err(failure),
+        },
+    }
 }
 
 /// Returns the failure for a response that has a `quorum_loss`: a report on a terminal, and an error elsewhere.

@@ -28,6 +28,7 @@ pub(super) async fn start_or_stop_relay(
             "[warn] worker names are ignored: the relay log is always on the worker that serves the source",
         );
     }
+
     let request = OperateRelayRequest { op: op.into(), source, worker: args.worker };
     let options = CallOptions::default();
     let response = context.masters.call(request, options, async |mut c, r| c.operate_relay(r).await).await?;
@@ -57,7 +58,8 @@ pub(super) async fn purge_relay(
 ) -> Result<String, Failure> {
     let sources = vec![require_single_source(sources)?];
     let unquoted = |word: String| word.trim_matches(|c| c == '"' || c == '\'').to_owned();
-    let (filename, sub_dir) = (unquoted(args.filename), unquoted(args.sub_dir));
+    let filename = unquoted(args.filename);
+    let sub_dir = unquoted(args.sub_dir);
     if filename.is_empty() {
         return Err(Failure::message("specify the first relay log file to keep with --filename"));
     }
@@ -66,6 +68,7 @@ pub(super) async fn purge_relay(
             "[warn] no --sub-dir specified for --filename, the latest one that has it will be used",
         );
     }
+
     let request = PurgeWorkerRelayRequest { sources, filename, sub_dir, ..Default::default() };
     let options = CallOptions::default();
     let response =

@@ -18,22 +18,29 @@ pub(super) async fn encrypt(context: &mut Context, text: SecretText) -> Result<S
 /// Runs `encrypt` or `decrypt` with a local key file. Returns `None` for other commands, and for `encrypt`
 /// without a key file.
 pub(super) fn run_locally(command: &Command) -> Option<Result<String, Failure>> {
-    let with = |text: &SecretText, change: fn(&KeyRing, &str) -> Option<String>| {
-        let key = KeyRing::read(text.secret_key_path.as_deref()?);
-        let changed = key.map_err(Failure::from).map(|key| change(&key, &text.text));
-        Some(changed.and_then(|text| {
-            text.ok_or_else(|| {
-                Failure::message("cannot decrypt the text: it was not encrypted with this secret key")
-            })
-        }))
-    };
     match command {
-        Command::Encrypt(text) => with(text, |key, text| Some(key.newest().encrypt(text))),
-        Command::Decrypt(text) => with(text, |key, text| key.decrypt(text)).or_else(|| {
-            let message =
-                "decrypt requires --secret-key-path, because masters do not decrypt passwords for clients";
-            Some(Err(Failure::message(message)))
-        }),
+        Command::Encrypt(text) => {
+            let keys = read_keys(text)?;
+            Some(keys.map(|keys| keys.newest().encrypt(&text.text)))
+        }
+        Command::Decrypt(text) => Some(decrypt(text)),
         _ => None,
     }
+}
+
+fn decrypt(text: &SecretText) -> Result<String, Failure> {
+    let Some(keys) = read_keys(text) else {
+        let message =
+            "decrypt requires --secret-key-path, because masters do not decrypt passwords for clients";
+        return Err(Failure::message(message));
+    };
+    keys?
+        .decrypt(&text.text)
+        .ok_or_else(|| Failure::message("cannot decrypt the text: it was not encrypted with this secret key"))
+}
+
+/// Reads the file of `--secret-key-path`, if the flag is given.
+fn read_keys(text: &SecretText) -> Option<Result<KeyRing, Failure>> {
+    let path = text.secret_key_path.as_deref()?;
+    Some(KeyRing::read(path).map_err(Failure::from))
 }

@@ -19,6 +19,7 @@ pub(super) async fn save(context: &mut Context, command: SnapshotCommand) -> Res
             "--local applies to one master: specify only its address with --master-addr",
         ));
     }
+
     let options = CallOptions { timeout: Some(context.rpc_timeout), ..Default::default() };
     let call = context.masters.call(SaveSnapshotRequest {}, options, async |mut c, r| {
         none_if_unimplemented(if local { c.save_local_snapshot(r).await } else { c.save_snapshot(r).await })
@@ -27,11 +28,14 @@ pub(super) async fn save(context: &mut Context, command: SnapshotCommand) -> Res
     if !response.result {
         return Err(Failure::message(response.msg));
     }
+
     replace_durably(&file, &response.file)
         .map_err(|error| Failure::message(format!("cannot write {}: {error}", file.display())))?;
-    let secrets = match response.has_plaintext_passwords {
-        true => "The file contains database passwords in plaintext",
-        false => "A restore needs the masters' secret key, if they have one",
+
+    let secrets = if response.has_plaintext_passwords {
+        "The file contains database passwords in plaintext"
+    } else {
+        "A restore needs the masters' secret key, if they have one"
     };
     let message = format!(
         "saved cluster {} at index {} to {}. {secrets}",
@@ -48,6 +52,7 @@ fn replace_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if path.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
         return Err(io::Error::other("the path exists and is not a regular file"));
     }
+
     let path = std::path::absolute(path)?;
     let directory = path.parent().unwrap_or(&path);
     let mut temporary = tempfile::NamedTempFile::new_in(directory)?;

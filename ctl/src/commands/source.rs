@@ -30,9 +30,11 @@ pub(super) async fn operate_source(
             return Err(Failure::message(format!("invalid operate '{other}' on source{suggestion}")));
         }
     };
+
     let mut request = OperateSourceRequest { op: op.into(), source_id: sources, ..Default::default() };
     for file in words {
         match read_config(&file) {
+            // `stop` also accepts the ID of a source in place of its file.
             Err(_) if op == SourceOp::StopSource => request.source_id.push(file),
             Err(failure) => return Err(failure),
             Ok(text) => {
@@ -41,6 +43,7 @@ pub(super) async fn operate_source(
             }
         }
     }
+
     let no_source_given =
         request.config.is_empty() && (request.source_id.is_empty() || op != SourceOp::StopSource);
     if no_source_given && op != SourceOp::ShowSource {
@@ -54,6 +57,7 @@ pub(super) async fn operate_source(
         }
         request.worker_name = worker;
     }
+
     let response = context
         .masters
         .call(request, CallOptions::default(), async |mut c, r| c.operate_source(r).await)

@@ -53,12 +53,14 @@ pub(super) async fn operate_source_tasks(
     if batch_size == 0 {
         return Err(Failure::message("--batch-size must be greater than 0"));
     }
+
     let mut response = status::fetch_status(context, String::new(), vec![source.clone()]).await?;
     let mut outcome = SourceTasksOutput { result: response.result, msg: response.msg, tasks: Vec::new() };
     if !response.result || response.sources.is_empty() {
         outcome.result = false;
         return jsonpb::format_struct(&outcome);
     }
+
     // The tasks are handled one at a time, which satisfies any --batch-size.
     let subtasks = response.sources.swap_remove(0).sub_task_status;
     let steps = subtasks.len();
@@ -75,6 +77,7 @@ pub(super) async fn operate_source_tasks(
         let sources = sources.into_iter().map(SourceResult::from).collect();
         outcome.tasks.push(TaskResult { task: name, op: op.as_str_name().to_owned(), result, msg, sources });
     }
+
     outcome.tasks.sort_by(|a, b| a.task.cmp(&b.task));
     jsonpb::format_struct(&outcome)
 }

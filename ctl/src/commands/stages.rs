@@ -57,6 +57,7 @@ impl Stages {
         let name = TaskConfig::check_yaml(&file).ok().flatten();
         let mut request = StartTaskRequest { task: file, ..Default::default() };
         let Some(subtasks) = name.and_then(|name| self.tasks.get(&name)) else { return request };
+
         request.sources = subtasks.keys().cloned().collect();
         if subtasks.values().any(|stage| *stage != ExportedStage::Running) {
             request.stopped = true;

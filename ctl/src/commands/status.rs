@@ -44,15 +44,21 @@ async fn fetch_status_table(
     if let Some(response) = overview.as_ref().filter(|response| response.quorum_loss.is_some()) {
         return Err(overview::quorum_loss_failure(response));
     }
+
     // If the masters reject the name, fall back to `QueryStatus`, which reports the error in DM's wording.
     let overview = overview.filter(|overview| overview.result);
-    if let Some(overview) = overview.as_ref().filter(|_| std::io::stdout().is_terminal()) {
+    if let Some(overview) = &overview
+        && std::io::stdout().is_terminal()
+    {
         return Ok(view::render_status(overview, show_details, &Screen::detect()));
     }
+
     let status = fetch_status(context, name.to_owned(), sources.to_vec()).await?;
     let mut text = table::format_status(&status, &Screen::detect());
     if let Some(overview) = overview.filter(|overview| !overview.findings.is_empty()) {
-        text.push_str(if text.is_empty() { "" } else { "\n\n" });
+        if !text.is_empty() {
+            text.push_str("\n\n");
+        }
         text.push_str(&view::render_plain_findings(&overview));
     }
     Ok(text)
@@ -76,12 +82,12 @@ pub(super) async fn show_status(
         };
         let Some(seconds) = args.watch else { return Ok(text? + "\n") };
         let text = text.unwrap_or_else(|failure| {
-            let (out, error) = failure.format(context.output, &[]);
-            if out.is_empty() { error } else { out }
+            let printed = failure.format(context.output, &[]);
+            if printed.stdout.is_empty() { printed.stderr } else { printed.stdout }
         });
-        // Clears the screen.
-        let head = if Screen::detect().supports_escapes && !is_json { "\u{1b}[H\u{1b}[2J" } else { "" };
-        if !write_stdout(&format!("{head}{text}\n")) {
+        let clear_screen =
+            if Screen::detect().supports_escapes && !is_json { "\u{1b}[H\u{1b}[2J" } else { "" };
+        if !write_stdout(&format!("{clear_screen}{text}\n")) {
             return Ok(String::new());
         }
         tokio::time::sleep(Duration::from_secs(seconds.max(1))).await;
@@ -100,12 +106,11 @@ pub(super) async fn query_status(
     let mut response = fetch_status(context, name, sources).await?;
     if !args.more {
         // Omit the fields that DM lacks, because scripts count words in this output.
-        response
-            .sources
-            .iter_mut()
-            .flat_map(|s| &mut s.sub_task_status)
-            .for_each(|s| s.target_profile = None);
+        for subtask in response.sources.iter_mut().flat_map(|source| &mut source.sub_task_status) {
+            subtask.target_profile = None;
+        }
     }
+
     // Only DM 1.0's `query-error` reaches this function with table output.
     if context.prints_tables() {
         return Ok(table::format_status(&response, &Screen::detect()));

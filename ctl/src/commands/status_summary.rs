@@ -46,29 +46,45 @@ impl TaskStatus {
     }
 }
 
+/// The subtasks of one task that have been seen so far.
+struct CombinedTask<'a> {
+    name: &'a str,
+    status: TaskStatus,
+    sources: Vec<String>,
+}
+
+/// The state of a source's relay log.
+#[derive(Clone, Copy)]
+struct RelayState {
+    stage: Stage,
+    has_failed: bool,
+}
+
 /// Combines the subtasks of each task into one entry, in the order of the response.
 pub(super) fn summarise_tasks(response: &QueryStatusListResponse) -> StatusSummary {
-    let mut tasks: Vec<(&str, TaskStatus, Vec<String>)> = Vec::new();
+    let mut tasks: Vec<CombinedTask<'_>> = Vec::new();
     for source in &response.sources {
         let status = source.source_status.as_ref();
-        let relay = status.and_then(|s| s.relay_status.as_ref()).map(|relay| {
-            let failed = relay.result.as_ref().is_some_and(|r| !r.errors.is_empty());
-            (relay.stage(), failed)
+        let relay = status.and_then(|s| s.relay_status.as_ref()).map(|relay| RelayState {
+            stage: relay.stage(),
+            has_failed: relay.result.as_ref().is_some_and(|r| !r.errors.is_empty()),
         });
         for subtask in &source.sub_task_status {
             let source_id = status.map(|s| s.source.clone()).unwrap_or_default();
-            match tasks.iter_mut().find(|(name, ..)| *name == subtask.name) {
-                Some((_, combined, sources)) => {
-                    *combined = merge_subtask_status(Some(*combined), subtask, relay);
-                    sources.push(source_id);
+            match tasks.iter_mut().find(|task| task.name == subtask.name) {
+                Some(task) => {
+                    task.status = merge_subtask_status(Some(task.status), subtask, relay);
+                    task.sources.push(source_id);
                 }
                 None => {
-                    tasks.push((&subtask.name, merge_subtask_status(None, subtask, relay), vec![source_id]))
+                    let status = merge_subtask_status(None, subtask, relay);
+                    tasks.push(CombinedTask { name: &subtask.name, status, sources: vec![source_id] });
                 }
             }
         }
     }
-    let tasks = tasks.into_iter().map(|(name, status, sources)| {
+
+    let tasks = tasks.into_iter().map(|CombinedTask { name, status, sources }| {
         let hint = match status {
             TaskStatus::InStage(_) => String::new(),
             _ => format!(". Please run `query-status {}` to get more details.", shell_word(name)),
@@ -79,11 +95,11 @@ pub(super) fn summarise_tasks(response: &QueryStatusListResponse) -> StatusSumma
 }
 
 /// Merges one more subtask into the status of its task. As in DM, the first error wins, then `Paused`, and
-/// mixed stages count as `Running`. `relay` is the stage of the source's relay log and whether it has failed.
+/// mixed stages count as `Running`.
 fn merge_subtask_status(
     so_far: Option<TaskStatus>,
     subtask: &SubTaskStatus,
-    relay: Option<(Stage, bool)>,
+    relay: Option<RelayState>,
 ) -> TaskStatus {
     let stage = subtask.stage();
     let previous = match so_far {
@@ -91,14 +107,18 @@ fn merge_subtask_status(
         Some(TaskStatus::InStage(previous)) => previous,
         Some(error) => return error,
     };
+
     if stage == Stage::Paused && subtask.result.as_ref().is_some_and(|r| !r.errors.is_empty()) {
         return TaskStatus::SubtaskFailed;
     }
-    if let (UnitType::Sync, Stage::Running, Some((relay @ (Stage::Paused | Stage::Stopped), failed))) =
-        (subtask.unit(), stage, relay)
+    if let Some(relay) = relay
+        && matches!(relay.stage, Stage::Paused | Stage::Stopped)
+        && subtask.unit() == UnitType::Sync
+        && stage == Stage::Running
     {
-        return if failed { TaskStatus::RelayFailed } else { TaskStatus::RelayIdle(relay) };
+        return if relay.has_failed { TaskStatus::RelayFailed } else { TaskStatus::RelayIdle(relay.stage) };
     }
+
     TaskStatus::InStage(match (previous, stage) {
         (Stage::Paused, _) | (_, Stage::Paused) => Stage::Paused,
         _ if previous == stage => stage,
@@ -185,7 +205,7 @@ mod tests {
             (&[(Paused, false)], Some(Paused), "Paused"),
         ];
         for (stages, relay, want) in cases {
-            let relay = relay.map(|r| (r, false));
+            let relay = relay.map(|stage| RelayState { stage, has_failed: false });
             let merge = |so_far, (stage, failed): &(Stage, bool)| {
                 Some(merge_subtask_status(so_far, &subtask("t", *stage, *failed), relay))
             };

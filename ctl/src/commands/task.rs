@@ -34,8 +34,14 @@ pub(super) async fn start_task(
     let task = read_config(&args.config_file)?;
     TaskConfig::check_yaml(&task)?;
     check_sharding_keys(&task)?;
-    let (remove_meta, start_time) = (args.remove_meta, args.start_time);
-    let request = StartTaskRequest { task, sources, remove_meta, start_time, ..Default::default() };
+
+    let request = StartTaskRequest {
+        task,
+        sources,
+        remove_meta: args.remove_meta,
+        start_time: args.start_time,
+        ..Default::default()
+    };
     let options = CallOptions { adopt_meta: args.adopt_meta, ..Default::default() };
     let response = context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await?;
     format_start_response(context, response)
@@ -46,6 +52,7 @@ pub(super) async fn start_task(
 pub(super) async fn check_task(context: &mut Context, args: CheckTask) -> Result<String, Failure> {
     let task = read_config(&args.config_file)?;
     check_sharding_keys(&task)?;
+
     let request =
         CheckTaskRequest { task, err_cnt: args.error, warn_cnt: args.warn, start_time: args.start_time };
     let options = CallOptions::default();
@@ -69,6 +76,7 @@ fn format_check_response(context: &mut Context, mut response: CheckTaskResponse)
     if context.prints_strict_json() || !should_print_unescaped(&response.msg) {
         return jsonpb::format_message(&response, "CheckTaskResponse");
     }
+
     let text = std::mem::take(&mut response.msg);
     Ok(insert_unescaped(&jsonpb::format_message(&response, "CheckTaskResponse")?, "msg", &text))
 }
@@ -85,6 +93,7 @@ fn format_start_response(context: &mut Context, mut response: StartTaskResponse)
     if context.prints_strict_json() || !should_print_unescaped(&response.check_result) {
         return jsonpb::format_message(&response, "StartTaskResponse");
     }
+
     let text = std::mem::take(&mut response.check_result);
     Ok(insert_unescaped(&jsonpb::format_message(&response, "StartTaskResponse")?, "checkResult", &text))
 }
@@ -130,6 +139,7 @@ pub(super) async fn operate_task(
             )),
         };
     };
+
     let name = resolve_task_name(word);
     match context.operate_task(op, name.clone(), sources).await {
         Ok(response) => jsonpb::format_message(&response, "OperateTaskResponse"),
@@ -172,6 +182,7 @@ pub(super) async fn reload(
         tables: args.tables,
         ..Default::default()
     };
+
     if !args.yes {
         let tables = send_reload(context, ReloadRequest { dry_run: true, ..request.clone() }).await?.tables;
         let lines: String = tables.iter().map(|table| format!("  {}\n", table.escape_debug())).collect();
@@ -187,6 +198,7 @@ pub(super) async fn reload(
         // While the prompt was open, a new foreign key may have made another table depend on the listed tables.
         request.confirmed_tables = tables;
     }
+
     jsonpb::format_message(&send_reload(context, request).await?, "ReloadResponse")
 }
 

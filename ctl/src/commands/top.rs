@@ -40,6 +40,7 @@ pub(super) async fn run_top(context: &Context, args: Top, sources: Vec<String>) 
             Err(Failure::Report { code: 1, stdout, error: Some(response.msg) })
         };
     }
+
     let live = RefCell::new(LiveView::default());
     // An error in the first request, such as an unknown task, fails the command.
     poller.refresh(&live).await?;
@@ -50,17 +51,20 @@ pub(super) async fn run_top(context: &Context, args: Top, sources: Vec<String>) 
         }
         return Ok(live.borrow().render_all(&Screen { rows: usize::MAX, ..screen }) + "\n");
     }
-    let ask = async {
+
+    let refresh_loop = async {
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
             let result = poller.refresh(&live).await;
             live.borrow_mut().error = result.err().map(|failure| failure.text());
         }
     };
-    tokio::select! {
-        shown = run_display_loop(&live) => shown.map(|()| String::new()).map_err(|e| Failure::message(format!("cannot control the terminal: {e}"))),
-        never = ask => never,
-    }
+    let shown = tokio::select! {
+        shown = run_display_loop(&live) => shown,
+        never = refresh_loop => never,
+    };
+    shown.map_err(|error| Failure::message(format!("cannot control the terminal: {error}")))?;
+    Ok(String::new())
 }
 
 impl OverviewPoller {
@@ -88,10 +92,12 @@ impl OverviewPoller {
         if !response.result {
             return Err(Failure::message(response.msg));
         }
+
         // Learn the other masters' addresses, because the only master that the user specified may fail.
         self.masters.add_addresses(response.masters.iter().map(|master| master.address.clone()));
         live.borrow_mut().overview = Some((response, Instant::now()));
         live.borrow_mut().error = None;
+
         let request = GetHistoryRequest { events_only: true, ..Default::default() };
         let options = CallOptions { timeout: Some(REQUEST_TIMEOUT), ..Default::default() };
         let history = self.masters.call(request, options, async |mut c, r| c.get_history(r).await).await?;
@@ -109,12 +115,18 @@ async fn run_display_loop(live: &RefCell<LiveView>) -> std::io::Result<()> {
     let mut terminal = FullScreen::enter()?;
     let mut drawn: Option<(Screen, Instant)> = None;
     loop {
-        let (keys, screen) = (terminal.read_keys()?, Screen::detect());
+        let keys = terminal.read_keys()?;
+        let screen = Screen::detect();
         if keys.contains(&Key::Quit) {
             return Ok(());
         }
-        keys.iter().for_each(|key| live.borrow_mut().scroll(*key, &screen));
-        if !keys.is_empty() || drawn.is_none_or(|(on, at)| on != screen || at.elapsed() >= REDRAW_INTERVAL) {
+        for key in &keys {
+            live.borrow_mut().scroll(*key, &screen);
+        }
+
+        let is_outdated =
+            drawn.is_none_or(|(previous, at)| previous != screen || at.elapsed() >= REDRAW_INTERVAL);
+        if !keys.is_empty() || is_outdated {
             if !terminal.draw(&screen, &live.borrow_mut().render_frame(&screen)) {
                 return Ok(());
             }

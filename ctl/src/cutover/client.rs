@@ -36,8 +36,10 @@ enum RequestError {
 }
 
 impl From<RequestError> for Failure {
-    fn from((RequestError::Unavailable(failure) | RequestError::Rejected(failure)): RequestError) -> Self {
-        failure
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Unavailable(failure) | RequestError::Rejected(failure) => failure,
+        }
     }
 }
 
@@ -62,8 +64,10 @@ impl CutoverClient {
         let request = GetCutoverRequest { task: self.report.task.clone(), wait_ms, known_events };
         let options = CallOptions { timeout: Some(SHORT_REQUEST_TIMEOUT), ..Default::default() };
         // If the request fails, the previous response must not pass for the side that is in charge now.
-        (self.report.cutover, self.report.error) = (None, None);
+        self.report.cutover = None;
+        self.report.error = None;
         self.report.marks = None;
+
         let since = Instant::now();
         let mut response = loop {
             let call = self
@@ -75,14 +79,17 @@ impl CutoverClient {
                 Err(error) => self.delay_retry(since, error).await?,
             }
         };
+
         let mut cutover = response.cutover.unwrap_or_default();
         for error in cutover.failure.iter_mut().chain(&mut response.error) {
             error.workaround = self.wording.apply(&error.workaround);
         }
-        (self.report.error, self.report.now_ms) = (response.error, response.now_ms);
         for step in response.marks.iter_mut().flat_map(|marks| &mut marks.procedure) {
             *step = self.wording.apply(step);
         }
+
+        self.report.error = response.error;
+        self.report.now_ms = response.now_ms;
         self.report.marks = response.marks;
         self.report.cutover = Some(cutover.clone());
         Ok(cutover)
@@ -107,13 +114,17 @@ impl CutoverClient {
 
     /// Starts the switch that `plan` describes, and returns its ID. `previous` is the task's last switch.
     pub async fn start(&mut self, plan: &OperateCutoverResponse, previous: &Cutover) -> Result<u64, Failure> {
-        let (options, plan_digest) = (plan.options.clone(), plan.plan_digest.clone());
-        let request = OperateCutoverRequest { options, plan_digest, ..self.request(CutoverOp::Start) };
+        let request = OperateCutoverRequest {
+            options: plan.options.clone(),
+            plan_digest: plan.plan_digest.clone(),
+            ..self.request(CutoverOp::Start)
+        };
         let failure = match self.operate(request, self.rpc_timeout).await {
             Ok(response) => return Ok(response.id),
             Err(RequestError::Rejected(failure)) => return Err(failure),
             Err(RequestError::Unavailable(failure)) => failure,
         };
+
         // A second request could stop writes again after the first switch was undone.
         let current = self.fetch().await?;
         if current.id != previous.id && current.options == plan.options {
@@ -145,8 +156,11 @@ impl CutoverClient {
 
     /// Requests the end of the cutover. With `force`, the databases are left as they are.
     pub async fn finish(&mut self, force: bool, allow: &[String]) -> Result<(), Failure> {
-        let options =
-            (!allow.is_empty()).then(|| CutoverOptions { allow: allow.to_vec(), ..Default::default() });
+        let options = if allow.is_empty() {
+            None
+        } else {
+            Some(CutoverOptions { allow: allow.to_vec(), ..Default::default() })
+        };
         let request = OperateCutoverRequest { force, options, ..self.request(CutoverOp::Finish) };
         self.operate_with_retries(request, SHORT_REQUEST_TIMEOUT).await.map(drop)
     }
@@ -181,6 +195,7 @@ impl CutoverClient {
         for check in &mut response.checks {
             check.advice = self.wording.apply(&check.advice);
         }
+
         // A start repeats only the masters' lines of the checklist.
         self.report.checks.retain(|old| !response.checks.iter().any(|new| new.name == old.name));
         self.report.checks.splice(..0, response.checks.iter().cloned());
@@ -194,6 +209,7 @@ impl CutoverClient {
             tokio::time::sleep(RETRY_DELAY).await;
             return Ok(());
         }
+
         self.report.cutover = None;
         let task = &self.report.task;
         let error = Code::CutoverFailed
@@ -223,13 +239,15 @@ fn catch_rejection<R>(result: Result<Response<R>, Status>) -> Result<Response<Re
     }
 }
 
+/// Classifies the result of a call that used [`catch_rejection`], whose inner error is a rejection.
 fn flatten<R>(result: Result<Result<R, Failure>, Failure>) -> Result<R, RequestError> {
     result.map_err(RequestError::Unavailable)?.map_err(RequestError::Rejected)
 }
 
 fn response_error(message: &str) -> RequestError {
-    match has_code(message, Code::NotLeader) || has_code(message, Code::OutcomeUnknown) {
-        true => RequestError::Unavailable(Failure::message(message)),
-        false => RequestError::Rejected(Failure::message(message)),
+    if has_code(message, Code::NotLeader) || has_code(message, Code::OutcomeUnknown) {
+        RequestError::Unavailable(Failure::message(message))
+    } else {
+        RequestError::Rejected(Failure::message(message))
     }
 }

@@ -44,7 +44,8 @@ impl CutoverClient {
         show: impl Fn(CutoverUpdate<'_>),
     ) -> Result<Cutover, Failure> {
         self.report.planned_servers = None;
-        let (mut known_events, mut watch) = (0, StageWatch::new());
+        let mut known_events = 0;
+        let mut watch = StageWatch::new();
         loop {
             let cutover = tokio::select! {
                 biased;
@@ -58,10 +59,14 @@ impl CutoverClient {
                 }
                 cutover = self.poll(known_events as u32, POLL_WAIT_MS) => cutover?,
             };
-            cancel.take_if(|receiver| receiver.is_terminated());
+            // A receiver must not be polled again after its sender was dropped.
+            if cancel.as_ref().is_some_and(oneshot::Receiver::is_terminated) {
+                cancel = None;
+            }
             if cutover.id != id {
                 return Err(replaced_error(&self.report.task).into());
             }
+
             for event in cutover.timeline.iter().skip(known_events) {
                 show(CutoverUpdate::Event(event));
                 watch = StageWatch::new();
@@ -70,6 +75,7 @@ impl CutoverClient {
             if cutover.stage().is_settled() {
                 return Ok(cutover);
             }
+
             if let Some(error) = &self.report.error
                 && watch.shown_error.as_ref() != Some(error)
             {
@@ -96,9 +102,11 @@ impl CutoverClient {
 
     fn is_stalled(&self, cutover: &Cutover, watch: &StageWatch) -> bool {
         let switch_timeout = cutover.options.clone().unwrap_or_default().timeout();
-        match watch.failing_since.filter(|_| self.report.error.is_some()) {
-            Some(since) => since.elapsed() >= self.rpc_timeout.min(MAX_FAILING_TIME),
-            None => watch.since.elapsed() >= self.rpc_timeout.saturating_add(switch_timeout),
+        match watch.failing_since {
+            Some(since) if self.report.error.is_some() => {
+                since.elapsed() >= self.rpc_timeout.min(MAX_FAILING_TIME)
+            }
+            _ => watch.since.elapsed() >= self.rpc_timeout.saturating_add(switch_timeout),
         }
     }
 }
@@ -110,7 +118,8 @@ fn replaced_error(task: &str) -> Error {
 }
 
 fn stalled_error(cutover: &Cutover, cause: Option<ProcessError>) -> Error {
-    let (task, stage) = (&cutover.task, cutover.stage().label());
+    let task = &cutover.task;
+    let stage = cutover.stage().label();
     let advice = format!(
         "{} The cluster keeps retrying without dmctl. Fix the cause, and check the result with `{}`.",
         describe_stage(cutover),

@@ -15,11 +15,14 @@ pub fn format_report(report: &CutoverReport, result: bool, message: &str) -> Res
     let mut cutover = known.cloned().unwrap_or_default();
     if let Some(servers) = &report.planned_servers {
         // The outcome of an earlier switch must not pass for the outcome of this command.
-        (cutover.timeline, cutover.pause_ms, cutover.failure) = (Vec::new(), None, None);
+        cutover.timeline.clear();
+        cutover.pause_ms = None;
+        cutover.failure = None;
         cutover.servers.clone_from(servers);
     }
     let side = known.map(|cutover| cutover.side_in_charge(report.marks.as_ref()));
     let side = side.filter(|side| *side != MarkedSide::MarkedUnknown);
+
     let mut document = json!({
         "result": result,
         "msg": message,

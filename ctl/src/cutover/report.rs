@@ -32,6 +32,7 @@ impl CutoverReport {
             0 => String::new(),
             count => format!(" (and {count} more)"),
         };
+
         let message = format!("the switch of task {} is blocked: {first}{others}", self.task);
         let command = switch_command(&self.task, options);
         let advice = format!("Nothing was changed. Fix the blockers, then run `{command} --dry-run`.");
@@ -45,8 +46,9 @@ pub fn is_running_switch(cutover: &Cutover, task: &str, requested: &CutoverOptio
     !cutover.stage().is_settled()
         && cutover.stage() != CutoverStage::CutoverFinishing
         && cutover.task == task
-        && (running.back, running.stop_writes, running.force)
-            == (requested.back, requested.stop_writes, requested.force)
+        && running.back == requested.back
+        && running.stop_writes == requested.stop_writes
+        && running.force == requested.force
         && (running.reverse || !requested.reverse)
         && requested.admins.iter().all(|admin| running.admins.contains(admin))
 }
@@ -58,6 +60,7 @@ pub fn switch_error(cutover: &Cutover) -> Option<Error> {
     if stages.any(|stage| stage == CutoverStage::CutoverSwitched) {
         return None;
     }
+
     let outcome = match cutover.stage() {
         CutoverStage::CutoverUndone => "was undone",
         _ => "was ended before it was complete",

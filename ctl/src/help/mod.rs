@@ -12,7 +12,8 @@ const FLAG_INDENT: usize = 28;
 
 /// Returns the innermost subcommand of `root` that `words` name, and the names that lead to it.
 pub fn find_command<'a>(root: &'a Command, words: &[String]) -> (&'a Command, Vec<&'a str>) {
-    let (mut command, mut path) = (root, Vec::new());
+    let mut command = root;
+    let mut path = Vec::new();
     for word in words.iter().filter(|word| *word != "help") {
         if let Some(subcommand) = command.find_subcommand(word) {
             command = subcommand;
@@ -27,6 +28,7 @@ pub fn render_help(mut root: Command, words: &[String]) -> String {
     root.build();
     let (command, path) = find_command(&root, words);
     let screen = Screen::detect();
+
     let mut page = HelpPage { width: screen.columns.min(MAX_WIDTH), lines: Vec::new() };
     page.add_text(&text_of(command.get_long_about().or(command.get_about())));
     page.add_text(&format!("\n{}", command.clone().render_usage()));
@@ -41,6 +43,7 @@ pub fn render_help(mut root: Command, words: &[String]) -> String {
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
         page.add_text(&format!("\n{text}"));
     }
+
     screen.render(&page.lines) + "\n"
 }
 
@@ -68,7 +71,9 @@ impl HelpPage {
     fn add_commands<'a>(&mut self, title: &str, commands: impl Iterator<Item = &'a Command>, brief: bool) {
         let rows = commands.filter(|command| !command.is_hide_set()).map(|command| {
             let mut about = text_of(command.get_about());
-            about.truncate(about.find([':', ';']).filter(|_| brief).unwrap_or(about.len()));
+            if brief && let Some(end) = about.find([':', ';']) {
+                about.truncate(end);
+            }
             (command.get_name().to_owned(), about)
         });
         self.add_list(title, COMMAND_INDENT, rows.collect());
@@ -77,6 +82,7 @@ impl HelpPage {
     fn add_own_arguments(&mut self, command: &Command, root: &Command) {
         let is_own = |arg: &&Arg| root.get_arguments().all(|global| global.get_id() != arg.get_id());
         self.add_arguments("Arguments", command.get_positionals());
+
         let mut flags: Vec<&Arg> =
             command.get_arguments().filter(|arg| !arg.is_positional()).filter(is_own).collect();
         while let Some(heading) = flags.first().copied().map(Arg::get_help_heading) {
@@ -119,6 +125,7 @@ impl HelpPage {
         if !rows.is_empty() {
             self.add_title(title);
         }
+
         let indent = indent.min(self.width / 2);
         for (name, description) in rows {
             let mut head = Line::spaces(2).with_span(Tone::Accent, &name);
@@ -139,9 +146,10 @@ impl HelpPage {
     /// Wraps each line of `text`. An indented line is a command, which must stay intact to be copied.
     fn add_text(&mut self, text: &str) {
         for line in text.lines() {
-            match line.is_empty() || line.starts_with(' ') {
-                true => self.lines.push(Line::plain(line)),
-                false => self.lines.extend(wrap(line, self.width).into_iter().map(Line::plain)),
+            if line.is_empty() || line.starts_with(' ') {
+                self.lines.push(Line::plain(line));
+            } else {
+                self.lines.extend(wrap(line, self.width).into_iter().map(Line::plain));
             }
         }
     }
@@ -160,6 +168,7 @@ fn describe_argument(arg: &Arg) -> String {
     if !arg.get_action().takes_values() {
         return text;
     }
+
     let values = arg.get_possible_values().into_iter().filter(|value| !value.is_hide_set());
     let values = values.map(|value| match value.get_help() {
         Some(help) => format!("{} ({help})", value.get_name()),
@@ -169,6 +178,7 @@ fn describe_argument(arg: &Arg) -> String {
     if !values.is_empty() && !arg.is_hide_possible_values_set() {
         text.push_str(&format!(" [values: {values}]"));
     }
+
     let defaults: Vec<_> = arg.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
     if !defaults.is_empty() && !arg.is_hide_default_value_set() {
         text.push_str(&format!(" [default: {}]", defaults.join(",")));

@@ -41,23 +41,29 @@ impl CommandCompleter {
 
     /// Returns the words that can follow `words`, or `None` if a file follows.
     fn candidates(&self, words: &[String], is_flag: bool) -> Option<Vec<String>> {
-        let (mut command, mut position) = (&self.root, 0);
+        // Follow the words to their subcommand, and count the positional arguments after it.
+        let mut command = &self.root;
+        let mut position = 0;
         let mut words = words.iter().skip_while(|word| *word == "dmctl");
         while let Some(word) = words.next() {
             if let Some(flag) = find_flag_with_value(command, word) {
                 if words.next().is_none() {
                     return self.values(command, flag, position);
                 }
-            } else if let Some(subcommand) = command.find_subcommand(word).filter(|_| position == 0) {
+            } else if position == 0
+                && let Some(subcommand) = command.find_subcommand(word)
+            {
                 command = subcommand;
             } else if !word.starts_with('-') {
                 position += 1;
             }
         }
+
         if is_flag {
             let flags = command.get_arguments().filter(|arg| !arg.is_hide_set()).filter_map(Arg::get_long);
             return Some(flags.map(|name| format!("--{name}")).collect());
         }
+
         let subcommands = command.get_subcommands().filter(|command| position == 0 && !command.is_hide_set());
         let mut candidates: Vec<String> = subcommands.map(|command| command.get_name().to_owned()).collect();
         match command.get_positionals().nth(position) {
@@ -115,11 +121,13 @@ impl Completer for CommandCompleter {
         let (start, words) =
             spaces.find_map(|(at, _)| Some((at + 1, split_arguments(&line[..at]).ok()?))).unwrap_or_default();
         let prefix = line[start..cursor].trim_start_matches(['\'', '"']);
+
         let Some(mut names) = self.candidates(&words, prefix.starts_with('-')) else {
             let (start, mut files) = FilenameCompleter::new().complete_path(line, cursor)?;
             files.retain(|file| is_printable(&file.display));
             return Ok((start, files));
         };
+
         names.retain(|name| name.starts_with(prefix) && is_printable(name));
         names.sort();
         names.dedup();

@@ -13,10 +13,12 @@ const SECRET_MARKERS: [&str; 3] = ["://", "password", "identified"];
 /// Returns the path of the history file, or `None` if the history is not saved.
 pub(super) fn history_path() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("DMCTL_HISTORY") {
+        let path = PathBuf::from(path);
         // rustyline changes the mode of the file, which must not happen to `/dev/null`.
-        return Some(PathBuf::from(path))
-            .filter(|path| !path.as_os_str().is_empty() && (path.is_file() || !path.exists()));
+        let is_usable = !path.as_os_str().is_empty() && (path.is_file() || !path.exists());
+        return is_usable.then_some(path);
     }
+
     let directory = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let state = directory("XDG_STATE_HOME").or_else(|| Some(directory("HOME")?.join(".local/state")))?;
     Some(state.join("raft-dm/dmctl.history"))

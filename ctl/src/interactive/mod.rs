@@ -34,6 +34,7 @@ pub async fn run_interactive(context: &mut Context) -> Result<(), Failure> {
             Some("dmctl") => parse_line(&words[1..]),
             Some(_) => parse_line(&words),
         };
+
         let result = match parsed {
             Ok(parsed) => {
                 prompt.save_command(&line, &words, &parsed.command);
@@ -42,7 +43,9 @@ pub async fn run_interactive(context: &mut Context) -> Result<(), Failure> {
             Err(failure) => Err(failure),
         };
         match result {
-            Ok(text) => _ = write_stdout(&text),
+            Ok(text) => {
+                write_stdout(&text);
+            }
             Err(failure) => print_failure(context, &failure, &words),
         }
     }
@@ -66,12 +69,13 @@ fn print_split_error(context: &mut Context, reason: &str) {
 
 fn print_failure(context: &mut Context, failure: &Failure, words: &[String]) {
     context.has_failed |= failure.exit_code(1) != 0;
-    let (out, error) = failure.format(context.output, words);
-    write_stdout(&out);
+
+    let printed = failure.format(context.output, words);
+    write_stdout(&printed.stdout);
     if context.prints_strict_json() {
-        write_stderr(&error);
-    } else if !error.is_empty() {
+        write_stderr(&printed.stderr);
+    } else if !printed.stderr.is_empty() {
         let words: Vec<String> = words.iter().map(|word| mask_password(word)).collect();
-        write_stdout(&format!("fail to run: [{}]\n{error}", escape_controls(&words.join(" "))));
+        write_stdout(&format!("fail to run: [{}]\n{}", escape_controls(&words.join(" ")), printed.stderr));
     }
 }

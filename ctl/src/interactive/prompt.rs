@@ -39,6 +39,7 @@ impl Prompt {
         if !(is_interactive_job() && stdin().is_terminal() && Screen::detect().supports_escapes) {
             return Ok(Self::default());
         }
+
         let config = Config::builder().max_history_size(MAX_HISTORY_LINES).map_err(terminal_error)?;
         let config = config.completion_type(CompletionType::List).auto_add_history(true).build();
         let mut editor = LineEditor::with_config(config.clone()).map_err(terminal_error)?;
@@ -50,6 +51,7 @@ impl Prompt {
             prompt.disable_history(&error);
         }
         prompt.editor = Some(editor);
+
         write_stderr("`help` lists the commands, Tab completes, and `exit` or Ctrl-D quits.\n");
         if context.output.is_none() {
             write_stderr("For tables instead of JSON, start dmctl with --output table.\n");
@@ -62,6 +64,7 @@ impl Prompt {
         if let Some(line) = self.pending.pop_front() {
             return Ok(Some(line));
         }
+
         let prompt = if Screen::detect().colour { COLOURED_PROMPT } else { PLAIN_PROMPT };
         let Some(mut editor) = self.editor.take() else {
             if stdin().is_terminal() {
@@ -69,6 +72,8 @@ impl Prompt {
             }
             return context.read_line().await;
         };
+
+        // The editor blocks, so it runs on a thread while the names for completion are refreshed.
         let _mode = RestoreMode(tcgetattr(stdin()).map_err(terminal_error)?);
         let mut reading =
             tokio::task::spawn_blocking(move || (editor.readline(&(PLAIN_PROMPT, prompt)), editor));
@@ -78,6 +83,7 @@ impl Prompt {
         };
         let (text, editor) = read.map_err(terminal_error)?;
         self.editor = Some(editor);
+
         match text {
             Ok(text) => self.pending.extend(text.split('\n').map(str::to_owned)),
             Err(ReadlineError::Eof | ReadlineError::Interrupted) => {}

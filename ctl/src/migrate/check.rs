@@ -27,11 +27,13 @@ impl Migration {
             remove_meta: is_new && self.plan.args.overwrite,
             ..Default::default()
         };
+
         // The cluster ends a check that makes no progress.
         let options = CallOptions::default();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.inspect_task(r).await).await?;
-        require_success(response.msg.is_empty(), &response.msg, &[]).map(|()| response)
+        require_success(response.msg.is_empty(), &response.msg, &[])?;
+        Ok(response)
     }
 
     /// Checks the task and prints the problems. Fails if one of them would stop the copy or spoil its result. `visible`
@@ -40,6 +42,7 @@ impl Migration {
         let response = self.inspect(is_new).await?;
         let problems = find_problems(&self.plan, &response, visible, is_new);
         let blockers = self.report_problems(&problems);
+
         if !self.plan.source_facts.row_binlog && !self.plan.args.copy_only {
             return Err(self.no_binlog_error());
         }
@@ -47,6 +50,7 @@ impl Migration {
             let message = format!("the check has found {}", pluralise(blockers, "blocker"));
             return Err(Code::MigrationStopped.error(message).into());
         }
+
         self.report_tables(&response);
         Ok(())
     }
@@ -54,7 +58,10 @@ impl Migration {
     fn report_tables(&mut self, response: &InspectTaskResponse) {
         let count = response.tables.len() + response.tables_left_out as usize;
         let mut parts = vec![pluralise(count, "table")];
-        let (later, now): (Vec<_>, Vec<_>) = (self.plan.objects().into_iter())
+        let (later, now): (Vec<_>, Vec<_>) = self
+            .plan
+            .objects()
+            .into_iter()
             .partition(|group| matches!(group, ObjectGroup::Triggers | ObjectGroup::Events));
         parts.extend(now.into_iter().map(|group| group.as_str().to_owned()));
         let mut text = parts.join(", ");
@@ -63,22 +70,28 @@ impl Migration {
             text += &format!("; {} only at the switch", names.join(" and "));
         }
         self.console.entry(Tone::Good, "Checked", &text);
+
         if !self.plan.args.dry_run {
             return;
         }
-        let names = |t: &TableRoute| {
-            (format!("{}.{}", t.schema, t.table), format!("{}.{}", t.target_schema, t.target_table))
+
+        let qualified_names = |t: &TableRoute| {
+            let source = format!("{}.{}", t.schema, t.table);
+            let target = format!("{}.{}", t.target_schema, t.target_table);
+            (source, target)
         };
-        for (source, target) in response.tables.iter().take(MAX_PRINTED_TABLES).map(names) {
-            self.console.detail(&if source == target { source } else { format!("{source} -> {target}") });
+        for (source, target) in response.tables.iter().take(MAX_PRINTED_TABLES).map(qualified_names) {
+            let text = if source == target { source } else { format!("{source} -> {target}") };
+            self.console.detail(&text);
         }
         if count > MAX_PRINTED_TABLES {
             self.console.detail(&format!("and {}", pluralise(count - MAX_PRINTED_TABLES, "more table")));
         }
+
         let tables = response
             .tables
             .iter()
-            .map(names)
+            .map(qualified_names)
             .map(|(source, target)| json!({"source": source, "target": target}));
         self.record("tables", tables.collect());
         if let Some(estimate) = response.lines.iter().find(|line| line.name == "estimate") {
@@ -97,26 +110,30 @@ fn find_problems(
 ) -> Vec<CheckLine> {
     let mut problems = missing_databases(plan, visible);
     let sees_all = problems.is_empty();
+
     let lacks_grants =
         response.lines.iter().any(|line| line.name == "target_privilege" && !line.grants.is_empty());
-    for line in
-        response.lines.iter().filter(|line| line.state() != CheckState::Success || line.is_consequence)
-    {
-        // Without its database, every rule is reported as unused. Without privileges, queries fail.
-        let is_side_effect = (!sees_all
+    for line in &response.lines {
+        if line.state() == CheckState::Success && !line.is_consequence {
+            continue;
+        }
+
+        // Without its database, every rule is reported as unused.
+        let is_due_to_missing_database = !sees_all
             && line.state() != CheckState::Failure
             && line.grants.is_empty()
-            && line.script.is_empty())
-            || (lacks_grants
-                && plan.args.ignore_checks.is_empty()
-                && line.code == Code::DatabaseQuery.number());
+            && line.script.is_empty();
+        // Without privileges, queries fail.
+        let is_due_to_missing_grants =
+            lacks_grants && plan.args.ignore_checks.is_empty() && line.code == Code::DatabaseQuery.number();
         // The checklist of the switch reports the same setting as a blocker.
         let is_repeated =
             line.name == "source_locks" && (plan.args.switch.cutover || plan.args.switch.reverse);
-        if !is_side_effect && !is_repeated {
+        if !is_due_to_missing_database && !is_due_to_missing_grants && !is_repeated {
             problems.push(adapt_line(plan, line.clone(), is_new));
         }
     }
+
     if response.tables.is_empty() && problems.iter().all(|line| line.state() != CheckState::Failure) {
         problems
             .push(blocker("there is no table to migrate".to_owned(), "Check the source URL and --exclude."));
@@ -139,8 +156,13 @@ fn missing_databases(plan: &Plan, visible: &[String]) -> Vec<CheckLine> {
 }
 
 fn blocker(message: String, advice: &str) -> CheckLine {
-    let (name, state) = ("databases".to_owned(), CheckState::Failure.into());
-    CheckLine { name, state, message, instruction: advice.to_owned(), ..Default::default() }
+    CheckLine {
+        name: "databases".to_owned(),
+        state: CheckState::Failure.into(),
+        message,
+        instruction: advice.to_owned(),
+        ..Default::default()
+    }
 }
 
 /// Turns a warning into a blocker if the migration could not end with a verified copy of what the user has selected.
@@ -156,6 +178,7 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
     } else {
         &line.instruction
     };
+
     let (blocks, advice) = match line.name.as_str() {
         name if plan.args.ignore_checks.iter().any(|ignored| ignored == name || ignored == "all") => {
             (false, own_advice.as_str())
@@ -191,6 +214,7 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
         }
         _ => (false, own_advice.as_str()),
     };
+
     if blocks {
         line.state = CheckState::Failure.into();
     }

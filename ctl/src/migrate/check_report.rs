@@ -32,10 +32,9 @@ impl Migration {
         let blockers = self.print_problems(problems);
         self.report_rejections(problems);
         let to_json = |line: &CheckLine| json!({"name": line.name, "state": line.state, "message": line.message, "advice": line.instruction});
-        self.record(
-            "checks",
-            problems.iter().filter(|line| line.state() != CheckState::Success).map(to_json).collect(),
-        );
+        let checks = problems.iter().filter(|line| line.state() != CheckState::Success);
+        self.record("checks", checks.map(to_json).collect());
+
         let mut grants = json!({});
         let mut scripts = json!({});
         for side in [Side::Source, Side::Target] {
@@ -46,7 +45,9 @@ impl Migration {
                     "Script",
                     &format!("Run as an administrator on the {}:", side.name()),
                 );
-                script.iter().for_each(|line| self.console.command(line));
+                for line in &script {
+                    self.console.command(line);
+                }
             }
             if let Err(error) = self.remember_settings(side, &script) {
                 self.console.entry(
@@ -58,6 +59,7 @@ impl Migration {
             grants[side.name()] = json!(missing_grants(problems, side));
             scripts[side.name()] = json!(script);
         }
+
         let conversion =
             Vec::from_iter(problems.iter().flat_map(|line| &line.conversion).map(|sql| format!("{sql};")));
         self.report_conversion(&conversion);
@@ -80,17 +82,17 @@ impl Migration {
             && !args.switch.verbose
             && problems.iter().filter(|line| !line.grants.is_empty()).count() > 1;
         let checks_again = !args.dry_run && (args.switch.cutover || !self.plan.ends_by_itself());
-        let is_postponed = |line: &CheckLine| match line.name.as_str() {
-            _ if args.switch.verbose
-                || is_blocker(line)
-                || !line.grants.is_empty()
-                || !line.script.is_empty() =>
-            {
+        let is_postponed = |line: &CheckLine| {
+            let has_script = !line.grants.is_empty() || !line.script.is_empty();
+            if args.switch.verbose || is_blocker(line) || has_script {
                 false
+            } else if is_refused {
+                line.name == "cutover_settings" || line.state() == CheckState::Success
+            } else {
+                checks_again && (line.is_consequence || line.name.starts_with("cutover_"))
             }
-            name if is_refused => name == "cutover_settings" || line.state() == CheckState::Success,
-            name => checks_again && (line.is_consequence || name.starts_with("cutover_")),
         };
+
         let mut blockers = 0;
         let mut printed = BTreeSet::new();
         for line in problems {
@@ -100,7 +102,10 @@ impl Migration {
             {
                 continue;
             }
-            blockers += usize::from(is_blocker(line));
+
+            if is_blocker(line) {
+                blockers += 1;
+            }
             match line.state() {
                 CheckState::Failure => self.console.entry(Tone::Bad, "Blocker", &line.message),
                 CheckState::Success => self.console.entry(Tone::Strong, "Note", &line.message),
@@ -110,14 +115,18 @@ impl Migration {
                 self.console.detail(&line.instruction);
             }
         }
+
         if merges_grants {
             self.console.entry(
                 Tone::Bad,
                 "Blocker",
                 "the accounts lack the privileges below; --verbose gives the reasons",
             );
+            blockers += 1;
         }
-        (blockers + usize::from(merges_grants)).max(usize::from(is_refused))
+
+        // A blocker is not printed if a warning with the same message precedes it.
+        if is_refused { blockers.max(1) } else { blockers }
     }
 
     /// Saves the rejected definitions, and prints one remedy for all rejected objects.
@@ -134,12 +143,14 @@ impl Migration {
             self.console.command(&shell_word(&path));
             self.record("rejectedFile", json!(path));
         }
+
         let objects = BTreeSet::from_iter(
             problems.iter().map(|line| line.object.as_str()).filter(|name| !name.is_empty()),
         );
         if objects.is_empty() || self.plan.tolerates_objects() {
             return;
         }
+
         let advice = "Fix each object on the source, or create a substitute of the same name on the target. A view needs its \
                       tables first: `--once --allow objects` copies them. A trigger can be created only after the switch. To \
                       leave the objects behind, add:";
@@ -155,6 +166,7 @@ impl Migration {
         let is_long = statements.len() > MAX_PRINTED_STATEMENTS;
         let file =
             if is_long { self.save_file("convert-to-innodb.sql", &statements.join("\n")) } else { None };
+
         self.console.entry(
             Tone::Strong,
             "Convert",
@@ -162,7 +174,11 @@ impl Migration {
         );
         match file {
             Some(path) => self.console.command(&format!("source {path}")),
-            None => statements.iter().for_each(|line| self.console.command(line)),
+            None => {
+                for statement in statements {
+                    self.console.command(statement);
+                }
+            }
         }
     }
 
@@ -181,17 +197,20 @@ impl Migration {
 
     /// Returns the path of the file. An error must not hide the rest of the report, so it is only printed.
     fn save_file(&self, name: &str, text: &str) -> Option<String> {
-        let saved = self.lasting_directory().and_then(|directory| directory.save(name, text));
-        let saved =
-            saved.inspect_err(|error| self.console.entry(Tone::Warning, "Warning", &error.to_string()));
-        saved.ok().map(|path| path.to_string_lossy().into_owned())
+        match self.lasting_directory().and_then(|directory| directory.save(name, text)) {
+            Ok(path) => Some(path.to_string_lossy().into_owned()),
+            Err(error) => {
+                self.console.entry(Tone::Warning, "Warning", &error.to_string());
+                None
+            }
+        }
     }
 
     /// Returns the migration's data directory, even if this run uses a temporary one or a cluster.
     fn lasting_directory(&self) -> Result<DataDir, Error> {
-        self.context
-            .data_dir
-            .as_deref()
-            .map_or_else(|| DataDir::default_for(&self.plan.identity()), DataDir::new)
+        match &self.context.data_dir {
+            Some(path) => DataDir::new(path),
+            None => DataDir::default_for(&self.plan.identity()),
+        }
     }
 }

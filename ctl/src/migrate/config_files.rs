@@ -21,6 +21,7 @@ impl Migration {
                 "Review `security`, `enable-gtid` and `case-sensitive`, which depend on the servers.",
             );
         }
+
         let files =
             [("source", to_yaml(&self.plan.source_file())?), ("task", to_yaml(&self.plan.task_file())?)];
         let mut documents = Vec::new();
@@ -29,12 +30,14 @@ impl Migration {
             documents.push(format!("# {kind}.yaml\n{text}"));
             self.record(&format!("{kind}File"), text.into());
         }
+
         let Some(directory) = directory else {
             if self.json.is_none() && !write_stdout(&escape_controls(&documents.join("---\n"))) {
                 return Err(Failure::message("cannot write to standard output"));
             }
             return Ok(());
         };
+
         let files = files.map(|(kind, text)| (directory.join(format!("{kind}.yaml")), text));
         write_new_files(directory, &files)?;
         self.console.entry(
@@ -59,9 +62,11 @@ fn write_new_files(directory: &Path, files: &[(PathBuf, String)]) -> Result<(), 
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
         return Err(failed(path, std::io::ErrorKind::AlreadyExists.into()));
     }
+
     std::fs::create_dir_all(directory).map_err(|error| failed(directory, error))?;
-    files.iter().try_for_each(|(path, text)| {
+    for (path, text) in files {
         let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path);
-        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| failed(path, error))
-    })
+        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| failed(path, error))?;
+    }
+    Ok(())
 }

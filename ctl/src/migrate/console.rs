@@ -55,11 +55,12 @@ impl Console {
             Some(percent) => self.progress.set_percent(percent, &message),
             None => self.progress.set_waiting(&message),
         }
+
         if !self.is_animated() && self.last_line.elapsed() >= self.line_interval {
             let percent = percent.map(|percent| format!("{percent} %, ")).unwrap_or_default();
             self.entry(Tone::Plain, self.phase, &format!("{percent}{text}"));
-            (self.last_line, self.line_interval) =
-                (Instant::now(), MAX_LINE_INTERVAL.min(self.line_interval * 2));
+            self.last_line = Instant::now();
+            self.line_interval = MAX_LINE_INTERVAL.min(self.line_interval * 2);
         }
     }
 

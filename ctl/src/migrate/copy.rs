@@ -13,7 +13,8 @@ use std::time::Instant;
 impl Migration {
     /// Shows the progress of the full load until it has finished.
     pub async fn wait_for_copy(&mut self) -> Result<(), Failure> {
-        let (started, mut was_loading) = (Instant::now(), false);
+        let started = Instant::now();
+        let mut was_loading = false;
         loop {
             let status = self.next_status().await?;
             let subtask = &status.subtask;
@@ -29,9 +30,12 @@ impl Migration {
                 (state, _) => self.console.update(None, state.label()),
             }
         }
-        let time =
-            was_loading.then(|| format!(", in {}", format_duration(started.elapsed().as_secs().max(1))));
-        self.console.entry(Tone::Good, "Copied", &format!("all tables{}", time.unwrap_or_default()));
+
+        let mut text = "all tables".to_owned();
+        if was_loading {
+            text += &format!(", in {}", format_duration(started.elapsed().as_secs().max(1)));
+        }
+        self.console.entry(Tone::Good, "Copied", &text);
         Ok(())
     }
 
@@ -46,17 +50,27 @@ impl Migration {
                 // The next poll waits for the masters, with a deadline.
                 Err(failure) => self.console.update(None, &failure.text()),
             }
+
             let status = self.next_status().await?;
             let subtask = &status.subtask;
-            let reason = Some(&subtask.unsynced_reason)
-                .filter(|reason| !reason.is_empty() && subtask.lag_seconds == Some(0));
-            self.console.update(None, reason.unwrap_or(&status.describe_replication()));
+            if !subtask.unsynced_reason.is_empty() && subtask.lag_seconds == Some(0) {
+                self.console.update(None, &subtask.unsynced_reason);
+            } else {
+                self.console.update(None, &status.describe_replication());
+            }
+
             // A worker counts its polls from its own start.
-            first_poll
-                .take_if(|first| subtask.last_poll < *first || subtask.state() != SubtaskState::Replicating);
-            // On a busy source, the task is never `synced`. The poll after the first reported one may have begun before the wait.
-            let has_caught_up = subtask.last_poll > 0
-                && subtask.caught_up_poll > *first_poll.get_or_insert(subtask.last_poll) + 1;
+            let has_restarted = first_poll.is_some_and(|first| subtask.last_poll < first);
+            if has_restarted || subtask.state() != SubtaskState::Replicating {
+                first_poll = None;
+            }
+            if first_poll.is_none() && subtask.last_poll > 0 {
+                first_poll = Some(subtask.last_poll);
+            }
+
+            // On a busy source, the task is never `synced`. The poll after the first reported one may have begun before
+            // the wait.
+            let has_caught_up = first_poll.is_some_and(|first| subtask.caught_up_poll > first + 1);
             if has_caught_up || status.cutover.target_in_charge() {
                 return Ok(status.subtask.position);
             }
@@ -65,8 +79,8 @@ impl Migration {
 
     /// Runs `query-status`, which makes the worker read the current end of the binlog.
     async fn fetch_sync_status(&mut self) -> Result<Option<SyncStatus>, Failure> {
-        let (name, options) = (self.plan.task.clone(), self.options());
-        let request = QueryStatusListRequest { name, sources: Vec::new() };
+        let request = QueryStatusListRequest { name: self.plan.task.clone(), sources: Vec::new() };
+        let options = self.options();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.query_status(r).await).await?;
         let mut subtasks = response.sources.into_iter().flat_map(|source| source.sub_task_status);
@@ -79,14 +93,15 @@ impl Migration {
 
 fn describe_load(load: &LoadStatus) -> (u64, String) {
     let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
-    let (done, total) =
-        load.tables.iter().fold((0, 0), |(done, total), t| (done + t.rows_done, total + t.rows_total));
+    let done: i64 = load.tables.iter().map(|table| table.rows_done).sum();
+    let total: i64 = load.tables.iter().map(|table| table.rows_total).sum();
     let finished = load.tables.iter().filter(|table| table.finished).count();
     let mut parts = vec![format!("{} rows/s", format_count(unsigned(load.rows_per_second)))];
-    parts.extend(
-        (load.eta_seconds > 0).then(|| format!("{} left", format_duration(unsigned(load.eta_seconds)))),
-    );
+    if load.eta_seconds > 0 {
+        parts.push(format!("{} left", format_duration(unsigned(load.eta_seconds))));
+    }
     parts.push(format!("{finished}/{} tables, {} rows", load.tables.len(), format_count(unsigned(done))));
+
     let text = if !load.throttled.is_empty() {
         format!("paused while {}", load.throttled)
     } else if finished == load.tables.len() {

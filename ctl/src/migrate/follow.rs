@@ -20,6 +20,13 @@ use std::time::{Duration, Instant};
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
+/// Whether the data on the target allows a switch.
+#[derive(PartialEq, Eq)]
+enum Verdict {
+    Ready,
+    NotReady(String),
+}
+
 /// The latest run of the cutover's checklist.
 struct CheckedSwitch {
     blockers: Vec<String>,
@@ -53,7 +60,7 @@ impl Migration {
         mut readiness: Readiness,
         shown_switch: &mut u64,
     ) -> Result<Infallible, Failure> {
-        let mut shown_obstacle = None;
+        let mut shown_verdict: Option<Verdict> = None;
         let mut checked: Option<CheckedSwitch> = None;
         loop {
             let status = self.next_status().await?;
@@ -62,15 +69,18 @@ impl Migration {
                 self.console.update(None, &format!("the cutover is {}", cutover.stage().label()));
                 continue;
             }
+
             if cutover.id > *shown_switch && !is_ending(cutover) {
                 *shown_switch = cutover.id;
-                shown_obstacle = None;
+                shown_verdict = None;
                 self.console.entry(Tone::Strong, "Cutover", &summarise(&self.plan.task, cutover));
             }
+
             // Each switch starts a task, which is no news.
-            if shown_obstacle.is_none() && status.subtask.state() == SubtaskState::Starting {
+            if shown_verdict.is_none() && status.subtask.state() == SubtaskState::Starting {
                 continue;
             }
+
             let obstacle = if cutover.target_in_charge() {
                 None
             } else {
@@ -78,19 +88,23 @@ impl Migration {
             };
             self.has_succeeded = !status.has_error(Code::ForeignWrite)
                 && (obstacle.is_none() || obstacle == self.replica_obstacle());
-            if !cutover.target_in_charge() && shown_obstacle.as_ref() != Some(&obstacle) {
-                self.print_new_findings(&status, obstacle.is_some());
-                if let Some(obstacle) = shown_obstacle.insert(obstacle) {
-                    self.console.entry(Tone::Warning, "Not ready", &format!("because {obstacle}."));
+
+            if !cutover.target_in_charge() {
+                let verdict = obstacle.map_or(Verdict::Ready, Verdict::NotReady);
+                let is_ready = verdict == Verdict::Ready;
+                if shown_verdict.as_ref() != Some(&verdict) {
+                    self.print_new_findings(&status, !is_ready);
+                    if let Verdict::NotReady(obstacle) = &verdict {
+                        self.console.entry(Tone::Warning, "Not ready", &format!("because {obstacle}."));
+                    }
+                    shown_verdict = Some(verdict);
+                    checked = None;
                 }
-                checked = None;
+                if is_ready && checked.as_ref().is_none_or(|checked| checked.due <= Instant::now()) {
+                    checked = self.check_switch(checked, *shown_switch).await?;
+                }
             }
-            if !cutover.target_in_charge()
-                && shown_obstacle == Some(None)
-                && checked.as_ref().is_none_or(|checked| checked.due <= Instant::now())
-            {
-                checked = self.check_switch(checked, *shown_switch).await?;
-            }
+
             self.console
                 .update(None, &format!("task {}, {}", status.subtask.task, status.describe_replication()));
         }
@@ -111,6 +125,7 @@ impl Migration {
         if self.fetch_cutover().await?.id != last_switch {
             return Ok(previous);
         }
+
         checks.retain(|check| {
             self.plan.args.switch.verbose
                 || check.is_consequence
@@ -123,6 +138,7 @@ impl Migration {
                 .filter(|check| check.is_blocker())
                 .map(|check| check.message.replace(char::is_numeric, "")),
         );
+
         let interval = match previous {
             Some(previous) if previous.blockers == blockers => MAX_CHECK_INTERVAL.min(previous.interval * 2),
             _ => {
@@ -146,6 +162,7 @@ impl Migration {
             );
             return self.console.print(&lines);
         }
+
         self.console.print(&lines);
         self.console.entry(
             Tone::Good,
@@ -177,7 +194,9 @@ impl Readiness {
     /// Starts from the result of the migration's own verification, if it has one.
     pub fn new(report: Option<&DiffReport>, tolerates_objects: bool) -> Self {
         let mut readiness = Self { tolerates_objects, ..Self::default() };
-        report.iter().flat_map(|report| &report.response.sources).for_each(|diff| readiness.record(diff));
+        for diff in report.iter().flat_map(|report| &report.response.sources) {
+            readiness.record(diff);
+        }
         readiness
     }
 
@@ -195,13 +214,17 @@ impl Readiness {
 
     /// Returns why the target is not ready for a switch, or `None` if it is.
     fn obstacle(&mut self, status: &TaskStatus) -> Option<String> {
-        let (subtask, task) = (&status.subtask, &status.subtask.task);
-        subtask.diff.iter().for_each(|diff| self.record(diff));
-        let Some(tables) =
-            subtask.verification.as_ref().filter(|_| status.is_working() || subtask.is_healing())
-        else {
-            return Some(format!("the state of task {task} is \"{}\"", subtask.state().label()));
+        let subtask = &status.subtask;
+        let task = &subtask.task;
+        if let Some(diff) = &subtask.diff {
+            self.record(diff);
+        }
+
+        let tables = match &subtask.verification {
+            Some(tables) if status.is_working() || subtask.is_healing() => tables,
+            _ => return Some(format!("the state of task {task} is \"{}\"", subtask.state().label())),
         };
+
         if let Some(finding) =
             status.findings.iter().find(|finding| finding.code == Code::ServerNotPrimary.number())
         {

@@ -40,7 +40,8 @@ pub struct Migration {
 impl Migration {
     /// Runs `work` while the progress of a phase is shown.
     pub async fn phase<T>(&mut self, name: &'static str, work: impl AsyncFnOnce(&mut Self) -> T) -> T {
-        let (progress, visible) = (self.console.begin(name), self.console.is_animated());
+        let progress = self.console.begin(name);
+        let visible = self.console.is_animated();
         progress.show_during(visible, Box::pin(work(self))).await
     }
 
@@ -65,13 +66,15 @@ impl Migration {
 
     /// Fetches a source or task file without its secrets. Returns `None` if it does not exist.
     pub async fn stored_file(&mut self, kind: CfgType, name: String) -> Result<Option<String>, Failure> {
-        let (request, options) = (GetCfgRequest { r#type: kind.into(), name }, self.options());
+        let request = GetCfgRequest { r#type: kind.into(), name };
+        let options = self.options();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.get_cfg(r).await).await?;
         if [Code::TaskNotFound, Code::SourceNotFound].into_iter().any(|code| has_code(&response.msg, code)) {
             return Ok(None);
         }
-        require_success(response.result, &response.msg, &[]).map(|()| Some(response.cfg))
+        require_success(response.result, &response.msg, &[])?;
+        Ok(Some(response.cfg))
     }
 
     /// Repeats what the advised commands need in this terminal, unless it has that already.
@@ -88,7 +91,8 @@ impl Migration {
 
     /// Prints how other commands and a browser reach this migration.
     pub fn print_access(&self) {
-        let (console, masters) = (&self.console, &self.context.masters);
+        let console = &self.console;
+        let masters = &self.context.masters;
         console.entry(
             Tone::Strong,
             "Watch",

@@ -54,18 +54,21 @@ pub async fn run_migrate(
             .error("the first URL names the source, so --source does not apply")
             .into());
     }
+
     let mut json = (output == Some(OutputFormat::Json)).then(Map::new);
     let outcome = Box::pin(run_on_cluster(args, flags, &mut json)).await;
     let Some(fields) = json else { return outcome.map(|()| String::new()) };
+
     let (code, error) = match outcome {
         Ok(()) => (0, None),
         Err(Failure::Report { code, error, .. }) => (code, error),
         Err(failure) => (ERROR_CODE, Some(failure.text())),
     };
-    let head = [("result", json!(code == 0)), ("msg", json!(error.clone().unwrap_or_default()))];
-    let document: Value =
-        head.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(fields).collect();
-    let stdout = format!("{document:#}\n");
+    let mut document = Map::new();
+    document.insert("result".to_owned(), json!(code == 0));
+    document.insert("msg".to_owned(), json!(error.clone().unwrap_or_default()));
+    document.extend(fields);
+    let stdout = format!("{:#}\n", Value::Object(document));
     if code == 0 { Ok(stdout) } else { Err(Failure::Report { code, stdout, error }) }
 }
 
@@ -74,7 +77,8 @@ async fn run_on_cluster(
     flags: &ConnectionArgs,
     json: &mut Option<Map<String, Value>>,
 ) -> Result<(), Failure> {
-    let (mut plan, choice) = (Plan::new(args)?, ClusterChoice::new(flags)?);
+    let mut plan = Plan::new(args)?;
+    let choice = ClusterChoice::new(flags)?;
     check_switch_flags(&plan.args, &choice)?;
     // A user of the mysql client may expect these flags to protect the connections to the databases.
     if !matches!(choice, ClusterChoice::Masters) && (flags.ssl_ca.is_some() || flags.ssl_cert.is_some()) {
@@ -82,19 +86,24 @@ async fn run_on_cluster(
             .error("--ssl-ca and --ssl-cert apply to the masters, not to the databases");
         return Err(error.with_workaround("Append `?ssl-ca=FILE` to the URL of the server.").into());
     }
-    if plan.args.print_config != Some(None) {
+
+    // Without a directory, `--print-config` writes the files to standard output, and omits their passwords.
+    let prints_files = plan.args.print_config == Some(None);
+    if !prints_files {
         plan.source.prompt_for_password()?;
         plan.target.prompt_for_password()?;
     }
+
     let cluster = start_private_cluster(&plan, choice).await?;
     let masters = match &cluster {
         Some(cluster) => cluster.directory().connect().await?,
         None => connection::connect_to_masters(flags, None).await?,
     };
+
     let output = if json.is_some() { OutputFormat::Json } else { OutputFormat::Table };
     let mut migration = Migration {
         context: connection::new_context(masters, flags, Some(output), Interrupts::default())?,
-        console: Console::new(json.is_some() || plan.args.print_config == Some(None)),
+        console: Console::new(json.is_some() || prints_files),
         data_dir: cluster.as_ref().map(|cluster| cluster.directory().path().to_owned()),
         plan,
         json: json.take(),
@@ -111,10 +120,12 @@ async fn run_on_cluster(
         Wording::Flags
     };
     migration.record("task", json!(migration.plan.task));
+
     let outcome = match cluster {
         Some(cluster) => run_privately(&mut migration, cluster).await,
         None => run_until_signal(&mut migration).await,
     };
+
     if migration.context.wording == Wording::FlagsWithoutCluster
         && (outcome.is_err() || migration.plan.args.switch.cutover)
     {
@@ -126,11 +137,13 @@ async fn run_on_cluster(
 
 /// Rejects a cutover that could only fail after the copy.
 fn check_switch_flags(args: &MigrateArgs, choice: &ClusterChoice) -> Result<(), Error> {
-    let (switch, is_private) = (&args.switch, !matches!(choice, ClusterChoice::Masters));
+    let switch = &args.switch;
+    let is_private = !matches!(choice, ClusterChoice::Masters);
     let rejected = |message: &str, advice: &'static str| {
         Err(Code::MigrateArguments.error(message).with_workaround(advice))
     };
     let starts = !args.dry_run && args.print_config.is_none();
+
     if starts && switch.cutover && !switch.yes && !std::io::stdin().is_terminal() {
         return rejected("there is no terminal on which to confirm --cutover", "Add --yes.");
     }
@@ -158,14 +171,10 @@ async fn start_private_cluster(plan: &Plan, choice: ClusterChoice) -> Result<Opt
         ClusterChoice::Private(path) => DataDir::new(&path)?,
         ClusterChoice::Unspecified => DataDir::default_for(&plan.identity())?,
     };
-    PrivateCluster::start(
-        directory,
-        &plan.identity(),
-        plan.args.switch.cutover_hook.as_deref(),
-        Servers::MasterAndWorker,
-    )
-    .await
-    .map(Some)
+
+    let hook = plan.args.switch.cutover_hook.as_deref();
+    let cluster = PrivateCluster::start(directory, &plan.identity(), hook, Servers::MasterAndWorker).await?;
+    Ok(Some(cluster))
 }
 
 /// Runs the migration, and then stops the private cluster at a safe moment.
@@ -185,6 +194,7 @@ async fn run_privately(migration: &mut Migration, mut cluster: PrivateCluster) -
         })?;
         outcome
     };
+
     let outcome = tokio::select! {
         outcome = Box::pin(work) => outcome,
         error = cluster.supervise() => Err(error.into()),
@@ -199,6 +209,7 @@ async fn run_until_signal(migration: &mut Migration) -> Result<(), Failure> {
         outcome = Box::pin(migration.run()) => return outcome,
         _ = interrupts.wait_for_exit_signal() => {}
     }
+
     let text = match migration.data_dir {
         Some(_) => "Nothing is replicated until you run the same command again.",
         None => "A task that has started continues in the cluster. The same command attaches to it.",

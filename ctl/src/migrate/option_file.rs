@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 const MAX_FILES: usize = 64;
 /// The groups that apply to both servers. Each overrides the previous ones.
 const COMMON_GROUPS: [&str; 3] = ["client-server", "client", "client-mariadb"];
-/// A derived option: the user to whom `password` belongs. A password for one server does not belong to the user of `[client]`.
+/// A derived option: the user to whom `password` belongs. A password for one server does not belong to the user of
+/// `[client]`.
 pub const PASSWORD_OWNER: &str = "password owner";
 
 /// The options of a file and of the files that it includes.
@@ -45,15 +46,17 @@ impl OptionFile {
                 .error(format!("--login-path: cannot use {}: {reason}", path.display()))
                 .with_workaround("`mysql_config_editor print --all` lists the login paths.")
         };
+
         let bytes = std::fs::read(&path).map_err(|error| failed(error.to_string()))?;
         let text = decode_login_file(&bytes)
             .ok_or_else(|| failed("mysql_config_editor has not written it".into()))?;
         self.parse(&decode_lossily(&text)).map_err(failed)?;
+
         let is_missing = |name: &&String| self.values.keys().all(|(group, _)| *group != name.to_lowercase());
-        login_paths
-            .iter()
-            .find(is_missing)
-            .map_or(Ok(()), |name| Err(failed(format!("it has no login path `{name}`"))))
+        match login_paths.iter().find(is_missing) {
+            Some(name) => Err(failed(format!("it has no login path `{name}`"))),
+            None => Ok(()),
+        }
     }
 
     /// Returns the options of the common groups, overridden by `[client_SIDE]` and then by the login path.
@@ -71,6 +74,7 @@ impl OptionFile {
             }
             options.extend(values);
         }
+
         // Templates leave such lines empty, and an empty value also cancels that of an earlier group.
         options.retain(|key, value| !value.is_empty() || *key == "password");
         options
@@ -90,7 +94,9 @@ impl OptionFile {
         for (line, number) in text.lines().map(|line| strip_comment(line).trim()).zip(1..) {
             if let Some(directory) = line.strip_prefix("!includedir") {
                 let files = list_option_files(directory.trim()).map_err(|e| format!("line {number}: {e}"))?;
-                files.iter().try_for_each(|path| self.read(path))?;
+                for path in &files {
+                    self.read(path)?;
+                }
             } else if let Some(path) = line.strip_prefix("!include") {
                 self.read(Path::new(path.trim()))?;
             } else if let Some(header) = line.strip_prefix('[') {
@@ -116,6 +122,7 @@ fn parse_option(line: &str) -> Option<(String, String)> {
     if line.is_empty() || line.starts_with(';') || line.eq_ignore_ascii_case("password") {
         return None;
     }
+
     let (key, value) = line.split_once('=').unwrap_or((line, "1"));
     let key = key.trim().to_lowercase().replace('_', "-");
     let key = key.trim_start_matches("loose-").trim_start_matches("enable-");
@@ -137,7 +144,8 @@ fn list_option_files(directory: &str) -> std::io::Result<Vec<PathBuf>> {
 
 /// Removes the text from the first `#` that is not quoted.
 fn strip_comment(line: &str) -> &str {
-    let (mut quote, mut escaped) = (None, false);
+    let mut quote = None;
+    let mut escaped = false;
     for (at, c) in line.char_indices() {
         match c {
             '#' if quote.is_none() => return &line[..at],
@@ -153,7 +161,8 @@ fn strip_comment(line: &str) -> &str {
 /// Removes enclosing quotes and resolves escape sequences.
 fn decode_value(value: &str) -> String {
     let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
-    let (mut decoded, mut chars) = (String::new(), unquoted.unwrap_or(value).chars().peekable());
+    let mut decoded = String::new();
+    let mut chars = unquoted.unwrap_or(value).chars().peekable();
     while let Some(c) = chars.next() {
         decoded.push(match chars.next_if(|next| c == '\\' && "ntrbs\\'\"".contains(*next)) {
             Some('n') => '\n',

@@ -16,16 +16,20 @@ impl Migration {
         if let Some(directory) = self.plan.args.print_config.clone() {
             return self.print_config(directory.as_deref()).await;
         }
+
         let stored = self.stored_file(CfgType::TaskType, self.plan.task.clone()).await?;
         let cutover = self.fetch_cutover().await?;
         let previous_source = match &stored {
             Some(stored) => self.adopt_source(stored).await?,
             None => None,
         };
+
         // An interrupted switch comes first: the application may be locked out, and a server may be unreachable.
         if !cutover.stage().is_settled() || cutover.target_in_charge() {
-            let previous_target =
-                stored.as_deref().map(|stored| self.previous_target(stored)).transpose()?.flatten();
+            let previous_target = match &stored {
+                Some(stored) => self.previous_target(stored)?,
+                None => None,
+            };
             for (side, previous) in [(Side::Source, &previous_source), (Side::Target, &previous_target)] {
                 if let Some(previous) = previous {
                     return Err(self.other_server_error(
@@ -35,16 +39,18 @@ impl Migration {
                     ));
                 }
             }
-            match stored.as_deref().filter(|_| !self.plan.args.dry_run) {
-                Some(stored) => self.check_same_migration(stored)?,
-                None => return Err(self.switched_error(&cutover)),
+            match &stored {
+                Some(stored) if !self.plan.args.dry_run => self.check_same_migration(stored)?,
+                _ => return Err(self.switched_error(&cutover)),
             }
+
             self.print_access();
             let cutover = self.phase("Switching", async |m| m.follow_switch(&cutover).await).await?;
             if cutover.target_in_charge() || cutover.stage() == CutoverStage::CutoverFinished {
                 return self.continue_after_switch(&cutover).await;
             }
         }
+
         self.check_and_start(stored.as_deref(), previous_source.as_deref()).await?;
         if self.plan.args.dry_run {
             self.console.entry(
@@ -59,6 +65,7 @@ impl Migration {
             }
             return Ok(());
         }
+
         self.print_access();
         self.copy_and_verify().await
     }
@@ -79,6 +86,7 @@ impl Migration {
         if let Some(previous) = previous_source {
             self.check_source_move(previous).await?;
         }
+
         let start = async |m: &mut Self| match stored {
             _ if m.plan.args.dry_run => m.check(&source.databases, stored.is_none()).await,
             Some(stored) => m.resume(stored, &source.databases).await,
@@ -100,22 +108,27 @@ impl Migration {
         } else {
             self.phase("Copying", Self::wait_for_copy).await?;
         }
+
         if !self.plan.args.copy_only {
             let position = self.phase("Following", Self::catch_up).await?;
             self.console.entry(Tone::Good, "Caught up", &format!("with the binlog at {position}"));
         }
+
         let report = self.phase("Verifying", Self::verify).await;
         if !self.plan.ends_by_itself() {
             // Replication has to continue, so that the user can repair the target and compare again.
-            let report =
-                report.inspect_err(|failure| self.console.entry(Tone::Bad, "Error", &failure.text()));
+            if let Err(failure) = &report {
+                self.console.entry(Tone::Bad, "Error", &failure.text());
+            }
             self.print_omissions();
             return self.follow(Readiness::new(report.as_ref().ok(), self.plan.tolerates_objects())).await;
         }
+
         self.require_equal(&report?)?;
         if self.plan.args.switch.cutover {
             return self.switch().await;
         }
+
         let mut text = "Later changes on the source are not copied.".to_owned();
         if !self.plan.args.copy_only {
             // The diff accepts changes that are still on their way to the target.
@@ -131,6 +144,7 @@ impl Migration {
                 None => format!("The cluster keeps replicating until `dmctl stop-task {}`.", self.plan.task),
             };
         }
+
         self.require_usable_objects().await?;
         self.print_omissions();
         self.console.entry(Tone::Good, "Done", &text);
@@ -150,7 +164,8 @@ impl Migration {
     }
 
     fn require_equal(&self, report: &DiffReport) -> Result<(), Failure> {
-        let (task, code) = (&self.plan.task, report.exit_code());
+        let task = &self.plan.task;
+        let code = report.exit_code();
         let error = match code {
             0 => return Ok(()),
             1 => Code::TablesDiffer.error(format!("the target of task {task} differs from its source")),

@@ -55,6 +55,7 @@ impl Plan {
         if args.selection.objects.len() > 1 && args.selection.objects.iter().any(|kind| kind == "none") {
             return Err(invalid("--objects: `none` cannot be combined with other values"));
         }
+
         let plan = Self {
             excluded_objects: qualify_objects(
                 &args.selection.exclude_objects,
@@ -71,13 +72,14 @@ impl Plan {
             stored_source_id: None,
             selection,
         };
+
         SourceConfig::parse(&to_request(&plan.source_file())?)?;
         TaskConfig::parse(&to_request(&plan.task_file())?)?;
         Ok(plan)
     }
 
-    /// Returns the source's ID. It depends on the address, so that the same command for another source server cannot take
-    /// over this migration's checkpoint.
+    /// Returns the source's ID. It depends on the address, so that the same command for another source server cannot
+    /// take over this migration's checkpoint.
     pub fn source_id(&self) -> String {
         self.stored_source_id
             .clone()
@@ -152,6 +154,7 @@ impl Plan {
                 "target-replicas": limits.target_replicas,
             }},
         });
+
         if !self.args.copy_only {
             file["diff"] = json!({"auto-repair": !self.args.no_auto_repair});
             // Replicating a tool's shadow table gives exactly its rows and definition. A selection of tables would
@@ -206,8 +209,12 @@ impl Plan {
     fn routes(&self) -> Map<String, Value> {
         let renamed =
             self.source.databases.iter().zip(&self.target.databases).filter(|(from, to)| from != to);
-        let route = |(from, to): (&String, &String)| json!({"schema-pattern": name_pattern(from), "target-schema": to});
-        (1..).map(|number| format!("rename-{number}")).zip(renamed.map(route)).collect()
+        let mut routes = Map::new();
+        for ((from, to), number) in renamed.zip(1..) {
+            let route = json!({"schema-pattern": name_pattern(from), "target-schema": to});
+            routes.insert(format!("rename-{number}"), route);
+        }
+        routes
     }
 }
 
@@ -234,10 +241,12 @@ fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
             texts.into()
         }
     };
+
     let parse = |side: Side, text: &Secret| {
         ServerUrl::parse(text.expose()).map_err(|reason| side.invalid_url(reason))
     };
-    let (source, mut target) = (parse(Side::Source, &source_text)?, parse(Side::Target, &target_text)?);
+    let source = parse(Side::Source, &source_text)?;
+    let mut target = parse(Side::Target, &target_text)?;
     if let Err(error) =
         hide_passwords([(Side::Source, &source_text, &source), (Side::Target, &target_text, &target)])
     {
@@ -246,12 +255,14 @@ fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
     if target.databases.is_empty() {
         target.databases.clone_from(&source.databases);
     }
+
     let mut file = OptionFile::load(args.defaults_file.as_deref())?;
     match args.login_path.len() {
         0 => {}
         1 | 2 => file.add_login_paths(&args.login_path)?,
         _ => return Err(invalid("--login-path takes one name for both servers, or one for each")),
     }
+
     let server = |side: Side, url, path: Option<&String>| {
         Server::new(side, url, &file.options(side.name(), path.map(String::as_str)))
     };
@@ -270,6 +281,7 @@ fn check_databases(source: &Server, target: &Server) -> Result<(), Error> {
             Side::Target.invalid_url("it must name no database, or one for each database of the source")
         );
     }
+
     for server in [source, target] {
         if let Some(name) =
             server.databases.iter().find(|name| SYSTEM_DATABASES.contains(&&*name.to_lowercase()))
@@ -277,13 +289,13 @@ fn check_databases(source: &Server, target: &Server) -> Result<(), Error> {
             return Err(server.side.invalid_url(format!("`{name}` is a system database")));
         }
     }
-    let shared = source.databases.iter().find(|name| target.databases.contains(name));
-    match shared.filter(|_| source.address() == target.address()) {
-        Some(name) => {
-            Err(invalid(format!("database `{name}` at {} is both source and target", source.address())))
-        }
-        None => Ok(()),
+
+    if source.address() == target.address()
+        && let Some(name) = source.databases.iter().find(|name| target.databases.contains(name))
+    {
+        return Err(invalid(format!("database `{name}` at {} is both source and target", source.address())));
     }
+    Ok(())
 }
 
 fn is_valid_name(name: &str) -> bool {

@@ -19,17 +19,23 @@ impl Migration {
     pub async fn probe_servers(&mut self) -> Result<InspectSourceResponse, Failure> {
         let options = self.options();
         let Self { plan, context, console, .. } = self;
-        let (mut first, mut second) = (context.masters.clone(), context.masters.clone());
+        let mut source_client = context.masters.clone();
+        let mut target_client = context.masters.clone();
         let (source, target) = tokio::join!(
-            Box::pin(probe(&mut first, options, &mut plan.source)),
-            Box::pin(probe(&mut second, options, &mut plan.target))
+            Box::pin(probe(&mut source_client, options, &mut plan.source)),
+            Box::pin(probe(&mut target_client, options, &mut plan.target))
         );
+
         let source = source?;
-        plan.source_facts = source.server.clone().ok_or_else(|| {
-            let failure = source.lines.iter().find(|line| line.state() == CheckState::Failure);
-            failure.map_or_else(outdated_cluster, |line| Code::MigrationStopped.error(&line.message).into())
-        })?;
+        let Some(facts) = &source.server else {
+            return Err(match source.lines.iter().find(|line| line.state() == CheckState::Failure) {
+                Some(line) => Code::MigrationStopped.error(&line.message).into(),
+                None => outdated_cluster(),
+            });
+        };
+        plan.source_facts = facts.clone();
         console.entry(Tone::Strong, "Source", &describe(&plan.source, &source));
+
         let target = target?;
         console.entry(Tone::Strong, "Target", &describe(&plan.target, &target));
         plan.target_facts = target.server.unwrap_or_default();
@@ -42,6 +48,7 @@ impl Migration {
         if self.plan.source_facts.row_binlog || args.copy_only {
             return Ok(());
         }
+
         let question = "No row binlog. Copy the databases once, without later changes?";
         let may_ask = std::io::stdin().is_terminal() && !args.switch.cutover && !args.switch.yes;
         if may_ask && self.context.confirm(question).await? == Some(true) {
@@ -68,6 +75,7 @@ async fn probe(
         Tls::Preferred => vec![Tls::Enabled(SslMode::Required), Tls::Disabled],
         tls => vec![tls],
     };
+
     let mut cause = String::new();
     for tls in attempts {
         server.tls = tls;
@@ -81,6 +89,7 @@ async fn probe(
             masters.call(request, options, async |mut c, r| none_if_unimplemented(c.inspect_source(r).await));
         let response = call.await?.ok_or_else(outdated_cluster)?;
         require_success(response.msg.is_empty(), &response.msg, &[])?;
+
         let line = response
             .lines
             .iter()
@@ -95,6 +104,7 @@ async fn probe(
             break;
         }
     }
+
     server.tls = requested;
     let advice = format!(
         "Check the host, the port, the user and `ssl-mode` in the URL. The password comes from the URL, {}, the option \

@@ -14,6 +14,7 @@ pub fn build_script(problems: &[CheckLine], side: Side) -> Vec<String> {
     let all =
         problems.iter().flat_map(|line| &line.grants).chain(problems.iter().flat_map(|line| &line.script));
     let (grants, others): (Vec<_>, Vec<_>) = of_side(all, side).partition(|line| line.starts_with("GRANT "));
+
     let mut lines = Vec::new();
     for line in others {
         let line = if line.starts_with("--") { line.to_owned() } else { format!("{line};") };
@@ -21,6 +22,7 @@ pub fn build_script(problems: &[CheckLine], side: Side) -> Vec<String> {
             lines.push(line);
         }
     }
+
     lines.sort_by_key(|line| !line.starts_with("--"));
     lines.extend(merge_grants(grants.into_iter()));
     lines
@@ -31,13 +33,13 @@ pub fn restoring_statements(script: &[String], facts: &ServerFacts, side: Side) 
     let restore = |(name, value): (&String, &String)| {
         let line = script.iter().find(|line| line.split([' ', ',']).any(|word| word == name))?;
         let is_changed = !value.is_empty() && !line.contains(&format!("{name} = {value}"));
-        is_changed.then(|| {
-            if line.starts_with("--") {
-                format!("-- Set {name} = {value} in the configuration of the {}", side.name())
-            } else {
-                format!("SET GLOBAL {name} = {value}; -- on the {}", side.name())
-            }
-        })
+        if !is_changed {
+            None
+        } else if line.starts_with("--") {
+            Some(format!("-- Set {name} = {value} in the configuration of the {}", side.name()))
+        } else {
+            Some(format!("SET GLOBAL {name} = {value}; -- on the {}", side.name()))
+        }
     };
     facts.settings.iter().filter_map(restore).collect()
 }
@@ -46,31 +48,38 @@ fn of_side<'a>(lines: impl Iterator<Item = &'a MissingGrant>, side: Side) -> imp
     lines.filter(move |line| line.on_target == (side == Side::Target)).map(|line| line.statement.as_str())
 }
 
+/// The parts of a GRANT statement.
+struct Grant<'a> {
+    privileges: Vec<&'a str>,
+    /// The rest of the statement: ` ON object TO account`.
+    scope: &'a str,
+}
+
 /// Combines the GRANT statements that have the same object and account.
 fn merge_grants<'a>(statements: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let mut merged: Vec<(Vec<&str>, &str)> = Vec::new();
-    let unquoted = |rest: &str| rest.replace(['`', '\''], "");
+    let mut merged: Vec<Grant<'_>> = Vec::new();
+    let unquoted = |scope: &str| scope.replace(['`', '\''], "");
     for statement in statements.map(|statement| statement.trim_start_matches("GRANT ")) {
-        let (list, rest) = statement.split_at(statement.find(" ON ").unwrap_or(0));
+        let (list, scope) = statement.split_at(statement.find(" ON ").unwrap_or(0));
         // The commas of a column list do not separate privileges.
         let mut privileges: Vec<&str> =
             if list.contains('(') { vec![list] } else { list.split(", ").collect() };
-        match merged.iter_mut().find(|(_, other)| unquoted(other) == unquoted(rest)) {
-            Some((known, _)) => {
-                privileges.retain(|privilege| !known.contains(privilege));
-                known.extend(privileges);
+        match merged.iter_mut().find(|known| unquoted(known.scope) == unquoted(scope)) {
+            Some(known) => {
+                privileges.retain(|privilege| !known.privileges.contains(privilege));
+                known.privileges.extend(privileges);
             }
-            None => merged.push((privileges, rest)),
+            None => merged.push(Grant { privileges, scope }),
         }
     }
+
     // A server uses only one of the grants on `my_db` and `my\_db`, so each needs the privileges of both.
-    let unescaped = |rest: &str| unquoted(rest).replace("\\_", "_");
-    let complete = |(_, rest): &(Vec<&str>, &str)| {
+    let unescaped = |scope: &str| unquoted(scope).replace("\\_", "_");
+    let complete = |grant: &Grant<'_>| {
         let mut seen = BTreeSet::new();
-        let same = merged.iter().filter(|(_, other)| unescaped(other) == unescaped(rest));
-        let privileges =
-            same.flat_map(|(privileges, _)| privileges).copied().filter(|name| seen.insert(*name));
-        format!("GRANT {}{rest};", Vec::from_iter(privileges).join(", "))
+        let same = merged.iter().filter(|other| unescaped(other.scope) == unescaped(grant.scope));
+        let privileges = same.flat_map(|other| &other.privileges).copied().filter(|name| seen.insert(*name));
+        format!("GRANT {}{};", Vec::from_iter(privileges).join(", "), grant.scope)
     };
     merged.iter().map(complete).collect()
 }

@@ -14,10 +14,11 @@ struct Entry<'a> {
 
 /// Builds the block-allow-list.
 pub fn block_allow_list(databases: &[String], tables: &[String], exclude: &[String]) -> Result<Value, Error> {
-    let [tables, exclude] =
-        [tables, exclude].map(|texts| Vec::from_iter(texts.iter().map(|text| unquote(text.trim()))));
+    let tables: Vec<String> = tables.iter().map(|text| unquote(text.trim())).collect();
+    let exclude: Vec<String> = exclude.iter().map(|text| unquote(text.trim())).collect();
     let tables = parse_entries("--tables", &tables, databases)?;
     let exclude = parse_entries("--exclude", &exclude, databases)?;
+
     let rule = |entry: &Entry<'_>, table: String| json!({"db-name": name_pattern(entry.database), "tbl-name": table});
     let mut list = json!({"do-dbs": databases.iter().map(|name| name_pattern(name)).collect::<Vec<_>>()});
     if !tables.is_empty() {
@@ -37,10 +38,10 @@ pub fn qualify_objects(
     target: &[String],
 ) -> Result<Vec<String>, Error> {
     let qualify = |entry: &String| {
-        let text = [unquote(entry.trim())];
-        let parsed = parse_entries("--exclude-objects", &text, target)
-            .or_else(|_| parse_entries("--exclude-objects", &text, source))?;
-        Ok(format!("{}.{}", parsed[0].database, parsed[0].table))
+        let text = unquote(entry.trim());
+        let Entry { database, table } = parse_entry("--exclude-objects", &text, target)
+            .or_else(|_| parse_entry("--exclude-objects", &text, source))?;
+        Ok(format!("{database}.{table}"))
     };
     entries.iter().map(qualify).collect()
 }
@@ -65,26 +66,26 @@ fn parse_entries<'a>(
     texts: &'a [String],
     databases: &'a [String],
 ) -> Result<Vec<Entry<'a>>, Error> {
-    let parse = |text: &'a str| {
-        let qualified = databases.iter().filter_map(|database| {
-            Some(Entry { database, table: text.strip_prefix(database.as_str())?.strip_prefix('.')? })
-        });
-        let entry = match (qualified.max_by_key(|entry| entry.database.len()), databases) {
-            (None, [database]) if !text.contains('.') => Some(Entry { database, table: text }),
-            (qualified, _) => qualified,
-        };
-        entry.filter(|entry| (1..=MAX_PATTERN_CHARS).contains(&entry.table.chars().count())).ok_or_else(
-            || {
-                Code::MigrateArguments
-                    .error(format!("{flag}: `{text}` is not a table of a database in the source URL"))
-                    .with_workaround(format!(
-                        "Write DATABASE.TABLE, where DATABASE is {}.",
-                        databases.join(" or ")
-                    ))
-            },
-        )
+    texts.iter().map(|text| parse_entry(flag, text, databases)).collect()
+}
+
+/// Parses `DATABASE.TABLE`, or `TABLE` if there is only one database.
+fn parse_entry<'a>(flag: &str, text: &'a str, databases: &'a [String]) -> Result<Entry<'a>, Error> {
+    // The name of a database can contain a dot, so the longest matching name wins.
+    let qualified = databases.iter().filter_map(|database| {
+        Some(Entry { database, table: text.strip_prefix(database.as_str())?.strip_prefix('.')? })
+    });
+    let entry = match (qualified.max_by_key(|entry| entry.database.len()), databases) {
+        (None, [database]) if !text.contains('.') => Some(Entry { database, table: text }),
+        (qualified, _) => qualified,
     };
-    texts.iter().map(|text| parse(text)).collect()
+
+    match entry {
+        Some(entry) if (1..=MAX_PATTERN_CHARS).contains(&entry.table.chars().count()) => Ok(entry),
+        _ => Err(Code::MigrateArguments
+            .error(format!("{flag}: `{text}` is not a table of a database in the source URL"))
+            .with_workaround(format!("Write DATABASE.TABLE, where DATABASE is {}.", databases.join(" or ")))),
+    }
 }
 
 /// Returns the pattern of a task file that matches exactly `name`.
@@ -101,13 +102,20 @@ fn table_pattern(table: &str) -> String {
 
 /// Returns the text before a final `*`, or `None` if `table` has a `*` elsewhere.
 fn literal_prefix(table: &str) -> Option<&str> {
-    Some(table.strip_suffix('*').unwrap_or(table)).filter(|prefix| !prefix.contains('*'))
+    let prefix = table.strip_suffix('*').unwrap_or(table);
+    if prefix.contains('*') { None } else { Some(prefix) }
 }
 
+/// Escapes the special characters of a regular expression.
 fn escape(text: &str) -> String {
-    text.chars()
-        .flat_map(|c| r"\.+*?()|[]{}^$#&-~".contains(c).then_some('\\').into_iter().chain([c]))
-        .collect()
+    let mut escaped = String::new();
+    for c in text.chars() {
+        if r"\.+*?()|[]{}^$#&-~".contains(c) {
+            escaped.push('\\');
+        }
+        escaped.push(c);
+    }
+    escaped
 }
 
 /// Returns the pattern for the tables of `entry` that are not excluded. The pattern itself must omit them, because
@@ -117,18 +125,21 @@ fn pattern_without(entry: &Entry<'_>, exclude: &[Entry<'_>]) -> Result<String, E
         |reason: String| Code::MigrateArguments.error(format!("--tables `{}`: {reason}", entry.table));
     let mut suffixes = Vec::new();
     for excluded in exclude.iter().filter(|other| other.database == entry.database).map(|other| other.table) {
-        let (prefix, excluded_prefix) = (literal_prefix(entry.table).zip(literal_prefix(excluded)))
-            .ok_or_else(|| {
-                conflict("together with --exclude, `*` is allowed only at the end of a name".into())
-            })?;
+        let (Some(prefix), Some(excluded_prefix)) = (literal_prefix(entry.table), literal_prefix(excluded))
+        else {
+            return Err(conflict("together with --exclude, `*` is allowed only at the end of a name".into()));
+        };
         if excluded == entry.table || (excluded.ends_with('*') && prefix.starts_with(excluded_prefix)) {
             return Err(conflict(format!("--exclude `{excluded}` excludes all of it")));
         }
         suffixes.extend(excluded.strip_prefix(prefix));
     }
-    Ok(match entry.table.strip_suffix('*').filter(|_| !suffixes.is_empty()) {
-        Some(prefix) => format!("~^{}{}$", escape(prefix), any_text_except(&suffixes)),
-        None => table_pattern(entry.table),
+
+    Ok(match entry.table.strip_suffix('*') {
+        Some(prefix) if !suffixes.is_empty() => {
+            format!("~^{}{}$", escape(prefix), any_text_except(&suffixes))
+        }
+        _ => table_pattern(entry.table),
     })
 }
 
@@ -139,6 +150,7 @@ fn any_text_except(excluded: &[&str]) -> String {
     if initials.is_empty() {
         return ".+".to_owned();
     }
+
     let mut branches = vec![format!("[^{}].*", escape(&String::from_iter(&initials)))];
     for initial in initials {
         let rests: Vec<&str> = excluded.iter().filter_map(|text| text.strip_prefix(initial)).collect();
@@ -146,7 +158,9 @@ fn any_text_except(excluded: &[&str]) -> String {
             branches.push(escape(&initial.to_string()) + &any_text_except(&rests));
         }
     }
-    branches.extend((!excluded.contains(&"")).then(String::new));
+    if !excluded.contains(&"") {
+        branches.push(String::new());
+    }
     format!("({})", branches.join("|"))
 }
 

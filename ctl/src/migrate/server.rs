@@ -62,12 +62,14 @@ impl Server {
     pub fn new(side: Side, url: ServerUrl, file: &Options<'_>) -> Result<Self, Error> {
         let own: Options<'_> = url.options.iter().map(|(key, value)| (*key, value.as_str())).collect();
         let option = |key: &str| own.get(key).or(file.get(key)).copied();
+
         let mut tls_files = BTreeMap::new();
         for (key, path) in TLS_FILES.iter().filter_map(|key| Some((*key, option(key)?))) {
             let path =
                 std::path::absolute(path).map_err(|error| side.invalid_url(format!("`{key}`: {error}")))?;
             tls_files.insert(key, path.to_string_lossy().into_owned());
         }
+
         let (host, port) = choose_address(&url, file).map_err(|reason| side.invalid_url(reason))?;
         let advice = "Correct the URL or the option file, or skip the file with `--defaults-file /dev/null`.";
         let rejected = |reason: String| {
@@ -82,12 +84,16 @@ impl Server {
             Tls::Preferred if host.starts_with('/') => Tls::Disabled,
             tls => tls,
         };
+
         let user = url.user.clone().or_else(|| option("user").map(str::to_owned));
         let user = user.ok_or_else(|| side.invalid_url("it has no user, as in mysql://USER@HOST"))?;
         let variable = |name| std::env::var(name).ok().map(Secret::new);
         // The file's password belongs to the file's user.
-        let stored = option("password").filter(|_| option(PASSWORD_OWNER).is_none_or(|owner| owner == user));
-        let password = (url.password.clone())
+        let is_own_password = option(PASSWORD_OWNER).is_none_or(|owner| owner == user);
+        let stored = if is_own_password { option("password") } else { None };
+        let password = url
+            .password
+            .clone()
             .or_else(|| variable(side.password_variable()))
             .or_else(|| stored.map(Secret::new))
             .or_else(|| variable("MYSQL_PWD"));
@@ -99,6 +105,7 @@ impl Server {
         if self.password.is_some() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
             return Ok(());
         }
+
         let side = self.side.name();
         let prompt = format!("Password of {} on the {side} {}: ", self.user, self.address());
         let typed = read_without_echo(&escape_controls(&prompt)).map_err(|error| {
@@ -127,6 +134,7 @@ impl Server {
         let password = self.password.as_ref().map_or("", Secret::expose);
         let mut block =
             json!({"host": self.host, "port": self.port, "user": self.user, "password": password});
+
         let mode = match self.tls {
             Tls::Disabled => return block,
             Tls::Preferred => SslMode::Required,
@@ -146,10 +154,13 @@ fn choose_address(url: &ServerUrl, file: &Options<'_>) -> Result<(String, u16), 
     let mut port = url.port;
     if host.is_empty() && socket.is_none() {
         host = file.get("host").unwrap_or(&"");
-        socket = file.get("socket").copied().filter(|_| ["", "localhost"].contains(&host));
+        if host.is_empty() || host == "localhost" {
+            socket = file.get("socket").copied();
+        }
         let stored = file.get("port").map(|port| port.parse()).transpose();
         port = port.or(stored.map_err(|_| "the port in the option file is not a number")?);
     }
+
     match socket {
         Some(path) if path.starts_with('/') => Ok((path.to_owned(), DEFAULT_PORT)),
         Some(_) => Err("the path of a socket must start with `/`"),
@@ -160,12 +171,14 @@ fn choose_address(url: &ServerUrl, file: &Options<'_>) -> Result<(String, u16), 
 
 /// Disables the echo before it prints `prompt`, so that an immediate answer is neither shown nor discarded.
 fn read_without_echo(prompt: &str) -> std::io::Result<String> {
-    let (input, mut line) = (std::io::stdin(), String::new());
+    let input = std::io::stdin();
     let original = tcgetattr(&input)?;
     let mut silent = original.clone();
     silent.local_modes = (original.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
     tcsetattr(&input, OptionalActions::Flush, &silent)?;
+
     write_stderr(prompt);
+    let mut line = String::new();
     let read = input.read_line(&mut line);
     tcsetattr(&input, OptionalActions::Now, &original)?;
     read.map(|_| line.trim_end_matches(['\r', '\n']).to_owned())
@@ -183,6 +196,7 @@ pub fn hide_passwords(urls: [(Side, &Secret, &ServerUrl); 2]) -> std::io::Result
             variables.push((side.password_variable(), password.expose()));
         }
     }
+
     if variables.is_empty() {
         return Ok(());
     }

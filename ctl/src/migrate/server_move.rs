@@ -1,4 +1,5 @@
-//! Continues a migration on another server of the source's or the target's replication topology, without a second copy.
+//! Continues a migration on another server of the source's or the target's replication topology, without a second
+//! copy.
 
 use super::{
     migration::Migration,
@@ -22,6 +23,7 @@ impl Migration {
         if id.rsplit_once('-').is_none_or(|(name, _)| name != self.plan.task) {
             return Ok(None);
         }
+
         let Some(file) = self.stored_file(CfgType::SourceType, id.to_owned()).await? else { return Ok(None) };
         self.plan.stored_source_id = Some(id.to_owned());
         Ok(address_if_moved(&parse_tree(&file)?["from"], &self.plan.source))
@@ -32,8 +34,8 @@ impl Migration {
         Ok(address_if_moved(&parse_tree(stored)?["target-database"], &self.plan.target))
     }
 
-    /// Fails unless the server in the URL is a primary with the task's checkpoint. The checkpoint commits with the rows, so
-    /// the task applies again whatever a failover has lost.
+    /// Fails unless the server in the URL is a primary with the task's checkpoint. The checkpoint commits with the
+    /// rows, so the task applies again whatever a failover has lost.
     pub async fn check_target_move(&mut self, previous: &str) -> Result<(), Failure> {
         let lines = self.inspect(false).await?.lines;
         let obstacle = lines.iter().find(|line| {
@@ -42,13 +44,15 @@ impl Migration {
         });
         if let Some(line) = obstacle {
             return Err(self.other_server_error(Side::Target, previous, &line.message));
-        } else if lines.iter().all(|line| line.name != "checkpoint") {
+        }
+        if lines.iter().all(|line| line.name != "checkpoint") {
             return Err(self.other_server_error(
                 Side::Target,
                 previous,
                 "the server in the URL does not have the task's checkpoint",
             ));
         }
+
         self.print_move(previous, &self.plan.target);
         Ok(())
     }
@@ -68,6 +72,7 @@ impl Migration {
         let obstacle = history
             .filter(|line| line.state() != CheckState::Success)
             .or(lines.iter().find(|line| line.state() == CheckState::Failure));
+
         match (obstacle, history) {
             (Some(line), _) => Err(self.other_server_error(Side::Source, previous, &line.message)),
             (None, None) => Err(self.other_server_error(
@@ -97,20 +102,24 @@ impl Migration {
     /// Returns why no switch can follow, if the source follows another server.
     pub fn replica_obstacle(&self) -> Option<String> {
         let role = &self.plan.source_facts.follower_role;
-        let flag = self
-            .data_dir
-            .as_ref()
-            .map(|path| format!(" and --data-dir {}", shell_word(&path.to_string_lossy())));
-        (!role.is_empty()).then(|| {
-            format!(
-                "the source is {role}. To switch, stop this command and run it with the primary's URL{}",
-                flag.unwrap_or_default()
-            )
-        })
+        if role.is_empty() {
+            return None;
+        }
+
+        let flag = match &self.data_dir {
+            Some(path) => format!(" and --data-dir {}", shell_word(&path.to_string_lossy())),
+            None => String::new(),
+        };
+        Some(format!(
+            "the source is {role}. To switch, stop this command and run it with the primary's URL{flag}"
+        ))
     }
 }
 
 fn address_if_moved(stored: &Value, server: &Server) -> Option<String> {
     let has_moved = stored["host"] != server.host || stored["port"] != server.port;
-    has_moved.then(|| format!("{}:{}", stored["host"].as_str().unwrap_or_default(), stored["port"]))
+    if !has_moved {
+        return None;
+    }
+    Some(format!("{}:{}", stored["host"].as_str().unwrap_or_default(), stored["port"]))
 }

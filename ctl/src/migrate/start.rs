@@ -27,12 +27,14 @@ const CONNECTION_KEYS: [&str; 5] = ["host", "port", "user", "password", "securit
 impl Migration {
     /// Fails unless the `stored` task is an earlier run of this migration.
     pub fn check_same_migration(&self, stored: &str) -> Result<(), Failure> {
-        let (stored, wanted) = (parse_tree(stored)?, self.plan.task_file());
+        let stored = parse_tree(stored)?;
+        let wanted = self.plan.task_file();
         let Some((_, difference)) =
             FIXED_SETTINGS.iter().find(|(at, _)| stored.pointer(at) != wanted.pointer(at))
         else {
             return Ok(());
         };
+
         let task = &self.plan.task;
         let advice = format!("For a separate migration, choose another --name. {}", self.start_over_advice());
         let error = Code::MigrateArguments.error(format!("task {task} already exists with {difference}"));
@@ -57,17 +59,24 @@ impl Migration {
     /// Creates the source and starts the task. The task resumes if the target has its checkpoint.
     pub async fn start(&mut self) -> Result<(), Failure> {
         self.store_source().await?;
-        let (task, remove_meta) = (to_request(&self.plan.task_file())?, self.plan.args.overwrite);
-        self.send_start(StartTaskRequest { task, remove_meta, ..Default::default() }).await
+        let task = to_request(&self.plan.task_file())?;
+        self.send_start(StartTaskRequest {
+            task,
+            remove_meta: self.plan.args.overwrite,
+            ..Default::default()
+        })
+        .await
     }
 
     /// Applies changed flags and passwords to the `stored` task, and makes it run.
     pub async fn resume(&mut self, stored: &str, visible: &[String]) -> Result<(), Failure> {
         let file = self.updated_task_file(stored)?;
         let has_changed = parse_tree(&effective_config(&file)?)? != parse_tree(&effective_config(stored)?)?;
-        if has_changed || !(self.plan.source_facts.row_binlog || self.plan.args.copy_only) {
+        let lacks_binlog = !self.plan.source_facts.row_binlog && !self.plan.args.copy_only;
+        if has_changed || lacks_binlog {
             self.check(visible, false).await?;
         }
+
         self.store_source().await?;
         let status = self.wait_for_first_report().await?;
         // The masters do not return passwords, so only a rejected login shows that the stored one is outdated.
@@ -79,6 +88,7 @@ impl Migration {
             self.send_start(StartTaskRequest { stored: self.plan.task.clone(), ..Default::default() })
                 .await?;
         }
+
         let changes = if has_changed { ", with the changed options" } else { "" };
         self.console.entry(Tone::Good, "Resumed", &format!("task {}{changes}", self.plan.task));
         Ok(())
@@ -92,11 +102,20 @@ impl Migration {
         let mut paths = vec![vec!["objects"], vec!["exclude-objects"], vec!["block-allow-list"]];
         paths.extend(CONNECTION_KEYS.map(|key| vec!["target-database", key]));
         paths.extend(limits.map(|key| vec!["loaders", MIGRATE_BLOCK, key]));
-        paths.extend(wanted.get("ignore-checking-items").map(|_| vec!["ignore-checking-items"]));
-        paths.extend(wanted.get("definers").map(|_| vec!["definers"]));
+
+        // These settings keep their stored values unless a flag sets them.
+        for key in ["ignore-checking-items", "definers"] {
+            if wanted.get(key).is_some() {
+                paths.push(vec![key]);
+            }
+        }
         let args = &self.plan.args;
-        paths.extend((args.no_auto_repair || args.large.auto_repair).then(|| vec!["diff", "auto-repair"]));
-        paths.extend(args.background_diff.is_some().then(|| vec!["diff", "background"]));
+        if args.no_auto_repair || args.large.auto_repair {
+            paths.push(vec!["diff", "auto-repair"]);
+        }
+        if args.background_diff.is_some() {
+            paths.push(vec!["diff", "background"]);
+        }
         if args.large.threads.is_some() {
             let blocks = ["mydumper", "mydumper-config-name", "syncer", "syncer-config-name"];
             paths.extend(blocks.map(|key| vec!["mysql-instances", "0", key]));
@@ -110,7 +129,9 @@ impl Migration {
             let paused = self.context.operate_task(TaskOp::Pause, self.plan.task.clone(), Vec::new()).await?;
             require_success(paused.result, &paused.msg, &[])?;
         }
-        let (request, options) = (UpdateTaskRequest { task, sources: Vec::new() }, CallOptions::default());
+
+        let request = UpdateTaskRequest { task, sources: Vec::new() };
+        let options = CallOptions::default();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.update_task(r).await).await?;
         self.explain_failed_check(response.result, [&response.msg, &response.check_result]).await?;
@@ -121,6 +142,7 @@ impl Migration {
         if let Some(directory) = &self.data_dir {
             DataDir::new(directory)?.claim(self.plan.identity())?;
         }
+
         let wanted = self.plan.source_file();
         let (op, file) = match self.stored_file(CfgType::SourceType, self.plan.source_id()).await? {
             // The masters return files with their defaults. Storing that form makes an unchanged update a no-op.
@@ -130,8 +152,9 @@ impl Migration {
         let mut paths = Vec::from(CONNECTION_KEYS.map(|key| vec!["from", key]));
         paths.push(vec!["require-binlog"]);
         let config = vec![copy_settings(&file, &wanted, &paths)?];
-        let (request, options) =
-            (OperateSourceRequest { op: op.into(), config, ..Default::default() }, self.options());
+
+        let request = OperateSourceRequest { op: op.into(), config, ..Default::default() };
+        let options = self.options();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.operate_source(r).await).await?;
         require_success(response.result, &response.msg, &response.sources)
@@ -141,6 +164,7 @@ impl Migration {
         let options = CallOptions::default();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await?;
+
         for notice in response.sources.iter().filter(|source| source.result && !source.msg.is_empty()) {
             self.console.entry(Tone::Strong, "Task", &notice.msg);
         }
@@ -149,7 +173,8 @@ impl Migration {
         require_success(response.result, &response.msg, &[])
     }
 
-    /// Fails if the masters' own pre-check has failed. Their report is DM's JSON, so the check runs again for a readable one.
+    /// Fails if the masters' own pre-check has failed. Their report is DM's JSON, so the check runs again for a
+    /// readable one.
     async fn explain_failed_check(
         &mut self,
         has_succeeded: bool,
@@ -158,6 +183,7 @@ impl Migration {
         if has_succeeded || !texts.iter().any(|text| has_code(text, Code::CheckFailed)) {
             return Ok(());
         }
+
         self.check(&self.plan.source.databases.clone(), false).await?;
         let error = Code::MigrationStopped
             .error(format!("the check of task {} has failed once, and passes now", self.plan.task));
@@ -168,12 +194,18 @@ impl Migration {
 /// Returns `file` with the values that `wanted` has at `paths`.
 fn copy_settings(file: &str, wanted: &Value, paths: &[Vec<&str>]) -> Result<String, Failure> {
     let change = |path: &Vec<&str>| {
-        let value = path
-            .iter()
-            .try_fold(wanted, |value, key| value.get(key).or_else(|| value.get(key.parse::<usize>().ok()?)));
-        (path.iter().map(ToString::to_string).collect(), value.map(Value::to_string))
+        (path.iter().map(ToString::to_string).collect(), value_at(wanted, path).map(Value::to_string))
     };
-    Ok(with_tls_files(&with_values(file, paths.iter().map(change))?)?)
+    let changed = with_values(file, paths.iter().map(change))?;
+    Ok(with_tls_files(&changed)?)
+}
+
+/// Follows a path of object keys and array indexes.
+fn value_at<'a>(mut value: &'a Value, path: &[&str]) -> Option<&'a Value> {
+    for key in path {
+        value = value.get(key).or_else(|| value.get(key.parse::<usize>().ok()?))?;
+    }
+    Some(value)
 }
 
 pub(super) fn parse_tree(file: &str) -> Result<Value, Failure> {

@@ -41,7 +41,11 @@ impl TaskStatus {
     /// Describes the lag and the rate, or else the state.
     pub fn describe_replication(&self) -> String {
         let subtask = &self.subtask;
-        match subtask.lag_seconds.filter(|_| subtask.state() == SubtaskState::Replicating) {
+        if subtask.state() != SubtaskState::Replicating {
+            return subtask.state().label().to_owned();
+        }
+
+        match subtask.lag_seconds {
             Some(_) if self.has_error(Code::ForeignWrite) => "the idle side has writes of its own".to_owned(),
             Some(0) if self.has_error(Code::ServerNotPrimary) => {
                 "the lag behind the primary is unknown".to_owned()
@@ -55,11 +59,17 @@ impl TaskStatus {
 }
 
 impl Migration {
-    /// Waits for the next poll and returns the status. Fails if the task is stopped and nobody is expected to repair it.
+    /// Waits for the next poll and returns the status. Fails if the task is stopped and nobody is expected to repair
+    /// it.
     pub async fn next_status(&mut self) -> Result<TaskStatus, Failure> {
         let status = self.poll().await?;
         let state = status.subtask.state();
-        self.stalled_since = (!status.is_working()).then(|| self.stalled_since.unwrap_or_else(Instant::now));
+        if status.is_working() {
+            self.stalled_since = None;
+        } else if self.stalled_since.is_none() {
+            self.stalled_since = Some(Instant::now());
+        }
+
         let has_timed_out =
             self.stalled_since.is_some_and(|since| since.elapsed() >= self.context.rpc_timeout);
         let gives_up = self.is_unattended()
@@ -69,6 +79,7 @@ impl Migration {
         if !gives_up {
             return Ok(status);
         }
+
         let message = format!("task {} cannot continue: its state is \"{}\"", self.plan.task, state.label());
         let mut error = Code::MigrationStopped.error(message);
         if let Some(finding) = status.findings.first() {
@@ -101,22 +112,12 @@ impl Migration {
         tokio::time::sleep(POLL_INTERVAL).await;
         let mut overview = self.fetch_overview(&self.plan.task.clone()).await?;
         require_success(overview.result, &overview.msg, &[])?;
-        let leader = overview.masters.iter().find(|master| master.name == overview.leader);
-        let leader = Some((overview.leader.clone(), leader.map_or(0, |master| master.term)));
-        let options = self.plan.switch_options();
-        if std::mem::replace(&mut self.informed_leader, leader) != self.informed_leader
-            && options != Default::default()
-            && let Err(failure) =
-                Box::pin(CutoverClient::new(&self.context, self.plan.task.clone()).propose(options)).await
-        {
-            self.console.entry(
-                Tone::Warning,
-                "Warning",
-                &format!("the page does not know the flags of the switch: {}", failure.text()),
-            );
-        }
+        self.inform_new_leader(&overview).await;
+
         let cutover = overview.cutovers.pop().unwrap_or_default();
-        if let Some(reverse) = cutover.reverse_tasks.first().filter(|_| cutover.target_in_charge()) {
+        if cutover.target_in_charge()
+            && let Some(reverse) = cutover.reverse_tasks.first()
+        {
             // The switch names the reverse task before it creates it.
             let mut reverse = self.fetch_overview(reverse).await?;
             if reverse.result {
@@ -129,8 +130,32 @@ impl Migration {
                 overview = reverse;
             }
         }
+
         let subtask = overview.subtasks.pop().unwrap_or_default();
         Ok(TaskStatus { subtask, findings: overview.findings, cutover, now_ms: overview.now_ms })
+    }
+
+    /// Tells each new leader the options of the switch, which the web page needs.
+    async fn inform_new_leader(&mut self, overview: &GetOverviewResponse) {
+        let term = overview
+            .masters
+            .iter()
+            .find(|master| master.name == overview.leader)
+            .map_or(0, |master| master.term);
+        let leader = Some((overview.leader.clone(), term));
+        if self.informed_leader == leader {
+            return;
+        }
+        self.informed_leader = leader;
+
+        let options = self.plan.switch_options();
+        if options != Default::default()
+            && let Err(failure) =
+                Box::pin(CutoverClient::new(&self.context, self.plan.task.clone()).propose(options)).await
+        {
+            let text = format!("the page does not know the flags of the switch: {}", failure.text());
+            self.console.entry(Tone::Warning, "Warning", &text);
+        }
     }
 
     /// Fetches the overview of `task`, and waits for a leader for at most `--rpc-timeout`.
@@ -147,6 +172,7 @@ impl Migration {
                 }
                 Err(failure) => failure,
             };
+
             if started.elapsed() >= self.context.rpc_timeout {
                 return Err(failure);
             }
@@ -159,13 +185,15 @@ impl Migration {
     pub fn print_new_findings(&mut self, status: &TaskStatus, immediately: bool) {
         let mut current = BTreeSet::new();
         for finding in &status.findings {
-            // The progress line already shows the lag and the stage of a cutover, and the summary has the tolerated objects.
+            // The progress line already shows the lag and the stage of a cutover, and the summary has the tolerated
+            // objects.
             let is_routine = finding.severity() == Severity::Notice
                 || matches!(finding.kind(), Some(FindingKind::Lag | FindingKind::Cutover))
                 || (finding.code == Code::ObjectNotMigrated.number() && self.plan.tolerates_objects());
             let key = format!("{} {} {} {}", finding.kind, finding.code, finding.place, finding.member);
             if !self.shown_findings.contains(&key) {
-                if is_routine || !(immediately || finding.since_ms + MIN_FINDING_AGE_MS <= status.now_ms) {
+                let is_due = immediately || finding.since_ms + MIN_FINDING_AGE_MS <= status.now_ms;
+                if is_routine || !is_due {
                     continue;
                 }
                 let finding = &Finding {

@@ -18,6 +18,7 @@ impl Migration {
         self.console.print_rendered("");
         let args = self.plan.args.switch.for_task(&self.plan.task);
         let outcome = Box::pin(run_cutover(&mut self.context, args, Vec::new())).await;
+
         if let Ok(stdout) | Err(Failure::Report { stdout, .. }) = &outcome {
             self.record_output("cutover", stdout)?;
         }
@@ -25,6 +26,7 @@ impl Migration {
             return Err(Failure::message(error));
         }
         outcome?;
+
         self.print_omissions();
         let cutover = self.fetch_cutover().await?;
         self.continue_after_switch(&cutover).await
@@ -36,6 +38,7 @@ impl Migration {
         if self.plan.ends_by_itself() && !(self.plan.args.switch.cutover && is_complete) {
             return Err(self.switched_error(cutover));
         }
+
         self.has_succeeded = true;
         let runs_reverse_task = self.data_dir.is_some() && !cutover.reverse_tasks.is_empty();
         if runs_reverse_task {
@@ -45,6 +48,7 @@ impl Migration {
                 "The source follows the target only while this command runs.",
             );
         }
+
         if self.plan.args.once || (self.plan.args.switch.cutover && !runs_reverse_task) {
             return Ok(());
         }
@@ -73,13 +77,17 @@ impl Migration {
     }
 
     async fn print_switch(&mut self, cutover: &Cutover, undoes: bool) -> Result<Cutover, Failure> {
-        let (task, console) = (&self.plan.task, &self.console);
+        let task = &self.plan.task;
+        let console = &self.console;
         let mut client = CutoverClient::new(&self.context, task.clone());
         let show = |update: CutoverUpdate<'_>| {
-            if !matches!(update, CutoverUpdate::Event(event) if cutover.timeline.contains(event)) {
+            let is_old_event =
+                matches!(update, CutoverUpdate::Event(event) if cutover.timeline.contains(event));
+            if !is_old_event {
                 console.print(&render_update(&update, task, &console.screen()));
             }
         };
+
         let settled = if undoes {
             Box::pin(client.settle(show)).await
         } else {
@@ -89,7 +97,8 @@ impl Migration {
         settled
     }
 
-    /// Undoes or completes a running switch, because nothing would reopen a server after the private cluster has exited.
+    /// Undoes or completes a running switch, because nothing would reopen a server after the private cluster has
+    /// exited.
     pub async fn settle_switch(&mut self) -> Result<(), Failure> {
         let cutover = self.fetch_cutover().await?;
         if cutover.stage().is_settled() {

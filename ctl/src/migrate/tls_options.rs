@@ -30,6 +30,7 @@ pub fn choose_tls(url: &Options<'_>, file: &Options<'_>) -> Result<Tls, String> 
         options.retain(|key, _| !["ssl-mode", "ssl", VERIFY_OPTION].contains(key));
     }
     options.extend(url);
+
     let has_ca = options.contains_key("ssl-ca");
     let mode = options.get("ssl-mode").copied().map(parse_mode).transpose()?;
     let tls = match (mode, parse_switch(&options, "ssl")?) {
@@ -42,6 +43,7 @@ pub fn choose_tls(url: &Options<'_>, file: &Options<'_>) -> Result<Tls, String> 
         (None, None) if options.contains_key("ssl-cert") => Tls::Enabled(SslMode::Required),
         _ => Tls::Preferred,
     };
+
     if let Some((key, _)) = options.iter().find(|(key, value)| is_unsupported(key, value)) {
         return Err(format!("the option `{key}` concerns security, and dmctl cannot honour it"));
     }

@@ -32,21 +32,25 @@ impl ServerUrl {
     pub fn parse(text: &str) -> Result<Self, String> {
         let is_known =
             |scheme: &str| scheme.to_ascii_lowercase().split([':', '+']).any(|part| SCHEMES.contains(&part));
-        let (scheme, rest) = (text.trim().split_once("://"))
-            .filter(|(scheme, _)| is_known(scheme))
-            .ok_or("it does not start with mysql://")?;
+        let (scheme, rest) = match text.trim().split_once("://") {
+            Some((scheme, rest)) if is_known(scheme) => (scheme, rest),
+            _ => return Err("it does not start with mysql://".into()),
+        };
+
         let (account, location) = rest.rsplit_once('@').unwrap_or(("", rest));
         // A guess at which `@` ends the account could send the password to the wrong host.
         if account.contains(['/', '?']) {
             return Err(format!("its host is ambiguous; {ENCODING_HINT}"));
         }
-        let (user, password) = account.split_once(':').map_or((account, None), |(u, p)| (u, Some(p)));
+        let (user, password) = match account.split_once(':') {
+            Some((user, password)) => (user, Some(password)),
+            None => (account, None),
+        };
+
         let (path, query) = location.split_once('?').unwrap_or((location, ""));
-        // Parentheses can enclose the path of a socket.
-        let is_enclosed = path.starts_with('(') || path.starts_with("unix(");
-        let start = if is_enclosed { path.find(')').unwrap_or(0) } else { 0 };
-        let (address, databases) = path.split_at(path[start..].find('/').map_or(path.len(), |at| start + at));
+        let (address, databases) = split_path(path);
         let (host, port) = parse_address(address)?;
+
         let mut options = parse_options(query)?;
         let is_password = |option: &str| {
             option.split('=').next().is_some_and(|key| canonical_name(key) == Ok(Some("password")))
@@ -64,6 +68,14 @@ impl ServerUrl {
     }
 }
 
+/// Splits at the slash that precedes the databases. Parentheses can enclose the path of a socket with its slashes.
+fn split_path(path: &str) -> (&str, &str) {
+    let is_enclosed = path.starts_with('(') || path.starts_with("unix(");
+    let start = if is_enclosed { path.find(')').unwrap_or(0) } else { 0 };
+    let slash = path[start..].find('/').map_or(path.len(), |at| start + at);
+    path.split_at(slash)
+}
+
 fn parse_address(address: &str) -> Result<(String, Option<u16>), String> {
     let enclosed =
         ["(", "tcp(", "unix("].iter().find_map(|start| address.strip_prefix(start)?.strip_suffix(')'));
@@ -71,6 +83,7 @@ fn parse_address(address: &str) -> Result<(String, Option<u16>), String> {
     if let Some(socket) = decode(address).ok().filter(|path| path.starts_with('/')) {
         return Ok((socket, None));
     }
+
     let (host, port) = match address.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((ip, port)) => {
             (ip.parse::<Ipv6Addr>().map_err(|_| "its IPv6 address is invalid")?.to_string(), port)
@@ -86,6 +99,7 @@ fn parse_address(address: &str) -> Result<(String, Option<u16>), String> {
             (host.to_ascii_lowercase(), port)
         }
     };
+
     if port.is_empty() {
         return Ok((host, None));
     }
@@ -124,12 +138,15 @@ fn parse_options(query: &str) -> Result<BTreeMap<&'static str, String>, String> 
         // MySQL Shell accepts a path in parentheses instead of percent-encoding.
         let literal = value.strip_prefix('(').and_then(|value| value.strip_suffix(')'));
         let value = literal.map_or_else(|| decode(value), |path| Ok(path.to_owned()))?;
-        if (value.is_empty() && key != "password")
-            || options.insert(key, value.clone()).is_some_and(|other| other != value)
-        {
+
+        let is_missing = value.is_empty() && key != "password";
+        let is_contradicted = options.get(key).is_some_and(|previous| *previous != value);
+        if is_missing || is_contradicted {
             return Err(format!("`{key}` needs exactly one value"));
         }
+        options.insert(key, value);
     }
+
     if options.remove(REQUIRE_OPTION).is_some_and(|value| !value.eq_ignore_ascii_case("false")) {
         options.insert("ssl", "true".to_owned());
     }
@@ -138,9 +155,11 @@ fn parse_options(query: &str) -> Result<BTreeMap<&'static str, String>, String> 
 
 fn decode(text: &str) -> Result<String, String> {
     let is_escape = |rest: &str| rest.get(..2).is_some_and(|hex| hex.bytes().all(|b| b.is_ascii_hexdigit()));
-    let decoded = percent_decode_str(text).decode_utf8().ok();
-    let valid = decoded.filter(|decoded| !decoded.contains('\0') && text.split('%').skip(1).all(is_escape));
-    valid.map(Into::into).ok_or_else(|| format!("its percent-encoding is invalid; {ENCODING_HINT}"))
+    let has_valid_escapes = text.split('%').skip(1).all(is_escape);
+    match percent_decode_str(text).decode_utf8() {
+        Ok(decoded) if has_valid_escapes && !decoded.contains('\0') => Ok(decoded.into()),
+        _ => Err(format!("its percent-encoding is invalid; {ENCODING_HINT}")),
+    }
 }
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ pub struct Omissions {
 }
 
 impl Omissions {
-    /// Takes the user's substitutes out of a diff's result, and all other unequal objects if the user `tolerates` them.
+    /// Takes the user's substitutes out of a diff's result, and all other unequal objects if the user `tolerates`
+    /// them.
     pub fn accept(&mut self, diff: &mut DiffProgress, tolerates: bool) {
         let label = |object: DiffObject| match object.state() {
             DiffObjectState::DiffObjectDifferent => format!("{} {} (in part)", object.kind, object.name),
@@ -29,16 +30,20 @@ impl Omissions {
         };
         let unequal = diff.objects_different + diff.objects_not_compared;
         let unlisted = unequal.saturating_sub(diff.object_differences.len() as u64);
+
         for substitute in diff.object_differences.extract_if(.., |object| object.is_substitute) {
             self.replaced.push(label(substitute));
             diff.objects_not_compared = diff.objects_not_compared.saturating_sub(1);
         }
         if tolerates {
             self.tolerated.extend(diff.object_differences.drain(..).map(label));
-            self.tolerated.extend((unlisted > 0).then(|| format!("{unlisted} more")));
+            if unlisted > 0 {
+                self.tolerated.push(format!("{unlisted} more"));
+            }
             diff.objects_different = 0;
             diff.objects_not_compared = 0;
         }
+
         diff.objects =
             (diff.objects + diff.objects_different + diff.objects_not_compared).saturating_sub(unequal);
     }
@@ -64,11 +69,14 @@ impl Migration {
         self.wait_for_diff(id).await?;
         let mut report = client.wait(&scope, id).await?;
         self.record_output("diff", &format_report(&report, report.error().is_none(), "")?)?;
+
         for source in &mut report.response.sources {
             self.omissions.accept(source, self.plan.tolerates_objects());
         }
+
         if report.exit_code() == 0 {
-            let (rows, tables) = (report.totals().rows as usize, report.response.tables.len());
+            let rows = report.totals().rows as usize;
+            let tables = report.response.tables.len();
             let mut text = format!("{} in {}", pluralise(rows, "row"), pluralise(tables, "table"));
             if let objects @ 1.. = report.object_totals().all {
                 text += &format!(", and {}", pluralise(objects as usize, "other object"));
@@ -116,10 +124,12 @@ impl Migration {
                 return Ok((last.id, Some(age)));
             }
         }
+
         // A task has one diff at a time, so a repair or a diff of selected tables has to end first.
         if last.stage() == DiffStage::DiffRunning && !is_complete {
             self.wait_for_diff(last.id).await?;
         }
+
         let mut started = client.start(scope, DiffMode::DiffCompare).await?;
         // An exit code or a switch must not rest on rows that an interrupted run has compared days ago.
         if started.attached && (self.plan.ends_by_itself() || max_age.is_some()) {
@@ -152,6 +162,7 @@ impl Migration {
         if report.incomplete_tables() > 0 || report.object_totals().not_compared > 0 {
             advice.push("Fix the listed causes of the incomplete comparison.".to_owned());
         }
+
         let rows_differ = report.repairable_tables().next().is_some();
         let repair = format!("`{}` makes the rows equal", report.scope.task_command("--repair"));
         advice.push(match (rows_differ, self.plan.args.copy_only) {

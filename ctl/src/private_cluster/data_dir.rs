@@ -79,10 +79,11 @@ impl DataDir {
 
     pub(super) fn create(&self) -> Result<(), Error> {
         let path = self.path.join(PRIVATE);
-        let created =
-            DirBuilder::new().recursive(true).mode(0o700).create(&path).and_then(|()| path.metadata());
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&path);
+        let metadata = created.and_then(|()| path.metadata()).map_err(|error| io_error(&path, &error))?;
+
         // The directory's owner could read the passwords, and choose the hook that runs.
-        if created.map_err(|error| io_error(&path, &error))?.uid() != rustix::process::geteuid().as_raw() {
+        if metadata.uid() != rustix::process::geteuid().as_raw() {
             return Err(io_error(&path, &std::io::Error::other("it belongs to another user")));
         }
         Ok(())
@@ -90,8 +91,12 @@ impl DataDir {
 
     /// Creates the random token and the key that encrypts the stored passwords.
     pub(super) fn create_secrets(&self) -> Result<(), Error> {
-        let mut missing = [TOKEN, SECRET_KEY].into_iter().filter(|name| !self.path.join(name).exists());
-        missing.try_for_each(|name| self.write(name, &hex::encode(rand::random::<[u8; 32]>())))
+        for name in [TOKEN, SECRET_KEY] {
+            if !self.path.join(name).exists() {
+                self.write(name, &hex::encode(rand::random::<[u8; 32]>()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the stored settings, or `None` if no cluster has run in the directory.
@@ -119,16 +124,15 @@ impl DataDir {
     }
 
     pub(super) fn store_settings(&self, settings: &Settings) -> Result<(), Error> {
-        self.write(
-            SETTINGS,
-            &serde_json::to_string(settings).map_err(|error| io_error(&self.path, &error.into()))?,
-        )
+        let json = serde_json::to_string(settings).map_err(|error| io_error(&self.path, &error.into()))?;
+        self.write(SETTINGS, &json)
     }
 
     /// Writes a file for the user, and returns its path.
     pub fn save(&self, name: &str, text: &str) -> Result<PathBuf, Error> {
         self.create()?;
-        self.write(name, text).map(|()| self.path.join(name))
+        self.write(name, text)?;
+        Ok(self.path.join(name))
     }
 
     /// Returns the lines of a file from [`Self::save`], which need not exist.
@@ -161,7 +165,8 @@ impl DataDir {
 
     /// Takes an exclusive lock. Returns `None` if another process still holds the lock after `timeout`.
     pub(super) async fn lock(&self, name: &str, timeout: Duration) -> Result<Option<File>, Error> {
-        let (file, started) = (self.open_lock(name)?, Instant::now());
+        let file = self.open_lock(name)?;
+        let started = Instant::now();
         loop {
             match file.try_lock() {
                 Ok(()) => return Ok(Some(file)),
@@ -172,13 +177,14 @@ impl DataDir {
         }
     }
 
-    /// Registers this process as a client for as long as the returned file is open. Returns `None` if the cluster is not
-    /// running.
+    /// Registers this process as a client for as long as the returned file is open. Returns `None` if the cluster is
+    /// not running.
     pub async fn register_client(&self) -> Result<Option<File>, Error> {
         self.existing_settings()?;
         if self.lock(CLUSTER_LOCK, Duration::ZERO).await?.is_some() {
             return Ok(None);
         }
+
         let file = self.open_lock(CLIENT_LOCK)?;
         file.lock_shared().map_err(|error| io_error(&self.path.join(CLIENT_LOCK), &error))?;
         Ok(Some(file))
@@ -188,8 +194,8 @@ impl DataDir {
     pub async fn connect(&self) -> Result<ClusterClient, Failure> {
         let token = JoinTokenConfig { path: self.path.join(TOKEN), optional: false };
         let security = Security::for_client(None)?.with_join_token(Some(&token))?;
-        ClusterClient::connect(security, vec![format!("127.0.0.1:{}", self.existing_settings()?.ports[0])])
-            .await
+        let [client_port, ..] = self.existing_settings()?.ports;
+        ClusterClient::connect(security, vec![format!("127.0.0.1:{client_port}")]).await
     }
 }
 
@@ -203,7 +209,8 @@ pub(super) fn io_error(path: &Path, cause: &std::io::Error) -> Error {
     error.with_workaround("Check the permissions and the free space, or specify another --data-dir.")
 }
 
-/// Returns a text that distinguishes a migration from others by its task and its addresses, and is valid as a file name.
+/// Returns a text that distinguishes a migration from others by its task and its addresses, and is valid as a file
+/// name.
 pub fn migration_identity(task: &str, source: &str, target: &str) -> String {
     format!("{task}-{}", short_hash(&format!("{source} {target}")))
 }

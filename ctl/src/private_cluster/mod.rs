@@ -41,8 +41,8 @@ pub struct PrivateCluster {
 }
 
 impl PrivateCluster {
-    /// Starts the cluster of `migration`, and waits until its worker is online. Without a `hook`, the worker keeps that of
-    /// the previous run, which an unfinished switch may need.
+    /// Starts the cluster of `migration`, and waits until its worker is online. Without a `hook`, the worker keeps that
+    /// of the previous run, which an unfinished switch may need.
     pub async fn start(
         directory: DataDir,
         migration: &str,
@@ -57,6 +57,7 @@ impl PrivateCluster {
             );
             Code::PrivateCluster.error(format!("a migration is already running in {path}")).with_workaround(advice)
         })?;
+
         let mut settings = directory.settings()?.unwrap_or_default();
         // After a failover, either address can change. The checkpoint then shows whether it is the same migration.
         let task_of = |identity: &str| identity.rsplit_once('-').map(|(task, _)| task.to_owned());
@@ -68,6 +69,7 @@ impl PrivateCluster {
             settings.cutover_hook = Some(std::path::absolute(hook).map_err(|error| io_error(hook, &error))?);
         }
         directory.create_secrets()?;
+
         let mut attempt = 1;
         loop {
             match Box::pin(start_servers(&directory, &lock, &mut settings, servers)).await {
@@ -113,9 +115,12 @@ async fn keep_running(server: &mut ServerProcess) -> Error {
     let mut last_crash: Option<Instant> = None;
     loop {
         let error = server.wait().await;
-        if last_crash.replace(Instant::now()).is_some_and(|at| at.elapsed() < MIN_CRASH_INTERVAL) {
+        let has_crashed_recently = last_crash.is_some_and(|at| at.elapsed() < MIN_CRASH_INTERVAL);
+        last_crash = Some(Instant::now());
+        if has_crashed_recently {
             return error;
         }
+
         write_stderr(&format!("\nWarning: {}. Restarting it.\n", error.message));
         if let Err(error) = server.restart() {
             return error;
@@ -132,25 +137,30 @@ async fn start_servers(
     choose_ports(&mut settings.ports)
         .map_err(|error| Code::PrivateCluster.error("cannot listen on 127.0.0.1").with_cause(error))?;
     directory.store_settings(settings)?;
+
     let [client, peer, worker] = settings.ports.map(|port| OsString::from(format!("127.0.0.1:{port}")));
     let key = directory.path().join(SECRET_KEY).into();
     let flags = [("--master-addr", client.clone()), ("--peer-urls", peer), ("--secret-key-path", key)];
     let mut master = ServerProcess::start("dm-master", directory.path(), lock, &flags)?;
     let options = CallOptions { timeout: Some(START_TIMEOUT), ..Default::default() };
     wait_until_ready(&mut master, async || {
-        let (mut masters, request) =
-            (directory.connect().await?, ListMemberRequest { leader: true, ..Default::default() });
+        let mut masters = directory.connect().await?;
+        let request = ListMemberRequest { leader: true, ..Default::default() };
         Ok(masters.call(request, options, async |mut c, r| c.list_member(r).await).await?.result)
     })
     .await?;
     if servers == Servers::Master {
         return Ok((master, None));
     }
+
     let mut flags = vec![("--worker-addr", worker), ("--join", client)];
-    flags.extend(settings.cutover_hook.clone().map(|hook| ("--cutover-hook", hook.into())));
+    if let Some(hook) = &settings.cutover_hook {
+        flags.push(("--cutover-hook", hook.into()));
+    }
     let mut worker = ServerProcess::start("dm-worker", directory.path(), lock, &flags)?;
     wait_until_ready(&mut worker, async || {
-        let (mut masters, request) = (directory.connect().await?, GetOverviewRequest::default());
+        let mut masters = directory.connect().await?;
+        let request = GetOverviewRequest::default();
         let overview = masters.call(request, options, async |mut c, r| c.get_overview(r).await).await?;
         Ok(overview.workers.iter().any(|worker| worker.online && worker.started_ms > 0))
     })
@@ -174,10 +184,16 @@ async fn wait_until_ready(
 ) -> Result<(), Error> {
     let mut cause = String::new();
     let poll = async {
-        while !is_ready().await.inspect_err(|failure| cause = failure.text()).unwrap_or(false) {
+        loop {
+            match is_ready().await {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(failure) => cause = failure.text(),
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
+
     tokio::select! {
         () = Box::pin(poll) => return Ok(()),
         error = server.wait() => return Err(error),

@@ -49,11 +49,13 @@ impl ServerProcess {
         for variable in PASSWORD_VARIABLES {
             command.env_remove(variable);
         }
+
         let failed = |error| io_error(&path, &error);
         command.stdin(lock.try_clone().map_err(failed)?).stdout(Stdio::null());
         command.stderr(File::create(path.with_extension("err")).map_err(failed)?);
         // Ctrl-C must reach only dmctl, which may need the servers to undo a switch.
         command.process_group(0).kill_on_drop(true).env(PARENT_PID_VARIABLE, std::process::id().to_string());
+
         let child = spawn(program, &mut command)?;
         Ok(Self { program, path, command, child })
     }

@@ -13,6 +13,12 @@ pub(super) struct Table {
     pub(super) rows: Vec<Vec<String>>,
 }
 
+/// A column that has at least one value.
+struct FilledColumn {
+    index: usize,
+    width: usize,
+}
+
 impl Table {
     pub(super) fn new(titles: &[&str]) -> Self {
         Self { titles: titles.iter().map(|t| (*t).to_owned()).collect(), rows: Vec::new() }
@@ -35,32 +41,38 @@ impl Table {
                 split_error_lines(cell).replace('\t', " ")
             };
         }
+
         let mut columns = self.measure_columns();
-        let total = columns.iter().map(|(_, width)| width + GAP).sum::<usize>().saturating_sub(GAP);
+        let total = columns.iter().map(|column| column.width + GAP).sum::<usize>().saturating_sub(GAP);
         let excess = total.saturating_sub(screen.columns);
-        match columns.iter_mut().max_by_key(|(_, width)| *width) {
-            Some((_, widest)) if excess == 0 || *widest >= excess + MIN_WRAPPED_WIDTH => *widest -= excess,
-            Some(_) => return self.render_records(&columns, screen),
-            None => return String::new(),
+        let Some(widest) = columns.iter_mut().max_by_key(|column| column.width) else { return String::new() };
+
+        // Only the widest column is wrapped.
+        if excess > 0 && widest.width < excess + MIN_WRAPPED_WIDTH {
+            return self.render_records(&columns, screen);
         }
-        let render =
-            |row: &Vec<String>| render_row(columns.iter().map(|&(n, width)| (row[n].as_str(), width)));
+        widest.width -= excess;
+
+        let render = |row: &Vec<String>| {
+            render_row(columns.iter().map(|column| (row[column.index].as_str(), column.width)))
+        };
         std::iter::once(&self.titles).chain(&self.rows).map(render).collect()
     }
 
-    /// Returns the index and the width of each column that has a value.
-    fn measure_columns(&self) -> Vec<(usize, usize)> {
-        let measure = |(n, title): (usize, &String)| {
-            let widest = self.rows.iter().flat_map(|row| row[n].lines()).map(display_width).max()?;
-            Some((n, widest.max(display_width(title))))
+    fn measure_columns(&self) -> Vec<FilledColumn> {
+        let measure = |(index, title): (usize, &String)| {
+            let widest = self.rows.iter().flat_map(|row| row[index].lines()).map(display_width).max()?;
+            Some(FilledColumn { index, width: widest.max(display_width(title)) })
         };
         self.titles.iter().enumerate().filter_map(measure).collect()
     }
 
-    fn render_records(&self, columns: &[(usize, usize)], screen: &Screen) -> String {
-        let widest_title = columns.iter().map(|&(n, _)| display_width(&self.titles[n])).max().unwrap_or(0);
+    fn render_records(&self, columns: &[FilledColumn], screen: &Screen) -> String {
+        let widest_title =
+            columns.iter().map(|column| display_width(&self.titles[column.index])).max().unwrap_or(0);
         let title_width = widest_title.min(screen.columns / 3);
         let value_width = screen.columns.saturating_sub(title_width + GAP);
+
         let record = |row: &Vec<String>| -> String {
             let fields = self.titles.iter().zip(row).filter(|(_, value)| !value.is_empty());
             fields
@@ -76,6 +88,7 @@ impl Table {
 /// Renders cells side by side, each wrapped to its width.
 fn render_row<'a>(cells: impl IntoIterator<Item = (&'a str, usize)>) -> String {
     let cells: Vec<_> = cells.into_iter().map(|(text, width)| (wrap_lines(text, width), width)).collect();
+
     let mut out = String::new();
     for n in 0..cells.iter().map(|(lines, _)| lines.len()).max().unwrap_or(0) {
         let mut line = String::new();

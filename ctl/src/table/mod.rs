@@ -14,9 +14,10 @@ use serde_json::{Map, Value};
 
 /// Escapes a message. On a terminal, also wraps the message and separates the parts of an error.
 pub fn format_text(text: &str, screen: &Screen) -> String {
-    match screen.is_pipe() {
-        true => escape_controls(text),
-        false => wrap_lines(&split_error_lines(text), screen.columns).join("\n"),
+    if screen.is_pipe() {
+        escape_controls(text)
+    } else {
+        wrap_lines(&split_error_lines(text), screen.columns).join("\n")
     }
 }
 
@@ -30,6 +31,7 @@ fn format_response(response: &str, screen: &Screen) -> String {
     let Ok(Value::Object(response)) = serde_json::from_str(response) else {
         return escape_controls(response);
     };
+
     let mut out = String::new();
     if response.get("result") == Some(&Value::Bool(false)) {
         out.push_str("failed\n");
@@ -42,6 +44,7 @@ fn format_response(response: &str, screen: &Screen) -> String {
         out.push_str(&escape_controls(file));
     }
     append_nested_tables(&response, screen, &mut out);
+
     if out.is_empty() { "ok".to_owned() } else { out.trim_end().to_owned() }
 }
 
@@ -59,17 +62,24 @@ fn append_nested_tables(object: &Map<String, Value>, screen: &Screen, out: &mut 
                 out.push_str("No matching errors are recorded.");
             }
             Value::Array(items) => {
-                let objects: Vec<&Map<String, Value>> = items.iter().filter_map(Value::as_object).collect();
-                let flat =
-                    |object: &&&Map<String, Value>| object.values().any(|v| !v.is_object() && !v.is_null());
-                match objects.iter().filter(flat).copied().collect::<Vec<_>>().as_slice() {
-                    [] => objects.iter().for_each(|object| append_nested_tables(object, screen, out)),
-                    flat => append_table(key, flat, screen, out),
+                let objects: Vec<_> = items.iter().filter_map(Value::as_object).collect();
+                let rows: Vec<_> = objects.iter().copied().filter(|object| has_cell(object)).collect();
+                if rows.is_empty() {
+                    for object in objects {
+                        append_nested_tables(object, screen, out);
+                    }
+                } else {
+                    append_table(key, &rows, screen, out);
                 }
             }
             _ => {}
         }
     }
+}
+
+/// Returns false for an object that only wraps other objects.
+fn has_cell(object: &Map<String, Value>) -> bool {
+    object.values().any(|value| !value.is_object() && !value.is_null())
 }
 
 /// Appends the JSON objects under `key` to `out` as the rows of a table. The keys of the first object are the
@@ -82,10 +92,12 @@ fn append_table(key: &str, objects: &[&Map<String, Value>], screen: &Screen, out
         .iter()
         .map(|name| column_title(if *name == "name" { name_title } else { name }, screen))
         .collect();
+
     let mut table = Table { titles, rows: Vec::new() };
     for object in objects {
         table.push(names.iter().map(|name| format_cell(object.get(*name))));
     }
+
     if !screen.is_pipe() && !out.is_empty() {
         out.push('\n');
     }
@@ -97,6 +109,7 @@ fn column_title(key: &str, screen: &Screen) -> String {
     if screen.is_pipe() {
         return key.to_uppercase();
     }
+
     let mut title = String::new();
     for c in key.chars() {
         if c.is_uppercase() && title.ends_with(char::is_lowercase) {

@@ -15,13 +15,16 @@ pub fn format_pre_check(text: &str, screen: &Screen) -> String {
     let mut values = serde_json::Deserializer::from_str(rest).into_iter::<Value>();
     let Some(Ok(detail)) = values.next() else { return format_text(text, screen) };
     let rest = rest.get(values.byte_offset()..).unwrap_or_default();
+
     let mut table = Table::new(&["STATE", "CHECK", "FOUND", "INSTRUCTION"]);
     for result in detail.get("results").and_then(Value::as_array).into_iter().flatten() {
         table.push(result_row(result));
     }
-    let head = match !screen.is_pipe() && has_code(head, Code::CheckFailed) {
-        true => format!("The pre-check has failed (error {}).", Code::CheckFailed.number()),
-        false => head.to_owned(),
+
+    let head = if !screen.is_pipe() && has_code(head, Code::CheckFailed) {
+        format!("The pre-check has failed (error {}).", Code::CheckFailed.number())
+    } else {
+        head.to_owned()
     };
     let parts = [
         format_text(&head, screen),
@@ -36,11 +39,13 @@ pub fn format_pre_check(text: &str, screen: &Screen) -> String {
 fn result_row(result: &Value) -> [String; 4] {
     let [state, name, mut found, mut instruction] = ["state", "name", "desc", "instruction"]
         .map(|key| result[key].as_str().unwrap_or_default().to_owned());
-    for text in
-        result["errors"].as_array().into_iter().flatten().filter_map(|error| error["short_error"].as_str())
-    {
-        let (details, workaround) = ErrorParts::parse(text)
-            .map_or(([text, ""], ""), |error| ([error.message, error.cause], error.workaround));
+
+    let errors = result["errors"].as_array().into_iter().flatten();
+    for text in errors.filter_map(|error| error["short_error"].as_str()) {
+        let (details, workaround) = match ErrorParts::parse(text) {
+            Some(error) => ([error.message, error.cause], error.workaround),
+            None => ([text, ""], ""),
+        };
         for detail in details {
             if !found.contains(detail) {
                 found = format!("{found}: {detail}");

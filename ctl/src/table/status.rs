@@ -19,19 +19,20 @@ pub fn format_status(response: &QueryStatusListResponse, screen: &Screen) -> Str
         for subtask in &source.sub_task_status {
             tasks.push(subtask_row(subtask, id, worker, &source.msg));
             if let Some(Status::Load(load)) = &subtask.status {
-                load.tables
-                    .iter()
-                    .filter(|t| !t.finished)
-                    .for_each(|table| tables.push(table_progress_row(id, table)));
+                for table in load.tables.iter().filter(|table| !table.finished) {
+                    tables.push(table_progress_row(id, table));
+                }
             }
         }
         if source.sub_task_status.is_empty() {
+            // The note is the last column.
             let mut row = vec![String::new(), id.to_owned(), worker.to_owned()];
-            row.resize(9, String::new());
+            row.resize(tasks.titles.len() - 1, String::new());
             row.push(source.msg.clone());
             tasks.push(row);
         }
     }
+
     let mut out = if response.msg.is_empty() {
         String::new()
     } else {
@@ -49,11 +50,15 @@ pub fn format_status(response: &QueryStatusListResponse, screen: &Screen) -> Str
 
 /// Returns the cells of the status table for one subtask. `message` is the response's message for its source.
 fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &str) -> Vec<String> {
-    let (mut done, mut rate, mut left, mut behind) = Default::default();
+    let mut done = String::new();
+    let mut rate = String::new();
+    let mut left = String::new();
+    let mut behind = String::new();
     match &subtask.status {
         Some(Status::Load(load)) => {
             done = load.progress.clone();
-            (rate, left) = (format!("{} rows/s", load.rows_per_second), format_duration(load.eta_seconds));
+            rate = format!("{} rows/s", load.rows_per_second);
+            left = format_duration(load.eta_seconds);
         }
         Some(Status::Dump(dump)) => {
             done = dump.progress.clone();
@@ -69,6 +74,7 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
         }
         Some(Status::Msg(_) | Status::Check(_)) | None => {}
     }
+
     let finding = subtask.findings.first().map(format_error).unwrap_or_default();
     let notes = [
         format_first_error(subtask.result.as_ref()),
@@ -79,6 +85,7 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
         describe_unsynced(subtask),
     ];
     let note = notes.into_iter().find(|note| !note.is_empty()).unwrap_or_default();
+
     let cells = [&subtask.name, source, worker, subtask.stage().as_str_name(), subtask.unit().as_str_name()];
     let cells = cells.into_iter().map(str::to_owned);
     cells.chain([done, rate, left, behind, note]).collect()

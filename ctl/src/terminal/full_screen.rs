@@ -41,7 +41,7 @@ impl FullScreen {
     /// Switches to the alternate screen, and makes keyboard input unbuffered and non-blocking.
     pub fn enter() -> io::Result<Self> {
         let input = io::stdin();
-        let saved_mode = input.is_terminal().then(|| tcgetattr(&input)).transpose()?;
+        let saved_mode = if input.is_terminal() { Some(tcgetattr(&input)?) } else { None };
         if let Some(mut mode) = saved_mode.clone() {
             // Without ISIG, Ctrl-C is an ordinary key, and Ctrl-Z cannot leave the shell on the alternate
             // screen.
@@ -51,6 +51,7 @@ impl FullScreen {
             mode.special_codes[SpecialCodeIndex::VTIME] = 0;
             tcsetattr(&input, OptionalActions::Now, &mode)?;
         }
+
         write_stdout(ENTER_SEQUENCE);
         Ok(Self { saved_mode, last_frame: String::new() })
     }
@@ -62,6 +63,7 @@ impl FullScreen {
             Some(_) => rustix::io::retry_on_intr(|| rustix::io::read(io::stdin(), &mut bytes))?,
             None => 0,
         };
+
         let key = |at: usize| {
             let begins = |text: &&str| bytes[at..read].starts_with(text.as_bytes());
             KEY_BINDINGS.iter().find(|(_, texts)| texts.iter().any(begins)).map(|(key, _)| *key)
@@ -77,6 +79,7 @@ impl FullScreen {
             let line = screen.fit(lines.get(row).cloned().unwrap_or_default());
             frame.push_str(&format!("\u{1b}[{};1H\u{1b}[K{}", row + 1, line.render(screen.colour)));
         }
+
         let alive = frame == self.last_frame || write_stdout(&frame);
         self.last_frame = frame;
         alive

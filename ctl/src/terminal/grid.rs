@@ -29,6 +29,12 @@ impl Column {
     }
 }
 
+/// A column that fits on the screen.
+struct ShownColumn {
+    index: usize,
+    width: usize,
+}
+
 /// A table of `N` columns that adapts to the width of the screen.
 pub struct Grid<const N: usize> {
     columns: [Column; N],
@@ -46,51 +52,62 @@ impl<const N: usize> Grid<N> {
         if self.rows.is_empty() {
             return Vec::new();
         }
+
         let shown = self.layout_columns(screen.columns);
         let titles = self.columns.map(|column| Line::styled(Tone::Faint, column.title));
         let line = |row: &[Line; N]| {
             let mut line = Line::default();
-            for (n, (column, cells)) in shown.iter().enumerate() {
-                let cell = row[*column].clone().truncate(*cells, screen.ellipsis());
-                let rest = cells.saturating_sub(cell.width());
-                let before = if self.columns[*column].right_aligned { rest } else { 0 };
+            for (n, &ShownColumn { index, width }) in shown.iter().enumerate() {
+                let cell = row[index].clone().truncate(width, screen.ellipsis());
+                let padding = width.saturating_sub(cell.width());
+                let before = if self.columns[index].right_aligned { padding } else { 0 };
                 let gap = if n == 0 { 0 } else { COLUMN_GAP };
-                line =
-                    line.append(Line::spaces(gap + before)).append(cell).append(Line::spaces(rest - before));
+                line = line
+                    .append(Line::spaces(gap + before))
+                    .append(cell)
+                    .append(Line::spaces(padding - before));
             }
             screen.fit(line)
         };
         std::iter::once(&titles).chain(&self.rows).map(line).collect()
     }
 
-    /// Chooses the columns that fit into `available` cells, and returns the index and width of each.
-    fn layout_columns(&self, available: usize) -> Vec<(usize, usize)> {
-        let widest = |column: usize| self.rows.iter().map(|row| row[column].width()).max().unwrap_or(0);
-        let filled = (0..N).map(|column| (column, widest(column))).filter(|(_, cells)| *cells > 0);
-        let mut shown: Vec<(usize, usize)> = filled
-            .map(|(column, cells)| (column, cells.max(display_width(self.columns[column].title))))
-            .collect();
-        let needed = |shown: &[(usize, usize)], max_width: usize| {
-            shown
-                .iter()
-                .map(|(_, cells)| max_width.min(*cells) + COLUMN_GAP)
-                .sum::<usize>()
-                .saturating_sub(COLUMN_GAP)
-        };
-        while needed(&shown, PREFERRED_MIN_WIDTH) > available {
-            let drop_priority =
-                shown.iter().map(|(column, _)| self.columns[*column].drop_priority).max().unwrap_or(0);
-            if drop_priority == 0 {
+    /// Chooses the columns that fit into `available` cells.
+    fn layout_columns(&self, available: usize) -> Vec<ShownColumn> {
+        let mut shown = Vec::new();
+        for (index, column) in self.columns.iter().enumerate() {
+            let widest = self.rows.iter().map(|row| row[index].width()).max().unwrap_or(0);
+            if widest > 0 {
+                shown.push(ShownColumn { index, width: widest.max(display_width(column.title)) });
+            }
+        }
+
+        // Drop the least important columns until truncation would leave the others readable.
+        let drop_priority = |column: &ShownColumn| self.columns[column.index].drop_priority;
+        while total_width(&shown, PREFERRED_MIN_WIDTH) > available {
+            let highest = shown.iter().map(drop_priority).max().unwrap_or(0);
+            if highest == 0 {
                 break;
             }
-            shown.retain(|(column, _)| self.columns[*column].drop_priority != drop_priority);
+            shown.retain(|column| drop_priority(column) != highest);
         }
-        let mut max_width = shown.iter().map(|(_, cells)| *cells).max().unwrap_or(0).min(available);
-        while max_width > MIN_COLUMN_WIDTH && needed(&shown, max_width) > available {
+
+        // Truncate the widest columns first.
+        let mut max_width = shown.iter().map(|column| column.width).max().unwrap_or(0).min(available);
+        while max_width > MIN_COLUMN_WIDTH && total_width(&shown, max_width) > available {
             max_width -= 1;
         }
-        shown.into_iter().map(|(column, cells)| (column, cells.min(max_width))).collect()
+        for column in &mut shown {
+            column.width = column.width.min(max_width);
+        }
+        shown
     }
+}
+
+/// Returns the width of a row if each column is truncated to `max_width`.
+fn total_width(columns: &[ShownColumn], max_width: usize) -> usize {
+    let with_gaps: usize = columns.iter().map(|column| column.width.min(max_width) + COLUMN_GAP).sum();
+    with_gaps.saturating_sub(COLUMN_GAP)
 }
 
 #[cfg(test)]

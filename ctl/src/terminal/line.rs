@@ -82,7 +82,9 @@ impl Line {
         if self.width() <= cells {
             return self;
         }
-        let (mut left, mut out) = (cells.saturating_sub(display_width(mark)), Self::default());
+
+        let mut left = cells.saturating_sub(display_width(mark));
+        let mut out = Self::default();
         for (tone, text) in &self.0 {
             let head = fitting_prefix(text, left);
             left = left.saturating_sub(display_width(head));
@@ -96,10 +98,10 @@ impl Line {
 
     /// Returns the printable text without trailing spaces, with colour sequences if `colour` is set.
     pub fn render(&self, colour: bool) -> String {
-        let spans = self.0.iter().map(|(tone, text)| match colour {
-            true => tone.style().apply_to(text).to_string(),
-            false => text.clone(),
-        });
+        let spans = self
+            .0
+            .iter()
+            .map(|(tone, text)| if colour { tone.style().apply_to(text).to_string() } else { text.clone() });
         spans.collect::<String>().trim_end().to_owned()
     }
 }

@@ -89,8 +89,9 @@ impl Progress {
 /// Builds the style for `template`, with Unicode or ASCII characters depending on the locale.
 fn progress_style(template: &str) -> ProgressStyle {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner());
-    match is_utf8_locale() {
-        true => style.tick_chars("⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏ ").progress_chars("█░"),
-        false => style.tick_chars("|/-\\ ").progress_chars("#."),
+    if is_utf8_locale() {
+        style.tick_chars("⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏ ").progress_chars("█░")
+    } else {
+        style.tick_chars("|/-\\ ").progress_chars("#.")
     }
 }

@@ -30,6 +30,7 @@ impl Screen {
         if !std::io::stdout().is_terminal() {
             return Self::PIPE;
         }
+
         let (rows, columns) = console::Term::stdout().size();
         let supports_escapes = non_empty_env_var("TERM").is_some_and(|term| term != "dumb");
         let colour = supports_escapes && non_empty_env_var("NO_COLOR").is_none();

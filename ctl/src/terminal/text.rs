@@ -16,9 +16,10 @@ fn is_terminal_control(c: char) -> bool {
 fn replace_controls(text: &str, escape: impl Fn(u32) -> String) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        match is_terminal_control(c) {
-            true => out.push_str(&escape(c.into())),
-            false => out.push(c),
+        if is_terminal_control(c) {
+            out.push_str(&escape(c.into()));
+        } else {
+            out.push(c);
         }
     }
     out
@@ -42,11 +43,13 @@ pub fn display_width(text: &str) -> usize {
 /// Returns the longest prefix of `text` that fits into `cells` terminal cells.
 pub(super) fn fitting_prefix(text: &str, cells: usize) -> &str {
     let mut taken = 0;
-    let beyond = text.char_indices().find(|(_, c)| {
+    for (at, c) in text.char_indices() {
         taken += display_width(c.encode_utf8(&mut [0; 4]));
-        taken > cells
-    });
-    &text[..beyond.map_or(text.len(), |(at, _)| at)]
+        if taken > cells {
+            return &text[..at];
+        }
+    }
+    text
 }
 
 /// Escapes `text` and wraps it into lines of at most `cells` terminal cells. A word is split only if it is
@@ -54,31 +57,35 @@ pub(super) fn fitting_prefix(text: &str, cells: usize) -> &str {
 pub fn wrap(text: &str, cells: usize) -> Vec<String> {
     // The widest character has to fit.
     let cells = cells.max(4);
-    let (mut lines, mut line) = (Vec::new(), String::new());
-    for mut word in split_words(&escape_controls(text).replace(['\n', '\t'], " "), cells) {
-        if !line.is_empty() && display_width(&line) + 1 + display_width(word) <= cells {
+    let text = escape_controls(text).replace(['\n', '\t'], " ");
+
+    let mut lines: Vec<String> = Vec::new();
+    for mut word in split_words(&text, cells) {
+        if let Some(line) = lines.last_mut()
+            && !line.is_empty()
+            && display_width(line) + 1 + display_width(word) <= cells
+        {
             line.push(' ');
             line.push_str(word);
-            continue;
-        }
-        if let Some(parts) = wrap_command(word, cells) {
-            lines.extend(parts.into_iter().map(|part| std::mem::replace(&mut line, part)));
-            continue;
-        }
-        while !word.is_empty() {
-            let (head, rest) = word.split_at(fitting_prefix(word, cells).len());
-            lines.push(std::mem::replace(&mut line, head.to_owned()));
-            word = rest;
+        } else if let Some(parts) = wrap_command(word, cells) {
+            lines.extend(parts);
+        } else {
+            while !word.is_empty() {
+                let (head, rest) = word.split_at(fitting_prefix(word, cells).len());
+                lines.push(head.to_owned());
+                word = rest;
+            }
         }
     }
-    lines.push(line);
+
     lines.retain(|line| !line.is_empty());
     lines
 }
 
 /// Splits `text` at spaces. A command in backticks counts as one word if [`wrap_command`] can lay it out.
 fn split_words(text: &str, cells: usize) -> Vec<&str> {
-    let (mut words, mut rest) = (Vec::new(), text.trim_start_matches(' '));
+    let mut words = Vec::new();
+    let mut rest = text.trim_start_matches(' ');
     while !rest.is_empty() {
         let word_end = |from: usize| rest[from..].find(' ').map_or(rest.len(), |at| from + at);
         let command = rest.strip_prefix('`').filter(|quoted| quoted.starts_with("dm"));
@@ -95,7 +102,8 @@ fn split_words(text: &str, cells: usize) -> Vec<&str> {
 /// Wraps a command between its arguments, with line continuations, so that a copy of the lines runs as one
 /// command. Returns `None` if an argument is wider than `cells`.
 fn wrap_command(command: &str, cells: usize) -> Option<Vec<String>> {
-    let (mut lines, mut rest) = (Vec::new(), command);
+    let mut lines = Vec::new();
+    let mut rest = command;
     while display_width(rest) > cells {
         let head = fitting_prefix(rest, cells + 1 - CONTINUATION.len());
         let (at, _) = head.rmatch_indices(' ').find(|(at, _)| split_arguments(&head[..*at]).is_ok())?;

@@ -18,6 +18,7 @@ pub(super) fn summarise_skip(failed: &FailedTransaction) -> String {
     if !failed.statement.is_empty() {
         parts.insert(0, "its DDL statement".to_owned());
     }
+
     let rest = match (parts.is_empty(), failed.counts_complete) {
         (true, true) => "it changes no migrated table",
         (true, false) => "its changes are unknown",
@@ -73,6 +74,7 @@ fn render_contents(failed: &FailedTransaction, screen: &Screen) -> Vec<Line> {
             screen,
         ));
     }
+
     let number = |title| Column::number(title, 0);
     let columns = [Column::text("TABLE", 0), number("INSERTED"), number("UPDATED"), number("DELETED")];
     let rows = failed.tables.iter().map(|table| {
@@ -80,6 +82,7 @@ fn render_contents(failed: &FailedTransaction, screen: &Screen) -> Vec<Line> {
         [&table.table, &inserted, &updated, &deleted].map(Line::plain)
     });
     lines.extend(Grid::new(columns, rows).render(screen));
+
     if failed.omitted_tables > 0 {
         lines.extend(paragraph(
             Tone::Warning,
@@ -105,6 +108,7 @@ fn render_duplicate(duplicate: &DuplicateKey, screen: &Screen) -> Vec<Line> {
         let (tone, mark) = if source == target { (Tone::Plain, "") } else { (Tone::Warning, " *") };
         (tone, format!("{column}{mark}"), source, target)
     });
+
     let cells = rows
         .clone()
         .map(|(tone, name, source, target)| [&name, source, target].map(|text| Line::styled(tone, text)));
@@ -113,6 +117,7 @@ fn render_duplicate(duplicate: &DuplicateKey, screen: &Screen) -> Vec<Line> {
     if grid.iter().all(|line| line.width() <= screen.columns) {
         return [lines, grid].concat();
     }
+
     for (tone, name, source, target) in rows {
         lines.extend(paragraph(tone, &name, screen));
         for (label, value) in [("  source  ", source), ("  target  ", target)] {
@@ -135,6 +140,7 @@ fn render_choices(task: &str, failed: &FailedTransaction, screen: &Screen) -> Ve
         ]
         .concat()
     };
+
     let mut lines = Vec::new();
     if failed.can_overwrite {
         lines.extend(choice(

@@ -33,7 +33,8 @@ pub fn severity_counts(findings: &[Finding]) -> Line {
             (number, Severity::Notice) => pluralise(number, "notice"),
         };
         let comma = if line.width() == 0 { "" } else { ", " };
-        line = line.with_span(Tone::Plain, comma).with_span(severity_label(severity).1, text);
+        let (_, tone) = severity_label(severity);
+        line = line.with_span(Tone::Plain, comma).with_span(tone, text);
     }
     line
 }
@@ -63,9 +64,9 @@ pub fn render_brief_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> 
     if finding.cause.is_empty() || finding.remedies.is_empty() {
         lines.extend(render_detail("fix", &finding.advice, MAX_BRIEF_LINES, screen));
     }
-    lines.extend(
-        finding.remedies.iter().take(1).flat_map(|remedy| render_wrapped_command(&remedy.command, screen)),
-    );
+    if let Some(remedy) = finding.remedies.first() {
+        lines.extend(render_wrapped_command(&remedy.command, screen));
+    }
     lines
 }
 
@@ -94,20 +95,26 @@ fn render_summary(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> 
     let parts = wrap(&finding.summary, screen.columns.saturating_sub(SEVERITY_WIDTH));
     let mut lines: Vec<Line> = Vec::new();
     for part in parts {
-        let head = match lines.is_empty() {
-            true => Line::styled(tone, word).append(Line::spaces(SEVERITY_WIDTH - word.len())),
-            false => Line::spaces(SEVERITY_WIDTH),
+        let head = if lines.is_empty() {
+            Line::styled(tone, word).append(Line::spaces(SEVERITY_WIDTH - word.len()))
+        } else {
+            Line::spaces(SEVERITY_WIDTH)
         };
         lines.push(head.with_span(strength, part));
     }
+
+    let mut notes = Vec::new();
+    if finding.code != 0 {
+        notes.push(format!("error {}", finding.code));
+    }
     let age = format_age(finding.since_ms, now_ms);
-    let notes = [
-        (finding.code != 0).then(|| format!("error {}", finding.code)),
-        (!age.is_empty()).then(|| format!("for {age}")),
-    ];
-    let notes = notes.into_iter().flatten().collect::<Vec<_>>().join(", ");
+    if !age.is_empty() {
+        notes.push(format!("for {age}"));
+    }
+
+    // The notes go on the last line of the summary if they fit.
     if !notes.is_empty() {
-        let notes = format!("({notes})");
+        let notes = format!("({})", notes.join(", "));
         let head = match lines.pop_if(|last| last.width() + 1 + display_width(&notes) <= screen.columns) {
             Some(last) => last.with_span(Tone::Plain, " "),
             None => Line::spaces(SEVERITY_WIDTH),
@@ -123,10 +130,12 @@ fn render_detail(name: &str, text: &str, max_lines: usize, screen: &Screen) -> V
     let available = screen.columns.saturating_sub(detail_indent(screen) + DETAIL_NAME_WIDTH);
     let mut parts = wrap(text, available);
     if parts.len() > max_lines {
-        let (head, omitted) = (max_lines / 2, parts.len() - max_lines);
+        let head = max_lines / 2;
+        let omitted = parts.len() - max_lines;
         parts.drain(head..head + omitted);
         parts[head - 1].push_str(&format!(" {}", screen.ellipsis()));
     }
+
     let line = |(n, part): (usize, String)| {
         let name = if n == 0 { name } else { "" };
         let head = Line::spaces(detail_indent(screen))
@@ -149,6 +158,7 @@ fn render_wrapped_command(text: &str, screen: &Screen) -> Vec<Line> {
         quoted ^= c == '\'';
         c == ' ' && !quoted
     });
+
     let mut parts: Vec<String> = Vec::new();
     for word in words {
         match parts.last_mut() {
@@ -167,6 +177,7 @@ fn render_wrapped_command(text: &str, screen: &Screen) -> Vec<Line> {
             None => parts.push(word.to_owned()),
         }
     }
+
     let line = |(n, part): (usize, &String)| match n {
         0 => render_command(part, screen),
         _ => Line::spaces(detail_indent(screen) + 2).with_span(Tone::Accent, part),

@@ -1,8 +1,9 @@
 //! Renders the screen of `dmctl top`.
 
 use super::{
+    blocks::{join_blocks, paragraph},
     events, findings, loads, members,
-    pages::{join_blocks, paragraph, render_tasks},
+    pages::render_tasks,
     quorum::render_quorum_loss,
     verification,
 };
@@ -49,15 +50,20 @@ impl LiveView {
 
     /// Renders one screen: the header, the visible part of the body and the key help.
     pub fn render_frame(&mut self, screen: &Screen) -> Vec<Line> {
-        let (mut lines, body) = (self.render_header(screen), self.render_body(screen));
+        let mut lines = self.render_header(screen);
         lines.push(Line::default());
+
+        let body = self.render_body(screen);
         let available = screen.rows.saturating_sub(lines.len() + 1);
         self.first_line = self.first_line.min(body.len().saturating_sub(available));
         let mut keys = "q quit".to_owned();
         if body.len() > available {
-            let (first, last, all) = (self.first_line + 1, self.first_line + available, body.len());
+            let first = self.first_line + 1;
+            let last = self.first_line + available;
+            let all = body.len();
             keys.push_str(&format!("   lines {first}-{last} of {all}: arrows scroll"));
         }
+
         lines.extend(body.into_iter().skip(self.first_line).take(available));
         lines.resize(screen.rows.saturating_sub(1).max(1), Line::default());
         lines.push(Line::styled(Tone::Faint, keys));
@@ -66,7 +72,8 @@ impl LiveView {
 
     /// Returns the age of the overview if it is stale or the latest refresh failed.
     fn stale_age(&self) -> Option<Duration> {
-        let age = self.overview.as_ref()?.1.elapsed();
+        let (_, received_at) = self.overview.as_ref()?;
+        let age = received_at.elapsed();
         (age >= STALE_AGE || self.error.is_some() || self.without_leader.is_some()).then_some(age)
     }
 
@@ -82,9 +89,10 @@ impl LiveView {
                 paragraph(Tone::Bad, &text, screen)
             }
             (Some((overview, _)), None) => {
-                let found = match overview.findings.is_empty() {
-                    true => Line::styled(Tone::Good, "nothing needs attention"),
-                    false => findings::severity_counts(&overview.findings),
+                let found = if overview.findings.is_empty() {
+                    Line::styled(Tone::Good, "nothing needs attention")
+                } else {
+                    findings::severity_counts(&overview.findings)
                 };
                 let rest = format!(", {}", pluralise(overview.subtasks.len(), "subtask"));
                 let name = Line::styled(Tone::Strong, "raft-dm").append(Line::spaces(2));
@@ -96,6 +104,7 @@ impl LiveView {
                 ]
             }
         };
+
         let reason = paragraph(Tone::Plain, self.error.as_deref().unwrap_or_default(), screen);
         lines.extend(reason.into_iter().take(MAX_ERROR_LINES));
         lines

@@ -28,8 +28,13 @@ pub fn render_loads(overview: &GetOverviewResponse, max_tables: usize, screen: &
 /// Returns the display rows for one full load: its total, then up to `max_tables` unfinished tables. Returns
 /// no rows if no table is unfinished.
 fn load_rows(subtask: &SubtaskView, load: &LoadStatus, max_tables: usize, screen: &Screen) -> Vec<[Line; 5]> {
+    // Either the tables have not been listed yet, or all are copied and the sync unit has not reported yet.
+    if load.tables.iter().all(|table| table.finished) {
+        return Vec::new();
+    }
+
     let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
-    let row = |name: Line, percent: f64, (done, total): (i64, i64), left: i64| {
+    let row = |name: Line, percent: f64, done: i64, total: i64, left: i64| {
         // A load that is not running has no meaningful time estimate.
         let known = left > 0 && subtask.state() == SubtaskState::Loading;
         [
@@ -40,20 +45,20 @@ fn load_rows(subtask: &SubtaskView, load: &LoadStatus, max_tables: usize, screen
             if known { Line::plain(format_duration(unsigned(left))) } else { Line::default() },
         ]
     };
+
     let percent = load.progress.trim_end_matches([' ', '%']).parse().unwrap_or(0.0);
-    // Either the tables have not been listed yet, or all are copied and the sync unit has not reported yet.
-    if load.tables.iter().all(|table| table.finished) {
-        return Vec::new();
-    }
-    let all = load.tables.iter().fold((0, 0), |(done, total), t| (done + t.rows_done, total + t.rows_total));
+    let done = load.tables.iter().map(|table| table.rows_done).sum();
+    let total = load.tables.iter().map(|table| table.rows_total).sum();
     let name = Line::plain(format!("{} on {}", subtask.task, subtask.source));
-    let mut rows = vec![row(name, percent, all, load.eta_seconds)];
+    let mut rows = vec![row(name, percent, done, total, load.eta_seconds)];
+
+    // The tables that are being copied come first.
     let mut unfinished: Vec<_> = load.tables.iter().filter(|table| !table.finished).collect();
     unfinished.sort_by_key(|table| table.rows_done == 0);
     for table in unfinished.iter().take(max_tables) {
         let percent = table.rows_done as f64 * 100.0 / table.rows_total.max(1) as f64;
         let name = Line::spaces(2).with_span(Tone::Faint, &table.table);
-        rows.push(row(name, percent, (table.rows_done, table.rows_total), table.eta_seconds));
+        rows.push(row(name, percent, table.rows_done, table.rows_total, table.eta_seconds));
     }
     if unfinished.len() > max_tables {
         let mut more = <[Line; 5]>::default();

@@ -1,7 +1,7 @@
 //! Renders the tables of workers and masters.
 
+use super::blocks::{join_blocks, paragraph};
 use super::findings::render_finding;
-use super::pages::{join_blocks, paragraph};
 use super::standby::render_standby;
 use crate::terminal::{Column, Grid, Line, Screen, Tone, format_age, format_bytes};
 use dm_proto::pb::{GetOverviewResponse, MasterView, WorkerView};
@@ -35,6 +35,7 @@ pub fn render_workers(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Li
         Column::number("DISK FREE", 2),
         Column::text("SOURCES", 1),
     ];
+
     let row = |worker: &WorkerView| {
         let while_online = |text: String| Line::plain(if worker.online { text } else { String::new() });
         [
@@ -68,6 +69,7 @@ pub fn render_masters(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Li
         Column::text("VERSION", 3),
         Column::number("DISK FREE", 2),
     ];
+
     let row = |master: &MasterView| {
         let if_known =
             |text: String| Line::plain(if master.version.is_empty() { String::new() } else { text });
@@ -106,7 +108,7 @@ pub fn online_counts(overview: &GetOverviewResponse) -> Line {
             format!("{online}/{all} {noun}"),
         )
     };
-    let (masters, workers) = (&overview.masters, &overview.workers);
+    let GetOverviewResponse { masters, workers, .. } = overview;
     part(masters.iter().filter(|m| m.online).count(), masters.len(), "masters")
         .with_span(Tone::Plain, ", ")
         .append(part(workers.iter().filter(|w| w.online).count(), workers.len(), "workers"))

@@ -1,5 +1,6 @@
 //! Renders the masters' overview of the cluster, diffs and cutovers for a terminal.
 
+mod blocks;
 pub mod cutover;
 mod diff;
 mod events;

@@ -1,5 +1,6 @@
 //! Assembles the output of `query-status` and `doctor`.
 
+use super::blocks::{join_blocks, paragraph};
 use super::{findings, loads, subtasks, verification};
 use crate::terminal::{Line, Screen, Tone, wrap};
 use dm_proto::pb::{DiagnoseResponse, Finding, GetOverviewResponse};
@@ -7,25 +8,18 @@ use dm_proto::pb::{DiagnoseResponse, Finding, GetOverviewResponse};
 /// The limit that applies without `--more`.
 const MAX_TABLES_PER_SUBTASK: usize = 5;
 
-/// Joins the non-empty blocks with an empty line between them.
-pub(super) fn join_blocks(blocks: impl IntoIterator<Item = Vec<Line>>) -> Vec<Line> {
-    let blocks: Vec<Vec<Line>> = blocks.into_iter().filter(|block| !block.is_empty()).collect();
-    blocks.join(&Line::default())
-}
-
-/// Wraps `text` to the width of the screen, in one style.
-pub(super) fn paragraph(tone: Tone, text: &str, screen: &Screen) -> Vec<Line> {
-    wrap(text, screen.columns).into_iter().map(|part| Line::styled(tone, part)).collect()
-}
-
 /// Renders the table of subtasks, or a hint on how to start a task if there is none.
 pub(super) fn render_tasks(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> Vec<Line> {
-    let none = match (overview.subtasks.is_empty(), overview.sources.is_empty()) {
-        (false, _) => return subtasks::render_subtasks(overview, show_details, screen),
-        (true, false) => "No tasks. Start one with `dmctl start-task FILE`.",
-        (true, true) => "No sources and no tasks. Create a source with `dmctl operate-source create FILE`.",
+    if !overview.subtasks.is_empty() {
+        return subtasks::render_subtasks(overview, show_details, screen);
+    }
+
+    let hint = if overview.sources.is_empty() {
+        "No sources and no tasks. Create a source with `dmctl operate-source create FILE`."
+    } else {
+        "No tasks. Start one with `dmctl start-task FILE`."
     };
-    paragraph(Tone::Plain, none, screen)
+    paragraph(Tone::Plain, hint, screen)
 }
 
 fn render_findings(all: &[Finding], now_ms: u64, screen: &Screen) -> Vec<Line> {
@@ -58,9 +52,11 @@ pub fn render_doctor_report(response: &DiagnoseResponse, now_ms: u64, screen: &S
             parts.map(|(n, part)| Line::spaces(if n == 0 { 2 } else { 4 }).with_span(Tone::Plain, part)),
         );
     }
-    let totals = match response.findings.is_empty() {
-        true => Line::styled(Tone::Good, "No problems found."),
-        false => Line::plain("Found: ").append(findings::severity_counts(&response.findings)),
+
+    let totals = if response.findings.is_empty() {
+        Line::styled(Tone::Good, "No problems found.")
+    } else {
+        Line::plain("Found: ").append(findings::severity_counts(&response.findings))
     };
     screen.render(&join_blocks([render_findings(&response.findings, now_ms, screen), examined, vec![totals]]))
 }

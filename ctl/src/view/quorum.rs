@@ -1,7 +1,7 @@
 //! Renders what a master without a leader knows about the other masters.
 
+use super::blocks::{join_blocks, paragraph};
 use super::findings::render_finding;
-use super::pages::{join_blocks, paragraph};
 use crate::error_parts::ErrorParts;
 use crate::terminal::{Column, Grid, Line, Screen, Tone, format_duration};
 use dm_proto::pb::{Finding, GetOverviewResponse, PeerContact, Severity};
@@ -19,6 +19,7 @@ pub fn render_quorum_loss(response: &GetOverviewResponse, screen: &Screen) -> Ve
         advice: error.workaround.to_owned(),
         ..Default::default()
     };
+
     let columns = [
         Column::text("PEER", 0),
         Column::text("STATE", 0),
@@ -34,10 +35,8 @@ pub fn render_quorum_loss(response: &GetOverviewResponse, screen: &Screen) -> Ve
 }
 
 fn peer_row(peer: &PeerContact) -> [Line; 4] {
-    let state = match peer.reachable {
-        true => Line::plain("reachable"),
-        false => Line::styled(Tone::Bad, "unreachable"),
-    };
+    let state =
+        if peer.reachable { Line::plain("reachable") } else { Line::styled(Tone::Bad, "unreachable") };
     let heard = match peer.heard_ago_ms {
         Some(ms) => format!("{} ago", format_duration(ms / 1000)),
         None => "not since this master started".to_owned(),

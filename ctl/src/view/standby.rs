@@ -1,6 +1,6 @@
 //! Renders whether every source has a worker that could take over.
 
-use super::pages::paragraph;
+use super::blocks::paragraph;
 use crate::terminal::{Line, Screen, Tone, format_age};
 use dm_proto::pb::{GetOverviewResponse, StandbyState};
 

@@ -22,21 +22,26 @@ const COLUMNS: [Column; 11] = [
     Column::text("NOTE", 4),
 ];
 
-/// Returns the sort rank and the colour of a state. States that need attention sort first.
-fn rank_and_tone(state: SubtaskState) -> (u8, Tone) {
+/// Returns the sort key of a state. States that need attention sort first.
+fn attention_rank(state: SubtaskState) -> u8 {
+    use SubtaskState::*;
     match state {
-        SubtaskState::Failed => (0, Tone::Bad),
-        SubtaskState::NoWorker => (0, Tone::Bad),
-        SubtaskState::Retrying => (1, Tone::Warning),
-        SubtaskState::WaitsAtLock | SubtaskState::Blocked => (1, Tone::Warning),
-        SubtaskState::StateUnknown => (1, Tone::Warning),
-        SubtaskState::PausedByUser => (2, Tone::Warning),
-        SubtaskState::SourceDisabled => (2, Tone::Warning),
-        SubtaskState::Starting => (3, Tone::Accent),
-        SubtaskState::Loading => (3, Tone::Accent),
-        SubtaskState::Replicating => (3, Tone::Good),
-        SubtaskState::NotStarted => (4, Tone::Faint),
-        SubtaskState::Done | SubtaskState::Switched => (4, Tone::Faint),
+        Failed | NoWorker => 0,
+        Retrying | WaitsAtLock | Blocked | StateUnknown => 1,
+        PausedByUser | SourceDisabled => 2,
+        Starting | Loading | Replicating => 3,
+        NotStarted | Done | Switched => 4,
+    }
+}
+
+fn state_tone(state: SubtaskState) -> Tone {
+    use SubtaskState::*;
+    match state {
+        Failed | NoWorker => Tone::Bad,
+        Retrying | WaitsAtLock | Blocked | StateUnknown | PausedByUser | SourceDisabled => Tone::Warning,
+        Starting | Loading => Tone::Accent,
+        Replicating => Tone::Good,
+        NotStarted | Done | Switched => Tone::Faint,
     }
 }
 
@@ -44,9 +49,10 @@ fn rank_and_tone(state: SubtaskState) -> (u8, Tone) {
 /// GTID set, and the reason why a subtask is not synced.
 pub fn render_subtasks(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> Vec<Line> {
     let mut subtasks: Vec<&SubtaskView> = overview.subtasks.iter().collect();
-    subtasks.sort_by_key(|s| (rank_and_tone(s.state()).0, &s.task, &s.source));
+    subtasks.sort_by_key(|s| (attention_rank(s.state()), &s.task, &s.source));
     let rows = subtasks.iter().map(|s| subtask_row(s, overview.now_ms, show_details));
     let mut lines = Grid::new(COLUMNS, rows).render(screen);
+
     // The task of a busy source is rarely synced, so the reason would be noise in the short form.
     if show_details {
         for SubtaskView { task, source, unsynced_reason, .. } in subtasks {
@@ -60,7 +66,7 @@ pub fn render_subtasks(overview: &GetOverviewResponse, show_details: bool, scree
 }
 
 fn subtask_row(subtask: &SubtaskView, now_ms: u64, show_details: bool) -> [Line; 11] {
-    let (_, tone) = rank_and_tone(subtask.state());
+    let tone = state_tone(subtask.state());
     let is_active = matches!(subtask.state(), SubtaskState::Loading | SubtaskState::Replicating);
     let lag = match subtask.lag_seconds {
         Some(lag) => Line::styled(
@@ -70,6 +76,7 @@ fn subtask_row(subtask: &SubtaskView, now_ms: u64, show_details: bool) -> [Line;
         None => Line::default(),
     };
     let detail = |text: &str| Line::styled(Tone::Faint, if show_details { text } else { "" });
+
     [
         Line::plain(&subtask.task),
         Line::plain(&subtask.source),

@@ -1,6 +1,6 @@
 //! Renders the progress of running diffs, and which tables are verified.
 
-use super::pages::{join_blocks, paragraph};
+use super::blocks::{join_blocks, paragraph};
 use crate::diff::{percent_read, waiting_reason};
 use crate::terminal::{Column, Grid, Line, Screen, Tone, format_age, format_count, pluralise, progress_bar};
 use dm_proto::pb::{DiffMode, DiffProgress, DiffStage, GetOverviewResponse, SubtaskView, Verification};
@@ -44,13 +44,15 @@ pub fn render_verification(overview: &GetOverviewResponse, max_tables: usize, sc
 /// Explains why a subtask is not verified in the background, if it is not.
 fn background_note(subtask: &SubtaskView) -> Option<String> {
     let background = subtask.verification.as_ref()?.background.as_ref()?;
+    if !background.is_off() {
+        return None;
+    }
+
     let SubtaskView { task, source, .. } = subtask;
-    background.is_off().then(|| {
-        format!(
-            "{task} on {source} is not verified in the background: {}. {}",
-            background.reason, background.advice
-        )
-    })
+    Some(format!(
+        "{task} on {source} is not verified in the background: {}. {}",
+        background.reason, background.advice
+    ))
 }
 
 fn subtask_name(subtask: &SubtaskView) -> Line {
@@ -78,6 +80,7 @@ fn verification_rows(subtask: &SubtaskView, max_tables: usize, now_ms: u64) -> V
         at_ms => Line::plain(format!("{} ago", format_age(at_ms, now_ms))),
     };
     let mut rows = vec![[subtask_name(subtask), state_counts(verification), age, Line::default()]];
+
     // Before the first diff all tables are in the same state, so a few of their names would add nothing.
     let is_uniform =
         verification.verified + verification.outdated + verification.different + verification.not_compared
@@ -85,6 +88,7 @@ fn verification_rows(subtask: &SubtaskView, max_tables: usize, now_ms: u64) -> V
     if max_tables == 0 || (is_uniform && max_tables < usize::MAX) {
         return rows;
     }
+
     let detail = |name: &str, state: &str, reason: &str| {
         [&format!("  {name}"), state, "", reason].map(|text| Line::styled(Tone::Faint, text))
     };
@@ -94,6 +98,7 @@ fn verification_rows(subtask: &SubtaskView, max_tables: usize, now_ms: u64) -> V
         table.state == "never-verified" && uncompared.iter().any(|other| other.table == table.table)
     });
     let tables = Vec::from_iter(others.into_iter().chain(uncompared).take(max_tables));
+
     let unverified = verification.never_verified
         + verification.outdated
         + verification.different
@@ -102,7 +107,9 @@ fn verification_rows(subtask: &SubtaskView, max_tables: usize, now_ms: u64) -> V
     rows.extend(
         tables.iter().map(|table| detail(&table.table, &table.state.replace('-', " "), &table.reason)),
     );
-    rows.extend((omitted > 0).then(|| detail(&format!("and {}", pluralise(omitted, "more table")), "", "")));
+    if omitted > 0 {
+        rows.push(detail(&format!("and {}", pluralise(omitted, "more table")), "", ""));
+    }
     rows
 }
 

@@ -10,7 +10,7 @@ pub use status::{
     summarise_marks,
 };
 
-use super::pages::paragraph;
+use super::blocks::paragraph;
 use crate::terminal::{Line, Screen, Tone, wrap};
 use dm_proto::pb::CutoverServer;
 

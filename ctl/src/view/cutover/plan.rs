@@ -3,7 +3,7 @@
 use super::{render_hanging, render_open_sql, render_statements, server_name};
 use crate::cutover::{check_state_name, describe_stage, side_name};
 use crate::terminal::{Line, Screen, Tone, pluralise};
-use crate::view::pages::{join_blocks, paragraph};
+use crate::view::blocks::{join_blocks, paragraph};
 use dm_proto::pb::{
     Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverServer, OperateCutoverResponse,
     StopWrites,
@@ -16,6 +16,7 @@ pub fn render_checklist(checks: &[CutoverCheck], verbose: bool, screen: &Screen)
     };
     let (mut shown, passed): (Vec<_>, Vec<_>) = checks.iter().partition(is_shown);
     shown.sort_by_key(|check| std::cmp::Reverse(check.state()));
+
     let mut lines = Vec::from_iter(shown.iter().flat_map(|check| render_check(check, screen)));
     if !passed.is_empty() {
         let text = format!("{}; --verbose lists them", pluralise(passed.len(), "check"));
@@ -57,6 +58,7 @@ pub fn render_switch_plan(plan: &OperateCutoverResponse, verbose: bool, screen: 
         side_name(!options.back)
     );
     let is_blocked = plan.checks.iter().any(CutoverCheck::is_blocker);
+
     // The consequences come last, directly above the prompt. They can wait while the switch is blocked.
     let (consequences, checks): (Vec<_>, Vec<_>) =
         plan.checks.iter().cloned().partition(|check| check.is_consequence && !check.is_blocker());
@@ -64,6 +66,7 @@ pub fn render_switch_plan(plan: &OperateCutoverResponse, verbose: bool, screen: 
     if is_blocked && !verbose {
         return checklist;
     }
+
     join_blocks([
         checklist,
         plan.servers.iter().flat_map(|server| render_accounts(server, screen)).collect(),
@@ -86,12 +89,15 @@ fn render_accounts(server: &CutoverServer, screen: &Screen) -> Vec<Line> {
 }
 
 fn render_consequences(options: &CutoverOptions, screen: &Screen) -> Vec<Line> {
-    let (old, new, timeout) = (side_name(options.back), side_name(!options.back), options.timeout());
+    let old = side_name(options.back);
+    let new = side_name(!options.back);
+    let timeout = options.timeout();
     if options.force {
         let text = "The source is reopened at once. It lacks the writes that were not replicated, and nothing is replicated \
                     afterwards. The target is closed if it returns before --finish.";
         return paragraph(Tone::Warning, text, screen);
     }
+
     let switch = format!(
         "The switch stops writes on the {old} and opens the {new}. It is undone if the {new} is not ready \
          within {timeout:?}."
@@ -108,9 +114,10 @@ fn render_consequences(options: &CutoverOptions, screen: &Screen) -> Vec<Line> {
         StopWrites::Hook => (Tone::Warning, format!("The hook must stop the application. {unproven}")),
         StopWrites::Manual => (Tone::Warning, format!("Stop the application first. {unproven}")),
     };
-    let way_back = match options.reverse || options.back {
-        true => (Tone::Plain, format!("Afterwards, the {new} is replicated to the {old}.")),
-        false => (Tone::Warning, "Without --reverse, there is no way back after the switch.".to_owned()),
+    let way_back = if options.reverse || options.back {
+        (Tone::Plain, format!("Afterwards, the {new} is replicated to the {old}."))
+    } else {
+        (Tone::Warning, "Without --reverse, there is no way back after the switch.".to_owned())
     };
     [(Tone::Plain, switch), closing, way_back]
         .iter()
@@ -121,15 +128,12 @@ fn render_consequences(options: &CutoverOptions, screen: &Screen) -> Vec<Line> {
 /// Renders the consequences of `--finish`.
 pub fn render_finish_plan(cutover: &Cutover, force: bool, screen: &Screen) -> Vec<Line> {
     let idle = side_name(!cutover.target_in_charge());
-    let effect = match force {
-        true => {
-            "With --force, no database is changed: locked accounts stay locked, removed triggers are not \
-                 restored, and the meta tables remain."
-                .to_owned()
-        }
-        false => {
-            format!("The meta tables are removed. The {idle} gets its triggers back, and is not reopened.")
-        }
+    let effect = if force {
+        "With --force, no database is changed: locked accounts stay locked, removed triggers are not \
+         restored, and the meta tables remain."
+            .to_owned()
+    } else {
+        format!("The meta tables are removed. The {idle} gets its triggers back, and is not reopened.")
     };
     let text = format!(
         "{} Finishing ends replication, so you can no longer switch to the {idle}. {effect}",

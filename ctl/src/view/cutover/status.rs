@@ -5,8 +5,8 @@ use crate::cutover::{
     CutoverReport, CutoverUpdate, cutover_command, describe_stage, side_name, switch_command,
 };
 use crate::terminal::{Line, Screen, Tone, format_age};
+use crate::view::blocks::{join_blocks, paragraph};
 use crate::view::findings::render_finding;
-use crate::view::pages::{join_blocks, paragraph};
 use dm_proto::error::{Code, with_task};
 use dm_proto::pb::CutoverStage::*;
 use dm_proto::pb::{
@@ -31,7 +31,8 @@ pub fn render_update(update: &CutoverUpdate<'_>, task: &str, screen: &Screen) ->
 }
 
 fn render_event(event: &CutoverEvent, screen: &Screen) -> Vec<Line> {
-    let (seconds, ms) = (event.at_ms / 1000 % 86_400, event.at_ms % 1000);
+    let seconds = event.at_ms / 1000 % 86_400;
+    let ms = event.at_ms % 1000;
     let time = format!("{:02}:{:02}:{:02}.{ms:03}Z  ", seconds / 3600, seconds / 60 % 60, seconds % 60);
     let tone = match event.stage() {
         CutoverSwitched | CutoverFinished => Tone::Good,
@@ -63,6 +64,7 @@ pub fn render_status(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
         let age = format_age(last.at_ms, report.now_ms);
         timeline.push(Line::styled(Tone::Faint, format!("The last event was {age} ago.")));
     }
+
     // If the report has marks, its error would only repeat them.
     let stall = if report.marks.is_some() { &None } else { &report.error };
     let errors = [("The switch failed", &cutover.failure), ("Retrying", stall)];
@@ -79,7 +81,8 @@ pub fn render_status(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
 
 /// Renders the SQL that opens the closed servers, with the condition under which that is safe.
 fn render_manual_sql(cutover: &Cutover, screen: &Screen) -> Vec<Line> {
-    let (old, new) = (side_name(cutover.is_back()), side_name(!cutover.is_back()));
+    let old = side_name(cutover.is_back());
+    let new = side_name(!cutover.is_back());
     let heading = match cutover.stage() {
         CutoverUndone => return Vec::new(),
         _ if cutover.has_switched() => {
@@ -87,6 +90,7 @@ fn render_manual_sql(cutover: &Cutover, screen: &Screen) -> Vec<Line> {
         }
         _ => format!("This SQL reopens the {old} if the cluster is lost before the {new} is opened:"),
     };
+
     let reopening = render_open_sql(&cutover.servers, true, &heading, screen);
     if !cutover.has_switched() || cutover.pause_ms.is_some() {
         return reopening;
@@ -116,9 +120,10 @@ pub fn summarise(task: &str, cutover: &Cutover) -> String {
         stage => format!("The cutover of task {} is in stage {}.", cutover.task, stage.label()),
     };
     let is_enforced = cutover.options.as_ref().is_none_or(|o| o.stop_writes().is_enforced());
-    let caveat = match cutover.stage().has_switched() && !is_enforced {
-        true => " The closing of the old side is unproven, because no account was locked.",
-        false => "",
+    let caveat = if cutover.stage().has_switched() && !is_enforced {
+        " The closing of the old side is unproven, because no account was locked."
+    } else {
+        ""
     };
     format!("{stage} {}{caveat}", describe_stage(cutover))
 }
@@ -149,16 +154,22 @@ pub fn render_outcome(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
     if let Some(marks) = &report.marks {
         return render_marks(&report.task, marks, screen);
     }
+
     let mut lines = paragraph(Tone::Strong, &summarise(&report.task, cutover), screen);
-    if let Some(ms) = cutover.pause_ms.filter(|_| cutover.stage() != CutoverFinished) {
+    if let Some(ms) = cutover.pause_ms
+        && cutover.stage() != CutoverFinished
+    {
         lines.push(Line::plain(format!("Writes were paused for {:.3} s.", ms as f64 / 1000.0)));
     }
-    lines.extend(cutover.servers.iter().filter_map(|server| {
-        Some(Line::plain(format!("Position of {}: {}", server_name(server), server.position.as_ref()?)))
-    }));
+    for server in &cutover.servers {
+        if let Some(position) = &server.position {
+            lines.push(Line::plain(format!("Position of {}: {position}", server_name(server))));
+        }
+    }
     if has_way_back(cutover) {
         lines.push(Line::plain(format!("Reverse replication: {}", cutover.reverse_tasks.join(", "))));
     }
+
     // The user may have named a reverse task, which the commands do not accept.
     let task = if cutover.task.is_empty() { &report.task } else { &cutover.task };
     let command =
@@ -198,6 +209,7 @@ fn has_way_back(cutover: &Cutover) -> bool {
         && cutover.options.as_ref().is_some_and(|options| options.reverse)
 }
 
+/// Returns the purpose and the text of each command that can follow.
 fn next_commands(task: &str, cutover: &Cutover) -> Vec<(&'static str, String)> {
     let options = cutover.options.clone().unwrap_or_default();
     let same = switch_command(task, &options);
@@ -207,6 +219,7 @@ fn next_commands(task: &str, cutover: &Cutover) -> Vec<(&'static str, String)> {
         &CutoverOptions { back: !options.back, admins: Vec::new(), allow: Vec::new(), ..options },
     );
     let finish = ("end the cutover", cutover_command(task, "--finish"));
+
     match cutover.stage() {
         CutoverNone => vec![("see the checklist", cutover_command(task, "--dry-run"))],
         CutoverPreparing | CutoverClosing | CutoverDraining | CutoverSealing => {
@@ -220,7 +233,7 @@ fn next_commands(task: &str, cutover: &Cutover) -> Vec<(&'static str, String)> {
         CutoverSwitched => vec![finish],
         CutoverUndone => vec![("try again", same)],
         CutoverFinishing => vec![
-            ("attach", finish.1),
+            ("attach", cutover_command(task, "--finish")),
             ("end it without the databases", cutover_command(task, "--finish --force")),
         ],
         CutoverFinished => Vec::new(),

@@ -4,7 +4,7 @@
 mod rows;
 mod summary;
 
-use super::pages::{join_blocks, paragraph};
+use super::blocks::{join_blocks, paragraph};
 use crate::diff::{DiffReport, differing_rows, object_state_name, percent_read, state_name};
 use crate::terminal::{Column, Grid, Line, Screen, Tone, format_count, pluralise, progress_bar, wrap};
 use dm_proto::pb::{DiffObjectState, DiffTable, DiffTableState};
@@ -39,7 +39,7 @@ const PLAN_COLUMNS: [Column; 4] = [
 /// late so that it stays on the screen.
 pub fn render_diff(report: &DiffReport, message: &str, screen: &Screen) -> String {
     let mut tables: Vec<&DiffTable> = report.response.tables.iter().collect();
-    tables.sort_by_key(|t| (rank_and_tone(t).0, Reverse(differing_rows(t) + t.repaired), t.notes.is_empty()));
+    tables.sort_by_key(|t| (attention_rank(t), Reverse(differing_rows(t) + t.repaired), t.notes.is_empty()));
     let rows = tables.iter().take(MAX_LISTED_TABLES).map(|table| result_row(table, screen));
     let mut list = Grid::new(RESULT_COLUMNS, rows).render(screen);
     list.extend(omission(tables.len(), MAX_LISTED_TABLES, "more table"));
@@ -67,10 +67,11 @@ pub fn render_repair_plan(report: &DiffReport, screen: &Screen) -> String {
     });
     let mut list = Grid::new(PLAN_COLUMNS, rows).render(screen);
     list.extend(omission(tables.len(), MAX_LISTED_TABLES, "more table"));
+
     let totals = report.totals();
     let [inserts, updates] = [totals.missing, totals.different].map(format_count);
-    let (deletes, tables) =
-        (pluralise(totals.extra as usize, "row"), pluralise(tables.len(), "target table"));
+    let deletes = pluralise(totals.extra as usize, "row");
+    let tables = pluralise(tables.len(), "target table");
     let total =
         format!("The repair will insert {inserts}, update {updates} and delete {deletes} in {tables}.");
     let owners = render_other_owners(report, screen);
@@ -91,7 +92,7 @@ fn render_other_owners(report: &DiffReport, screen: &Screen) -> Vec<Line> {
 
 /// Renders the views, stored programs and accounts that are not equal.
 fn render_objects(report: &DiffReport, screen: &Screen) -> Vec<Line> {
-    let (mut lines, totals) = (Vec::new(), report.object_totals());
+    let mut lines = Vec::new();
     let shown: Vec<_> = report.unequal_objects().take(MAX_LISTED_OBJECTS).collect();
     for (source, object) in &shown {
         let tone =
@@ -103,18 +104,30 @@ fn render_objects(report: &DiffReport, screen: &Screen) -> Vec<Line> {
         );
         lines.extend(render_labelled("reason", &object.reason, screen));
     }
+
+    let totals = report.object_totals();
     lines.extend(omission((totals.different + totals.not_compared) as usize, shown.len(), "more object"));
     lines
 }
 
-/// Returns the sort rank and the colour of a table. Tables that need attention sort first.
-fn rank_and_tone(table: &DiffTable) -> (u8, Tone) {
+/// Returns the sort key of a table. Tables that need attention sort first.
+fn attention_rank(table: &DiffTable) -> u8 {
     match table.state() {
-        DiffTableState::DiffTableRunning => (0, Tone::Accent),
-        DiffTableState::DiffTableDifferent => (1, Tone::Bad),
-        DiffTableState::DiffTableNotCompared => (2, Tone::Warning),
-        DiffTableState::DiffTablePending => (3, Tone::Faint),
-        DiffTableState::DiffTableEqual => (4, Tone::Good),
+        DiffTableState::DiffTableRunning => 0,
+        DiffTableState::DiffTableDifferent => 1,
+        DiffTableState::DiffTableNotCompared => 2,
+        DiffTableState::DiffTablePending => 3,
+        DiffTableState::DiffTableEqual => 4,
+    }
+}
+
+fn state_tone(state: DiffTableState) -> Tone {
+    match state {
+        DiffTableState::DiffTableRunning => Tone::Accent,
+        DiffTableState::DiffTableDifferent => Tone::Bad,
+        DiffTableState::DiffTableNotCompared => Tone::Warning,
+        DiffTableState::DiffTablePending => Tone::Faint,
+        DiffTableState::DiffTableEqual => Tone::Good,
     }
 }
 
@@ -129,7 +142,7 @@ fn result_row(table: &DiffTable, screen: &Screen) -> [Line; 9] {
     };
     [
         Line::plain(&table.table),
-        Line::styled(rank_and_tone(table).1, state_name(table.state())),
+        Line::styled(state_tone(table.state()), state_name(table.state())),
         progress,
         count(table.rows),
         count(table.missing),
@@ -152,12 +165,14 @@ fn render_details(table: &DiffTable, screen: &Screen) -> Vec<Line> {
         lines.extend(texts.iter().take(MAX_DETAILS).flat_map(|text| render_labelled(label, text, screen)));
         lines.extend(omission(texts.len(), MAX_DETAILS, noun).map(indent));
     }
+
     if differing_rows(table) > 0 && !table.samples.is_empty() {
         let samples = table.samples.iter().take(MAX_DETAILS);
         lines.extend(samples.clone().flat_map(|row| rows::render_row(row, screen)));
         let shown: u64 = samples.map(|row| row.count.max(1)).sum();
         lines.extend(omission(differing_rows(table) as usize, shown as usize, "more row").map(indent));
     }
+
     if !lines.is_empty() {
         lines.insert(0, Line::styled(Tone::Strong, &table.table));
     }

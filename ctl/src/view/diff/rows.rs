@@ -39,15 +39,21 @@ pub(super) fn render_row(row: &DiffRow, screen: &Screen) -> Vec<Line> {
 /// could cut off the difference.
 fn render_column(column: &DiffColumn) -> Vec<Line> {
     let (Some(source), Some(target)) = (&column.source, &column.target) else { return Vec::new() };
+
+    // A long common prefix is skipped, so that the first difference is shown.
     let common = source.text.chars().zip(target.text.chars()).take_while(|(a, b)| a == b).count();
     let skip = if common < MAX_VALUE_CHARS - CONTEXT_CHARS { 0 } else { (common - CONTEXT_CHARS) / 2 * 2 };
     let characters = [source, target].map(|value| value.text.chars().nth(common));
     let is_subtle = !source.null && !target.null && is_easy_to_miss(characters);
+
     let line = |head: Line, side, value, character: Option<char>| {
-        let code = character.filter(|_| is_subtle).map(|c| format!("  differs at U+{:04X}", u32::from(c)));
+        let code = match character {
+            Some(c) if is_subtle => format!("  differs at U+{:04X}", u32::from(c)),
+            _ => String::new(),
+        };
         head.with_span(Tone::Faint, side)
             .with_span(Tone::Strong, format_value(value, skip))
-            .with_span(Tone::Faint, code.unwrap_or_default())
+            .with_span(Tone::Faint, code)
     };
     let name = Line::plain(&column.name);
     let below = Line::spaces(name.width());
@@ -66,11 +72,12 @@ fn format_value(value: &DiffValue, skip: usize) -> String {
     if value.null {
         return "NULL".to_owned();
     }
+
     let mut rest = value.text.chars().skip(skip);
     let text: String = rest.by_ref().take(MAX_VALUE_CHARS).collect();
-    let [before, after] =
-        [skip > 0 || value.omitted_before > 0, rest.next().is_some() || value.omitted_after > 0]
-            .map(|is_omitted| if is_omitted { "..." } else { "" });
+    let before = if skip > 0 || value.omitted_before > 0 { "..." } else { "" };
+    let after = if rest.next().is_some() || value.omitted_after > 0 { "..." } else { "" };
+
     match text.parse::<f64>() {
         _ if value.hex => format!("{before}x'{text}'{after}"),
         Ok(number) if number.is_finite() => format!("{before}{text}{after}"),

@@ -2,7 +2,7 @@
 
 use crate::diff::{DiffReport, percent_read, waiting_reason};
 use crate::terminal::{Line, Screen, Tone, format_age, format_count, pluralise};
-use crate::view::pages::paragraph;
+use crate::view::blocks::paragraph;
 use dm_proto::pb::{DiffMode, DiffStage};
 use std::time::UNIX_EPOCH;
 
@@ -17,12 +17,15 @@ pub(super) fn render_summary(report: &DiffReport, screen: &Screen) -> Vec<Line> 
 }
 
 fn headline(report: &DiffReport) -> (Tone, String) {
-    let (response, task, rows) = (&report.response, &report.scope.task, report.totals().rows);
+    let response = &report.response;
+    let task = &report.scope.task;
+    let rows = report.totals().rows;
     let mut size =
         format!("{} in {}", pluralise(rows as usize, "row"), pluralise(response.tables.len(), "table"));
     if let objects @ 1.. = report.object_totals().all {
         size.push_str(&format!(", and {}", pluralise(objects as usize, "other object")));
     }
+
     match response.stage() {
         DiffStage::DiffNone => (Tone::Warning, format!("No diff has been started for task {task}.")),
         DiffStage::DiffRunning => {
@@ -41,7 +44,8 @@ fn headline(report: &DiffReport) -> (Tone, String) {
 }
 
 fn counts(report: &DiffReport) -> Vec<(Tone, String)> {
-    let (totals, mut sentences) = (report.totals(), Vec::new());
+    let totals = report.totals();
+    let mut sentences = Vec::new();
     if totals.repaired > 0 {
         sentences.push((Tone::Plain, format!("Repaired {}.", pluralise(totals.repaired as usize, "row"))));
     }
@@ -50,10 +54,13 @@ fn counts(report: &DiffReport) -> Vec<(Tone, String)> {
         let rows = format!("Rows: {missing} missing, {extra} extra, {different} different.");
         sentences.push((Tone::Bad, format!("Found differences in {}. {rows}", pluralise(tables, "table"))));
     }
-    if let (tables @ 1.., true) = (report.incomplete_tables(), report.is_finished()) {
+    if report.is_finished()
+        && let tables @ 1.. = report.incomplete_tables()
+    {
         sentences
             .push((Tone::Warning, format!("The result is incomplete for {}.", pluralise(tables, "table"))));
     }
+
     let objects = report.object_totals();
     if objects.different > 0 {
         let count = pluralise(objects.different as usize, "object");
@@ -68,20 +75,27 @@ fn counts(report: &DiffReport) -> Vec<(Tone, String)> {
 
 /// Returns what the result, or a repair, does not cover.
 fn limitations(report: &DiffReport) -> Vec<String> {
-    let (response, scope) = (&report.response, &report.scope);
+    let DiffReport { response, scope } = report;
     let finished_ms = response.sources.iter().map(|source| source.finished_at_ms).max().unwrap_or(0);
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let is_old =
         report.is_finished() && finished_ms > 0 && now_ms.saturating_sub(finished_ms) > OLD_RESULT_MS;
     let definitions_differ = response.tables.iter().any(|table| !table.definition_differences.is_empty());
-    let sentences = [
-        (!scope.tables.is_empty()).then(|| "This diff covers only the selected tables.".to_owned()),
-        (!scope.sources.is_empty()).then(|| format!("This diff covers only {}.", scope.sources.join(", "))),
-        is_old.then(|| format!("The diff finished {} ago.", format_age(finished_ms, now_ms))),
-        definitions_differ
-            .then(|| "A repair does not change table definitions: fix them on the target.".to_owned()),
-    ];
-    sentences.into_iter().flatten().collect()
+
+    let mut sentences = Vec::new();
+    if !scope.tables.is_empty() {
+        sentences.push("This diff covers only the selected tables.".to_owned());
+    }
+    if !scope.sources.is_empty() {
+        sentences.push(format!("This diff covers only {}.", scope.sources.join(", ")));
+    }
+    if is_old {
+        sentences.push(format!("The diff finished {} ago.", format_age(finished_ms, now_ms)));
+    }
+    if definitions_differ {
+        sentences.push("A repair does not change table definitions: fix them on the target.".to_owned());
+    }
+    sentences
 }
 
 /// Renders the commands that can follow. They are neither truncated nor wrapped, so that they can be copied.
@@ -106,6 +120,7 @@ pub(super) fn render_next_commands(report: &DiffReport, is_shortened: bool) -> V
         }
         DiffStage::DiffFinished => vec![("compare again", scope.command(""))],
     };
+
     if is_shortened && report.scope.tables != report.response.selected_tables {
         // The masters keep only the repair, which lacks the other tables of this report.
         commands.push(("compare and list all tables", scope.command("--output json")));
