@@ -4,29 +4,35 @@ use std::collections::BTreeMap;
 
 use crate::charset::{is_charset, normalise_collation};
 
-/// Languages with their own rules: the name in MySQL's `0900` collations, in MariaDB's `uca1400` collations,
-/// and in the older collations that both families have.
-const LANGUAGES: [(&str, &str, &str); 20] = [
-    ("cs", "czech", "czech"),
-    ("da", "danish", "danish"),
-    ("nb", "danish", "danish"),
-    ("de_pb", "german2", "german2"),
-    ("eo", "esperanto", "esperanto"),
-    ("es", "spanish", "spanish"),
-    ("es_trad", "spanish2", "spanish2"),
-    ("et", "estonian", "estonian"),
-    ("hr", "croatian", "croatian"),
-    ("hu", "hungarian", "hungarian"),
-    ("is", "icelandic", "icelandic"),
-    ("la", "roman", "roman"),
-    ("lt", "lithuanian", "lithuanian"),
-    ("lv", "latvian", "latvian"),
-    ("pl", "polish", "polish"),
-    ("ro", "romanian", "romanian"),
-    ("sk", "slovak", "slovak"),
-    ("sl", "slovenian", "slovenian"),
-    ("sv", "swedish", "swedish"),
-    ("tr", "turkish", "turkish"),
+/// The names of a language with its own rules.
+struct Language {
+    /// The name in MySQL's `0900` collations.
+    mysql: &'static str,
+    /// The name in MariaDB's `uca1400` collations, and in the older collations that both families have.
+    mariadb: &'static str,
+}
+
+const LANGUAGES: [Language; 20] = [
+    Language { mysql: "cs", mariadb: "czech" },
+    Language { mysql: "da", mariadb: "danish" },
+    Language { mysql: "nb", mariadb: "danish" },
+    Language { mysql: "de_pb", mariadb: "german2" },
+    Language { mysql: "eo", mariadb: "esperanto" },
+    Language { mysql: "es", mariadb: "spanish" },
+    Language { mysql: "es_trad", mariadb: "spanish2" },
+    Language { mysql: "et", mariadb: "estonian" },
+    Language { mysql: "hr", mariadb: "croatian" },
+    Language { mysql: "hu", mariadb: "hungarian" },
+    Language { mysql: "is", mariadb: "icelandic" },
+    Language { mysql: "la", mariadb: "roman" },
+    Language { mysql: "lt", mariadb: "lithuanian" },
+    Language { mysql: "lv", mariadb: "latvian" },
+    Language { mysql: "pl", mariadb: "polish" },
+    Language { mysql: "ro", mariadb: "romanian" },
+    Language { mysql: "sk", mariadb: "slovak" },
+    Language { mysql: "sl", mariadb: "slovenian" },
+    Language { mysql: "sv", mariadb: "swedish" },
+    Language { mysql: "tr", mariadb: "turkish" },
 ];
 
 /// The collations that a server supports.
@@ -39,7 +45,8 @@ pub struct KnownCollations {
 /// Returns whether two names are the MySQL and MariaDB spellings of the same Unicode rules. Such collations
 /// differ in equality only for characters newer than Unicode 9.
 pub fn same_rules(one: &str, other: &str) -> bool {
-    let (one, other) = (normalise_collation(one), normalise_collation(other));
+    let one = normalise_collation(one);
+    let other = normalise_collation(other);
     CollationParts::parse(&one).is_some_and(|parts| Some(parts) == CollationParts::parse(&other))
 }
 
@@ -82,9 +89,12 @@ impl KnownCollations {
     /// Returns the server's spelling of a character set, or utf8mb4 if the server lacks it. Returns `None` if
     /// `name` is not a character set or the server's collations are unknown.
     pub fn supported_charset(&self, name: &str) -> Option<&str> {
-        let own =
-            self.server_spelling(&format!("{name}_bin")).or_else(|| self.server_spelling("utf8mb4_bin"));
-        own.filter(|_| is_charset(name))?.strip_suffix("_bin")
+        if !is_charset(name) {
+            return None;
+        }
+        let binary_collation =
+            self.server_spelling(&format!("{name}_bin")).or_else(|| self.server_spelling("utf8mb4_bin"))?;
+        binary_collation.strip_suffix("_bin")
     }
 
     /// Returns the supported collation that is closest to `name`, in the same character set or else in
@@ -112,6 +122,7 @@ impl<'a> CollationParts<'a> {
         if rest == "nopad_bin" {
             return Some(Self { charset, language: "", nopad: true, strength: "bin" });
         }
+
         if let Some(rest) = rest.strip_prefix("uca1400_") {
             let (rest, strength) = split_suffix(rest, &["ai_ci", "ai_cs", "as_ci", "as_cs"])?;
             let (language, nopad) = match rest.strip_suffix("nopad") {
@@ -120,12 +131,14 @@ impl<'a> CollationParts<'a> {
             };
             return Some(Self { charset, language: language.trim_end_matches('_'), nopad, strength });
         }
+
         let (code, rest) = match rest.strip_prefix("0900_") {
             Some(rest) => ("", rest),
             None => rest.split_once("_0900_")?,
         };
         let strength = rest.trim_end_matches("_ks");
-        let language = LANGUAGES.iter().find(|(mysql, _, _)| *mysql == code).map_or("", |(_, m, _)| m);
+        let language =
+            LANGUAGES.iter().find(|language| language.mysql == code).map_or("", |language| language.mariadb);
         Some(Self { charset, language, nopad: true, strength })
     }
 }
@@ -141,47 +154,60 @@ fn split_suffix<'a>(text: &'a str, ends: &[&'a str]) -> Option<(&'a str, &'a str
 /// A replacement that treats more values as equal could cause duplicate-key errors, so an accent- or
 /// case-sensitive collation without a modern equivalent falls back to a binary collation.
 fn replacement_candidates(name: &str) -> Vec<String> {
-    let Some((charset, rest)) = name.split_once('_') else { return Vec::new() };
     let Some(CollationParts { charset, language, nopad, strength }) = CollationParts::parse(name) else {
-        let mut all = Vec::new();
-        if rest.contains("nopad_") {
-            all.push(format!("{charset}_{}", rest.replace("nopad_", "")));
-        }
-        let codes = rest.ends_with("bin") || rest.ends_with("_cs") || rest.ends_with("_as_ci");
-        let weights: &[&str] =
-            if codes { &["bin"] } else { &["unicode_520_ci", "unicode_ci", "general_ci", "bin"] };
-        all.extend(weights.iter().map(|end| format!("{charset}_{end}")));
-        return all;
+        return older_replacement_candidates(name);
     };
     let paddings = if nopad { ["nopad_", ""] } else { ["", "nopad_"] };
+    let binary = paddings.iter().map(|pad| format!("{charset}_{pad}bin"));
+
+    let mut candidates = Vec::new();
     if strength == "bin" {
-        return [format!("{charset}_0900_bin")]
-            .into_iter()
-            .chain(paddings.iter().map(|pad| format!("{charset}_{pad}bin")))
-            .collect();
+        candidates.push(format!("{charset}_0900_bin"));
+        candidates.extend(binary);
+        return candidates;
     }
-    let mut all = Vec::new();
-    let codes = LANGUAGES
-        .iter()
-        .filter(|(_, mariadb, _)| *mariadb == language)
-        .map(|(code, _, _)| format!("{code}_"));
-    let root = language.is_empty().then(String::new);
-    for code in codes.chain(root) {
-        // MySQL has no collation that is case-sensitive but accent-insensitive.
-        all.push(format!("{charset}_{code}0900_{}", if strength == "ai_cs" { "as_cs" } else { strength }));
+
+    // MySQL has no collation that is case-sensitive but accent-insensitive.
+    let mysql_strength = if strength == "ai_cs" { "as_cs" } else { strength };
+    for known in LANGUAGES.iter().filter(|known| known.mariadb == language) {
+        candidates.push(format!("{charset}_{}_0900_{mysql_strength}", known.mysql));
     }
-    let within = if language.is_empty() { String::new() } else { format!("{language}_") };
-    all.extend(paddings.iter().map(|pad| format!("{charset}_uca1400_{within}{pad}{strength}")));
+    if language.is_empty() {
+        candidates.push(format!("{charset}_0900_{mysql_strength}"));
+    }
+
+    // MariaDB's collations of the same rules follow.
+    let prefix = if language.is_empty() { String::new() } else { format!("{language}_") };
+    candidates.extend(paddings.iter().map(|pad| format!("{charset}_uca1400_{prefix}{pad}{strength}")));
+
+    // The older collations ignore both accents and case.
     if strength == "ai_ci" {
-        if let Some((_, _, old)) = LANGUAGES.iter().find(|(_, mariadb, _)| *mariadb == language) {
-            all.push(format!("{charset}_{old}_ci"));
+        if LANGUAGES.iter().any(|known| known.mariadb == language) {
+            candidates.push(format!("{charset}_{language}_ci"));
         }
         for weights in ["unicode_520", "unicode", "general"] {
-            all.extend(paddings.iter().map(|pad| format!("{charset}_{weights}_{pad}ci")));
+            candidates.extend(paddings.iter().map(|pad| format!("{charset}_{weights}_{pad}ci")));
         }
     }
-    all.extend(paddings.iter().map(|pad| format!("{charset}_{pad}bin")));
-    all
+
+    candidates.extend(binary);
+    candidates
+}
+
+/// Lists the possible replacements for a collation that is older than UCA 9, closest first.
+fn older_replacement_candidates(name: &str) -> Vec<String> {
+    let Some((charset, rules)) = name.split_once('_') else { return Vec::new() };
+
+    let mut candidates = Vec::new();
+    if rules.contains("nopad_") {
+        candidates.push(format!("{charset}_{}", rules.replace("nopad_", "")));
+    }
+
+    let is_sensitive = rules.ends_with("bin") || rules.ends_with("_cs") || rules.ends_with("_as_ci");
+    let fallbacks: &[&str] =
+        if is_sensitive { &["bin"] } else { &["unicode_520_ci", "unicode_ci", "general_ci", "bin"] };
+    candidates.extend(fallbacks.iter().map(|rules| format!("{charset}_{rules}")));
+    candidates
 }
 
 #[cfg(test)]

@@ -107,8 +107,9 @@ impl Fold {
             _ if self.keeps_unchanged(c) => folded.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
             _ => {
                 let table = self.table();
-                if let Ok(at) = table.binary_search_by_key(&c, |entry| entry.0) {
-                    folded.extend_from_slice(table[at].1.as_bytes());
+                if let Ok(at) = table.binary_search_by_key(&c, |(character, _)| *character) {
+                    let (_, form) = table[at];
+                    folded.extend_from_slice(form.as_bytes());
                 }
             }
         }

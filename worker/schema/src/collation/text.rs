@@ -75,23 +75,28 @@ impl CharEncoding {
 fn encode_latin1(c: char) -> Option<u8> {
     let code = u32::from(c);
     let special = CP1252.iter().zip(0x80_u8..).find(|(own, _)| u32::from(**own) == code);
-    special.map(|(_, byte)| byte).or_else(|| {
-        let plain = code < 0x80 || (0xa0..0x100).contains(&code);
-        u8::try_from(code).ok().filter(|_| plain)
-    })
+    if let Some((_, byte)) = special {
+        return Some(byte);
+    }
+    let is_own_code = code < 0x80 || (0xa0..0x100).contains(&code);
+    if is_own_code { u8::try_from(code).ok() } else { None }
 }
 
 impl Fold {
     /// Appends the folded form of a string to `folded`. Invalid bytes are dropped, which is safe because the
     /// servers treat them as equal only to the same bytes.
-    pub fn push_folded(self, coding: CharEncoding, bytes: &[u8], folded: &mut Vec<u8>) {
-        match coding {
+    pub fn push_folded(self, encoding: CharEncoding, bytes: &[u8], folded: &mut Vec<u8>) {
+        match encoding {
             CharEncoding::Utf8 if bytes.is_ascii() => {
-                bytes.iter().for_each(|b| self.push_char(char::from(*b), folded));
+                for byte in bytes {
+                    self.push_char(char::from(*byte), folded);
+                }
             }
             CharEncoding::Utf8 => {
                 for chunk in bytes.utf8_chunks() {
-                    chunk.valid().chars().for_each(|c| self.push_char(c, folded));
+                    for c in chunk.valid().chars() {
+                        self.push_char(c, folded);
+                    }
                 }
             }
             CharEncoding::Latin1 | CharEncoding::Bytes => {
@@ -100,7 +105,9 @@ impl Fold {
                         0x80..=0x9f => CP1252[usize::from(byte - 0x80)],
                         _ => u16::from(*byte),
                     };
-                    char::from_u32(u32::from(code)).into_iter().for_each(|c| self.push_char(c, folded));
+                    if let Some(c) = char::from_u32(u32::from(code)) {
+                        self.push_char(c, folded);
+                    }
                 }
             }
             CharEncoding::Gbk => {
@@ -124,9 +131,9 @@ impl Fold {
 mod tests {
     use super::*;
 
-    fn fold(fold: Fold, coding: CharEncoding, bytes: &[u8]) -> Vec<u8> {
+    fn fold(fold: Fold, encoding: CharEncoding, bytes: &[u8]) -> Vec<u8> {
         let mut folded = Vec::new();
-        fold.push_folded(coding, bytes, &mut folded);
+        fold.push_folded(encoding, bytes, &mut folded);
         folded
     }
 

@@ -48,7 +48,8 @@ pub(super) fn compute(
             }
         }
         NumericType::Decimal { scales: [scale, other] } => {
-            let (a, b) = (scaled_integer(a, scale)?, scaled_integer(b, other)?);
+            let a = scaled_integer(a, scale)?;
+            let b = scaled_integer(b, other)?;
             let Some(n) = compute_integers(operator, a, b)? else { return Ok(Scalar::Null) };
             if operator == ArithmeticOp::Remainder && n == 0 && a < 0 {
                 return Err(NEGATIVE_ZERO);
@@ -57,7 +58,8 @@ pub(super) fn compute(
             decimal_from_scaled(n, scale)
         }
         NumericType::Double => {
-            let (a, b) = (a.to_double()?, b.to_double()?);
+            let a = a.to_double()?;
+            let b = b.to_double()?;
             checked_double(match operator {
                 ArithmeticOp::Add => a + b,
                 ArithmeticOp::Subtract => a - b,
@@ -97,11 +99,11 @@ fn checked_bigint(n: i128, unsigned: bool) -> NumericResult {
 }
 
 /// Returns the DECIMAL that is `units` divided by 10 to the power of `scale`.
-fn decimal_from_scaled(units: i128, scale: usize) -> NumericResult {
+fn decimal_from_scaled(mut units: i128, mut scale: usize) -> NumericResult {
     // Trailing zeros do not count towards the limit on digits.
-    let (mut units, mut scale) = (units, scale);
     while scale > 0 && units % 10 == 0 {
-        (units, scale) = (units / 10, scale - 1);
+        units /= 10;
+        scale -= 1;
     }
     ExactNumber::from_scaled(units, scale).map(Scalar::Exact).ok_or(TOO_MANY_DIGITS)
 }
@@ -134,10 +136,12 @@ pub(super) fn round_exact(rounding: Rounding, value: &Scalar<'_>) -> NumericResu
     let scale = n.scale();
     let kept = if let Rounding::Nearest(digits) = rounding { digits } else { 0 };
     let units = n.to_scaled(scale).ok_or(TOO_MANY_DIGITS)?;
-    let Some(dropped) = scale.checked_sub(kept).filter(|d| *d > 0) else {
+    if scale <= kept {
         return decimal_from_scaled(units, scale);
-    };
-    let unit = u32::try_from(dropped).ok().and_then(|d| 10_i128.checked_pow(d)).ok_or(TOO_MANY_DIGITS)?;
+    }
+
+    let dropped = u32::try_from(scale - kept).map_err(|_| TOO_MANY_DIGITS)?;
+    let unit = 10_i128.checked_pow(dropped).ok_or(TOO_MANY_DIGITS)?;
     let down = units.div_euclid(unit);
     let rest = units.rem_euclid(unit);
     let up = match rounding {
@@ -145,7 +149,7 @@ pub(super) fn round_exact(rounding: Rounding, value: &Scalar<'_>) -> NumericResu
         Rounding::Up => rest > 0,
         Rounding::Nearest(_) => {
             let other = unit - rest;
-            rest > other || rest == other && !n.is_negative()
+            rest > other || (rest == other && !n.is_negative())
         }
     };
     decimal_from_scaled(if up { down + 1 } else { down }, kept)

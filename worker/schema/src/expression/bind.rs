@@ -37,6 +37,7 @@ impl BoundExpression {
             local_time_calls: RefCell::default(),
             timestamp_literals: RefCell::default(),
         };
+
         if matches!(
             tree.kind,
             SyntaxKind::Column(_) | SyntaxKind::Number(_) | SyntaxKind::Text(_) | SyntaxKind::Null
@@ -44,6 +45,7 @@ impl BoundExpression {
             let what = "the expression is not a condition; compare the value with a literal".to_owned();
             return Err(ExpressionError { at: tree.start, what });
         }
+
         let root = binder.bind_condition(tree)?;
         // Every `NOW()` node holds a reference to the clock.
         let uses_now = Arc::strong_count(&binder.clock) > 1;
@@ -119,7 +121,7 @@ impl Binder<'_> {
     /// Binds a subexpression that is used as a condition. It must be numeric or NULL.
     pub(super) fn bind_condition(&self, tree: &SyntaxNode) -> Result<Node, ExpressionError> {
         match self.bind_node(tree)? {
-            (node, sort) if sort.is_number() || sort == OperandType::Null => Ok(node),
+            (node, ty) if ty.is_number() || ty == OperandType::Null => Ok(node),
             _ => Self::fail(
                 tree,
                 format!("`{}` is not a condition; compare it with a value", self.source_text(tree)),
@@ -156,11 +158,12 @@ impl Binder<'_> {
                 OperandType::Number(ExactNumber::from_integer((*value).into())),
             )),
             SyntaxKind::Compare(op, left, right) => {
-                let sides = (self.bind_compared(left, right)?, self.bind_compared(right, left)?);
-                let mut node = self.bind_comparison(tree, *op, sides.0, sides.1)?;
+                let bound_left = self.bind_compared(left, right)?;
+                let bound_right = self.bind_compared(right, left)?;
+                let mut node = self.bind_comparison(tree, *op, bound_left, bound_right)?;
                 let tolerance = self.tolerance(left, right).or_else(|| self.tolerance(right, left));
-                if let (Node::Compare { how, .. }, Some(tolerance)) = (&mut node, tolerance) {
-                    *how = ComparisonType::Within(tolerance);
+                if let (Node::Compare { comparison, .. }, Some(tolerance)) = (&mut node, tolerance) {
+                    *comparison = ComparisonType::Within(tolerance);
                 }
                 truth(node)
             }
@@ -177,64 +180,94 @@ impl Binder<'_> {
             SyntaxKind::Is { what, not, of } => {
                 truth(Node::Is { what: *what, not: *not, of: Box::new(self.bind_condition(of)?) })
             }
-            SyntaxKind::In { not, of, list } => {
-                let (node, sort) = self.bind_list_operand(of, list.iter())?;
-                let mut literals = Vec::with_capacity(list.len());
-                for item in list {
-                    let (how, literal) = match self.bind_compared(item, of)? {
-                        (_, OperandType::Literal(_)) if !accepts_string_literal(&node, &sort) => {
-                            return Self::fail(
-                                item,
-                                "a string literal can only be compared with a column".to_owned(),
-                            );
-                        }
-                        (_, OperandType::Literal(text)) => {
-                            convert_literal(&sort, &text).map(|(how, l)| (how, literal_to_scalar(l)))
-                        }
-                        (Node::Literal(number), of) => comparison_type(&sort, &of).map(|how| (how, number)),
-                        _ => return Self::fail(item, "IN and BETWEEN support only literals".to_owned()),
-                    }
-                    .map_err(|what| ExpressionError { at: item.start, what })?;
-                    // The servers parse IN with one value as `=`.
-                    let tolerance = if list.len() == 1 { self.tolerance(of, item) } else { None };
-                    literals.push((tolerance.map_or(how, ComparisonType::Within), literal));
-                }
-                let part = self.source_text(tree);
-                truth(negate_if(*not, Node::In { of: Box::new(node), list: literals, part }))
-            }
+            SyntaxKind::In { not, of, list } => truth(negate_if(*not, self.bind_in(tree, of, list)?)),
             SyntaxKind::Like { not, of, pattern, escape } => {
-                let fail = |what| ExpressionError { at: tree.start, what };
-                let (node, sort) = match (self.bind_node(of)?, &of.kind) {
-                    (found, SyntaxKind::Column(_) | SyntaxKind::Call(..)) => found,
-                    _ => {
-                        return Self::fail(
-                            of,
-                            "the left side of LIKE must be a column or a function call".to_owned(),
-                        );
-                    }
-                };
-                if !matches!(sort, OperandType::Text { .. } | OperandType::Bytes(_)) {
-                    return Self::fail(of, "the left side of LIKE must be a string".to_owned());
-                }
-                let (ComparisonType::Text(collation), _) = convert_literal(&sort, pattern).map_err(fail)?
-                else {
-                    return Self::fail(of, "the left side of LIKE must be a string".to_owned());
-                };
-                let pattern = LikePattern::new(pattern, *escape, collation).map_err(fail)?;
-                truth(negate_if(
-                    *not,
-                    Node::Like { of: Box::new(node), pattern, part: self.source_text(tree) },
-                ))
+                truth(negate_if(*not, self.bind_like(tree, of, pattern, *escape)?))
             }
             SyntaxKind::Between { not, of, low, high } => {
-                let (node, sort) = self.bind_list_operand(of, [&**low, &**high].into_iter())?;
-                let (of, low, high) =
-                    ((node, sort), self.bind_compared(low, of)?, self.bind_compared(high, of)?);
-                let low = self.bind_comparison(tree, ComparisonOp::GreaterEqual, of.clone(), low)?;
-                let high = self.bind_comparison(tree, ComparisonOp::LessEqual, of, high)?;
-                truth(negate_if(*not, Node::Logic(LogicalOp::And, Box::new([low, high]))))
+                truth(negate_if(*not, self.bind_between(tree, of, low, high)?))
             }
         }
+    }
+
+    /// Binds `operand IN (list)`.
+    fn bind_in(
+        &self,
+        tree: &SyntaxNode,
+        operand: &SyntaxNode,
+        list: &[SyntaxNode],
+    ) -> Result<Node, ExpressionError> {
+        let (node, ty) = self.bind_list_operand(operand, list.iter())?;
+
+        let mut literals = Vec::with_capacity(list.len());
+        for item in list {
+            let fail = |what| ExpressionError { at: item.start, what };
+            let (comparison, literal) = match self.bind_compared(item, operand)? {
+                (_, OperandType::Literal(_)) if !accepts_string_literal(&node, &ty) => {
+                    return Self::fail(
+                        item,
+                        "a string literal can only be compared with a column".to_owned(),
+                    );
+                }
+                (_, OperandType::Literal(text)) => {
+                    let (comparison, converted) = convert_literal(&ty, &text).map_err(fail)?;
+                    (comparison, literal_to_scalar(converted))
+                }
+                (Node::Literal(number), item_type) => {
+                    (comparison_type(&ty, &item_type).map_err(fail)?, number)
+                }
+                _ => return Self::fail(item, "IN and BETWEEN support only literals".to_owned()),
+            };
+
+            // The servers parse IN with one value as `=`.
+            let tolerance = if list.len() == 1 { self.tolerance(operand, item) } else { None };
+            literals.push((tolerance.map_or(comparison, ComparisonType::Within), literal));
+        }
+        Ok(Node::In { of: Box::new(node), list: literals, part: self.source_text(tree) })
+    }
+
+    /// Binds `operand LIKE pattern ESCAPE escape`.
+    fn bind_like(
+        &self,
+        tree: &SyntaxNode,
+        operand: &SyntaxNode,
+        pattern: &str,
+        escape: char,
+    ) -> Result<Node, ExpressionError> {
+        let (node, ty) = self.bind_node(operand)?;
+        if !matches!(operand.kind, SyntaxKind::Column(_) | SyntaxKind::Call(..)) {
+            return Self::fail(
+                operand,
+                "the left side of LIKE must be a column or a function call".to_owned(),
+            );
+        }
+        if !matches!(ty, OperandType::Text { .. } | OperandType::Bytes(_)) {
+            return Self::fail(operand, "the left side of LIKE must be a string".to_owned());
+        }
+
+        let fail = |what| ExpressionError { at: tree.start, what };
+        let (ComparisonType::Text(collation), _) = convert_literal(&ty, pattern).map_err(fail)? else {
+            return Self::fail(operand, "the left side of LIKE must be a string".to_owned());
+        };
+        let pattern = LikePattern::new(pattern, escape, collation).map_err(fail)?;
+        Ok(Node::Like { of: Box::new(node), pattern, part: self.source_text(tree) })
+    }
+
+    /// Binds `operand BETWEEN low AND high` as two comparisons.
+    fn bind_between(
+        &self,
+        tree: &SyntaxNode,
+        operand: &SyntaxNode,
+        low: &SyntaxNode,
+        high: &SyntaxNode,
+    ) -> Result<Node, ExpressionError> {
+        let value = self.bind_list_operand(operand, [low, high].into_iter())?;
+        let low = self.bind_compared(low, operand)?;
+        let high = self.bind_compared(high, operand)?;
+
+        let at_least = self.bind_comparison(tree, ComparisonOp::GreaterEqual, value.clone(), low)?;
+        let at_most = self.bind_comparison(tree, ComparisonOp::LessEqual, value, high)?;
+        Ok(Node::Logic(LogicalOp::And, Box::new([at_least, at_most])))
     }
 
     fn bind_column(&self, tree: &SyntaxNode, name: &str) -> Result<(Node, OperandType), ExpressionError> {
@@ -243,9 +276,9 @@ impl Binder<'_> {
         };
         let column = &self.table.columns[index];
         match OperandType::for_column(column) {
-            Ok(sort) => {
+            Ok(ty) => {
                 let labels = column.ty.labels.clone();
-                Ok((Node::Column { index, name: column.name.clone(), sort: sort.clone(), labels }, sort))
+                Ok((Node::Column { index, name: column.name.clone(), ty: ty.clone(), labels }, ty))
             }
             Err(what) => Self::fail(tree, what),
         }
@@ -256,13 +289,13 @@ impl Binder<'_> {
         match &tree.kind {
             SyntaxKind::Column(name) => match self.table.column_index(name) {
                 Some(index) => {
-                    let (name, labels) = (self.table.columns[index].name.clone(), Vec::new());
-                    Ok(Node::Column { index, name, sort: OperandType::Null, labels })
+                    let name = self.table.columns[index].name.clone();
+                    Ok(Node::Column { index, name, ty: OperandType::Null, labels: Vec::new() })
                 }
                 None => Self::fail(tree, format!("{} has no column `{name}`", self.table.name)),
             },
             SyntaxKind::Text(_) => Self::fail(tree, "a literal is never NULL".to_owned()),
-            _ => Ok(self.bind_node(tree)?.0),
+            _ => self.bind_node(tree).map(|(node, _)| node),
         }
     }
 
@@ -279,17 +312,18 @@ impl Binder<'_> {
                 "the left side of IN or BETWEEN must be a column or a computed value".to_owned(),
             );
         }
-        let mut texts = None;
+
+        let mut has_texts = None;
         let mut sample = of;
         for item in list {
-            let text = match item.kind {
+            let is_text = match item.kind {
                 SyntaxKind::Null => continue,
                 SyntaxKind::Number(_) | SyntaxKind::Bool(_) | SyntaxKind::Binary(_) => false,
                 SyntaxKind::Text(_) => true,
                 _ => return Self::fail(item, "IN and BETWEEN support only literals".to_owned()),
             };
             sample = item;
-            if *texts.get_or_insert(text) != text {
+            if *has_texts.get_or_insert(is_text) != is_text {
                 return Self::fail(item, "strings and numbers cannot be mixed in IN or BETWEEN".to_owned());
             }
         }
@@ -320,31 +354,27 @@ impl Binder<'_> {
         right: (Node, OperandType),
     ) -> Result<Node, ExpressionError> {
         let fail = |what| ExpressionError { at: tree.start, what };
-        let (how, sides) = match (left, right) {
-            ((a, sort), (_, OperandType::Literal(text))) if accepts_string_literal(&a, &sort) => {
-                let (how, converted) = convert_literal(&sort, &text).map_err(fail)?;
-                (how, [a, Node::Literal(literal_to_scalar(converted))])
+        let (comparison, sides) = match (left, right) {
+            ((a, ty), (_, OperandType::Literal(text))) if accepts_string_literal(&a, &ty) => {
+                let (comparison, converted) = convert_literal(&ty, &text).map_err(fail)?;
+                (comparison, [a, Node::Literal(literal_to_scalar(converted))])
             }
-            ((_, OperandType::Literal(text)), (b, sort)) if accepts_string_literal(&b, &sort) => {
-                let (how, converted) = convert_literal(&sort, &text).map_err(fail)?;
-                (how, [Node::Literal(literal_to_scalar(converted)), b])
+            ((_, OperandType::Literal(text)), (b, ty)) if accepts_string_literal(&b, &ty) => {
+                let (comparison, converted) = convert_literal(&ty, &text).map_err(fail)?;
+                (comparison, [Node::Literal(literal_to_scalar(converted)), b])
             }
             ((_, OperandType::Literal(_)), _) | (_, (_, OperandType::Literal(_))) => {
                 return Err(fail("a string literal can only be compared with a column".to_owned()));
             }
             ((a, one), (b, two)) => {
-                let how = comparison_type(&one, &two).map_err(fail)?;
-                let utc = [&one, &two].iter().any(|sort| matches!(sort, OperandType::Timestamp(_)));
-                (
-                    how,
-                    [
-                        self.choose_now_time_zone(a, utc).map_err(fail)?,
-                        self.choose_now_time_zone(b, utc).map_err(fail)?,
-                    ],
-                )
+                let comparison = comparison_type(&one, &two).map_err(fail)?;
+                let utc = [&one, &two].iter().any(|ty| matches!(ty, OperandType::Timestamp(_)));
+                let a = self.choose_now_time_zone(a, utc).map_err(fail)?;
+                let b = self.choose_now_time_zone(b, utc).map_err(fail)?;
+                (comparison, [a, b])
             }
         };
-        Ok(Node::Compare { op, how, sides: Box::new(sides), part: self.source_text(tree) })
+        Ok(Node::Compare { op, comparison, sides: Box::new(sides), part: self.source_text(tree) })
     }
 }
 
@@ -358,11 +388,11 @@ pub(super) fn literal_to_scalar(converted: ConvertedLiteral) -> Scalar<'static> 
 
 /// Returns whether an operand can be compared with a string literal. Columns, string functions and DATE()
 /// can.
-fn accepts_string_literal(node: &Node, sort: &OperandType) -> bool {
+fn accepts_string_literal(node: &Node, ty: &OperandType) -> bool {
     match node {
         Node::Column { .. } => true,
         Node::Call(call) => {
-            matches!(sort, OperandType::Text { .. } | OperandType::Bytes(_))
+            matches!(ty, OperandType::Text { .. } | OperandType::Bytes(_))
                 || call.operation == Operation::Date
         }
         _ => false,

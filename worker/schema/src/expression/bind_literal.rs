@@ -24,6 +24,7 @@ pub struct TimestampLiteral {
 impl Binder<'_> {
     /// Binds an operand that is compared with `other`.
     pub(super) fn bind_compared(&self, tree: &SyntaxNode, other: &SyntaxNode) -> BindResult {
+        // Some literals take their meaning from the column with which they are compared.
         match (&tree.kind, self.column_of(other)) {
             (SyntaxKind::Binary(text), Some(column)) => return bind_binary_literal(tree, text, column),
             (SyntaxKind::Number(text), Some(column))
@@ -48,12 +49,14 @@ impl Binder<'_> {
             }
             _ => {}
         }
+
+        // Some columns take their type from the literal with which they are compared.
         let Some((column, index)) =
             self.column_of(tree).and_then(|c| Some((c, self.table.column_index(&c.name)?)))
         else {
             return self.bind_node(tree);
         };
-        let sort = match (column.ty.kind, &other.kind) {
+        let ty = match (column.ty.kind, &other.kind) {
             (TypeKind::Enum | TypeKind::Set, SyntaxKind::Number(_)) => OperandType::Exact,
             (
                 TypeKind::Float | TypeKind::Double,
@@ -61,7 +64,7 @@ impl Binder<'_> {
             ) => OperandType::Double,
             _ => return self.bind_node(tree),
         };
-        Ok((Node::Column { index, name: column.name.clone(), sort: sort.clone(), labels: Vec::new() }, sort))
+        Ok((Node::Column { index, name: column.name.clone(), ty: ty.clone(), labels: Vec::new() }, ty))
     }
 
     /// Returns the distance below which a FLOAT(M,D) or DOUBLE(M,D) column equals a decimal literal: half a unit of the
@@ -69,9 +72,13 @@ impl Binder<'_> {
     pub(super) fn tolerance(&self, column: &SyntaxNode, literal: &SyntaxNode) -> Option<f64> {
         let decimals = self.column_of(column).filter(|column| column.ty.kind.is_float())?.ty.decimals?;
         let SyntaxKind::Number(text) = &literal.kind else { return None };
+        if text.contains(['e', 'E']) {
+            return None;
+        }
+
         let written = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
         let digits = i32::try_from(written.max(decimals as usize)).ok()?;
-        (!text.contains(['e', 'E'])).then(|| 5.0 / 10_f64.powi(digits + 1))
+        Some(5.0 / 10_f64.powi(digits + 1))
     }
 
     fn column_of(&self, tree: &SyntaxNode) -> Option<&Column> {
@@ -89,6 +96,7 @@ fn bind_binary_literal(tree: &SyntaxNode, text: &str, column: &Column) -> BindRe
     let digits = digits.trim_end_matches('\'');
     let is_hex = prefix.contains('x');
     let kind = column.ty.kind;
+
     let bound = if kind.is_binary() && is_hex {
         let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
         let bytes: Option<Vec<u8>> = digits.as_bytes().rchunks(2).rev().map(byte).collect();
@@ -100,6 +108,7 @@ fn bind_binary_literal(tree: &SyntaxNode, text: &str, column: &Column) -> BindRe
     } else {
         None
     };
+
     let advice = || {
         format!("`{text}` cannot be compared with column {}; write a decimal number or a string", column.name)
     };

@@ -15,19 +15,22 @@ impl Binder<'_> {
         list: &[&SyntaxNode],
     ) -> Result<(Vec<Node>, OperandType), ExpressionError> {
         let bound = list.iter().map(|t| self.bind_node(t)).collect::<Result<Vec<_>, _>>()?;
-        let has_own_type = |sort: &OperandType| {
-            !matches!(sort, OperandType::Literal(_) | OperandType::Null | OperandType::Number(_))
+
+        // The first argument that is not a literal decides the type, or else the first number.
+        let has_own_type = |ty: &OperandType| {
+            !matches!(ty, OperandType::Literal(_) | OperandType::Null | OperandType::Number(_))
         };
-        let base = bound.iter().map(|(_, sort)| sort).find(|s| has_own_type(s));
-        let number = bound.iter().map(|(_, sort)| sort).find(|s| matches!(s, OperandType::Number(_)));
+        let base = bound.iter().map(|(_, ty)| ty).find(|s| has_own_type(s));
+        let number = bound.iter().map(|(_, ty)| ty).find(|s| matches!(s, OperandType::Number(_)));
         let Some(base) = base.or(number).cloned() else {
             return Self::fail(tree, "at least one argument must be a column or a number".to_owned());
         };
+
         let mut result = base.clone();
         let mut nodes = Vec::with_capacity(bound.len());
-        for ((node, sort), item) in bound.into_iter().zip(list) {
+        for ((node, ty), item) in bound.into_iter().zip(list) {
             let is_enum = matches!(&node, Node::Column { labels, .. } if !labels.is_empty());
-            let fits = match (&base, &sort) {
+            let fits = match (&base, &ty) {
                 (_, OperandType::Null) => true,
                 (OperandType::Text { .. }, OperandType::Literal(text)) => {
                     let (_, converted) = convert_literal(&base, text)
@@ -43,9 +46,11 @@ impl Binder<'_> {
                 (OperandType::Int { unsigned: true, .. }, _)
                 | (_, OperandType::Int { unsigned: true, .. }) => false,
                 (a, b) if a.is_exact() && b.is_exact() => {
-                    let ints =
+                    let is_signed_integer =
                         matches!(self.bind_number(item), Ok((_, OperandType::Int { unsigned: false, .. })));
-                    if !(ints && matches!(result, OperandType::Int { .. } | OperandType::Number(_))) {
+                    if !is_signed_integer
+                        || !matches!(result, OperandType::Int { .. } | OperandType::Number(_))
+                    {
                         result = OperandType::Exact;
                     }
                     true
@@ -55,7 +60,7 @@ impl Binder<'_> {
                 }
                 (a, b) => a == b && *a != OperandType::Year,
             };
-            if !fits || matches!(sort, OperandType::Literal(_)) {
+            if !fits || matches!(ty, OperandType::Literal(_)) {
                 return Self::fail(
                     item,
                     "the arguments have different types, and implicit conversion is not supported".to_owned(),
@@ -63,6 +68,7 @@ impl Binder<'_> {
             }
             nodes.push(node);
         }
+
         if let OperandType::Int { unsigned, .. } = result {
             result = OperandType::Int { unsigned, digits: 20 };
         } else if let OperandType::Number(_) = result {

@@ -20,7 +20,8 @@ impl Call {
         match (&self.operation, self.arguments.as_slice()) {
             // Like the servers, evaluate only the arguments that are needed.
             (Operation::If, [test, yes, no]) => {
-                if test.evaluate_condition(row)? == Some(true) { yes } else { no }.evaluate(row)
+                let chosen = if test.evaluate_condition(row)? == Some(true) { yes } else { no };
+                chosen.evaluate(row)
             }
             (Operation::Coalesce, list) => {
                 for item in list {
@@ -32,12 +33,14 @@ impl Call {
                 Ok(Scalar::Null)
             }
             (Operation::IsNull, [of]) => Ok(Scalar::Int((of.evaluate(row)? == Scalar::Null).into())),
-            (Operation::NullIf(how), [a, b]) => {
-                let (a, b) = (a.evaluate(row)?, b.evaluate(row)?);
-                let equal = a != Scalar::Null && b != Scalar::Null && a.equal(&b, *how).map_err(inexact)?;
+            (Operation::NullIf(comparison), [a, b]) => {
+                let a = a.evaluate(row)?;
+                let b = b.evaluate(row)?;
+                let equal =
+                    a != Scalar::Null && b != Scalar::Null && a.equal(&b, *comparison).map_err(inexact)?;
                 Ok(if equal { Scalar::Null } else { a })
             }
-            (what, list) => {
+            (operation, list) => {
                 let mut values = Vec::with_capacity(list.len());
                 for item in list {
                     match item.evaluate(row)? {
@@ -45,14 +48,17 @@ impl Call {
                         value => values.push(value),
                     }
                 }
-                apply_operation(what, values).map_err(inexact)
+                apply_operation(operation, values).map_err(inexact)
             }
         }
     }
 }
 
 /// Applies a function or operator to arguments that are all non-NULL.
-fn apply_operation<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<Scalar<'v>, &'static str> {
+fn apply_operation<'v>(
+    operation: &Operation,
+    mut values: Vec<Scalar<'v>>,
+) -> Result<Scalar<'v>, &'static str> {
     let bytes = |value: &Scalar<'v>| match value {
         Scalar::Bytes(bytes) => Ok(bytes.clone()),
         _ => Err(TYPE_MISMATCH),
@@ -61,55 +67,57 @@ fn apply_operation<'v>(what: &Operation, mut values: Vec<Scalar<'v>>) -> Result<
         Scalar::Packed(n) => Ok(*n),
         _ => Err(TYPE_MISMATCH),
     };
-    match (what, values.as_slice()) {
-        (Operation::Arithmetic(what, form), [a, b]) => compute(*what, *form, a, b),
+
+    match (operation, values.as_slice()) {
+        (Operation::Arithmetic(operator, form), [a, b]) => compute(*operator, *form, a, b),
         (Operation::Absolute(form), [argument]) => absolute(*form, argument),
-        (Operation::Rounded(how), [Scalar::Double(x)]) => match how {
+        (Operation::Rounded(rounding), [Scalar::Double(x)]) => match rounding {
             Rounding::Down => Ok(Scalar::Double(x.floor())),
             Rounding::Up => Ok(Scalar::Double(x.ceil())),
             Rounding::Nearest(_) => Err(TYPE_MISMATCH),
         },
-        (Operation::Rounded(how), [argument]) => round_exact(*how, argument),
+        (Operation::Rounded(rounding), [argument]) => round_exact(*rounding, argument),
         (Operation::ByteLength, [argument]) => length_to_scalar(bytes(argument)?.len()),
-        (Operation::CharLength(coding), [argument]) => {
-            length_to_scalar(char_boundaries(*coding, &bytes(argument)?)?.len() - 1)
+        (Operation::CharLength(encoding), [argument]) => {
+            length_to_scalar(char_boundaries(*encoding, &bytes(argument)?)?.len() - 1)
         }
-        (Operation::Case { upper, coding }, [argument]) => {
-            Ok(Scalar::Bytes(convert_case(*upper, *coding, &bytes(argument)?)?.into()))
+        (Operation::Case { upper, encoding }, [argument]) => {
+            Ok(Scalar::Bytes(convert_case(*upper, *encoding, &bytes(argument)?)?.into()))
         }
         (Operation::Trim { left, right }, [argument]) => {
             let bytes = bytes(argument)?;
             let mut kept: &[u8] = &bytes;
-            while let (true, Some((b' ', rest))) = (*left, kept.split_first()) {
+            while *left && let [b' ', rest @ ..] = kept {
                 kept = rest;
             }
-            while let (true, Some((b' ', rest))) = (*right, kept.split_last()) {
+            while *right && let [rest @ .., b' '] = kept {
                 kept = rest;
             }
             Ok(Scalar::Bytes(kept.to_vec().into()))
         }
-        (Operation::Substring { coding, from, length }, [argument]) => {
+        (Operation::Substring { encoding, from, length }, [argument]) => {
             let bytes = bytes(argument)?;
-            let ends = char_boundaries(*coding, &bytes)?;
-            let all = i64::try_from(ends.len() - 1).map_err(|_| TYPE_MISMATCH)?;
-            let from = if *from < 0 { all + from } else { *from };
-            let to = length.map_or(all, |l| from.saturating_add(l.max(0)).min(all));
+            let ends = char_boundaries(*encoding, &bytes)?;
+            let count = i64::try_from(ends.len() - 1).map_err(|_| TYPE_MISMATCH)?;
+            let from = if *from < 0 { count + from } else { *from };
+            let to = length.map_or(count, |length| from.saturating_add(length.max(0)).min(count));
             substring(&bytes, &ends, from, to)
         }
-        (Operation::Right { coding, length }, [argument]) => {
+        (Operation::Right { encoding, length }, [argument]) => {
             let bytes = bytes(argument)?;
-            let ends = char_boundaries(*coding, &bytes)?;
-            let all = i64::try_from(ends.len() - 1).map_err(|_| TYPE_MISMATCH)?;
-            substring(&bytes, &ends, (all - (*length).max(0)).max(0), all)
+            let ends = char_boundaries(*encoding, &bytes)?;
+            let count = i64::try_from(ends.len() - 1).map_err(|_| TYPE_MISMATCH)?;
+            let from = (count - (*length).max(0)).max(0);
+            substring(&bytes, &ends, from, count)
         }
         (Operation::Concat, list) => {
             let parts = list.iter().map(bytes).collect::<Result<Vec<_>, _>>()?;
             Ok(Scalar::Bytes(parts.concat().into()))
         }
-        (Operation::Extreme(side, how), list) => {
+        (Operation::Extreme(side, comparison), list) => {
             let mut best = 0;
             for index in 1..list.len() {
-                if list[index].order(&list[best], *how)? == *side {
+                if list[index].order(&list[best], *comparison)? == *side {
                     best = index;
                 }
             }
@@ -130,8 +138,8 @@ fn length_to_scalar(n: usize) -> Result<Scalar<'static>, &'static str> {
 }
 
 /// Returns the byte offset of every character, followed by the length of the string.
-fn char_boundaries(coding: CharEncoding, bytes: &[u8]) -> Result<Vec<usize>, &'static str> {
-    let mut ends: Vec<usize> = match coding {
+fn char_boundaries(encoding: CharEncoding, bytes: &[u8]) -> Result<Vec<usize>, &'static str> {
+    let mut ends: Vec<usize> = match encoding {
         CharEncoding::Utf8 => {
             let text = std::str::from_utf8(bytes).map_err(|_| INVALID_TEXT)?;
             text.char_indices().map(|(at, _)| at).collect()
@@ -154,24 +162,28 @@ fn substring(bytes: &[u8], ends: &[usize], from: i64, to: i64) -> Result<Scalar<
 
 /// Converts a string to upper or lower case. Fails for cased letters outside ASCII and Latin-1, for which the
 /// servers' tables differ.
-fn convert_case(upper: bool, coding: CharEncoding, bytes: &[u8]) -> Result<Vec<u8>, &'static str> {
+fn convert_case(upper: bool, encoding: CharEncoding, bytes: &[u8]) -> Result<Vec<u8>, &'static str> {
     if bytes.is_ascii() {
         return Ok(if upper { bytes.to_ascii_uppercase() } else { bytes.to_ascii_lowercase() });
     }
-    if coding != CharEncoding::Utf8 {
+    if encoding != CharEncoding::Utf8 {
         return Err(UNKNOWN_CASE_MAPPING);
     }
     let text = std::str::from_utf8(bytes).map_err(|_| INVALID_TEXT)?;
-    let mut kept = String::with_capacity(text.len());
+
+    let mut converted = String::with_capacity(text.len());
     for c in text.chars() {
-        let caseless = c.to_lowercase().eq(std::iter::once(c)) && c.to_uppercase().eq(std::iter::once(c));
-        let known = c.is_ascii() || matches!(c, 'À'..='Ö' | 'Ø'..='Þ' | 'à'..='ö' | 'ø'..='þ');
-        match () {
-            () if caseless => kept.push(c),
-            () if known && upper => kept.extend(c.to_uppercase()),
-            () if known => kept.extend(c.to_lowercase()),
-            () => return Err(UNKNOWN_CASE_MAPPING),
+        let is_caseless = c.to_lowercase().eq(std::iter::once(c)) && c.to_uppercase().eq(std::iter::once(c));
+        let is_known = c.is_ascii() || matches!(c, 'À'..='Ö' | 'Ø'..='Þ' | 'à'..='ö' | 'ø'..='þ');
+        if is_caseless {
+            converted.push(c);
+        } else if !is_known {
+            return Err(UNKNOWN_CASE_MAPPING);
+        } else if upper {
+            converted.extend(c.to_uppercase());
+        } else {
+            converted.extend(c.to_lowercase());
         }
     }
-    Ok(kept.into_bytes())
+    Ok(converted.into_bytes())
 }

@@ -22,20 +22,21 @@ enum PatternItem {
 pub(super) struct LikePattern {
     items: Vec<PatternItem>,
     collation: Collation,
-    coding: CharEncoding,
+    encoding: CharEncoding,
 }
 
 impl LikePattern {
     /// Compiles a LIKE pattern for a column with this collation. The column's character set must be able to
     /// encode `text`.
     pub fn new(text: &str, escape: char, collation: Collation) -> Result<Self, String> {
-        let coding = match collation.coding() {
-            Some(coding @ (CharEncoding::Utf8 | CharEncoding::Latin1 | CharEncoding::Bytes)) => coding,
+        let encoding = match collation.encoding() {
+            Some(encoding @ (CharEncoding::Utf8 | CharEncoding::Latin1 | CharEncoding::Bytes)) => encoding,
             _ => return Err("LIKE is not supported for the column's character set".to_owned()),
         };
         if text.chars().count() > MAX_PATTERN_CHARS {
             return Err(format!("a pattern of more than {MAX_PATTERN_CHARS} characters is not supported"));
         }
+
         let mut items = Vec::new();
         let mut chars = text.chars();
         while let Some(c) = chars.next() {
@@ -60,13 +61,13 @@ impl LikePattern {
             };
             let bytes = collation.encode(c.encode_utf8(&mut [0; 4]));
             let bytes = bytes.ok_or_else(|| format!("the column's character set cannot represent `{c}`"))?;
-            match coding {
+            match encoding {
                 // In a binary string, every byte is a character.
                 CharEncoding::Bytes => items.extend(bytes.into_iter().map(|b| PatternItem::Char(vec![b]))),
                 _ => items.push(PatternItem::Char(bytes)),
             }
         }
-        Ok(Self { items, collation, coding })
+        Ok(Self { items, collation, encoding })
     }
 
     /// Returns whether a string matches the pattern.
@@ -75,7 +76,7 @@ impl LikePattern {
     /// equal, and fails if the results differ. That suffices because an additional equality never prevents a
     /// match.
     pub fn matches(&self, bytes: &[u8]) -> Result<bool, &'static str> {
-        let text: Vec<&[u8]> = match self.coding {
+        let text: Vec<&[u8]> = match self.encoding {
             CharEncoding::Utf8 => {
                 let text = std::str::from_utf8(bytes)
                     .map_err(|_| "the value is not valid in the column's character set")?;
@@ -83,6 +84,7 @@ impl LikePattern {
             }
             _ => bytes.chunks(1).collect(),
         };
+
         let uncertainty = std::cell::Cell::new(None);
         let equal = |a: &[u8], b: &[u8], assume_equal: bool| match self.collation.equal_character(a, b) {
             Ok(equal) => equal,
@@ -91,6 +93,7 @@ impl LikePattern {
                 assume_equal
             }
         };
+
         if !self.matches_with(&text, &mut |a, b| equal(a, b, true)) {
             return Ok(false);
         }
@@ -103,13 +106,15 @@ impl LikePattern {
     /// Matches the characters in `text` against the pattern, comparing them with `equal`. The part between
     /// two `%` is matched at its earliest position, which leaves the most text for the rest.
     fn matches_with(&self, text: &[&[u8]], equal: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> bool {
-        let (mut at, mut item) = (0, 0);
+        let mut at = 0;
+        let mut item = 0;
         // The index of the last `%`, and the end of the text that it has consumed.
-        let mut back: Option<(usize, usize)> = None;
+        let mut last_wildcard: Option<(usize, usize)> = None;
+
         while at < text.len() {
-            let step = match self.items.get(item) {
+            let is_match = match self.items.get(item) {
                 Some(PatternItem::Any) => {
-                    back = Some((item, at));
+                    last_wildcard = Some((item, at));
                     item += 1;
                     continue;
                 }
@@ -117,19 +122,19 @@ impl LikePattern {
                 Some(PatternItem::Char(bytes)) => equal(text[at], bytes),
                 None => false,
             };
-            match (step, &mut back) {
-                (true, _) => {
-                    at += 1;
-                    item += 1;
-                }
-                (false, Some((any, reached))) => {
-                    *reached += 1;
-                    at = *reached;
-                    item = *any + 1;
-                }
-                (false, None) => return false,
+            if is_match {
+                at += 1;
+                item += 1;
+                continue;
             }
+
+            // Let the last `%` consume one more character, and try again after it.
+            let Some((wildcard, consumed)) = &mut last_wildcard else { return false };
+            *consumed += 1;
+            at = *consumed;
+            item = *wildcard + 1;
         }
+
         self.items.iter().skip(item).all(|i| *i == PatternItem::Any)
     }
 }

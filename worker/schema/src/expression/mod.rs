@@ -3,6 +3,9 @@
 //! An [`Expression`] is parsed once, [bound](Expression::bind) to a table definition, and then evaluated for
 //! each row image. A result that is not certain, such as the order of 'é' and 'f' under a `_ci` collation, is
 //! an error rather than a guess.
+//!
+//! `syntax` parses the text into the tree of `tree`. `bind` resolves its columns and checks its types (`operand`), which
+//! gives a tree of `node`s. These evaluate a row's values, each converted to a `scalar`.
 
 mod arithmetic;
 mod bind;

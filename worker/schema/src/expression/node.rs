@@ -18,7 +18,7 @@ pub(super) enum Node {
     Column {
         index: usize,
         name: String,
-        sort: OperandType,
+        ty: OperandType,
         labels: Vec<String>,
     },
     Literal(Scalar<'static>),
@@ -31,7 +31,7 @@ pub(super) enum Node {
     Call(Box<Call>),
     Compare {
         op: ComparisonOp,
-        how: ComparisonType,
+        comparison: ComparisonType,
         sides: Box<[Node; 2]>,
         part: String,
     },
@@ -66,18 +66,18 @@ pub(super) struct Call {
 impl Node {
     pub fn evaluate<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
         match self {
-            Node::Column { index, name, sort, labels } => {
+            Node::Column { index, name, ty, labels } => {
                 let inexact = |why| EvaluationError { part: name.clone(), why };
                 match row.get(*index).and_then(Option::as_ref) {
                     None => Err(inexact(
                         "the row image lacks the column; set binlog_row_image=FULL on the source",
                     )),
                     // The column is only tested for NULL.
-                    Some(value) if *sort == OperandType::Null => Ok(match value {
+                    Some(value) if *ty == OperandType::Null => Ok(match value {
                         dm_binlog::Value::Null => Scalar::Null,
                         _ => Scalar::Int(1),
                     }),
-                    Some(value) => Scalar::from_value(sort, labels, value).map_err(inexact),
+                    Some(value) => Scalar::from_value(ty, labels, value).map_err(inexact),
                 }
             }
             Node::Literal(scalar) => Ok(scalar.clone()),
@@ -97,15 +97,16 @@ impl Node {
                 let value = self.evaluate(row)?;
                 value.to_bool().map_err(|why| EvaluationError { part: "a value".to_owned(), why })
             }
-            Node::Compare { op, how, sides, part } => {
-                let (a, b) = (sides[0].evaluate(row)?, sides[1].evaluate(row)?);
-                compare(*op, *how, &a, &b).map_err(|why| EvaluationError { part: part.clone(), why })
+            Node::Compare { op, comparison, sides, part } => {
+                let a = sides[0].evaluate(row)?;
+                let b = sides[1].evaluate(row)?;
+                compare(*op, *comparison, &a, &b).map_err(|why| EvaluationError { part: part.clone(), why })
             }
             Node::In { of, list, part } => {
                 let value = of.evaluate(row)?;
                 let mut result = Some(false);
-                for (how, literal) in list {
-                    match compare(ComparisonOp::Equal, *how, &value, literal) {
+                for (comparison, literal) in list {
+                    match compare(ComparisonOp::Equal, *comparison, &value, literal) {
                         Ok(Some(true)) => return Ok(Some(true)),
                         Ok(Some(false)) => {}
                         Ok(None) => result = None,
@@ -139,7 +140,7 @@ impl Node {
 /// Applies a comparison operator to two values. `None` stands for NULL.
 fn compare(
     op: ComparisonOp,
-    how: ComparisonType,
+    comparison: ComparisonType,
     a: &Scalar<'_>,
     b: &Scalar<'_>,
 ) -> Result<Option<bool>, &'static str> {
@@ -147,12 +148,12 @@ fn compare(
         return Ok((op == ComparisonOp::NullSafe).then_some(a == b));
     }
     Ok(Some(match op {
-        ComparisonOp::Equal | ComparisonOp::NullSafe => a.equal(b, how)?,
-        ComparisonOp::NotEqual => !a.equal(b, how)?,
-        ComparisonOp::Less => a.order(b, how)? == Ordering::Less,
-        ComparisonOp::LessEqual => a.order(b, how)? != Ordering::Greater,
-        ComparisonOp::Greater => a.order(b, how)? == Ordering::Greater,
-        ComparisonOp::GreaterEqual => a.order(b, how)? != Ordering::Less,
+        ComparisonOp::Equal | ComparisonOp::NullSafe => a.equal(b, comparison)?,
+        ComparisonOp::NotEqual => !a.equal(b, comparison)?,
+        ComparisonOp::Less => a.order(b, comparison)? == Ordering::Less,
+        ComparisonOp::LessEqual => a.order(b, comparison)? != Ordering::Greater,
+        ComparisonOp::Greater => a.order(b, comparison)? == Ordering::Greater,
+        ComparisonOp::GreaterEqual => a.order(b, comparison)? != Ordering::Less,
     }))
 }
 
@@ -168,10 +169,12 @@ fn evaluate_logic(
         LogicalOp::Or => Some(true),
         LogicalOp::Xor => None,
     };
-    let (a, b) = (left.evaluate_condition(row), right.evaluate_condition(row));
+    let a = left.evaluate_condition(row);
+    let b = right.evaluate_condition(row);
     if logic != LogicalOp::Xor && (a == Ok(decisive_value) || b == Ok(decisive_value)) {
         return Ok(decisive_value);
     }
+
     Ok(match (logic, a?, b?) {
         (_, None, _) | (_, _, None) => None,
         (LogicalOp::And, Some(a), Some(b)) => Some(a && b),

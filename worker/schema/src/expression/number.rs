@@ -22,15 +22,18 @@ impl ExactNumber {
             None => (false, text),
         };
         let mut parts = digits.splitn(2, |b| *b == b'.');
-        let (integer, fraction) = (parts.next()?, parts.next().unwrap_or_default());
+        let integer = parts.next()?;
+        let fraction = parts.next().unwrap_or_default();
         let all_digits = integer.iter().chain(fraction).all(u8::is_ascii_digit);
         let counted = integer.len() + fraction.len();
         if !all_digits || counted == 0 || counted > MAX_PRECISION || fraction.len() > MAX_SCALE {
             return None;
         }
+
         let zeros = integer.iter().take_while(|b| **b == b'0').count();
         let kept = fraction.iter().rposition(|b| *b != b'0').map_or(0, |i| i + 1);
-        let (integer, fraction) = (integer[zeros..].to_vec(), fraction[..kept].to_vec());
+        let integer = integer[zeros..].to_vec();
+        let fraction = fraction[..kept].to_vec();
         let negative = negative && !(integer.is_empty() && fraction.is_empty());
         Some(Self { negative, integer, fraction })
     }
@@ -93,13 +96,13 @@ impl ExactNumber {
     }
 
     pub fn compare(&self, other: &Self) -> Ordering {
-        let size = |a: &Self, b: &Self| {
+        let compare_magnitudes = |a: &Self, b: &Self| {
             let whole = a.integer.len().cmp(&b.integer.len()).then_with(|| a.integer.cmp(&b.integer));
             whole.then_with(|| a.fraction.cmp(&b.fraction))
         };
         match (self.negative, other.negative) {
-            (false, false) => size(self, other),
-            (true, true) => size(other, self),
+            (false, false) => compare_magnitudes(self, other),
+            (true, true) => compare_magnitudes(other, self),
             (true, false) => Ordering::Less,
             (false, true) => Ordering::Greater,
         }

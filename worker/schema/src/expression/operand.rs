@@ -79,7 +79,8 @@ impl OperandType {
             Int => OperandType::Int { unsigned: column.ty.unsigned, digits: 10 },
             BigInt => OperandType::Int { unsigned: column.ty.unsigned, digits: 20 },
             Decimal if !column.ty.unsigned => {
-                let (digits, scale) = (column.ty.length.unwrap_or(10), column.ty.decimals.unwrap_or(0));
+                let digits = column.ty.length.unwrap_or(10);
+                let scale = column.ty.decimals.unwrap_or(0);
                 OperandType::Decimal { whole: digits.saturating_sub(scale), scale }
             }
             Bit | Decimal => OperandType::Exact,
@@ -130,24 +131,20 @@ pub(super) enum ConvertedLiteral {
     Packed(i64),
 }
 
-/// Converts a string literal for comparison with an operand of type `sort`, and returns how the two are
+/// Converts a string literal for comparison with an operand of type `ty`, and returns how the two are
 /// compared.
 pub(super) fn convert_literal(
-    sort: &OperandType,
+    ty: &OperandType,
     text: &str,
 ) -> Result<(ComparisonType, ConvertedLiteral), String> {
     let invalid = |form: &str| Err(format!("`{text}` is not {form}"));
-    match sort {
+    match ty {
         OperandType::Exact | OperandType::Int { .. } | OperandType::Decimal { .. } | OperandType::Double => {
             match ExactNumber::parse(text.as_bytes()).filter(|n| n.digits() <= MAX_DOUBLE_DIGITS) {
-                Some(n) => Ok((
-                    if *sort == OperandType::Double {
-                        ComparisonType::Double
-                    } else {
-                        ComparisonType::ExactAsDouble
-                    },
-                    ConvertedLiteral::Exact(n),
-                )),
+                Some(n) if *ty == OperandType::Double => {
+                    Ok((ComparisonType::Double, ConvertedLiteral::Exact(n)))
+                }
+                Some(n) => Ok((ComparisonType::ExactAsDouble, ConvertedLiteral::Exact(n))),
                 None => invalid("a number with at most 15 digits"),
             }
         }
@@ -214,23 +211,23 @@ fn parse_address(kind: TypeKind, text: &str) -> Option<Vec<u8>> {
 /// Returns how two operands are compared if neither is a string literal. Fails if they need an implicit
 /// conversion.
 pub(super) fn comparison_type(a: &OperandType, b: &OperandType) -> Result<ComparisonType, String> {
+    use OperandType::*;
     match (a, b) {
-        (OperandType::Null, _) | (_, OperandType::Null) => Ok(ComparisonType::Null),
-        (OperandType::Double, other) | (other, OperandType::Double) if other.is_number() => Ok(ComparisonType::Double),
+        (Null, _) | (_, Null) => Ok(ComparisonType::Null),
+        (Double, other) | (other, Double) if other.is_number() => Ok(ComparisonType::Double),
         (a, b) if a.is_number() && b.is_number() => Ok(ComparisonType::Exact),
-        (OperandType::Year, OperandType::Number(n)) | (OperandType::Number(n), OperandType::Year) => {
+        (Year, Number(n)) | (Number(n), Year) => {
             let is_valid_year = (1901..=2155).any(|year| ExactNumber::from_integer(year) == *n);
             let reason = "a YEAR can only be compared with a year from 1901 to 2155";
             if is_valid_year { Ok(ComparisonType::Exact) } else { Err(reason.to_owned()) }
         }
-        (OperandType::Text { collation: one, .. }, OperandType::Text { collation: two, .. }) if one == two => {
-            Ok(ComparisonType::Text(*one))
-        }
-        (OperandType::Bytes(_), OperandType::Bytes(_)) => Ok(ComparisonType::Text(Collation::BINARY)),
-        (OperandType::Date | OperandType::DateTime(_), OperandType::Date | OperandType::DateTime(_)) => Ok(ComparisonType::Packed),
-        (OperandType::Time(_), OperandType::Time(_)) | (OperandType::Timestamp(_), OperandType::Timestamp(_)) => Ok(ComparisonType::Packed),
-        (OperandType::Date | OperandType::DateTime(_) | OperandType::Timestamp(_), OperandType::Now)
-        | (OperandType::Now, OperandType::Date | OperandType::DateTime(_) | OperandType::Timestamp(_)) => Ok(ComparisonType::Packed),
+        (Text { collation: one }, Text { collation: two }) if one == two => Ok(ComparisonType::Text(*one)),
+        (Bytes(_), Bytes(_)) => Ok(ComparisonType::Text(Collation::BINARY)),
+        (Date | DateTime(_), Date | DateTime(_))
+        | (Time(_), Time(_))
+        | (Timestamp(_), Timestamp(_))
+        | (Date | DateTime(_) | Timestamp(_), Now)
+        | (Now, Date | DateTime(_) | Timestamp(_)) => Ok(ComparisonType::Packed),
         _ => Err("the operands have types or collations that cannot be compared without a conversion, which is not \
          supported".to_owned()),
     }

@@ -18,7 +18,7 @@ pub(super) enum Operation {
     CharLength(CharEncoding),
     Case {
         upper: bool,
-        coding: CharEncoding,
+        encoding: CharEncoding,
     },
     Trim {
         left: bool,
@@ -27,13 +27,13 @@ pub(super) enum Operation {
     /// At most `length` characters from the zero-based position `from`, which counts from the end if
     /// negative.
     Substring {
-        coding: CharEncoding,
+        encoding: CharEncoding,
         from: i64,
         length: Option<i64>,
     },
     /// The last `length` characters.
     Right {
-        coding: CharEncoding,
+        encoding: CharEncoding,
         length: i64,
     },
     Concat,

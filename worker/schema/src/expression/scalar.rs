@@ -28,7 +28,7 @@ const ROUNDED_COMPARISON: &str = "the source rounds a number of more than 15 dig
 impl<'a> Scalar<'a> {
     /// Converts a value of a row image. `labels` are the members of an ENUM or SET column.
     pub fn from_value(
-        sort: &OperandType,
+        ty: &OperandType,
         labels: &'a [String],
         value: &Value<'a>,
     ) -> Result<Self, &'static str> {
@@ -44,17 +44,16 @@ impl<'a> Scalar<'a> {
                 d.write_text(&mut text);
                 Scalar::Exact(ExactNumber::parse(&text).ok_or(TYPE_MISMATCH)?)
             }
-            Value::Bytes(bytes) => Scalar::zero_padded(sort, bytes.into()),
+            Value::Bytes(bytes) => Scalar::zero_padded(ty, bytes.into()),
             Value::CompressedBytes(bytes) => {
-                Scalar::zero_padded(sort, inflate_column(bytes).map_err(|_| TYPE_MISMATCH)?.into())
+                Scalar::zero_padded(ty, inflate_column(bytes).map_err(|_| TYPE_MISMATCH)?.into())
             }
-            Value::Enum(index) if sort.is_number() => Scalar::Int(index.into()),
-            Value::Set(mask) if sort.is_number() => Scalar::Int(mask.into()),
+            Value::Enum(index) if ty.is_number() => Scalar::Int(index.into()),
+            Value::Set(mask) if ty.is_number() => Scalar::Int(mask.into()),
             Value::Set(mask) => {
                 let members = labels.iter().zip(0..u64::BITS).filter(|(_, bit)| mask >> bit & 1 == 1);
-                Scalar::Bytes(
-                    Vec::from_iter(members.map(|(label, _)| label.as_str())).join(",").into_bytes().into(),
-                )
+                let labels: Vec<_> = members.map(|(label, _)| label.as_str()).collect();
+                Scalar::Bytes(labels.join(",").into_bytes().into())
             }
             Value::Enum(0) => Scalar::Bytes(Cow::Borrowed(b"")),
             Value::Enum(n) => {
@@ -74,8 +73,8 @@ impl<'a> Scalar<'a> {
     }
 
     /// Restores the trailing zero bytes of a BINARY value, which the binlog omits.
-    fn zero_padded(sort: &OperandType, bytes: Cow<'a, [u8]>) -> Self {
-        match sort {
+    fn zero_padded(ty: &OperandType, bytes: Cow<'a, [u8]>) -> Self {
+        match ty {
             OperandType::Address(TypeKind::Uuid) => {
                 let stored = std::array::from_fn(|index| bytes.get(index).copied().unwrap_or(0));
                 Scalar::Bytes(uuid_text(&stored).into_bytes().into())
@@ -142,7 +141,8 @@ impl<'a> Scalar<'a> {
                 a.to_double()?.partial_cmp(&b.to_double()?).ok_or(TYPE_MISMATCH)
             }
             (ComparisonType::Exact | ComparisonType::ExactAsDouble, a, b) => {
-                let (a, b) = (a.to_exact()?, b.to_exact()?);
+                let a = a.to_exact()?;
+                let b = b.to_exact()?;
                 if comparison == ComparisonType::ExactAsDouble && !(fits_double(&a) && fits_double(&b)) {
                     return Err(ROUNDED_COMPARISON);
                 }

@@ -73,6 +73,7 @@ impl Parser<'_, '_> {
                 what: format!("more than {MAX_DEPTH} levels of parentheses and NOT are not supported"),
             });
         }
+
         let mut left = self.parse_xor()?;
         while self.cursor.eat_word("OR") || self.eat_punct_pair('|', '|') {
             let right = self.parse_xor()?;
@@ -127,6 +128,7 @@ impl Parser<'_, '_> {
         if nots > MAX_DEPTH {
             return Err(ExpressionError { at: start, what: "too many consecutive NOT operators".to_owned() });
         }
+
         let mut tree = self.parse_comparison()?;
         for _ in 0..nots {
             tree = self.finish_node(SyntaxKind::Not(Box::new(tree)), start);
@@ -145,11 +147,14 @@ impl Parser<'_, '_> {
             } else if self.cursor.eat_word("IS") {
                 self.count_operator()?;
                 let not = self.cursor.eat_word("NOT");
-                let what = match () {
-                    () if self.cursor.eat_word("NULL") || self.cursor.eat_word("UNKNOWN") => IsTest::Null,
-                    () if self.cursor.eat_word("TRUE") => IsTest::True,
-                    () if self.cursor.eat_word("FALSE") => IsTest::False,
-                    () => return Err(self.missing("NULL, TRUE or FALSE")),
+                let what = if self.cursor.eat_word("NULL") || self.cursor.eat_word("UNKNOWN") {
+                    IsTest::Null
+                } else if self.cursor.eat_word("TRUE") {
+                    IsTest::True
+                } else if self.cursor.eat_word("FALSE") {
+                    IsTest::False
+                } else {
+                    return Err(self.missing("NULL, TRUE or FALSE"));
                 };
                 left = self.finish_node(SyntaxKind::Is { what, not, of: Box::new(left) }, start);
                 if what != IsTest::Null {
@@ -162,25 +167,31 @@ impl Parser<'_, '_> {
     }
 
     fn eat_comparison_operator(&mut self) -> Option<ComparisonOp> {
-        let third = |c: &Cursor<'_, '_>| matches!((c.peek_at(1), c.peek_at(2)), (Some(b), Some(t)) if t.is_punct('>') && t.start == b.end);
-        if self.cursor.is_punct('<') && third(&self.cursor) && self.eat_punct_pair('<', '=') {
+        let third_closes_arrow = match (self.cursor.peek_at(1), self.cursor.peek_at(2)) {
+            (Some(second), Some(third)) => third.is_punct('>') && third.start == second.end,
+            _ => false,
+        };
+        if third_closes_arrow && self.eat_punct_pair('<', '=') {
             self.cursor.take();
             return Some(ComparisonOp::NullSafe);
         }
-        Some(match () {
-            () if self.eat_punct_pair('<', '=') => ComparisonOp::LessEqual,
-            () if self.eat_punct_pair('<', '>') || self.eat_punct_pair('!', '=') => ComparisonOp::NotEqual,
-            () if self.eat_punct_pair('>', '=') => ComparisonOp::GreaterEqual,
-            // Shifts are not comparisons.
-            () if self.cursor.is_punct('<') && !self.second_token_is('<') && self.cursor.eat_punct('<') => {
-                ComparisonOp::Less
-            }
-            () if self.cursor.is_punct('>') && !self.second_token_is('>') && self.cursor.eat_punct('>') => {
-                ComparisonOp::Greater
-            }
-            () if self.cursor.eat_punct('=') => ComparisonOp::Equal,
-            () => return None,
-        })
+
+        // The checks of the second token exclude the shifts `<<` and `>>`, which are not comparisons.
+        if self.eat_punct_pair('<', '=') {
+            Some(ComparisonOp::LessEqual)
+        } else if self.eat_punct_pair('<', '>') || self.eat_punct_pair('!', '=') {
+            Some(ComparisonOp::NotEqual)
+        } else if self.eat_punct_pair('>', '=') {
+            Some(ComparisonOp::GreaterEqual)
+        } else if !self.second_token_is('<') && self.cursor.eat_punct('<') {
+            Some(ComparisonOp::Less)
+        } else if !self.second_token_is('>') && self.cursor.eat_punct('>') {
+            Some(ComparisonOp::Greater)
+        } else if self.cursor.eat_punct('=') {
+            Some(ComparisonOp::Equal)
+        } else {
+            None
+        }
     }
 
     fn second_token_is(&self, c: char) -> bool {
@@ -191,13 +202,11 @@ impl Parser<'_, '_> {
     fn parse_predicate(&mut self) -> Parsed {
         let of = self.parse_sum()?;
         let start = of.start;
-        let not = self.cursor.is_word("NOT")
-            && self
-                .cursor
-                .peek_at(1)
-                .is_some_and(|t| t.is_word("IN") || t.is_word("BETWEEN") || t.is_word("LIKE"))
-            && self.cursor.eat_word("NOT");
+        let is_negatable =
+            |token: &Token<'_>| token.is_word("IN") || token.is_word("BETWEEN") || token.is_word("LIKE");
+        let not = self.cursor.peek_at(1).is_some_and(is_negatable) && self.cursor.eat_word("NOT");
         let of = Box::new(of);
+
         if self.cursor.eat_word("IN") {
             if !self.cursor.eat_punct('(') {
                 return Err(self.missing("`(`"));
@@ -209,12 +218,14 @@ impl Parser<'_, '_> {
             self.expect_closing_paren()?;
             return Ok(self.finish_node(SyntaxKind::In { not, of, list }, start));
         }
+
         if self.cursor.eat_word("LIKE") {
             self.count_operator()?;
             let pattern = self.parse_pattern()?;
             let escape = if self.cursor.eat_word("ESCAPE") { self.parse_escape()? } else { '\\' };
             return Ok(self.finish_node(SyntaxKind::Like { not, of, pattern, escape }, start));
         }
+
         if self.cursor.eat_word("BETWEEN") {
             let low = Box::new(self.parse_sum()?);
             if !self.cursor.eat_word("AND") {
@@ -253,8 +264,10 @@ impl Parser<'_, '_> {
     }
 
     pub(super) fn expect_closing_paren(&mut self) -> Result<(), ExpressionError> {
+        if self.cursor.eat_punct(')') {
+            return Ok(());
+        }
         match self.cursor.peek() {
-            _ if self.cursor.eat_punct(')') => Ok(()),
             Some(token) => Err(self.unexpected(token)),
             None => Err(self.missing("`)`")),
         }

@@ -6,9 +6,10 @@ use super::function::TemporalPart;
 
 /// Packs `[year, month, day]` and `[hour, minute, second]` into an integer that sorts chronologically. The
 /// result is not a duration, and can represent MySQL's zero dates.
-pub(super) fn pack(date: [i64; 3], time: [i64; 3], micros: i64) -> i64 {
-    let days = (date[0] * 16 + date[1]) * 32 + date[2];
-    ((days * 24 + time[0]) * 3600 + time[1] * 60 + time[2]) * 1_000_000 + micros
+pub(super) fn pack([year, month, day]: [i64; 3], [hour, minute, second]: [i64; 3], micros: i64) -> i64 {
+    let days = (year * 16 + month) * 32 + day;
+    let seconds = (days * 24 + hour) * 3600 + minute * 60 + second;
+    seconds * 1_000_000 + micros
 }
 
 /// Extracts one part of a packed date or time. As on the servers, the result has no sign.
@@ -28,8 +29,11 @@ pub(super) fn extract_part(packed: i64, part: TemporalPart) -> i64 {
 
 /// Truncates a packed DATETIME to its date. Returns `None` if the month or day is zero.
 pub(super) fn truncate_to_date(packed: i64) -> Option<i64> {
-    let zero = extract_part(packed, TemporalPart::Month) == 0 || extract_part(packed, TemporalPart::Day) == 0;
-    (!zero).then_some(packed / 86_400_000_000 * 86_400_000_000)
+    const MICROS_PER_DAY: i64 = 86_400_000_000;
+    if extract_part(packed, TemporalPart::Month) == 0 || extract_part(packed, TemporalPart::Day) == 0 {
+        return None;
+    }
+    Some(packed / MICROS_PER_DAY * MICROS_PER_DAY)
 }
 
 /// Packs a DATE or DATETIME value. Returns `None` for other types.
@@ -56,6 +60,7 @@ pub(super) fn parse_datetime_literal(text: &str, fraction: Option<u32>) -> Optio
     if ["0000-00-00", "0000-00-00 00:00:00"].contains(&text) {
         return Some(0);
     }
+
     let (date, rest) = match text.split_once(' ') {
         Some((date, rest)) => (date, Some(rest)),
         None => (text, None),
@@ -65,12 +70,14 @@ pub(super) fn parse_datetime_literal(text: &str, fraction: Option<u32>) -> Optio
     if year == 0 || date.is_none() {
         return None;
     }
+
     let (clock, micros) = match (rest, fraction) {
         (None, _) => ([0; 3], 0),
         (Some(rest), Some(digits)) => parse_time_fields(rest, digits, 2)?,
         (Some(_), None) => return None,
     };
-    (clock[0] < 24).then(|| pack([year, month, day], clock, micros))
+    let [hour, ..] = clock;
+    (hour < 24).then(|| pack([year, month, day], clock, micros))
 }
 
 /// Converts `YYYY-MM-DD hh:mm:ss[.f]+hh:mm` to the same instant in UTC, without an offset. Returns `None` for other text.
@@ -110,10 +117,12 @@ pub(super) fn parse_time_literal(text: &str, fraction: u32) -> Option<i64> {
         Some(rest) => (true, rest),
         None => (false, text),
     };
-    let hours = text.find(':').filter(|n| (2..=3).contains(n))?;
-    let (clock, micros) = parse_time_fields(text, fraction, hours)?;
+    let hour_digits = text.find(':').filter(|n| (2..=3).contains(n))?;
+    let (clock, micros) = parse_time_fields(text, fraction, hour_digits)?;
+
+    let [hours, ..] = clock;
     let size = pack([0; 3], clock, micros);
-    (clock[0] <= 838).then_some(if negative { -size } else { size })
+    (hours <= 838).then_some(if negative { -size } else { size })
 }
 
 /// Parses `hh:mm:ss[.f]` into `[hour, minute, second]` and microseconds.
@@ -134,7 +143,9 @@ fn parse_time_fields(text: &str, max_fraction_digits: u32, hour_digits: usize) -
         }
         Some(_) => return None,
     };
-    (clock[1] < 60 && clock[2] < 60).then_some((clock, micros))
+
+    let [_, minute, second] = clock;
+    (minute < 60 && second < 60).then_some((clock, micros))
 }
 
 /// Parses numbers with exactly the given numbers of digits.

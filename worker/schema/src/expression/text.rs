@@ -11,7 +11,7 @@ pub(super) struct Collation {
     rule: EqualityRule,
     /// Whether trailing spaces are ignored (PAD SPACE).
     pad_space: bool,
-    coding: Option<CharEncoding>,
+    encoding: Option<CharEncoding>,
     /// Whether the `_bin` collation of the character set sorts non-ASCII characters by their bytes.
     byte_ordered: bool,
 }
@@ -46,67 +46,70 @@ impl Collation {
     pub const BINARY: Self = Self {
         rule: EqualityRule::Bytes,
         pad_space: false,
-        coding: Some(CharEncoding::Bytes),
+        encoding: Some(CharEncoding::Bytes),
         byte_ordered: true,
     };
 
     /// Returns the comparison rules of a character column. Fails if its collation is not supported.
     pub fn for_column(column: &Column) -> Result<Self, String> {
         let charset = column.charset.as_deref();
-        let coding = charset.and_then(CharEncoding::for_charset);
+        let encoding = charset.and_then(CharEncoding::for_charset);
         let byte_ordered = matches!(charset, Some("utf8mb4" | "utf8mb3" | "ascii" | "latin1"));
-        let (rule, pad_space) = match (charset, column.collation.as_deref()) {
-            (_, None) | (None, _) => (EqualityRule::Unknown, false),
-            (Some(charset), Some(collation)) => {
-                let rule = match Fold::for_collation(collation) {
-                    _ if compares_bytewise(charset, collation) => EqualityRule::Bytes,
-                    Some(fold) if fold != Fold::Gbk => {
-                        let case = if collation.ends_with("_cs") {
-                            CaseSensitivity::Sensitive
-                        } else {
-                            CaseSensitivity::Insensitive
-                        };
-                        EqualityRule::Fold(fold, case)
-                    }
-                    _ => return Err(format!("strings with collation {collation} are not supported")),
-                };
-                (rule, !collation.contains("0900") && !collation.contains("nopad"))
-            }
+        let (Some(charset), Some(collation)) = (charset, column.collation.as_deref()) else {
+            return Ok(Self { rule: EqualityRule::Unknown, pad_space: false, encoding, byte_ordered });
         };
-        Ok(Self { rule, pad_space, coding, byte_ordered })
+
+        let rule = if compares_bytewise(charset, collation) {
+            EqualityRule::Bytes
+        } else if let Some(fold) = Fold::for_collation(collation)
+            && fold != Fold::Gbk
+        {
+            let case = if collation.ends_with("_cs") {
+                CaseSensitivity::Sensitive
+            } else {
+                CaseSensitivity::Insensitive
+            };
+            EqualityRule::Fold(fold, case)
+        } else {
+            return Err(format!("strings with collation {collation} are not supported"));
+        };
+        let pad_space = !collation.contains("0900") && !collation.contains("nopad");
+        Ok(Self { rule, pad_space, encoding, byte_ordered })
     }
 
     /// Adapts the rules to ENUM labels, which the table model stores as UTF-8.
     pub fn for_enum_labels(mut self) -> Self {
-        self.byte_ordered &= self.coding == Some(CharEncoding::Utf8);
-        self.coding = Some(CharEncoding::Utf8);
+        self.byte_ordered &= self.encoding == Some(CharEncoding::Utf8);
+        self.encoding = Some(CharEncoding::Utf8);
         self
     }
 
     /// Encodes a literal in the column's character set, or returns `None` if it cannot be converted.
     pub fn encode(&self, text: &str) -> Option<Vec<u8>> {
-        match self.coding {
-            Some(coding) => coding.encode(text),
+        match self.encoding {
+            Some(encoding) => encoding.encode(text),
             None => text.is_ascii().then(|| text.as_bytes().to_vec()),
         }
     }
 
     /// Returns whether two strings are equal under the collation. Fails if the result is not certain.
     pub fn equal(&self, a: &[u8], b: &[u8]) -> Result<bool, &'static str> {
-        let (a, b) = (self.trim_padding(a), self.trim_padding(b));
+        let a = self.trim_padding(a);
+        let b = self.trim_padding(b);
         if a == b {
             return Ok(true);
         }
+
         match self.rule {
             EqualityRule::Bytes => Ok(false),
             EqualityRule::Fold(_, case) if is_printable_ascii(a) && is_printable_ascii(b) => {
                 Ok(case == CaseSensitivity::Insensitive && a.eq_ignore_ascii_case(b))
             }
             EqualityRule::Fold(fold, _) => {
-                let coding = self.coding.ok_or(UNCERTAIN_EQUALITY)?;
+                let encoding = self.encoding.ok_or(UNCERTAIN_EQUALITY)?;
                 let form = |bytes: &[u8]| {
                     let mut kept = Vec::with_capacity(bytes.len());
-                    fold.push_folded(coding, bytes, &mut kept);
+                    fold.push_folded(encoding, bytes, &mut kept);
                     kept
                 };
                 if form(a) == form(b) { Err(UNCERTAIN_EQUALITY) } else { Ok(false) }
@@ -116,8 +119,8 @@ impl Collation {
     }
 
     /// Returns the encoding of the column's character set, if it is supported.
-    pub fn coding(&self) -> Option<CharEncoding> {
-        self.coding
+    pub fn encoding(&self) -> Option<CharEncoding> {
+        self.encoding
     }
 
     /// Returns whether LIKE treats two characters as equal. Spaces are significant.
@@ -136,12 +139,15 @@ impl Collation {
 
     /// Orders two strings under the collation. Fails if the result is not certain.
     pub fn order(&self, a: &[u8], b: &[u8]) -> Result<Ordering, &'static str> {
-        let (a, b) = (self.trim_padding(a), self.trim_padding(b));
+        let a = self.trim_padding(a);
+        let b = self.trim_padding(b);
+        if a == b {
+            return Ok(Ordering::Equal);
+        }
+
+        let is_byte_ordered = || self.byte_ordered || (a.is_ascii() && b.is_ascii());
         match self.rule {
-            _ if a == b => Ok(Ordering::Equal),
-            EqualityRule::Bytes if !(self.byte_ordered || a.is_ascii() && b.is_ascii()) => {
-                Err(UNCERTAIN_ORDER)
-            }
+            EqualityRule::Bytes if !is_byte_ordered() => Err(UNCERTAIN_ORDER),
             EqualityRule::Bytes if self.pad_space => Ok(compare_space_padded(a, b)),
             EqualityRule::Bytes => Ok(a.cmp(b)),
             // Every supported collation sorts the space before digits, and digits before letters.
@@ -159,7 +165,9 @@ impl Collation {
     }
 
     fn trim_padding<'b>(&self, mut bytes: &'b [u8]) -> &'b [u8] {
-        while let (true, Some((b' ', rest))) = (self.pad_space, bytes.split_last()) {
+        while self.pad_space
+            && let [rest @ .., b' '] = bytes
+        {
             bytes = rest;
         }
         bytes

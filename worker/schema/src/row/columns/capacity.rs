@@ -1,4 +1,4 @@
-//! The capacity of character sets and text types.
+//! The capacity of character sets and string types.
 
 use crate::{
     charset::normalise_charset,
@@ -15,13 +15,13 @@ const NON_ASCII_CHARSETS: [&str; 1] = ["swe7"];
 
 /// Returns whether the character set `to` has every character of `from`.
 pub(crate) fn is_charset_subset(from: &str, to: &str) -> bool {
-    let (from, to) = (normalise_charset(from), normalise_charset(to));
-    let (from, to) = (from.as_str(), to.as_str());
+    let from = normalise_charset(from);
+    let to = normalise_charset(to);
     from == to
-        || FULL_UNICODE_CHARSETS.contains(&to)
-        || BMP_CHARSETS.contains(&to) && !FULL_UNICODE_CHARSETS.contains(&from)
-        || from == "ascii" && !NON_ASCII_CHARSETS.contains(&to)
-        || from == "gb2312" && to == "gbk"
+        || FULL_UNICODE_CHARSETS.contains(&to.as_str())
+        || (BMP_CHARSETS.contains(&to.as_str()) && !FULL_UNICODE_CHARSETS.contains(&from.as_str()))
+        || (from == "ascii" && !NON_ASCII_CHARSETS.contains(&to.as_str()))
+        || (from == "gb2312" && to == "gbk")
 }
 
 /// Returns whether a string fits into a text column. `bytes` is its maximum size in the column's character
@@ -33,5 +33,16 @@ pub(crate) fn text_fits(column: &ColumnType, characters: u64, bytes: u64) -> boo
         TypeKind::Text => bytes <= 65_535,
         TypeKind::MediumText => bytes <= 16_777_215,
         _ => true,
+    }
+}
+
+/// Returns the maximum length in bytes of a binary string type.
+pub(crate) fn binary_capacity(ty: &ColumnType) -> u32 {
+    match ty.kind {
+        TypeKind::Binary | TypeKind::VarBinary => ty.length.unwrap_or(1),
+        TypeKind::TinyBlob => 255,
+        TypeKind::Blob => 65_535,
+        TypeKind::MediumBlob => 16_777_215,
+        _ => u32::MAX,
     }
 }

@@ -14,14 +14,20 @@ impl Column {
         if self.ty.kind != TypeKind::Enum || !target.ty.kind.is_text() || target.is_generated() {
             return None;
         }
+
         let labels = &self.ty.labels;
         let length = u32::try_from(labels.iter().map(|label| label.chars().count()).max()?).ok()?;
         let charset = if labels.iter().all(|label| label.is_ascii()) { "ascii" } else { "utf8mb4" };
+
         // `SHOW CREATE TABLE` prints `?` for some characters.
         let is_exact = !labels.iter().any(|label| label.contains(['?', char::REPLACEMENT_CHARACTER]));
         let fits = text_fits(&target.ty, length.into(), u64::from(length) * 4)
             && is_charset_subset(charset, target.charset.as_deref()?);
-        (is_exact && fits).then(|| Self {
+        if !is_exact || !fits {
+            return None;
+        }
+
+        Some(Self {
             ty: ColumnType { length: Some(length), ..ColumnType::plain(TypeKind::Char) },
             charset: Some(charset.to_owned()),
             collation: None,
@@ -45,10 +51,12 @@ impl RowWriter {
     /// Makes [`Self::convert_image`] replace ENUM values by their labels. The writer must have been created for
     /// `source.with_enums_as_text(..)`.
     pub fn write_enums_as_text(&mut self, source: &TableModel) {
-        let columns = source.columns.iter().zip(&self.columns).enumerate();
-        let converted = columns.filter(|(_, (column, plan))| column.ty.kind != plan.source_kind);
-        self.enum_labels =
-            converted.map(|(position, (column, _))| (position, column.ty.labels.clone())).collect();
+        self.enum_labels.clear();
+        for (position, (column, plan)) in source.columns.iter().zip(&self.columns).enumerate() {
+            if column.ty.kind != plan.source_kind {
+                self.enum_labels.push((position, column.ty.labels.clone()));
+            }
+        }
     }
 
     pub(crate) fn replace_enums<'a>(&'a self, image: &mut [Option<Value<'a>>]) {

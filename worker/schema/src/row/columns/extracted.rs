@@ -5,7 +5,7 @@
 
 use dm_binlog::Value;
 
-use super::{capacity::text_fits, plan::ColumnPlan};
+use super::{capacity::text_fits, fit::integer_bounds, plan::ColumnPlan};
 use crate::{
     charset::{is_wide_charset, max_char_bytes},
     model::{Column, TableModel, TypeKind},
@@ -64,8 +64,8 @@ pub(crate) fn append_extracted_columns(
 ) -> Result<(TableModel, Vec<ExtractedValue>), WriteError> {
     let mut extended = source.clone();
     let mut values = Vec::with_capacity(extracted.len());
-    for e in extracted {
-        let (column, value) = resolve_extracted_column(source, target, e)?;
+    for column in extracted {
+        let (column, value) = resolve_extracted_column(source, target, column)?;
         extended.columns.push(column);
         values.push(value);
     }
@@ -84,6 +84,7 @@ fn resolve_extracted_column(
         column: extracted.column.clone(),
         reason,
     };
+
     if source.column(&extracted.column).is_some() {
         return Err(error(format!("source table {} already has a column with this name", source.name)));
     }
@@ -96,6 +97,7 @@ fn resolve_extracted_column(
             extracted.value, source.name
         ))
     })?;
+
     // Use the target's definition for both sides, so that the value is written unchanged.
     Ok((Column { nullable: false, ..column.clone() }, value))
 }
@@ -106,6 +108,7 @@ fn convert_value(column: &Column, text: &str) -> Result<ExtractedValue, String> 
     if column.is_generated() {
         return Err("the column is generated".to_owned());
     }
+
     match kind {
         TypeKind::Char if text.ends_with(' ') => Err("CHAR removes trailing spaces".to_owned()),
         kind if kind.is_text() => convert_text(column, text),
@@ -130,38 +133,41 @@ fn convert_value(column: &Column, text: &str) -> Result<ExtractedValue, String> 
 /// Checks that extracted text fits the character set and length of a text column.
 fn convert_text(column: &Column, text: &str) -> Result<ExtractedValue, String> {
     let charset = column.charset.as_deref().unwrap_or_default();
-    let held = match charset {
+    let is_representable = match charset {
         "utf8mb4" => true,
         "utf8mb3" => text.chars().all(|c| u32::from(c) <= 0xFFFF),
         // The remaining character sets encode ASCII unchanged, unless they are wide.
         "" | "swe7" => false,
         other => text.is_ascii() && !is_wide_charset(other),
     };
-    if !held {
+    if !is_representable {
         return Err(format!(
             "the value is not supported in character set `{charset}`; change the column to utf8mb4"
         ));
     }
+
     let characters = text.chars().count() as u64;
     let bytes = if text.is_ascii() { characters } else { characters * max_char_bytes(charset) };
-    match text_fits(&column.ty, characters, bytes) {
-        true => Ok(ExtractedValue::Text(text.into())),
-        false => Err("the column is too short".to_owned()),
+    if !text_fits(&column.ty, characters, bytes) {
+        return Err("the column is too short".to_owned());
     }
+    Ok(ExtractedValue::Text(text.into()))
 }
 
 /// Parses extracted text as an integer within the range of the column.
 fn convert_integer(column: &Column, text: &str) -> Result<ExtractedValue, String> {
-    let (min, max) = crate::row::columns::fit::integer_bounds(&column.ty);
+    let (min, max) = integer_bounds(&column.ty);
     let number: i128 = text.parse().map_err(|_| "the value is not an integer".to_owned())?;
     if number < min || number > max {
         return Err(format!("the range of the column is {min} to {max}"));
     }
-    let fixed = match column.ty.unsigned {
-        true => u64::try_from(number).map(ExtractedValue::UInt),
-        false => i64::try_from(number).map(ExtractedValue::Int),
+
+    let value = if column.ty.unsigned {
+        u64::try_from(number).map(ExtractedValue::UInt)
+    } else {
+        i64::try_from(number).map(ExtractedValue::Int)
     };
-    fixed.map_err(|_| format!("the range of the column is {min} to {max}"))
+    value.map_err(|_| format!("the range of the column is {min} to {max}"))
 }
 
 #[cfg(test)]

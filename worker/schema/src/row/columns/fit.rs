@@ -1,7 +1,7 @@
 //! Checks whether a target column can hold every value of a source column.
 
 use super::{
-    capacity::{is_charset_subset, text_fits},
+    capacity::{binary_capacity, is_charset_subset, text_fits},
     members::target_member_positions,
 };
 use crate::{
@@ -40,7 +40,9 @@ impl ColumnFit {
         if source.nullable && !target.nullable {
             return Err(MisfitReason::data_type("the target column is NOT NULL"));
         }
-        let (from, to) = (&source.ty, &target.ty);
+
+        let from = &source.ty;
+        let to = &target.ty;
         match (from.kind, to.kind) {
             (TypeKind::Enum, TypeKind::Enum) | (TypeKind::Set, TypeKind::Set) => fit_members(from, to),
             (a, b) if a.is_text() && b.is_text() => fit_text(source, target),
@@ -111,23 +113,25 @@ pub(crate) fn integer_bounds(ty: &ColumnType) -> (i128, i128) {
 
 /// Checks that the range of the integer type `to` includes that of `from`.
 fn fit_integers(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitReason> {
-    let (a, b) = (integer_bounds(from), integer_bounds(to));
-    if a == b {
+    let (source_min, source_max) = integer_bounds(from);
+    let (target_min, target_max) = integer_bounds(to);
+    if source_min == target_min && source_max == target_max {
         return Ok(ColumnFit::Same);
     }
-    if b.0 <= a.0 && a.1 <= b.1 {
+    if target_min <= source_min && source_max <= target_max {
         return Ok(ColumnFit::Wider);
     }
     Err(MisfitReason::data_type(format!(
         "the range is {} to {} on the source, but {} to {} on the target",
-        a.0, a.1, b.0, b.1
+        source_min, source_max, target_min, target_max
     )))
 }
 
 /// Returns the number of digits of a DECIMAL before and after the decimal point.
 pub(crate) fn decimal_digits(ty: &ColumnType) -> (u32, u32) {
     let scale = ty.decimals.unwrap_or(0);
-    (ty.length.filter(|n| *n > 0).unwrap_or(10).saturating_sub(scale), scale)
+    let precision = ty.length.filter(|n| *n > 0).unwrap_or(10);
+    (precision.saturating_sub(scale), scale)
 }
 
 /// Checks that the DECIMAL `to` has the sign and the digits that `from` needs.
@@ -135,10 +139,14 @@ fn fit_decimals(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitR
     if to.unsigned && !from.unsigned {
         return Err(MisfitReason::data_type("the target column is UNSIGNED"));
     }
+
+    let (source_whole, source_fraction) = decimal_digits(from);
+    let (target_whole, target_fraction) = decimal_digits(to);
+    let whole = fit_size("digits before the decimal point", source_whole, target_whole)?;
     // Servers drop fractional digits without a warning.
-    let before = fit_size("digits before the decimal point", decimal_digits(from).0, decimal_digits(to).0)?;
-    let after = fit_size("digits after the decimal point", decimal_digits(from).1, decimal_digits(to).1)?;
-    Ok(if (before, after) == (ColumnFit::Same, ColumnFit::Same) { ColumnFit::Same } else { ColumnFit::Wider })
+    let fraction = fit_size("digits after the decimal point", source_fraction, target_fraction)?;
+    let same = whole == ColumnFit::Same && fraction == ColumnFit::Same;
+    Ok(if same { ColumnFit::Same } else { ColumnFit::Wider })
 }
 
 fn fit_integer_into_decimal(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitReason> {
@@ -146,8 +154,11 @@ fn fit_integer_into_decimal(from: &ColumnType, to: &ColumnType) -> Result<Column
     if to.unsigned && min < 0 {
         return Err(MisfitReason::data_type("the target column is UNSIGNED"));
     }
+
     let needed = u32::try_from(max.to_string().len()).unwrap_or(u32::MAX);
-    fit_size("digits before the decimal point", needed, decimal_digits(to).0).map(|_| ColumnFit::Wider)
+    let (available, _) = decimal_digits(to);
+    fit_size("digits before the decimal point", needed, available)?;
+    Ok(ColumnFit::Wider)
 }
 
 fn fit_integer_into_text(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitReason> {
@@ -161,9 +172,9 @@ fn fit_integer_into_text(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit
 }
 
 fn fit_integer_into_float(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitReason> {
-    let exact: i128 = if to.kind == TypeKind::Float { 1 << 24 } else { 1 << 53 };
+    let max_exact: i128 = if to.kind == TypeKind::Float { 1 << 24 } else { 1 << 53 };
     let (min, max) = integer_bounds(from);
-    if to.length.is_some() || to.unsigned && min < 0 || max > exact {
+    if to.length.is_some() || (to.unsigned && min < 0) || max > max_exact {
         return Err(MisfitReason::data_type("the target column cannot represent every integer exactly"));
     }
     Ok(ColumnFit::Wider)
@@ -174,41 +185,39 @@ fn fit_floats(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitRea
     if to.unsigned && !from.unsigned {
         return Err(MisfitReason::data_type("the target column is UNSIGNED"));
     }
+
     // FLOAT(M,D) rounds to D digits.
-    if to.length.is_some() && (to.length, to.decimals) != (from.length, from.decimals) {
+    let same_digits = to.length == from.length && to.decimals == from.decimals;
+    if to.length.is_some() && !same_digits {
         return Err(MisfitReason::data_type(
             "the target column rounds values to a fixed number of decimal places",
         ));
     }
-    let same = from.kind == to.kind && (to.length, to.decimals) == (from.length, from.decimals);
+    let same = from.kind == to.kind && same_digits;
     Ok(if same { ColumnFit::Same } else { ColumnFit::Wider })
 }
 
 /// Checks that the binary string type `to` neither truncates nor pads the values of `from`.
 fn fit_binary_strings(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitReason> {
-    use TypeKind::*;
-    let size = |ty: &ColumnType| match ty.kind {
-        Binary | VarBinary => ty.length.unwrap_or(1),
-        TinyBlob => 255,
-        Blob => 65_535,
-        MediumBlob => 16_777_215,
-        _ => u32::MAX,
-    };
-    if to.kind == Binary && (from.kind != Binary || size(from) != size(to)) {
+    let source_size = binary_capacity(from);
+    let target_size = binary_capacity(to);
+    if to.kind == TypeKind::Binary && (from.kind != TypeKind::Binary || source_size != target_size) {
         return Err(MisfitReason::data_type("BINARY of a different length pads values with zero bytes"));
     }
-    let fit = fit_size("bytes", size(from), size(to))?;
+
+    let fit = fit_size("bytes", source_size, target_size)?;
     Ok(if from.kind == to.kind { fit } else { ColumnFit::Wider })
 }
 
 /// Checks that a target text column keeps the characters, length and trailing spaces of the source's values.
 fn fit_text(source: &Column, target: &Column) -> Result<ColumnFit, MisfitReason> {
-    let (from, to) = (&source.ty, &target.ty);
+    let from = &source.ty;
+    let to = &target.ty;
     if to.kind == TypeKind::Char && from.kind != TypeKind::Char {
         return Err(MisfitReason::data_type("CHAR removes trailing spaces"));
     }
-    let converted = fit_charset(source.charset.as_deref(), target)?;
-    let same_charset = converted == ColumnFit::Same;
+    let same_charset = fit_charset(source.charset.as_deref(), target)? == ColumnFit::Same;
+
     let fits = match from.kind {
         TypeKind::Char | TypeKind::VarChar => {
             let characters = u64::from(from.length.unwrap_or(1));
@@ -221,6 +230,7 @@ fn fit_text(source: &Column, target: &Column) -> Result<ColumnFit, MisfitReason>
     if !fits {
         return Err(MisfitReason::data_type("the target column is shorter"));
     }
+
     let same = same_charset && from.kind == to.kind && from.length == to.length;
     Ok(if same { ColumnFit::Same } else { ColumnFit::Wider })
 }
@@ -259,6 +269,7 @@ fn fit_members(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitRe
             MisfitReason::data_type(format!("the target column lacks the member '{label}'"))
         })?);
     }
+
     if map.iter().enumerate().any(|(n, to)| usize::from(*to) != n) {
         return Ok(ColumnFit::Members(map));
     }
@@ -282,7 +293,9 @@ pub(crate) fn describe_column_type(column: &Column) -> String {
     if ty.unsigned {
         out.push_str(" UNSIGNED");
     }
-    if let Some(charset) = column.charset.as_ref().filter(|_| ty.kind.has_charset()) {
+    if ty.kind.has_charset()
+        && let Some(charset) = &column.charset
+    {
         out.push_str(&format!(" CHARACTER SET {charset}"));
     }
     if !column.nullable {

@@ -37,22 +37,29 @@ fn may_be_equal(one: &str, other: &str) -> bool {
         // The model holds a member that is not UTF-8 as its hexadecimal digits after a replacement character.
         text.contains('?') && (label.starts_with(char::REPLACEMENT_CHARACTER) || printed_label(label) == text)
     };
-    let (one, other) = (trim_label(one), trim_label(other));
+    let one = trim_label(one);
+    let other = trim_label(other);
     one == other || prints_as(one, other) || prints_as(other, one)
 }
 
 /// Returns the target's position, from 0, of each member of the source. `None` means that the target lacks the member,
 /// or that several of its members could be meant.
 pub(crate) fn target_member_positions(from: &ColumnType, to: &ColumnType) -> Vec<Option<u16>> {
+    // As long as both lists agree, a member keeps its position even if its label is ambiguous.
     let common =
         from.labels.iter().zip(&to.labels).take_while(|(one, other)| may_be_equal(one, other)).count();
-    let find = |label: &str| {
+    let only_match = |label: &str| {
         let mut candidates = to.labels.iter().enumerate().filter(|(_, other)| may_be_equal(label, other));
         let (position, _) = candidates.next()?;
         candidates.next().is_none().then_some(position)
     };
-    let position = |(n, label): (usize, &String)| if n < common { Some(n) } else { find(label) };
-    from.labels.iter().enumerate().map(|member| u16::try_from(position(member)?).ok()).collect()
+
+    let mut positions = Vec::with_capacity(from.labels.len());
+    for (n, label) in from.labels.iter().enumerate() {
+        let position = if n < common { Some(n) } else { only_match(label) };
+        positions.push(position.and_then(|position| u16::try_from(position).ok()));
+    }
+    positions
 }
 
 /// The labels by which values of a column are written, where numbers are not safe.
@@ -70,11 +77,13 @@ impl MemberLabels {
     /// target does not show whether it has a member with supplementary characters, but rejects the label if
     /// it does not.
     pub fn for_column(source: &Column, target: &Column, is_tidb: bool) -> Option<Self> {
-        let (from, to) = (&source.ty, &target.ty);
+        let from = &source.ty;
+        let to = &target.ty;
         let is_needed = is_tidb || from.labels.iter().any(|label| label.contains(is_supplementary));
         if !is_needed || from.kind != to.kind || from.labels.is_empty() {
             return None;
         }
+
         let member = |(position, label): (Option<u16>, &String)| {
             let other = position.and_then(|n| to.labels.get(usize::from(n)));
             let label = other.filter(|other| other.contains(is_supplementary)).unwrap_or(label);
@@ -82,6 +91,7 @@ impl MemberLabels {
         };
         let members: Vec<_> =
             target_member_positions(from, to).into_iter().zip(&from.labels).map(member).collect();
+
         let labels = Self { is_set: from.kind == TypeKind::Set, members };
         labels.are_unambiguous(target.collation.as_deref().unwrap_or_default()).then_some(labels)
     }
@@ -90,10 +100,16 @@ impl MemberLabels {
     fn are_unambiguous(&self, collation: &str) -> bool {
         let distinguishes = DISTINGUISHING_COLLATIONS.iter().any(|part| collation.contains(part));
         let mut seen = std::collections::HashSet::new();
-        self.members.iter().all(|(_, label)| {
-            !(label.starts_with(char::REPLACEMENT_CHARACTER) || (self.is_set && label.is_empty()))
-                && seen.insert(if distinguishes { label.clone() } else { printed_label(label) })
-        })
+        for (_, label) in &self.members {
+            if label.starts_with(char::REPLACEMENT_CHARACTER) || (self.is_set && label.is_empty()) {
+                return false;
+            }
+            let compared = if distinguishes { label.clone() } else { printed_label(label) };
+            if !seen.insert(compared) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Returns the text of the source's ENUM index or SET bit mask, or `None` if no text means that value.
@@ -105,6 +121,7 @@ impl MemberLabels {
             members.sort();
             return Some(members.iter().map(|(_, label)| label.as_str()).collect::<Vec<_>>().join(","));
         }
+
         match usize::try_from(number).ok()?.checked_sub(1) {
             Some(n) => self.members.get(n).map(|(_, label)| label.clone()),
             // An invalid text stores index 0, unless the empty text is a member.

@@ -5,7 +5,7 @@
 use crate::{
     charset::{is_wide_charset, normalise_charset},
     lex::{Token, TokenKind, tokenize},
-    model::{Column, TypeKind},
+    model::{Column, TableModel, TypeKind},
     quote::push_quoted_bytes,
     row::values::byte_literal::{introducer, push_binary_literal, push_utf8_literal},
     sql_mode::SqlMode,
@@ -32,6 +32,7 @@ impl OmittedValue {
         if source.is_generated() || source.auto_increment {
             return OmittedValue::Unknown;
         }
+
         let text = match source.default.as_deref().map(str::trim) {
             None if source.nullable => return OmittedValue::Null,
             // Only a server without strict mode fills in a value here.
@@ -41,15 +42,18 @@ impl OmittedValue {
         if text.eq_ignore_ascii_case("NULL") {
             return OmittedValue::Null;
         }
+
         // A TIMESTAMP default is printed in the time zone of the session that read the definition.
         let depends_on_zone =
             source.ty.kind == TypeKind::Timestamp && !text.trim_matches('\'').starts_with("0000-00-00");
-        if depends_on_zone { None } else { portable_default_literal(source, text) }
-            .map_or(OmittedValue::Unknown, OmittedValue::Default)
+        if depends_on_zone {
+            return OmittedValue::Unknown;
+        }
+        portable_default_literal(source, text).map_or(OmittedValue::Unknown, OmittedValue::Default)
     }
 
     /// Turns a default in another character set into `Unknown` if the target accepts only UTF-8.
-    pub fn for_target(self, target: &crate::model::TableModel) -> Self {
+    pub fn for_target(self, target: &TableModel) -> Self {
         let is_foreign = |text: &[u8]| {
             text.starts_with(b"_") && !text.starts_with(b"_utf8mb4") && !text.starts_with(b"_binary")
         };
@@ -70,21 +74,8 @@ fn portable_default_literal(column: &Column, text: &str) -> Option<Vec<u8>> {
         }
         all => (None, all),
     };
-    let is_string = tokens.iter().all(|t| matches!(t.kind, TokenKind::Str { .. }));
-    let value = match tokens {
-        [] => return None,
-        _ if is_string => DefaultLiteral::Text(tokens.iter().filter_map(Token::string_value).collect()),
-        [one] if one.is_word("TRUE") || one.is_word("FALSE") => DefaultLiteral::Number,
-        [one] if matches!(one.kind, TokenKind::Hex | TokenKind::Bit) => {
-            DefaultLiteral::Bytes(decode_binary_literal(one)?)
-        }
-        [.., last] if last.kind == TokenKind::Number && tokens.len() <= 2 => {
-            let signed = tokens.len() == 2;
-            (!signed || tokens[0].is_punct('-') || tokens[0].is_punct('+'))
-                .then_some(DefaultLiteral::Number)?
-        }
-        _ => return None,
-    };
+    let value = DefaultLiteral::parse(tokens)?;
+
     let mut out = Vec::new();
     let kind = column.ty.kind;
     match value {
@@ -95,8 +86,10 @@ fn portable_default_literal(column: &Column, text: &str) -> Option<Vec<u8>> {
         DefaultLiteral::Text(value) if kind.is_binary() => {
             // The bytes of other characters depend on an unknown character set, and MariaDB prints them as
             // question marks.
-            let sure = value.is_ascii() && !value.contains('?');
-            sure.then(|| push_binary_literal(&mut out, value.as_bytes(), padded_length(column)))?;
+            if !value.is_ascii() || value.contains('?') {
+                return None;
+            }
+            push_binary_literal(&mut out, value.as_bytes(), padded_length(column));
         }
         DefaultLiteral::Text(value) => {
             let wide = column.charset.as_deref().is_some_and(is_wide_charset);
@@ -124,6 +117,25 @@ enum DefaultLiteral {
     Text(String),
     Bytes(Vec<u8>),
     Number,
+}
+
+impl DefaultLiteral {
+    /// Parses the tokens that follow the introducer, if there is one.
+    fn parse(tokens: &[Token<'_>]) -> Option<Self> {
+        let is_string = tokens.iter().all(|token| matches!(token.kind, TokenKind::Str { .. }));
+        let is_sign = |token: &Token<'_>| token.is_punct('-') || token.is_punct('+');
+        match tokens {
+            [] => None,
+            _ if is_string => Some(Self::Text(tokens.iter().filter_map(Token::string_value).collect())),
+            [word] if word.is_word("TRUE") || word.is_word("FALSE") => Some(Self::Number),
+            [literal] if matches!(literal.kind, TokenKind::Hex | TokenKind::Bit) => {
+                Some(Self::Bytes(decode_binary_literal(literal)?))
+            }
+            [number] if number.kind == TokenKind::Number => Some(Self::Number),
+            [sign, number] if is_sign(sign) && number.kind == TokenKind::Number => Some(Self::Number),
+            _ => None,
+        }
+    }
 }
 
 /// Returns the length to which a BINARY column pads its values, and 0 for other types.

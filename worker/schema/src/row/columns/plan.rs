@@ -48,6 +48,13 @@ pub(crate) enum StringEncoding {
     Inet6,
 }
 
+impl StringEncoding {
+    /// Returns whether the literals have one of the [`WARNING_INTRODUCERS`].
+    pub fn causes_warnings(&self) -> bool {
+        matches!(self, Self::Introduced(introducer) if WARNING_INTRODUCERS.contains(&introducer.as_str()))
+    }
+}
+
 /// How one source column is written to the target.
 #[derive(Debug, Clone)]
 pub(crate) struct ColumnPlan {
@@ -125,39 +132,51 @@ impl ColumnPlan {
             }
             _ => {}
         }
-        fail_on_misfit(self.value_check.as_ref().and_then(|narrow| narrow.value_misfit(value)))
+        fail_on_misfit(self.value_check.as_ref().and_then(|check| check.value_misfit(value)))
     }
 
     /// Rejects a value from SELECT that the target cannot store unchanged.
     pub fn check_text(&self, text: Option<&[u8]>) -> Result<(), WriteError> {
-        text.map_or(Ok(()), |text| self.check_characters(text))?;
-        let Some(narrow) = &self.value_check else { return Ok(()) };
-        let number = self.source_kind.is_integer() || self.source_kind == TypeKind::Decimal;
-        fail_on_misfit(narrow.text_misfit(if number { text.map(strip_zerofill) } else { text }))
+        if let Some(text) = text {
+            self.check_characters(text)?;
+        }
+
+        let Some(check) = &self.value_check else { return Ok(()) };
+        let is_number = self.source_kind.is_integer() || self.source_kind == TypeKind::Decimal;
+        let text = if is_number { text.map(strip_zerofill) } else { text };
+        fail_on_misfit(check.text_misfit(text))
     }
 
     /// Rejects a string that is invalid ASCII or cannot be converted to UTF-8, if the target requires either.
     fn check_characters(&self, stored: &[u8]) -> Result<(), WriteError> {
-        fail_on_misfit(self.not_ascii.as_deref().filter(|_| !stored.is_ascii()).cloned())?;
-        let StringEncoding::Transcoded(transcoder, misfit) = &self.encoding else { return Ok(()) };
-        fail_on_misfit(transcoder.to_utf8(stored).is_none().then(|| Misfit::clone(misfit)))
+        if let Some(misfit) = &self.not_ascii
+            && !stored.is_ascii()
+        {
+            return Err(WriteError::DoesNotFit(Box::new(Misfit::clone(misfit))));
+        }
+        if let StringEncoding::Transcoded(transcoder, misfit) = &self.encoding
+            && transcoder.to_utf8(stored).is_none()
+        {
+            return Err(WriteError::DoesNotFit(Box::new(Misfit::clone(misfit))));
+        }
+        Ok(())
     }
 
     /// Removes trailing fractional zeros, and midnight for a DATE, if the target column is narrower. Some
     /// servers warn about truncating them.
     pub fn trim_insignificant_zeros<'t>(&self, text: &'t [u8]) -> &'t [u8] {
         use TypeKind::*;
-        let digits = matches!(self.source_kind, Decimal | Time | DateTime | Timestamp);
-        if self.value_check.is_none() || !digits || self.target_kind.is_text() {
+        let has_fraction = matches!(self.source_kind, Decimal | Time | DateTime | Timestamp);
+        if self.value_check.is_none() || !has_fraction || self.target_kind.is_text() {
             return text;
         }
+
         let (whole, fraction) = split_at_byte(text, b'.');
         let text = match trim_trailing_zeros(fraction).len() {
             0 => whole,
             digits => &text[..whole.len() + 1 + digits],
         };
-        let day = text.strip_suffix(b" 00:00:00").filter(|_| self.target_kind == Date);
-        day.unwrap_or(text)
+        if self.target_kind == Date { text.strip_suffix(b" 00:00:00").unwrap_or(text) } else { text }
     }
 }
 
@@ -183,9 +202,11 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
         reason,
         remedy: None,
     };
+
     let is_ascii = column.ty.kind.is_text() && column.charset.as_deref() == Some("ascii");
     // MySQL 5.7 and MariaDB store any byte in an ascii column.
-    let not_ascii = (is_ascii && target.validates_ascii && other.charset.as_deref() != Some("latin1")).then(|| {
+    let rejects_non_ascii = is_ascii && target.validates_ascii && other.charset.as_deref() != Some("latin1");
+    let not_ascii = rejects_non_ascii.then(|| {
         let remedy = format!(
             "Change column {} of {} on the target to CHARACTER SET latin1, which stores the bytes unchanged, then resume the task.",
             quote_identifier(&other.name),
@@ -194,6 +215,7 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
         let reason = "the value has a byte above 0x7F, which is not ASCII and which the target rejects";
         Arc::new(Misfit { remedy: Some(remedy), ..misfit(MisfitKind::Encoding, reason.to_owned()) })
     });
+
     let needs_utf8 = |charset| target.utf8_only || (target.lacks_gb18030 && charset == "gb18030");
     let encoding = match column.charset.as_deref().unwrap_or("utf8mb4") {
         charset if needs_utf8(charset) && column.ty.kind.is_text() && !other.ty.kind.is_binary() => {
@@ -209,6 +231,7 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
         _ if target.utf8_only && other.ty.kind == TypeKind::Vector => StringEncoding::VectorText,
         _ => choose_encoding(column, other),
     };
+
     let (fit, value_check) = match ColumnFit::between(column, other) {
         Ok(fit) => (fit, None),
         Err(reason) => {
@@ -218,17 +241,16 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
             (fit, Some(Arc::new(value_check)))
         }
     };
+
     // TiDB rounds a DOUBLE(M,D) to the number that is closest to its text.
     let has_other_rounding =
         column.ty.kind == TypeKind::Double && (other.ty.decimals.is_none() || target.utf8_only);
+    let printed_decimals = if has_other_rounding { column.ty.decimals } else { None };
+
     Ok(ColumnPlan {
         name: column.name.clone(),
         quoted: quote_identifier(&other.name).into_bytes(),
-        printed_decimals: if has_other_rounding {
-            column.ty.decimals.map(|digits| digits as usize)
-        } else {
-            None
-        },
+        printed_decimals: printed_decimals.map(|digits| digits as usize),
         drops_sign_of_zero: target.utf8_only,
         source_kind: column.ty.kind,
         target_kind: other.ty.kind,
@@ -257,9 +279,9 @@ pub(crate) const WARNING_INTRODUCERS: [&str; 5] = ["_ucs2", "_macroman", "_macce
 /// Returns whether statements must be checked for warnings: a column differs on the target, and a warning can
 /// only mean that a value was changed. With identical columns, the check would only cost time.
 pub(crate) fn needs_warning_check(plans: &[ColumnPlan]) -> bool {
-    let written = || plans.iter().filter(|p| !p.generated);
-    written().any(|p| p.fit != ColumnFit::Same)
-        && !written().any(|p| matches!(&p.encoding, StringEncoding::Introduced(i) if WARNING_INTRODUCERS.contains(&i.as_str())))
+    let written = || plans.iter().filter(|plan| !plan.generated);
+    written().any(|plan| plan.fit != ColumnFit::Same)
+        && !written().any(|plan| plan.encoding.causes_warnings())
 }
 
 /// Chooses how the stored bytes of `source` become literals for `target`.
@@ -272,6 +294,7 @@ fn choose_encoding(source: &Column, target: &Column) -> StringEncoding {
         TypeKind::Binary => return StringEncoding::Padded(source.ty.length.unwrap_or(1) as usize),
         _ => {}
     }
+
     // Servers reject a binary string as JSON.
     if kind == TypeKind::Json || target.ty.kind == TypeKind::Json {
         let charset = source.charset.as_deref().unwrap_or("utf8mb4");

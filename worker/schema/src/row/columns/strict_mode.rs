@@ -10,9 +10,12 @@ use dm_binlog::Value;
 
 use super::{
     fit::ColumnFit,
-    plan::{ColumnPlan, StringEncoding, WARNING_INTRODUCERS, needs_warning_check},
+    plan::{ColumnPlan, StringEncoding, needs_warning_check},
 };
-use crate::model::{Column, ColumnType, TableModel, TypeKind};
+use crate::{
+    Transcoder,
+    model::{Column, ColumnType, TableModel, TypeKind},
+};
 
 /// The properties of rows that decide whether they are written in strict mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -62,28 +65,31 @@ pub(crate) struct StrictModePolicy {
 impl StrictModePolicy {
     /// Derives the policy of a table. `columns` are the plans of all source columns.
     pub fn for_table(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Self {
-        let warned = |p: &ColumnPlan| matches!(&p.encoding, StringEncoding::Introduced(i) if WARNING_INTRODUCERS.contains(&i.as_str()));
         // MariaDB raises a note when a full-row condition casts the 64th bit of a SET.
-        let noted = |c: &Column| c.ty.kind == TypeKind::Set && c.ty.labels.len() == 64;
-        // MariaDB stores JSON as LONGTEXT.
-        let is_json_text = |p: &ColumnPlan| {
-            (p.source_kind, p.target_kind) == (TypeKind::Json, TypeKind::LongText)
-                && p.target_charset.as_deref() == Some("utf8mb4")
+        let causes_note = |column: &Column| column.ty.kind == TypeKind::Set && column.ty.labels.len() == 64;
+        let warnings_are_reliable = !columns.iter().any(|plan| plan.encoding.causes_warnings())
+            && !target.columns.iter().any(causes_note);
+
+        let has_target_only_column = target
+            .columns
+            .iter()
+            .any(|column| !column.is_generated() && source.column(&column.name).is_none());
+        let holds_verified_values =
+            columns.iter().filter(|plan| !plan.generated).all(holds_valid_values) && !has_target_only_column;
+
+        let mut generated = target.columns.iter().filter(|column| column.is_generated()).peekable();
+        let matches_source = |column: &Column| {
+            source
+                .column(&column.name)
+                .is_some_and(|own| own.is_generated() && same_type(&own.ty, &column.ty))
         };
-        // Text that is converted to UTF-8 may exceed the byte limit of the same type.
-        let grows = |p: &ColumnPlan| matches!(p.encoding, StringEncoding::Transcoded(from, _) if from != crate::Transcoder::Utf8);
-        let mut written = columns.iter().filter(|p| !p.generated);
-        let mut computed = target.columns.iter().filter(|c| c.is_generated()).peekable();
-        let matches_source = |c: &Column| {
-            source.column(&c.name).is_some_and(|own| own.is_generated() && same_type(&own.ty, &c.ty))
-        };
+        let has_matching_generated_columns = generated.peek().is_some() && generated.all(matches_source);
+
         Self {
             checks_warnings: needs_warning_check(columns),
-            warnings_are_reliable: !columns.iter().any(warned) && !target.columns.iter().any(noted),
-            holds_verified_values: written
-                .all(|p| (p.fit == ColumnFit::Same || is_json_text(p)) && !grows(p))
-                && target.columns.iter().all(|c| c.is_generated() || source.column(&c.name).is_some()),
-            has_matching_generated_columns: computed.peek().is_some() && computed.all(matches_source),
+            warnings_are_reliable,
+            holds_verified_values,
+            has_matching_generated_columns,
         }
     }
 
@@ -133,6 +139,7 @@ impl StrictModePolicy {
             kind if kind.is_text() => {
                 charset_validator(plan.target_charset.as_deref()).is_some_and(|is_valid| is_valid(text))
             }
+            // The statement is not parsed, so any quoted text that sorts after a year 2038 counts as out of range.
             TypeKind::Timestamp => !text.windows(5).any(|part| part[0] == b'\'' && part[1..] >= b"2038"[..]),
             _ => true,
         };
@@ -151,6 +158,17 @@ impl StrictModePolicy {
             ExecutionMode { non_strict: false, warnings: self.checks_warnings.then_some(0) }
         }
     }
+}
+
+/// Returns whether the target column stores every value of the source that is valid in itself.
+fn holds_valid_values(plan: &ColumnPlan) -> bool {
+    // MariaDB stores JSON as LONGTEXT.
+    let is_json_as_text = plan.source_kind == TypeKind::Json
+        && plan.target_kind == TypeKind::LongText
+        && plan.target_charset.as_deref() == Some("utf8mb4");
+    // Text that is converted to UTF-8 may exceed the byte limit of the same type.
+    let may_grow = matches!(plan.encoding, StringEncoding::Transcoded(from, _) if from != Transcoder::Utf8);
+    (plan.fit == ColumnFit::Same || is_json_as_text) && !may_grow
 }
 
 /// Returns whether two types are identical except for the display width of an integer.
@@ -177,7 +195,7 @@ pub(crate) fn is_valid_text(plan: &ColumnPlan, bytes: &[u8]) -> bool {
     let charset = plan.target_charset.as_deref();
     match charset_validator(charset) {
         Some(is_valid) => is_valid(bytes),
-        None => charset.is_some_and(|name| crate::Transcoder::for_charset(name).to_utf8(bytes).is_some()),
+        None => charset.is_some_and(|name| Transcoder::for_charset(name).to_utf8(bytes).is_some()),
     }
 }
 

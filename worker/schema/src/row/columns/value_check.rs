@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use dm_binlog::Value;
 
 use super::{
-    capacity::{is_charset_subset, text_fits},
+    capacity::{binary_capacity, is_charset_subset, text_fits},
     fit::{ColumnFit, decimal_digits, integer_bounds},
     members::target_member_positions,
 };
@@ -57,15 +57,7 @@ enum ValueRule {
         fraction: usize,
         date: bool,
     },
-    Text {
-        to: ColumnType,
-        from_charset: String,
-        charset: String,
-        /// Whether the target is a CHAR column that would remove trailing spaces.
-        trims_spaces: bool,
-        /// Whether the character set of the source's bytes is uncertain.
-        charset_uncertain: bool,
-    },
+    Text(TextRule),
     Bytes {
         max_length: u32,
         exact: bool,
@@ -76,6 +68,18 @@ enum ValueRule {
     MissingSetMembers(u64),
 }
 
+/// The constraints of a text column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct TextRule {
+    to: ColumnType,
+    from_charset: String,
+    charset: String,
+    /// Whether the target is a CHAR column that would remove trailing spaces.
+    trims_spaces: bool,
+    /// Whether the character set of the source's bytes is uncertain.
+    charset_uncertain: bool,
+}
+
 impl ValueCheck {
     /// Creates the check for columns that [`ColumnFit::between`] has rejected. Returns `None` if not even
     /// individual values can be verified.
@@ -83,6 +87,8 @@ impl ValueCheck {
         if target.is_generated() {
             return None;
         }
+
+        // NULL has its own check, so the rule is chosen as if both columns agreed on it.
         let not_null = source.nullable && !target.nullable;
         let source = Column { nullable: target.nullable, ..source.clone() };
         let (fit, rule) = match ColumnFit::between(&source, target) {
@@ -96,11 +102,9 @@ impl ValueCheck {
     /// source's. Returns whether the restriction applies. It is needed if the source does not log character
     /// sets, because a row's may then differ from the definition's.
     pub fn distrust_charset(&mut self) -> bool {
-        let ValueRule::Text { from_charset, charset, charset_uncertain, .. } = &mut self.rule else {
-            return false;
-        };
-        *charset_uncertain = !is_charset_subset(from_charset, charset);
-        *charset_uncertain
+        let ValueRule::Text(rule) = &mut self.rule else { return false };
+        rule.charset_uncertain = !is_charset_subset(&rule.from_charset, &rule.charset);
+        rule.charset_uncertain
     }
 
     /// Returns the mismatch if a binlog value does not fit the target column.
@@ -134,15 +138,17 @@ impl ValueCheck {
 /// unsupported.
 fn choose_rule(source: &Column, target: &Column) -> Option<(ColumnFit, ValueRule)> {
     use TypeKind::*;
-    let (from, to) = (&source.ty, &target.ty);
-    let text = from.kind.is_text() && !source.charset.as_deref().is_some_and(is_wide_charset);
+    let from = &source.ty;
+    let to = &target.ty;
+    let is_narrow_text = from.kind.is_text() && !source.charset.as_deref().is_some_and(is_wide_charset);
+
     let rule = match (from.kind, to.kind) {
         (Enum, Enum) | (Set, Set) => return Some(member_rule(from, to)),
-        (a, b) if b.is_integer() && (a.is_integer() || matches!(a, Decimal | Year) || text) => {
+        (a, b) if b.is_integer() && (a.is_integer() || matches!(a, Decimal | Year) || is_narrow_text) => {
             let (min, max) = integer_bounds(to);
             ValueRule::Integer { min, max }
         }
-        (a, Decimal) if a.is_integer() || a == Decimal || text => {
+        (a, Decimal) if a.is_integer() || a == Decimal || is_narrow_text => {
             let (whole, fraction) = decimal_digits(to);
             ValueRule::Decimal {
                 integer_digits: whole as usize,
@@ -165,30 +171,25 @@ fn choose_rule(source: &Column, target: &Column) -> Option<(ColumnFit, ValueRule
             if is_wide_charset(&charset) && !a.is_text() {
                 return None;
             }
-            ValueRule::Text {
+            let from_charset = if a.is_text() {
+                normalise_charset(source.charset.as_deref().unwrap_or(&charset))
+            } else {
+                "utf8mb4".to_owned()
+            };
+            ValueRule::Text(TextRule {
                 to: to.clone(),
-                from_charset: match a.is_text() {
-                    true => normalise_charset(source.charset.as_deref().unwrap_or(&charset)),
-                    false => "utf8mb4".to_owned(),
-                },
+                from_charset,
                 charset,
                 trims_spaces: to.kind == Char && from.kind != Char,
                 charset_uncertain: false,
-            }
+            })
         }
         (a, b) if b.is_binary() && a.is_binary() => {
-            let max_length = match b {
-                Binary | VarBinary => to.length.unwrap_or(1),
-                TinyBlob => 255,
-                Blob => 65_535,
-                MediumBlob => 16_777_215,
-                _ => u32::MAX,
-            };
             // BINARY(n) is logged without trailing zero bytes, and is padded to its own length.
             if b == Binary && a == Binary {
                 return None;
             }
-            ValueRule::Bytes { max_length, exact: b == Binary }
+            ValueRule::Bytes { max_length: binary_capacity(to), exact: b == Binary }
         }
         (a, Json) if a.is_text() => ValueRule::Any,
         _ => return None,
@@ -231,27 +232,28 @@ impl ValueRule {
                 None => Some(MisfitReason::data_type("a value is not an integer")),
             },
             ValueRule::Decimal { integer_digits, fraction, unsigned } => {
-                let Some(number) = DecimalText::parse(text) else {
-                    return Some(MisfitReason::data_type("a value is not a number"));
-                };
-                match () {
-                    () if number.negative && *unsigned => {
-                        Some(MisfitReason::data_type("a value is negative"))
+                let reason = match DecimalText::parse(text) {
+                    None => "a value is not a number".to_owned(),
+                    Some(number) if number.negative && *unsigned => "a value is negative".to_owned(),
+                    Some(number) if number.integer.len() > *integer_digits => {
+                        format!("a value has more than {integer_digits} digits before the decimal point")
                     }
-                    () if number.integer.len() > *integer_digits => Some(MisfitReason::data_type(format!(
-                        "a value has more than {integer_digits} digits before the decimal point"
-                    ))),
-                    () if number.fraction.len() > *fraction => Some(MisfitReason::data_type(format!(
-                        "a value has more than {fraction} digits after the decimal point"
-                    ))),
-                    () => None,
-                }
+                    Some(number) if number.fraction.len() > *fraction => {
+                        format!("a value has more than {fraction} digits after the decimal point")
+                    }
+                    Some(_) => return None,
+                };
+                Some(MisfitReason::data_type(reason))
             }
             ValueRule::Float { single, unsigned } => {
                 let inexact = || Some(MisfitReason::data_type("a value would be rounded"));
                 let Some(x) = std::str::from_utf8(text).ok().and_then(|t| t.parse::<f64>().ok()) else {
                     return inexact();
                 };
+                if x.is_sign_negative() && *unsigned {
+                    return Some(MisfitReason::data_type("a value is negative"));
+                }
+
                 // The text of an integer or decimal contains all its digits.
                 let is_exact = match DecimalText::parse(text) {
                     Some(n) if n.fraction.is_empty() => {
@@ -260,13 +262,7 @@ impl ValueRule {
                     Some(n) => *single || n.integer.len() + n.fraction.len() <= DOUBLE_DIGITS,
                     None => true,
                 };
-                match () {
-                    () if x.is_sign_negative() && *unsigned => {
-                        Some(MisfitReason::data_type("a value is negative"))
-                    }
-                    () if !is_exact || (*single && f64::from(x as f32) != x) => inexact(),
-                    () => None,
-                }
+                if !is_exact || (*single && f64::from(x as f32) != x) { inexact() } else { None }
             }
             ValueRule::Bits(bits) => {
                 let n: u64 = std::str::from_utf8(text).ok()?.parse().ok()?;
@@ -285,29 +281,7 @@ impl ValueRule {
                     ))
                 })
             }
-            ValueRule::Text { to, from_charset, charset, trims_spaces, charset_uncertain } => {
-                if *trims_spaces && text.ends_with(b" ") {
-                    return Some(MisfitReason::data_type("a value has a trailing space, which CHAR removes"));
-                }
-                let is_representable = text.is_ascii()
-                    || !*charset_uncertain
-                        && (is_charset_subset(from_charset, charset)
-                            || fits_charset(text, from_charset, charset));
-                if !is_representable {
-                    return Some(MisfitReason::new(
-                        MisfitKind::Charset,
-                        format!("character set {charset} does not have all characters of a value"),
-                    ));
-                }
-                // If the characters cannot be counted here, the target rejects a value that is too long.
-                let characters = count_characters(text, from_charset)?;
-                let bytes = match from_charset == charset || text.is_ascii() {
-                    true => text.len() as u64,
-                    false if max_char_bytes(charset) == 1 => characters,
-                    false => 0,
-                };
-                (!text_fits(to, characters, bytes)).then(|| MisfitReason::data_type("a value is too long"))
-            }
+            ValueRule::Text(rule) => rule.violation(text),
             ValueRule::Bytes { max_length, exact } => {
                 let fits = if *exact {
                     text.len() == *max_length as usize
@@ -329,6 +303,36 @@ impl ValueRule {
     }
 }
 
+impl TextRule {
+    fn violation(&self, text: &[u8]) -> Option<MisfitReason> {
+        let Self { to, from_charset, charset, trims_spaces, charset_uncertain } = self;
+        if *trims_spaces && text.ends_with(b" ") {
+            return Some(MisfitReason::data_type("a value has a trailing space, which CHAR removes"));
+        }
+
+        let has_all_characters =
+            || is_charset_subset(from_charset, charset) || fits_charset(text, from_charset, charset);
+        let is_representable = text.is_ascii() || (!*charset_uncertain && has_all_characters());
+        if !is_representable {
+            return Some(MisfitReason::new(
+                MisfitKind::Charset,
+                format!("character set {charset} does not have all characters of a value"),
+            ));
+        }
+
+        // If the characters or bytes cannot be counted here, the target rejects a value that is too long.
+        let characters = count_characters(text, from_charset)?;
+        let bytes = if from_charset == charset || text.is_ascii() {
+            text.len() as u64
+        } else if max_char_bytes(charset) == 1 {
+            characters
+        } else {
+            0
+        };
+        (!text_fits(to, characters, bytes)).then(|| MisfitReason::data_type("a value is too long"))
+    }
+}
+
 /// A decimal number in canonical form, with no plus sign or leading zeros.
 struct DecimalText<'t> {
     negative: bool,
@@ -339,12 +343,16 @@ struct DecimalText<'t> {
 
 impl<'t> DecimalText<'t> {
     fn parse(text: &'t [u8]) -> Option<Self> {
-        let (negative, rest) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
-        let (integer, fraction) = split_at_byte(rest, b'.');
-        let digits = !integer.is_empty() && integer.iter().chain(fraction).all(u8::is_ascii_digit);
-        let zeros = integer.len() > 1 && integer.first() == Some(&b'0');
+        let magnitude = text.strip_prefix(b"-");
+        let (integer, fraction) = split_at_byte(magnitude.unwrap_or(text), b'.');
+        let is_digits = !integer.is_empty() && integer.iter().chain(fraction).all(u8::is_ascii_digit);
+        let has_leading_zero = integer.len() > 1 && integer.first() == Some(&b'0');
+        if !is_digits || has_leading_zero {
+            return None;
+        }
+
         let integer = if integer == b"0" { &[][..] } else { integer };
-        (digits && !zeros).then(|| Self { negative, integer, fraction: trim_trailing_zeros(fraction) })
+        Some(Self { negative: magnitude.is_some(), integer, fraction: trim_trailing_zeros(fraction) })
     }
 }
 
@@ -367,7 +375,9 @@ fn count_characters(text: &[u8], charset: &str) -> Option<u64> {
 /// Returns whether the character set `to` has all characters of a non-ASCII `text` in `from`. Returns `true`
 /// for conversions that are not implemented here, which the target checks itself.
 fn fits_charset(text: &[u8], from: &str, to: &str) -> bool {
-    let Some(text) = Some(text).filter(|_| from.starts_with("utf8")) else { return to != "ascii" };
+    if !from.starts_with("utf8") {
+        return to != "ascii";
+    }
     let Ok(text) = std::str::from_utf8(text) else { return false };
     text.chars().all(|c| match to {
         "ascii" => c.is_ascii(),

@@ -15,8 +15,10 @@ impl RowWriter {
     /// Returns whether images with these columns are sufficient to compute the tokens of every unique key. If
     /// not, the caller must switch to [`Self::use_table_token`].
     pub fn has_key_columns(&self, before: Option<&ColumnSet>, after: Option<&ColumnSet>) -> bool {
+        // The extracted columns follow the logged ones, and always have a value.
         let logged = self.columns.len() - self.extracted_values.len();
         let has = |image: &ColumnSet, i: usize| i >= logged || image.contains(i);
+
         // The before image supplies the columns that the after image of an UPDATE omits.
         match (before, after) {
             (Some(before), _) => before.is_full() || self.tokens.all_key_columns(|i| has(before, i)),
@@ -33,6 +35,7 @@ impl RowWriter {
             push_unless_recent(out, *token, 1);
             return Ok(());
         }
+
         let start = out.len();
         let found = self.push_key_tokens(change, out);
         if found.is_err() {
@@ -50,12 +53,8 @@ impl RowWriter {
         match change {
             RowChange::Insert { after } => {
                 self.check_column_count(after)?;
-                self.push_image_tokens(
-                    after,
-                    None,
-                    |i| self.columns[i].omitted_value == OmittedValue::Null,
-                    out,
-                )
+                let defaults_to_null = |i: usize| self.columns[i].omitted_value == OmittedValue::Null;
+                self.push_image_tokens(after, None, defaults_to_null, out)
             }
             RowChange::Delete { before } => {
                 self.check_column_count(before)?;
@@ -98,6 +97,7 @@ impl RowWriter {
                     }
                 }
             }
+
             // NULLs are never duplicates of one another.
             if !has_null {
                 push_unless_recent(out, xxh3_64_with_seed(&bytes, key.seed), 2 * self.tokens.keys.len());

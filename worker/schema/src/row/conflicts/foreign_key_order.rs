@@ -43,7 +43,9 @@ impl Reference {
         let mut bytes = Vec::with_capacity(64);
         for column in self.columns.as_ref()? {
             let value: Value<'_> = image[column.index]?;
-            column.push_normalised(&mut bytes, &value).ok()?.then_some(())?;
+            if !column.push_normalised(&mut bytes, &value).ok()? {
+                return None;
+            }
         }
         Some(xxh3_64_with_seed(&bytes, self.unknown))
     }
@@ -67,6 +69,7 @@ impl Descendants {
                 links.push((child, ForeignKeyLink::from_foreign_key(child, key)?));
             }
         }
+
         let root = target.name.quoted();
         let mut found = Self::default();
         let mut reached = vec![table_mark(&root)];
@@ -82,14 +85,10 @@ impl Descendants {
                 if link.on_delete == ReferentialAction::Cascade {
                     parents.push(&link.child);
                 }
+
                 let compares_alike = |(own, other): (&String, &String)| {
                     let columns = find_column(target, own).zip(find_column(child, other));
-                    columns.is_some_and(|(a, b)| {
-                        let kind = a.ty.kind;
-                        kind == b.ty.kind
-                            && (kind.is_integer() || kind.is_text() || kind.is_binary())
-                            && (&a.charset, &a.collation) == (&b.charset, &b.collation)
-                    })
+                    columns.is_some_and(|(own, other)| have_same_equality(own, other))
                 };
                 if parent == root && link.referenced.iter().zip(&link.columns).all(compares_alike) {
                     found.children.push(Reference::new(link, &link.referenced, source, target));
@@ -116,9 +115,9 @@ impl ForeignKeyOrder {
         let (before, after) = change.images();
         rules.push(OrderRule::Mark(self.table));
         for parent in &self.parents {
-            let marks =
-                before.into_iter().chain(after).map(|image| parent.mark(image).unwrap_or(parent.unknown));
-            rules.extend(marks.map(OrderRule::Mark));
+            for image in before.into_iter().chain(after) {
+                rules.push(OrderRule::Mark(parent.mark(image).unwrap_or(parent.unknown)));
+            }
         }
     }
 
@@ -151,6 +150,15 @@ impl RowWriter {
             descendants: descendants.and_then(|tables| Descendants::new(source, target, tables)),
         };
     }
+}
+
+/// Returns whether two columns are known to treat the same values as equal.
+fn have_same_equality(a: &Column, b: &Column) -> bool {
+    let kind = a.ty.kind;
+    kind == b.ty.kind
+        && (kind.is_integer() || kind.is_text() || kind.is_binary())
+        && a.charset == b.charset
+        && a.collation == b.collation
 }
 
 fn table_mark(quoted: &str) -> u64 {

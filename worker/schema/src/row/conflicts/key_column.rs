@@ -30,7 +30,7 @@ pub(crate) struct KeyColumn {
     pub index: usize,
     equality: Equality,
     /// The encoding of the source's bytes, if known.
-    coding: Option<CharEncoding>,
+    encoding: Option<CharEncoding>,
     /// The prefix length of the key part: characters for text, and bytes for binary strings.
     prefix: Option<usize>,
 }
@@ -56,15 +56,16 @@ impl KeyColumn {
         prefix: Option<u32>,
     ) -> Result<Self, KeyColumnError> {
         let equality = column_equality(to).ok_or(KeyColumnError::UnsupportedComparison)?;
-        let coding = column_encoding(from);
+        let encoding = column_encoding(from);
         if !preserves_equality(from, to, equality) {
             return Err(KeyColumnError::DefinitionsDiffer);
         }
-        let counted = coding.is_some() && (to.ty.kind.is_text() || to.ty.kind.is_binary());
-        if prefix.is_some() && !counted {
+
+        let can_count_prefix = encoding.is_some() && (to.ty.kind.is_text() || to.ty.kind.is_binary());
+        if prefix.is_some() && !can_count_prefix {
             return Err(KeyColumnError::UncountablePrefix);
         }
-        Ok(KeyColumn { index, equality, coding, prefix: prefix.map(|n| n as usize) })
+        Ok(KeyColumn { index, equality, encoding, prefix: prefix.map(|n| n as usize) })
     }
 
     /// Ignores the collation, as a deliberate fault for tests.
@@ -78,8 +79,10 @@ impl KeyColumn {
     /// Appends a length-prefixed form of `value` that is the same for equal values. Returns `Ok(false)` if
     /// the bytes are invalid in the character set.
     pub fn push_normalised(&self, out: &mut Vec<u8>, value: &Value<'_>) -> Result<bool, WriteError> {
+        // The first four bytes get the length once it is known.
         let start = out.len();
         out.extend_from_slice(&[0; 4]);
+
         match value {
             Value::Int(n) => out.extend_from_slice(&i128::from(*n).to_le_bytes()),
             Value::UInt(n) | Value::Bit(n) | Value::Set(n) => {
@@ -106,6 +109,7 @@ impl KeyColumn {
                 }
             }
         }
+
         let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
         out[start..start + 4].copy_from_slice(&length.to_le_bytes());
         Ok(true)
@@ -114,24 +118,27 @@ impl KeyColumn {
     /// Appends the normalised key prefix of a string. Returns `false` if the bytes are invalid in the
     /// character set.
     fn push_bytes(&self, out: &mut Vec<u8>, bytes: &[u8]) -> bool {
-        let coding = self.coding.unwrap_or(CharEncoding::Bytes);
-        let first = match self.prefix {
-            Some(count) => coding.char_prefix(bytes, count),
+        let encoding = self.encoding.unwrap_or(CharEncoding::Bytes);
+        let indexed = match self.prefix {
+            Some(count) => encoding.char_prefix(bytes, count),
             None => Ok(bytes),
         };
-        let Ok(bytes) = first else { return false };
+        let Ok(bytes) = indexed else { return false };
+
         match self.equality {
             Equality::Exact => out.extend_from_slice(bytes),
             Equality::IgnoreTrailingSpaces => out.extend_from_slice(trim_padding(bytes, b' ')),
             Equality::IgnoreTrailingZeros => out.extend_from_slice(trim_padding(bytes, 0)),
-            Equality::Folded(fold) => fold.push_folded(coding, bytes, out),
+            Equality::Folded(fold) => fold.push_folded(encoding, bytes, out),
         }
         true
     }
 }
 
 fn trim_padding(mut bytes: &[u8], padding: u8) -> &[u8] {
-    while let Some((_, rest)) = bytes.split_last().filter(|(last, _)| **last == padding) {
+    while let [rest @ .., last] = bytes
+        && *last == padding
+    {
         bytes = rest;
     }
     bytes
@@ -167,8 +174,8 @@ fn column_encoding(column: &Column) -> Option<CharEncoding> {
 
 /// Returns whether equality in the target column can be decided from the values of the source column.
 fn preserves_equality(source: &Column, target: &Column, equality: Equality) -> bool {
-    let (from, to) = (&source.ty, &target.ty);
-    let wide_enough = to.length >= from.length;
+    let from = &source.ty;
+    let to = &target.ty;
     if from.kind.is_integer() && to.kind.is_integer() {
         return true;
     }
@@ -185,6 +192,7 @@ fn preserves_equality(source: &Column, target: &Column, equality: Equality) -> b
             (_, from, to) => from == to && source.charset == target.charset,
         };
     }
+
     if from.kind != to.kind {
         return false;
     }
@@ -194,7 +202,7 @@ fn preserves_equality(source: &Column, target: &Column, equality: Equality) -> b
             from.length.unwrap_or(0) == to.length.unwrap_or(0)
         }
         TypeKind::Binary => from.length == to.length,
-        TypeKind::VarBinary => wide_enough,
+        TypeKind::VarBinary => to.length >= from.length,
         TypeKind::Enum | TypeKind::Set => from.labels == to.labels,
         _ => true,
     }

@@ -49,18 +49,26 @@ impl RowWriter {
         rules: &mut Vec<OrderRule>,
     ) {
         let TokenMode::Table { token: barrier, .. } = *self.token_mode() else { return };
+        // Statements have one of two marks. The complement of the token serves as the second.
         let local = !barrier;
         tokens.clear();
         rules.push(OrderRule::NotBefore(barrier));
+
         let is_ordinary =
             !self.keeps_source_order && !encoded.is_replay && !encoded.standalone && !self.needs_offsets();
         let row_token = || xxh3_64_with_seed(fragments.get(encoded.key), self.tokens.table);
+
+        // A local change may pass the other local changes.
         if is_ordinary && !cascades && self.push_local_order(change, tokens, rules).is_some() {
-            tokens.extend((!self.is_keyless()).then(row_token));
+            if !self.is_keyless() {
+                tokens.push(row_token());
+            }
             rules.push(OrderRule::Mark(local));
             self.foreign_key_order.mark_references(change, rules);
             return;
         }
+
+        // Any other change is a barrier, although a cascading DELETE may still pass unrelated local changes.
         tokens.clear();
         rules.push(OrderRule::Mark(barrier));
         if let RowChange::Delete { before } = change
@@ -69,8 +77,10 @@ impl RowWriter {
             && !self.is_keyless()
             && self.foreign_key_order.follow_children(before, rules).is_some()
         {
-            return tokens.push(row_token());
+            tokens.push(row_token());
+            return;
         }
+
         rules.push(OrderRule::NotBefore(local));
         encoded.standalone |= match encoded.kind {
             RowKind::Insert => false,
@@ -88,20 +98,28 @@ impl RowWriter {
     ) -> Option<()> {
         // The columns are unknown if a unique index has an expression or a column that the source lacks.
         self.safe.unique.as_ref()?;
+
         let (before, after) = change.images();
         if let Some((before, after)) = before.zip(after) {
             // An image may omit a generated column although its value changes.
             let is_kept = |&i: &usize| {
                 is_unchanged(before[i], after[i]) && (after[i].is_some() || !self.columns[i].generated)
             };
-            self.key_columns.iter().all(is_kept).then_some(())?;
+            if !self.key_columns.iter().all(is_kept) {
+                return None;
+            }
         } else if !self.key_columns.is_empty() {
+            if self.tokens.keys.is_empty() {
+                return None;
+            }
             // An image that lacks a key column is no error here, because a barrier needs no tokens.
-            (!self.tokens.keys.is_empty() && self.push_key_tokens(change, tokens).is_ok()).then_some(())?;
+            self.push_key_tokens(change, tokens).ok()?;
         }
+
         if !self.is_keyless() {
             return Some(());
         }
+
         // A scan does not see the rows that it writes. Identical rows are interchangeable, so they may share a statement.
         if let Some(before) = before {
             let written = self.image_hash(before, before)?;
@@ -123,8 +141,10 @@ impl RowWriter {
     /// Hashes a row's values. `fallback` supplies omitted columns. Returns `None` if a value is not known exactly.
     fn image_hash(&self, image: RowImage<'_, '_>, fallback: RowImage<'_, '_>) -> Option<u64> {
         let mut text = Vec::with_capacity(256);
-        for (i, _) in self.columns.iter().enumerate().filter(|(_, plan)| !plan.generated && !plan.unreliable)
-        {
+        for (i, plan) in self.columns.iter().enumerate() {
+            if plan.generated || plan.unreliable {
+                continue;
+            }
             match image[i].or(fallback[i])? {
                 Value::ChangedJson { .. } => return None,
                 Value::Null => text.push(0),

@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::key_column::{KeyColumn, KeyColumnError};
-use crate::model::TableModel;
+use crate::model::{Key, TableModel};
 
 /// The reason why all changes of a table share one conflict token, and so are applied in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,9 +72,14 @@ impl ConflictTokens {
     pub fn new(source: &TableModel, target: &TableModel, has_identity: bool) -> Self {
         let name = format!("{}\0{}", target.name.schema.to_lowercase(), target.name.table.to_lowercase());
         let table = xxh3_64(name.as_bytes());
+
+        let keys = if has_identity {
+            target.unique_keys().map(|key| key_tokens(source, target, key, table)).collect()
+        } else {
+            Err(TableTokenReason::NoKey)
+        };
+
         let mut tokens = ConflictTokens { mode: TokenMode::Keys, table, keys: Vec::new() };
-        let keys = target.unique_keys().map(|key| key_tokens(source, target, key, table)).collect();
-        let keys = if has_identity { keys } else { Err(TableTokenReason::NoKey) };
         match keys {
             Ok(keys) => tokens.keys = keys,
             Err(reason) => tokens.use_table_token(reason, None),
@@ -97,7 +102,9 @@ impl ConflictTokens {
         match broken {
             BrokenTokens::PrimaryOnly => self.keys.truncate(1),
             BrokenTokens::Bytes => {
-                self.keys.iter_mut().flat_map(|k| &mut k.columns).for_each(KeyColumn::compare_bytes);
+                for column in self.keys.iter_mut().flat_map(|key| &mut key.columns) {
+                    column.compare_bytes();
+                }
             }
         }
     }
@@ -113,28 +120,25 @@ impl ConflictTokens {
 fn key_tokens(
     source: &TableModel,
     target: &TableModel,
-    key: &crate::model::Key,
+    key: &Key,
     table: u64,
 ) -> Result<KeyTokens, TableTokenReason> {
-    let columns = key
-        .parts
-        .iter()
-        .map(|part| {
-            let column = part.column.as_ref().and_then(|name| target.column(name));
-            let to = column.ok_or_else(|| TableTokenReason::PrefixOrExpression(key.name.clone()))?;
-            let reason = |error| match error {
-                KeyColumnError::UnsupportedComparison => {
-                    TableTokenReason::UnsupportedComparison(key.name.clone(), to.name.clone())
-                }
-                KeyColumnError::UncountablePrefix => TableTokenReason::PrefixOrExpression(key.name.clone()),
-                KeyColumnError::DefinitionsDiffer => {
-                    TableTokenReason::ColumnDiffers(key.name.clone(), to.name.clone())
-                }
-            };
-            let index =
-                source.column_index(&to.name).ok_or_else(|| reason(KeyColumnError::DefinitionsDiffer))?;
-            KeyColumn::new(index, &source.columns[index], to, part.prefix).map_err(reason)
-        })
-        .collect::<Result<Vec<_>, TableTokenReason>>()?;
+    let mut columns = Vec::new();
+    for part in &key.parts {
+        let column = part.column.as_ref().and_then(|name| target.column(name));
+        let to = column.ok_or_else(|| TableTokenReason::PrefixOrExpression(key.name.clone()))?;
+        let reason = |error| match error {
+            KeyColumnError::UnsupportedComparison => {
+                TableTokenReason::UnsupportedComparison(key.name.clone(), to.name.clone())
+            }
+            KeyColumnError::UncountablePrefix => TableTokenReason::PrefixOrExpression(key.name.clone()),
+            KeyColumnError::DefinitionsDiffer => {
+                TableTokenReason::ColumnDiffers(key.name.clone(), to.name.clone())
+            }
+        };
+        let index = source.column_index(&to.name).ok_or_else(|| reason(KeyColumnError::DefinitionsDiffer))?;
+        columns.push(KeyColumn::new(index, &source.columns[index], to, part.prefix).map_err(reason)?);
+    }
+
     Ok(KeyTokens { seed: xxh3_64_with_seed(key.name.to_lowercase().as_bytes(), table), columns })
 }

@@ -1,7 +1,7 @@
 //! Converts selected values to bytes that are equal exactly if the values are equal.
 
 use crate::row::values::{
-    digits::strip_zerofill,
+    digits::{split_at_byte, strip_zerofill, trim_trailing_zeros},
     json_numbers::{escape_unit_separators, parse_for_comparison, push_canonical_tokens},
 };
 
@@ -80,8 +80,16 @@ impl CanonicalForm {
 
 /// Appends a decimal number without insignificant zeros. The result is also an SQL literal.
 fn push_decimal(out: &mut Vec<u8>, text: &[u8]) {
-    let (negative, whole, fraction) = normalise_decimal(text);
-    out.extend(negative.then_some(b'-'));
+    let magnitude = text.strip_prefix(b"-");
+    let (whole, fraction) = split_at_byte(magnitude.unwrap_or(text), b'.');
+    let leading_zeros = whole.iter().take_while(|digit| **digit == b'0').count();
+    let whole = &whole[leading_zeros..];
+    let fraction = trim_trailing_zeros(fraction);
+
+    let is_zero = whole.is_empty() && fraction.is_empty();
+    if magnitude.is_some() && !is_zero {
+        out.push(b'-');
+    }
     out.extend_from_slice(if whole.is_empty() { b"0" } else { whole });
     if !fraction.is_empty() {
         out.push(b'.');
@@ -91,29 +99,19 @@ fn push_decimal(out: &mut Vec<u8>, text: &[u8]) {
 
 /// Removes the trailing bytes that occur in `padding`.
 pub(super) fn trim_end<'t>(text: &'t [u8], padding: &[u8]) -> &'t [u8] {
-    &text[..text.iter().rposition(|byte| !padding.contains(byte)).map_or(0, |last| last + 1)]
+    let length = text.iter().rposition(|byte| !padding.contains(byte)).map_or(0, |last| last + 1);
+    &text[..length]
 }
 
 pub(super) fn parse_double(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Returns whether a decimal number is negative, and its integer and fractional digits without insignificant
-/// zeros.
-fn normalise_decimal(text: &[u8]) -> (bool, &[u8], &[u8]) {
-    let (negative, text) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
-    let point = text.iter().position(|b| *b == b'.').unwrap_or(text.len());
-    let (whole, fraction) = (&text[..point], text.get(point + 1..).unwrap_or_default());
-    let whole = &whole[whole.iter().position(|b| *b != b'0').unwrap_or(whole.len())..];
-    let fraction = &fraction[..fraction.iter().rposition(|b| *b != b'0').map_or(0, |n| n + 1)];
-    (negative && !(whole.is_empty() && fraction.is_empty()), whole, fraction)
-}
-
 /// Removes trailing zeros from the fraction of a temporal value, and the time from a DATETIME at midnight.
 fn normalise_temporal(text: &[u8]) -> &[u8] {
     let mut text = text;
     if text.contains(&b'.') {
-        text = &text[..text.iter().rposition(|b| *b != b'0').map_or(0, |n| n + 1)];
+        text = trim_trailing_zeros(text);
         text = text.strip_suffix(b".").unwrap_or(text);
     }
     // A DATE may be stored in a DATETIME column.

@@ -77,6 +77,7 @@ impl KeyForm {
             bytes.sort_unstable();
             xxh3_64_with_seed(&bytes, hash)
         };
+
         Some(match self {
             Self::Scalar(form) => {
                 scratch.clear();
@@ -114,6 +115,7 @@ pub(super) fn fingerprint_columns(source: &TableModel) -> Vec<(usize, KeyForm)> 
         Some((_, key)) => key,
         None => (0..source.columns.len()).filter(is_plain).collect(),
     };
+
     let stored = positions.into_iter().filter(|at| source.columns[*at].generated != Generated::Virtual);
     stored.filter_map(|at| Some((at, KeyForm::for_column(&source.columns[at])?))).collect()
 }
@@ -172,36 +174,48 @@ impl ChangeKeys {
         after: Option<RowImage<'_, '_>>,
         out: &mut Vec<TouchedRow>,
     ) -> bool {
-        if before
-            .map(<[_]>::len)
-            .into_iter()
-            .chain(after.map(<[_]>::len))
-            .any(|count| count != self.column_count)
+        if before.is_some_and(|image| image.len() != self.column_count)
+            || after.is_some_and(|image| image.len() != self.column_count)
         {
             return false;
         }
-        let mut touch = |fingerprint: Option<u64>, columns| {
-            out.extend(fingerprint.map(|fingerprint| TouchedRow { fingerprint, columns }));
-            fingerprint.is_some()
-        };
+
+        // An UPDATE that keeps the key affects only the changed columns of one row.
         if let (Some(before), Some(after), Some(key)) = (before, after, &self.key)
             && key.iter().all(|&at| is_unchanged(before[at], after[at]))
         {
+            let Some(fingerprint) = self.hash_values(|at| before[at]) else { return false };
             let changed = (0..self.column_count).filter(|&at| !is_unchanged(before[at], after[at]));
-            return touch(self.hash_values(|at| before[at]), column_mask(changed) | self.generated);
+            out.push(TouchedRow { fingerprint, columns: column_mask(changed) | self.generated });
+            return true;
         }
-        before.is_none_or(|before| touch(self.hash_values(|at| before[at]), !0))
-            && after.is_none_or(|after| touch(self.hash_values(|at| after[at].or_else(|| before?[at])), !0))
+
+        // Any other change makes a row disappear, or appear, or both.
+        if let Some(before) = before {
+            let Some(fingerprint) = self.hash_values(|at| before[at]) else { return false };
+            out.push(TouchedRow { fingerprint, columns: u64::MAX });
+        }
+        if let Some(after) = after {
+            let Some(fingerprint) = self.hash_values(|at| after[at].or_else(|| before?[at])) else {
+                return false;
+            };
+            out.push(TouchedRow { fingerprint, columns: u64::MAX });
+        }
+        true
     }
 
     fn hash_values<'v>(&self, value_at: impl Fn(usize) -> Option<Value<'v>>) -> Option<u64> {
-        let (mut text, mut scratch) = (Vec::new(), Vec::new());
-        self.fingerprint.iter().try_fold(0, |hash, &(at, form)| {
+        let mut text = Vec::new();
+        let mut scratch = Vec::new();
+        let mut hash = 0;
+        for &(at, form) in &self.fingerprint {
             let value = value_at(at)?;
             text.clear();
             value.write_text(&mut text).ok()?;
-            form.extend_hash(hash, (value != Value::Null).then_some(&text), &mut scratch)
-        })
+            let text = if value == Value::Null { None } else { Some(text.as_slice()) };
+            hash = form.extend_hash(hash, text, &mut scratch)?;
+        }
+        Some(hash)
     }
 }
 

@@ -14,19 +14,22 @@ impl TableComparison {
         if !self.rules.iter().all(|rules| rules.prints_alike) {
             return None;
         }
+
         let columns = self.columns(side);
         let strings: Vec<_> = columns.iter().filter(|column| !is_scalar(column.kind())).collect();
         let has_one_collation = strings.iter().all(|column| concatenates_unchanged(column, strings[0]));
+
         let mut fields = Vec::new();
         for (column, rules) in columns.iter().zip(&self.rules) {
             let expression = &column.expression;
             // CONCAT_WS skips NULL, so a preceding field says whether the value is present.
-            fields.extend(match (rules.needs_length, rules.nullable) {
-                (true, true) => Some(format!("IFNULL(LENGTH({expression}),-1)")),
-                (true, false) => Some(format!("LENGTH({expression})")),
-                (false, true) => Some(format!("ISNULL({expression})")),
-                (false, false) => None,
-            });
+            match (rules.needs_length, rules.nullable) {
+                (true, true) => fields.push(format!("IFNULL(LENGTH({expression}),-1)")),
+                (true, false) => fields.push(format!("LENGTH({expression})")),
+                (false, true) => fields.push(format!("ISNULL({expression})")),
+                (false, false) => {}
+            }
+
             let is_plain = has_one_collation || is_scalar(column.kind());
             fields.push(if is_plain { expression.clone() } else { column.binary_expression() });
         }
@@ -36,9 +39,11 @@ impl TableComparison {
 
 /// Returns whether the server concatenates two columns with numbers and commas without a conversion.
 fn concatenates_unchanged(column: &SelectedColumn, other: &SelectedColumn) -> bool {
-    let (own, other) = (&column.definition, &other.definition);
+    let own = &column.definition;
+    let other = &other.definition;
     own.ty.kind.has_charset()
         && column.expression == column.quoted
         && matches!(stored_charset(own), "utf8mb4" | "latin1")
-        && (&own.charset, &own.collation) == (&other.charset, &other.collation)
+        && own.charset == other.charset
+        && own.collation == other.collation
 }

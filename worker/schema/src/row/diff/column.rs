@@ -29,14 +29,16 @@ impl ColumnRules {
         let has_one_kind = shards.iter().all(|column| column.ty.kind == target.ty.kind);
         let has_empty_member = has_one_kind && columns.iter().any(|column| empty_member(column).is_some());
         let form = choose_form(&columns, target, table.utf8_only);
+
         let is_parsed = has_empty_member || matches!(form, CanonicalForm::Json | CanonicalForm::Members);
         let keeps_bytes = |column: &&Column| {
-            let charsets = (stored_charset(column), stored_charset(target));
+            let from = stored_charset(column);
+            let to = stored_charset(target);
             // The load does not convert ascii to latin1, so that bytes above 0x7F survive.
-            charsets.0 == charsets.1
-                || matches!(charsets, ("ascii", "latin1") | ("binary", _) | (_, "binary"))
+            from == to || matches!((from, to), ("ascii", "latin1") | ("binary", _) | (_, "binary"))
         };
         let is_json = has_one_kind && target.ty.kind == TypeKind::Json;
+
         Self {
             form,
             converted: is_parsed || table.utf8_only || !shards.iter().all(keeps_bytes),
@@ -56,6 +58,7 @@ fn choose_form(columns: &[&Column], target: &Column, is_tidb: bool) -> Canonical
     let any = |wanted: fn(TypeKind) -> bool| columns.iter().any(|column| wanted(column.ty.kind));
     let is_reordered =
         |column: &&Column| !column.ty.members_agree(&target.ty) || empty_member(column).is_some();
+
     if all(|kind| kind == TypeKind::Json) && !is_tidb {
         CanonicalForm::SortedJson
     } else if any(|kind| kind == TypeKind::Json) {
@@ -82,7 +85,8 @@ fn choose_form(columns: &[&Column], target: &Column, is_tidb: bool) -> Canonical
 }
 
 fn prints_alike(form: CanonicalForm, source: &Column, target: &Column) -> bool {
-    let (from, to) = (&source.ty, &target.ty);
+    let from = &source.ty;
+    let to = &target.ty;
     match form {
         // ZEROFILL prints 7 like the text `007`, which is another value.
         CanonicalForm::Bytes => is_scalar(from.kind) == is_scalar(to.kind),
@@ -101,7 +105,8 @@ fn prints_alike(form: CanonicalForm, source: &Column, target: &Column) -> bool {
 }
 
 fn sorts_alike(source: &Column, target: &Column, table: &TableModel) -> bool {
-    let (from, to) = (&source.ty, &target.ty);
+    let from = &source.ty;
+    let to = &target.ty;
     match from.kind {
         kind if kind.is_integer() => to.kind.is_integer(),
         kind if kind.is_binary() => to.kind.is_binary(),
@@ -140,7 +145,9 @@ pub(super) struct SelectedColumn {
 
 impl SelectedColumn {
     pub fn new(column: &Column, rules: ColumnRules, constant: Option<Vec<u8>>, on_tidb: bool) -> Self {
-        let (kind, quoted) = (column.ty.kind, quote_identifier(&column.name));
+        let kind = column.ty.kind;
+        let quoted = quote_identifier(&column.name);
+
         // Converting ascii would only replace invalid bytes with `?`.
         let converts = rules.converted && !matches!(stored_charset(column), "utf8mb4" | "ascii" | "binary");
         let text = if converts { format!("CONVERT({quoted} USING utf8mb4)") } else { quoted.clone() };
@@ -156,11 +163,13 @@ impl SelectedColumn {
             }
             _ => text,
         };
+
         let form = match rules.form {
             CanonicalForm::VectorText if !on_tidb => CanonicalForm::Bytes,
             CanonicalForm::Bytes if kind.is_integer() || kind == TypeKind::Decimal => CanonicalForm::Unfilled,
             form => form,
         };
+
         Self { definition: column.clone(), quoted, expression, form, converts, constant, on_tidb }
     }
 
@@ -179,12 +188,16 @@ impl SelectedColumn {
 
     /// Returns a selected value as text, or `None` if it is binary or cannot be decoded.
     pub fn display(&self, value: &[u8]) -> Option<String> {
-        let charset = match stored_charset(&self.definition) {
-            _ if self.converts || self.form == CanonicalForm::VectorText => "utf8mb4",
-            _ if self.kind() == TypeKind::Vector => return Some(format!("{:?}", decode_vector(value))),
-            "binary" => return None,
-            charset => charset,
+        let charset = if self.converts || self.form == CanonicalForm::VectorText {
+            "utf8mb4"
+        } else if self.kind() == TypeKind::Vector {
+            return Some(format!("{:?}", decode_vector(value)));
+        } else {
+            stored_charset(&self.definition)
         };
+        if charset == "binary" {
+            return None;
+        }
         String::from_utf8(Transcoder::for_charset(charset).to_utf8(value)?.into_owned()).ok()
     }
 }

@@ -117,6 +117,7 @@ impl TableComparison {
             shards: shards.iter().map(|_| Selection::default()).collect(),
             target: Selection::default(),
         };
+
         for position in 0..target.columns.len() {
             comparison.add_column(&extended, target, position);
         }
@@ -127,10 +128,13 @@ impl TableComparison {
             );
             return Err(Incomparable::Definitions(reason));
         }
+
         comparison.key = comparison.common_key(shards).unwrap_or_default();
         comparison.non_key = (0..comparison.names.len()).filter(|n| !comparison.key.contains(n)).collect();
         comparison.is_unique = target.unique_keys().any(|key| comparison.key_contains(key));
+
         for (selection, shard) in comparison.shards.iter_mut().zip(shards) {
+            // A fingerprint names columns by their position in the table, and a selected row by their number.
             let locate =
                 |(position, form)| Some((selection.positions.iter().position(|own| *own == position)?, form));
             selection.fingerprint = fingerprint_columns(&shard.model).into_iter().map(locate).collect();
@@ -151,10 +155,12 @@ impl TableComparison {
             self.uncompared.push(column.name.clone());
             return;
         }
+
         let mut rules = ColumnRules::new(&definitions, column, target);
         let mut previous: Option<Arc<SelectedColumn>> = None;
         for (selection, (shard, at)) in self.shards.iter_mut().zip(found) {
-            let (definition, constant) = (&shard.model.columns[at], shard.constant(at));
+            let definition = &shard.model.columns[at];
+            let constant = shard.constant(at);
             rules.sorts_alike &= constant.is_none();
             let shared =
                 previous.filter(|other| other.definition == *definition && other.constant == constant);
@@ -163,6 +169,7 @@ impl TableComparison {
             previous = Some(Arc::clone(&selected));
             selection.push(at, selected);
         }
+
         self.target.push(position, Arc::new(SelectedColumn::new(column, rules, None, target.utf8_only)));
         self.names.push(column.name.clone());
         self.rules.push(rules);
@@ -176,12 +183,14 @@ impl TableComparison {
         };
         let mut key = own_key(shards.first()?)?;
         for shard in shards {
-            own_key(shard).filter(|own| own.len() == key.len() && own.iter().all(|n| key.contains(n)))?;
+            let own = own_key(shard)?;
+            if own.len() != key.len() || !own.iter().all(|n| key.contains(n)) {
+                return None;
+            }
         }
-        key.extend(
-            (0..self.names.len())
-                .filter(|n| self.shards.iter().all(|shard| shard.columns[*n].constant.is_some())),
-        );
+
+        let is_extracted = |n: &usize| self.shards.iter().all(|shard| shard.columns[*n].constant.is_some());
+        key.extend((0..self.names.len()).filter(is_extracted));
         Some(key)
     }
 
@@ -241,7 +250,9 @@ impl TableComparison {
         for &n in &self.key {
             push_field(scratch, columns[n].form, row[n].as_deref(), seed);
         }
-        let identity = (!self.key.is_empty()).then(|| xxh3_128_with_seed(scratch, seed));
+
+        let identity = if self.key.is_empty() { None } else { Some(xxh3_128_with_seed(scratch, seed)) };
+
         for &n in &self.non_key {
             push_field(scratch, columns[n].form, row[n].as_deref(), seed);
         }
@@ -281,11 +292,14 @@ impl TableComparison {
     /// Returns the fingerprint that the shard's [`super::ChangeKeys`] computes for changes of this row, or `None` if
     /// the row does not determine it.
     pub fn fingerprint(&self, shard: usize, side: Side, row: &RowValues) -> Option<u64> {
-        let (columns, mut scratch) = (self.columns(side), Vec::new());
-        self.shards[shard].fingerprint.as_ref()?.iter().try_fold(0, |hash, &(n, form)| {
+        let columns = self.columns(side);
+        let mut scratch = Vec::new();
+        let mut hash = 0;
+        for &(n, form) in self.shards[shard].fingerprint.as_ref()? {
             let form = form.for_selected(&columns[n], self.rules[n].converted)?;
-            form.extend_hash(hash, row[n].as_deref(), &mut scratch)
-        })
+            hash = form.extend_hash(hash, row[n].as_deref(), &mut scratch)?;
+        }
+        Some(hash)
     }
 
     /// Returns the bit of a compared column in the masks of the shard's [`super::ChangeKeys`].
@@ -306,7 +320,11 @@ impl TableComparison {
 
 /// Appends a canonical value and then its length, which keeps the borders between columns.
 fn push_field(out: &mut Vec<u8>, form: CanonicalForm, value: Option<&[u8]>, seed: u64) {
-    let Some(text) = value else { return out.extend_from_slice(&NULL_MARK.to_le_bytes()) };
+    let Some(text) = value else {
+        out.extend_from_slice(&NULL_MARK.to_le_bytes());
+        return;
+    };
+
     let start = out.len();
     let long = if form == CanonicalForm::Bytes && text.len() > MAX_COPIED_BYTES {
         text
@@ -314,10 +332,12 @@ fn push_field(out: &mut Vec<u8>, form: CanonicalForm, value: Option<&[u8]>, seed
         form.push(out, text);
         let length = out.len() - start;
         if length <= MAX_COPIED_BYTES {
-            return out.extend_from_slice(&(length as u32).to_le_bytes());
+            out.extend_from_slice(&(length as u32).to_le_bytes());
+            return;
         }
         &out[start..]
     };
+
     let hash = xxh3_128_with_seed(long, seed);
     out.truncate(start);
     out.extend_from_slice(&hash.to_le_bytes());
@@ -337,12 +357,14 @@ impl<'a> ExtendedShard<'a> {
         if extracted.is_empty() {
             return Ok(Self { model: Cow::Borrowed(&shard.model), constants: Vec::new() });
         }
+
         let (mut model, values) = append_extracted_columns(&shard.model, target, &extracted)
             .map_err(|error| Incomparable::Definitions(error.to_string()))?;
         // The constants are UTF-8, whatever the target stores.
         for column in &mut model.columns[shard.model.columns.len()..] {
             column.charset = None;
         }
+
         let text = |(value, extracted): (ExtractedValue, ExtractedColumn)| match value {
             ExtractedValue::Int(number) => number.to_string(),
             ExtractedValue::UInt(number) => number.to_string(),
@@ -358,8 +380,10 @@ impl<'a> ExtendedShard<'a> {
         if is_in_place { Some(usual) } else { self.model.column_index(name) }
     }
 
+    /// Returns the value of the column at `position`, if it is an extracted column.
     fn constant(&self, position: usize) -> Option<Vec<u8>> {
-        self.constants.get((position + self.constants.len()).checked_sub(self.model.columns.len())?).cloned()
+        let own_columns = self.model.columns.len() - self.constants.len();
+        self.constants.get(position.checked_sub(own_columns)?).cloned()
     }
 }
 

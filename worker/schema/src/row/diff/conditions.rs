@@ -48,10 +48,14 @@ impl TableComparison {
     /// Returns a condition for the side `to` that selects at least the rows with the keys of `rows`, which were read
     /// from the side `from`.
     pub fn lookup_condition(&self, from: Side, to: Side, rows: &[&RowValues]) -> String {
-        let (origins, columns) = (self.columns(from), self.columns(to));
+        let origins = self.columns(from);
+        let columns = self.columns(to);
         let mut key = self.key_columns().to_vec();
         key.retain(|n| columns[*n].constant.is_none() && columns[*n].is_searchable());
-        let (mut literals, mut alternatives) = (BTreeSet::new(), BTreeSet::new());
+
+        // The values of a key with one column share an IN list. Any other row has a condition of its own.
+        let mut literals = BTreeSet::new();
+        let mut alternatives = BTreeSet::new();
         for row in rows {
             let search = |n: usize| columns[n].search(&origins[n], row[n].as_deref());
             if let [n] = key[..]
@@ -65,14 +69,14 @@ impl TableComparison {
                 ValueSearch::Condition(condition) => Some(condition),
                 ValueSearch::Absent => None,
             });
-            alternatives.extend(terms.collect::<Option<Vec<_>>>().map(|terms| conjunction(&terms)));
+            if let Some(terms) = terms.collect::<Option<Vec<_>>>() {
+                alternatives.insert(conjunction(&terms));
+            }
         }
+
         if !literals.is_empty() {
-            alternatives.insert(format!(
-                "{} IN ({})",
-                columns[key[0]].quoted,
-                Vec::from_iter(literals).join(",")
-            ));
+            let list = Vec::from_iter(literals).join(",");
+            alternatives.insert(format!("{} IN ({list})", columns[key[0]].quoted));
         }
         if alternatives.is_empty() {
             "FALSE".to_owned()
@@ -100,6 +104,7 @@ impl SelectedColumn {
     pub fn search(&self, origin: &Self, value: Option<&[u8]>) -> ValueSearch {
         let Some(text) = value else { return ValueSearch::Condition(format!("{} IS NULL", self.quoted)) };
         let mut bytes = if origin.is_searchable() { origin.form.to_bytes(text) } else { text.to_vec() };
+
         match self.kind() {
             kind if is_exact_number(kind) => {
                 let is_number = bytes.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'.'))
@@ -138,6 +143,7 @@ impl SelectedColumn {
             let warns = WARNING_INTRODUCERS.contains(&introducer.as_str());
             return ValueSearch::Literal(string_literal(if warns { "_binary" } else { &introducer }, text));
         }
+
         let Ok(characters) = std::str::from_utf8(text) else { return scan() };
         let literal = string_literal("_utf8mb4", text);
         match self.definition.charset.as_deref().unwrap_or("utf8mb4") {
@@ -165,11 +171,9 @@ impl SelectedColumn {
             kind if is_exact_number(kind) => CanonicalForm::Decimal.to_bytes(text),
             kind if is_temporal(kind) => {
                 let mut literal = string_literal("", text).into_bytes();
-                shift_timestamp_literal(
-                    &mut literal,
-                    0,
-                    if kind == TypeKind::Timestamp { offset } else { 0 },
-                );
+                if kind == TypeKind::Timestamp {
+                    shift_timestamp_literal(&mut literal, 0, offset);
+                }
                 literal
             }
             // The text of a DOUBLE(M,D) is rounded, so it may not equal the stored number.

@@ -11,6 +11,7 @@ use crate::{
 
 pub(super) fn compare_constraints(pair: &DefinitionPair<'_>, report: &mut DefinitionReport) {
     compare_indexes(pair, report);
+
     // Depending on its version and settings, TiDB discards foreign keys and CHECK constraints.
     let keeps_constraints = !pair.is_shared() && !pair.actual.utf8_only;
     for key in unmatched_foreign_keys(pair.expected, pair.actual) {
@@ -21,10 +22,12 @@ pub(super) fn compare_constraints(pair: &DefinitionPair<'_>, report: &mut Defini
         let changes_rows = !cascading_actions(key).is_empty();
         report.add(changes_rows, format!("Only the target has {}.", format_foreign_key(key)));
     }
+
     match [pair.expected_sql, pair.actual_sql].map(|sql| tokenize(sql, SqlMode::default())) {
         [Ok(expected), Ok(actual)] => {
             compare_checks(&expected, &actual, keeps_constraints, report);
-            let (from, to) = (describe_partitioning(&expected), describe_partitioning(&actual));
+            let from = describe_partitioning(&expected);
+            let to = describe_partitioning(&actual);
             if from != to {
                 report.notes.push(format!("The table has {from} on the source, but {to} on the target."));
             }
@@ -36,7 +39,9 @@ pub(super) fn compare_constraints(pair: &DefinitionPair<'_>, report: &mut Defini
 }
 
 fn compare_indexes(pair: &DefinitionPair<'_>, report: &mut DefinitionReport) {
-    let (expected, actual) = (&pair.expected.keys, &pair.actual.keys);
+    let expected = &pair.expected.keys;
+    let actual = &pair.actual.keys;
+
     let mut substitutes = Vec::new();
     for key in expected.iter().filter(|key| !actual.iter().any(|other| is_same_index(key, other))) {
         if let Some(other) = actual.iter().find(|other| can_replace(other, key)) {
@@ -52,6 +57,7 @@ fn compare_indexes(pair: &DefinitionPair<'_>, report: &mut DefinitionReport) {
             report.add(!is_optional, format!("The target lacks {}.", format_key(key)));
         }
     }
+
     for key in actual.iter().filter(|key| !substitutes.contains(key)) {
         if !expected.iter().any(|other| is_same_index(key, other)) {
             report.notes.push(format!("Only the target has {}.", format_key(key)));
@@ -61,7 +67,9 @@ fn compare_indexes(pair: &DefinitionPair<'_>, report: &mut DefinitionReport) {
 
 /// Compares two indexes without their names, and without DESC, which some servers ignore.
 fn is_same_index(one: &Key, other: &Key) -> bool {
-    (one.primary, one.unique, one.parts.len()) == (other.primary, other.unique, other.parts.len())
+    one.primary == other.primary
+        && one.unique == other.unique
+        && one.parts.len() == other.parts.len()
         && can_replace(one, other)
         && (one.special || one.parts.iter().zip(&other.parts).all(|(a, b)| a.prefix == b.prefix))
 }
@@ -92,6 +100,7 @@ pub(super) fn unmatched_foreign_keys<'a>(
 fn foreign_key_words(table: &TableModel, key: &ForeignKey) -> Vec<String> {
     let tokens = tokenize(&key.reference_tail.0, SqlMode::default()).unwrap_or_default();
     let parent = [key.parent_schema.as_ref().unwrap_or(&table.name.schema), &key.parent_table];
+
     let mut words: Vec<_> = key.columns.iter().chain(parent).map(|name| name.to_lowercase()).collect();
     let referenced = tokens.iter().take_while(|token| !token.is_punct(')'));
     words.extend(referenced.filter_map(|token| Some(token.identifier()?.to_lowercase())));
@@ -140,8 +149,12 @@ pub(super) fn find_checks(tokens: &[Token<'_>]) -> Vec<Check> {
         let expression = &tokens[start..cursor.index()];
         // MariaDB adds this constraint to every JSON column.
         let is_json = matches!(expression, [_, function, _, _, _, _] if function.is_word("json_valid"));
+        if expression.is_empty() || is_json || cursor.is_words(&["NOT", "ENFORCED"]) {
+            return None;
+        }
+
         let names = expression.iter().filter(|token| token.kind == TokenKind::QuotedIdent);
-        (!expression.is_empty() && !is_json && !cursor.is_words(&["NOT", "ENFORCED"])).then(|| Check {
+        Some(Check {
             expression: cursor.text(start, cursor.index()),
             columns: names.map(|token| token.text.to_lowercase()).collect(),
         })
@@ -183,7 +196,9 @@ fn compare_checks(
     for check in missing {
         report.add(is_required, format!("The target lacks CHECK {}.", check.expression));
     }
-    report.notes.extend(extra.iter().map(|check| format!("Only the target has CHECK {}.", check.expression)));
+    for check in extra {
+        report.notes.push(format!("Only the target has CHECK {}.", check.expression));
+    }
 }
 
 /// Describes the method and the number of a table's partitions.
@@ -191,6 +206,7 @@ fn describe_partitioning(tokens: &[Token<'_>]) -> String {
     let Some(mut cursor) = occurrences(tokens, &["PARTITION", "BY"]).next() else {
         return "no partitions".to_owned();
     };
+
     cursor.eat_word("LINEAR");
     let method = cursor.peek().map(|token| token.text.to_uppercase()).unwrap_or_default();
     let listed = occurrences(tokens, &["PARTITION"]).skip(1).count() as u64;

@@ -47,7 +47,11 @@ pub struct DefinitionReport {
 
 impl DefinitionReport {
     pub(super) fn add(&mut self, is_difference: bool, sentence: String) {
-        if is_difference { &mut self.differences } else { &mut self.notes }.push(sentence);
+        if is_difference {
+            self.differences.push(sentence);
+        } else {
+            self.notes.push(sentence);
+        }
     }
 
     /// Reports the two values of a column's attribute, unless they are equal.
@@ -66,6 +70,7 @@ impl DefinitionReport {
 pub fn compare_definitions(pair: &DefinitionPair<'_>) -> DefinitionReport {
     let mut report = DefinitionReport::default();
     let missing = |name: &str| format!("The target lacks column {}.", quote_identifier(name));
+
     for difference in pair.expected.diff(pair.actual) {
         match difference {
             Difference::ColumnRemoved(column) => report.differences.push(missing(&column.name)),
@@ -81,6 +86,7 @@ pub fn compare_definitions(pair: &DefinitionPair<'_>) -> DefinitionReport {
     }
     let unfilled = pair.extracted.iter().filter(|e| pair.actual.column(&e.column).is_none());
     report.differences.extend(unfilled.map(|e| missing(&e.column)));
+
     let mut positions = Vec::new();
     for expected in &pair.expected.columns {
         let Some(position) = pair.actual.column_index(&expected.name) else { continue };
@@ -94,11 +100,13 @@ pub fn compare_definitions(pair: &DefinitionPair<'_>) -> DefinitionReport {
     if !positions.is_sorted() {
         report.notes.push("The columns have a different order on the target.".to_owned());
     }
+
     compare_constraints(pair, &mut report);
     report
 }
 
 pub(super) fn compare_types(columns: [&Column; 2], report: &mut DefinitionReport) {
+    // Nullability and generation are compared separately.
     let [expected, actual] =
         columns.map(|column| Column { nullable: true, generated: Generated::No, ..column.clone() });
     let types = columns.map(|column| match &column.charset {
@@ -108,15 +116,18 @@ pub(super) fn compare_types(columns: [&Column; 2], report: &mut DefinitionReport
         _ => format_data_type(column).replace("GEOMCOLLECTION", "GEOMETRYCOLLECTION"),
     });
     let types = types.each_ref().map(String::as_str);
+
     match ColumnFit::between(&expected, &actual) {
         Err(_) => report.add_change(true, &expected, "is", types),
         Ok(_) if expected.ty.kind == TypeKind::Json => {}
         Ok(_) if expected.ty.kind == TypeKind::Geometry => {
-            report.add_change(types[1] != "GEOMETRY", &expected, "is", types)
+            let [_, target_type] = types;
+            report.add_change(target_type != "GEOMETRY", &expected, "is", types)
         }
         Ok(ColumnFit::Same) => {}
         Ok(_) => report.add_change(false, &expected, "is", types),
     }
+
     if expected.charset == actual.charset
         && let [Some(from), Some(to)] = columns.map(effective_collation)
     {
@@ -145,6 +156,7 @@ fn compare_attributes(pair: &DefinitionPair<'_>, columns: [&Column; 2], report: 
         words(Column::is_generated, "generated", "not generated"),
     );
     report.add_change(false, expected, "is", words(|c| c.invisible, "invisible", "visible"));
+
     // On TiDB, AUTO_RANDOM commonly replaces AUTO_INCREMENT.
     let needs_counter = expected.auto_increment
         && !pair.is_shared()
@@ -155,6 +167,7 @@ fn compare_attributes(pair: &DefinitionPair<'_>, columns: [&Column; 2], report: 
         "has",
         words(|c| c.auto_increment, "AUTO_INCREMENT", "no AUTO_INCREMENT"),
     );
+
     let on_update = words(|c| c.on_update_now, "ON UPDATE CURRENT_TIMESTAMP", "no ON UPDATE clause");
     report.add_change(expected.on_update_now && !pair.is_shared(), expected, "has", on_update);
 }
@@ -169,6 +182,8 @@ fn compare_defaults(pair: &DefinitionPair<'_>, columns: [&Column; 2], report: &m
     if columns.iter().any(|column| column.is_generated()) {
         return;
     }
+
+    let [expected, actual] = columns;
     let is_expression = |column: &Column| column.default.as_deref().is_some_and(|text| text.starts_with('('));
     let is_difference = match columns.map(default_value) {
         [from, to] if from == to => return,
@@ -176,14 +191,15 @@ fn compare_defaults(pair: &DefinitionPair<'_>, columns: [&Column; 2], report: &m
         [_, InitialValue::Null] => true,
         [InitialValue::Unknown, _] | [_, InitialValue::Unknown] => false,
         // MariaDB converts a constant in parentheses to the column's type, and MySQL prints it as it was written.
-        _ => is_expression(columns[0]) == is_expression(columns[1]),
+        _ => is_expression(expected) == is_expression(actual),
     };
+
     let texts = columns.map(|column| {
         column.default.as_ref().map_or("no default".to_owned(), |text| format!("the default {text}"))
     });
     report.add_change(
         is_difference && !pair.is_shared(),
-        columns[0],
+        expected,
         "has",
         texts.each_ref().map(String::as_str),
     );
@@ -195,6 +211,7 @@ fn default_value(column: &Column) -> InitialValue {
     while let Some(inner) = text.strip_prefix('(').and_then(|text| text.strip_suffix(')')) {
         text = inner;
     }
+
     let kind = column.ty.kind;
     let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
     let is_encoded = tokens.iter().any(|token| matches!(token.kind, TokenKind::Hex | TokenKind::Bit));
@@ -207,6 +224,7 @@ fn default_value(column: &Column) -> InitialValue {
             || c.len_utf16() > 1
             || (may_be_garbled && !c.is_ascii())
     };
+
     match InitialValue::for_column(&Column { default: Some(text.to_owned()), ..column.clone() }) {
         InitialValue::Value(value) if (is_string && is_encoded) || value.contains(is_lossy) => {
             InitialValue::Unknown

@@ -22,11 +22,14 @@ pub(super) fn string_literal(introducer: &str, bytes: &[u8]) -> String {
 
 /// Rewrites the quoted strings in a value that was formatted for a session with `SET NAMES binary`.
 pub(super) fn with_printable_strings(value: &[u8]) -> String {
-    let (mut out, mut bytes) = (String::new(), value.iter().copied());
+    let mut out = String::new();
+    let mut bytes = value.iter().copied();
+    // The text since the previous string, which ends with the introducer of the next one.
     let mut prefix = String::new();
     while let Some(byte) = bytes.next() {
         if byte == b'\'' {
-            out.push_str(&string_literal(&std::mem::take(&mut prefix), &take_string(&mut bytes)));
+            out.push_str(&string_literal(&prefix, &take_string(&mut bytes)));
+            prefix.clear();
         } else {
             prefix.push(char::from(byte));
         }

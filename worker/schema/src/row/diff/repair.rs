@@ -86,6 +86,7 @@ impl ShardWriter {
             strict_mode: StrictModePolicy::for_table(&extended, target, &plans),
             zone_search: ZoneSearch::for_table(source, target, source, &plans),
         };
+
         for (position, plan) in plans.into_iter().enumerate().filter(|(_, plan)| !plan.generated) {
             let compared = comparison.column_number(&plan.name);
             let origin = if let Some(extracted) = position.checked_sub(source.columns.len()) {
@@ -94,11 +95,13 @@ impl ShardWriter {
                 ValueOrigin::Constant(with_printable_strings(&literal))
             } else {
                 let expression = select_expression(&plan);
+                // A value that the comparison selects in the same form is not selected twice.
                 let shared = compared.filter(|n| comparison.columns(side)[*n].expression == expression);
                 ValueOrigin::Item(shared.unwrap_or_else(|| writer.add_item(&expression)))
             };
             writer.columns.push(WrittenColumn { plan, compared, origin });
         }
+
         if let Some(expression) = writer.zone_search.as_ref().map(ZoneSearch::offset_expression) {
             writer.add_item(&expression);
         }
@@ -121,6 +124,7 @@ impl ShardWriter {
                 got: row.len(),
             });
         }
+
         let Some(search) = &self.zone_search else { return Ok(0) };
         let text = row[self.item_count - 1].as_deref();
         text.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok())
@@ -142,6 +146,7 @@ impl ShardWriter {
         plan.check_text(value)?;
         let Some(text) = value else { return Ok("NULL".to_owned()) };
         *needs += self.strict_mode.needs_of_selected(plan, text);
+
         // A UTF-8 session would convert stored bytes that only look like ASCII.
         let lacks_ascii = plan
             .target_charset
@@ -150,6 +155,7 @@ impl ShardWriter {
         if lacks_ascii && plan.encoding == StringEncoding::Same {
             return Ok(hex_literal(text));
         }
+
         let mut literal = Vec::new();
         push_selected(&mut literal, plan, text);
         if plan.target_kind == TypeKind::Timestamp {
@@ -185,18 +191,22 @@ impl RowRepair {
     ) -> Result<Self, WriteError> {
         let writer = |(n, shard)| ShardWriter::new(&comparison, Side::Shard(n), shard, target);
         let shards = shards.iter().enumerate().map(writer).collect::<Result<_, _>>()?;
+
         let key_columns = |key: &Key| -> Vec<usize> {
             key.parts.iter().filter_map(|part| comparison.column_number(part.column.as_deref()?)).collect()
         };
-        let unique_columns = |key: &Key| match key.parts.iter().all(|part| part.column.is_some()) {
-            true => key_columns(key),
+        let unique_columns = |key: &Key| {
             // An expression may depend on any column.
-            false => (0..comparison.column_names().len()).collect(),
+            let has_expression = key.parts.iter().any(|part| part.column.is_none());
+            if has_expression { (0..comparison.column_names().len()).collect() } else { key_columns(key) }
         };
         let is_restored =
             |column: &Column| column.is_generated() || comparison.column_number(&column.name).is_some();
         let can_reinsert = target.columns.iter().all(is_restored);
+        let reinserted =
+            if can_reinsert { target.unique_keys().flat_map(unique_columns).collect() } else { Vec::new() };
         let auto_updated = target.columns.iter().filter(|column| column.on_update_now);
+
         Ok(Self {
             table: target.name.quoted(),
             shards,
@@ -205,7 +215,7 @@ impl RowRepair {
             indexed: target.keys.iter().filter(|key| !key.special).flat_map(key_columns).collect(),
             // Only MariaDB lacks this character set.
             recomputes_stored: target.lacks_gb18030,
-            reinserted: target.unique_keys().filter(|_| can_reinsert).flat_map(unique_columns).collect(),
+            reinserted,
             comparison,
         })
     }
@@ -223,12 +233,15 @@ impl RowRepair {
         guard: Option<&str>,
     ) -> Result<RepairStatement, WriteError> {
         let writer = &self.shards[shard];
-        let (utc_offset, mut needs) = (writer.utc_offset(&self.table, source)?, StrictModeNeeds::default());
+        let utc_offset = writer.utc_offset(&self.table, source)?;
+
+        let mut needs = StrictModeNeeds::default();
         let names: Vec<_> =
             writer.columns.iter().map(|column| String::from_utf8_lossy(&column.plan.quoted)).collect();
         let values =
             writer.columns.iter().map(|column| writer.literal(column, source, utc_offset, &mut needs));
         let values = values.collect::<Result<Vec<_>, _>>()?.join(",");
+
         let head = format!("INSERT INTO {} ({})", self.table, names.join(","));
         let sql = match guard {
             Some(guard) => format!("{head} SELECT {values} FROM DUAL WHERE {guard}"),
@@ -261,17 +274,22 @@ impl RowRepair {
         if written.is_empty() {
             return Ok(None);
         }
-        let (utc_offset, mut needs) = (writer.utc_offset(&self.table, source)?, StrictModeNeeds::default());
+
+        let utc_offset = writer.utc_offset(&self.table, source)?;
+        let mut needs = StrictModeNeeds::default();
         let mut assignments = Vec::new();
         for column in &written {
             let literal = writer.literal(column, source, utc_offset, &mut needs)?;
             assignments.push(format!("{}={literal}", String::from_utf8_lossy(&column.plan.quoted)));
         }
+
+        // Assigning a timestamp to itself keeps the server from setting it.
         let kept = self
             .auto_updated
             .iter()
             .filter(|name| written.iter().all(|column| column.plan.quoted != name.as_bytes()));
         assignments.extend(kept.map(|name| format!("{name}={name}")));
+
         let is_unique = self.comparison.is_unique();
         let condition = self.row_condition(target, is_unique.then_some(columns), utc_offset, guard);
         let limit = if is_unique { "" } else { " LIMIT 1" };
@@ -309,7 +327,8 @@ impl RowRepair {
     ) -> String {
         let mut terms = Vec::new();
         for (n, column) in self.comparison.columns(Side::Target).iter().enumerate() {
-            let (value, is_key) = (row[n].as_deref(), self.comparison.key_columns().contains(&n));
+            let value = row[n].as_deref();
+            let is_key = self.comparison.key_columns().contains(&n);
             let is_computed = match column.definition.generated {
                 Generated::Stored => self.recomputes_stored,
                 generated => generated == Generated::Virtual,
@@ -319,6 +338,8 @@ impl RowRepair {
             if !is_key && !is_tested {
                 continue;
             }
+
+            // The exact comparison of a string cannot use an index, so a comparison by collation precedes it.
             let needs_index = is_key
                 || (!self.comparison.is_unique()
                     && self.indexed.contains(&n)
@@ -332,7 +353,10 @@ impl RowRepair {
             }
             terms.push(column.exact_condition(value, offset));
         }
-        terms.extend(guard.map(|guard| format!("({guard})")));
+
+        if let Some(guard) = guard {
+            terms.push(format!("({guard})"));
+        }
         conjunction(&terms)
     }
 }

@@ -111,12 +111,14 @@ impl RowComparer {
         let (extended, added) = append_extracted_columns(source, target, extracted).map_err(misfit)?;
         let all = plan_columns(&extended, target).map_err(misfit)?;
         check_common_key(target, extracted, finder)?;
+
         let mut extracted_conditions = Vec::new();
         for (plan, value) in all.iter().skip(source.columns.len()).zip(&added) {
             extracted_conditions.extend_from_slice(b" AND ");
             push_exact_condition(&mut extracted_conditions, plan, &value.value())
-                .map_err(|e| Incomparable::Definitions(e.to_string()))?;
+                .map_err(|error| Incomparable::Definitions(error.to_string()))?;
         }
+
         let shard = ShardDefinition { model: source.clone(), extracted: Vec::new() };
         let comparison = TableComparison::new(&[shard], target)?;
         let mut columns = Vec::new();
@@ -126,6 +128,7 @@ impl RowComparer {
         }
         // Stored errors list their values by position, and those of earlier releases have no generated columns.
         columns.sort_by_key(|column| column.is_generated);
+
         let on_source = comparison.columns(Side::Shard(SHARD));
         let names = columns.iter().map(|column| on_source[column.number].definition.name.clone()).collect();
         let select = |side: Side, table: &TableModel| {
@@ -135,6 +138,7 @@ impl RowComparer {
             let list = if list.is_empty() { "1".to_owned() } else { list.join(",") };
             format!("SELECT {list} FROM {} WHERE ", table.name.quoted()).into_bytes()
         };
+
         Ok(Self {
             source_select: select(Side::Shard(SHARD), source),
             target_select: select(Side::Target, target),
@@ -187,12 +191,14 @@ impl RowComparer {
     ) -> impl Iterator<Item = usize> + 'a {
         let pairs = self.columns.iter().zip(source.iter().zip(target)).enumerate();
         pairs.filter_map(|(n, (column, (source, target)))| {
-            let values = [source, target].map(|value| value.as_ref().map(B::as_ref));
+            let source = source.as_ref().map(B::as_ref);
+            let target = target.as_ref().map(B::as_ref);
+            let placeholder = Some(LONG_JSON_PLACEHOLDER.as_bytes());
             let is_too_long = column.is_json
-                && values.contains(&Some(LONG_JSON_PLACEHOLDER.as_bytes()))
-                && !values.contains(&None);
-            let is_equal =
-                is_too_long || self.comparison.are_equal(SHARD, column.number, values[0], values[1]);
+                && source.is_some()
+                && target.is_some()
+                && (source == placeholder || target == placeholder);
+            let is_equal = is_too_long || self.comparison.are_equal(SHARD, column.number, source, target);
             (!is_equal).then_some(n)
         })
     }

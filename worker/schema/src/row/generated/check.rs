@@ -38,6 +38,15 @@ pub struct CheckStatement {
     pub remedy: Arc<str>,
 }
 
+/// The SQL text of one row in a check statement.
+#[derive(Clone, Copy)]
+pub(crate) struct RowTexts<'t> {
+    /// The condition on the row's key or, for a [`KeyList`], the literals of that key.
+    pub key: &'t [u8],
+    /// The condition that holds if the row has the source's values. It may be empty.
+    pub values: &'t [u8],
+}
+
 /// The check of one table.
 #[derive(Debug, Clone)]
 pub(crate) struct GeneratedCheck {
@@ -58,21 +67,29 @@ impl GeneratedCheck {
     /// Creates the check. Returns `None` if the table has no stored generated column, or no key, without
     /// which each check would scan the table.
     pub fn for_table(source: &TableModel, target: &TableModel) -> Option<Self> {
-        let is_stored = |column: &&Column| column.generated == Generated::Stored;
-        let in_target = |(position, column): (usize, &Column)| {
-            let other = target.column(&column.name).filter(is_stored)?;
-            is_stored(&column).then_some((position, other))
-        };
-        let (stored, verified): (Vec<_>, Vec<_>) =
-            source.columns.iter().enumerate().filter_map(in_target).unzip();
+        let mut stored = Vec::new();
+        let mut verified = Vec::new();
+        for (position, column) in source.columns.iter().enumerate() {
+            if column.generated == Generated::Stored
+                && let Some(other) = target.column(&column.name)
+                && other.generated == Generated::Stored
+            {
+                stored.push(position);
+                verified.push(other);
+            }
+        }
         let first = quote_identifier(&verified.first()?.name);
+
+        // A key with a generated column would not find the rows that differ.
+        let source_position = |i: usize| {
+            let column = &target.columns[i];
+            if column.nullable || column.is_generated() { None } else { source.column_index(&column.name) }
+        };
         let (index, key) = target.unique_keys().find_map(|key| {
-            let columns = target.full_key_columns(key)?.into_iter().map(|i| &target.columns[i]);
-            // A key with a generated column would not find the rows that differ.
-            let positions =
-                columns.map(|c| source.column_index(&c.name).filter(|_| !c.nullable && !c.is_generated()));
+            let positions = target.full_key_columns(key)?.into_iter().map(source_position);
             Some((&key.name, positions.collect::<Option<Vec<_>>>()?))
         })?;
+
         let table = target.name.quoted();
         // Without the hint the server would scan a small table, and lock the rows of other lanes.
         let hint = if index.is_empty() {
@@ -80,6 +97,7 @@ impl GeneratedCheck {
         } else {
             format!(" FORCE INDEX ({})", quote_identifier(index))
         };
+
         let ordinary = |column: &&Column| {
             format!("MODIFY {}", Column { generated: Generated::No, ..Column::clone(column) }.definition())
         };
@@ -93,8 +111,10 @@ impl GeneratedCheck {
              execute \"{ALLOW_ZERO_DATES_SQL}; ALTER TABLE {table} {};\" on the target, then resume the task.",
             verified.iter().map(ordinary).collect::<Vec<_>>().join(", ")
         );
+
         let integer_column =
             matches!(verified[..], [only] if only.ty.kind.is_integer()).then(|| first.clone());
+
         // TiDB rejects DEFAULT for a NOT NULL column. Elsewhere, assigning a column of the key would be slower.
         let assignment = if target.utf8_only {
             let column = quote_identifier(&source.columns[*key.first()?].name);
@@ -103,6 +123,7 @@ impl GeneratedCheck {
             format!("{first}=DEFAULT")
         };
         let head = format!("UPDATE {table}{hint} SET {assignment} WHERE ").into_bytes();
+
         Some(Self {
             head,
             key,
@@ -135,21 +156,21 @@ impl GeneratedCheck {
         Ok(Some(row))
     }
 
-    /// Works like [`Self::statement`], but compares each row only with its own values. `texts` returns the literals of a
-    /// row's key, and its condition on the values.
+    /// Works like [`Self::statement`], but compares each row only with its own values.
     pub fn sorted_statement<'t, T>(
         &self,
         key: &KeyList,
         sorted: &SortedRows<'_, T>,
-        texts: impl Fn(&T) -> (&'t [u8], &'t [u8]),
+        texts: impl Fn(&T) -> RowTexts<'t>,
     ) -> CheckStatement {
         let mut sql = self.head.clone();
-        key.push_condition(&mut sql, sorted, true, |row| texts(row).0);
+        key.push_condition(&mut sql, sorted, true, |row| texts(row).key);
         sql.extend_from_slice(b" AND ");
+
         let integer = |row: &T| {
-            parse_integer(
-                texts(row).1.strip_prefix(self.integer_column.as_ref()?.as_bytes())?.strip_prefix(b"=")?,
-            )
+            let column = self.integer_column.as_ref()?;
+            let literal = texts(row).values.strip_prefix(column.as_bytes())?.strip_prefix(b"=")?;
+            parse_integer(literal)
         };
         match &self.integer_column {
             // The server parses a number much faster than a comparison.
@@ -160,7 +181,7 @@ impl GeneratedCheck {
                 });
                 sql.push(b')');
             }
-            _ => sorted.push_conditions(&mut sql, |row| texts(row).1),
+            _ => sorted.push_conditions(&mut sql, |row| texts(row).values),
         }
         sql.extend_from_slice(b" IS NOT TRUE");
         CheckStatement { sql, finding: Arc::clone(&self.finding), remedy: Arc::clone(&self.remedy) }
@@ -168,11 +189,12 @@ impl GeneratedCheck {
 
     /// Returns the check for rows of a load. `key` is the first column of the key.
     pub fn loaded_statement(&self, key: &ColumnPlan, rows: &[CheckedRow]) -> CheckStatement {
-        let rows: Vec<_> = rows.iter().map(|row| (row.key.as_slice(), row.values.as_slice())).collect();
+        let rows: Vec<_> = rows.iter().map(|row| RowTexts { key: &row.key, values: &row.values }).collect();
+        // The condition on a longer key has more text after the number.
+        let key_number = |row: &RowTexts<'_>, column: &[u8]| parse_integer(row.key.get(column.len() + 1..)?);
         if let Some(list) = KeyList::new(std::slice::from_ref(key), &[0], self.is_primary)
-&& let Some(column) = list.integer_column()
-// The condition on a longer key has more text after the number.
-&& let Some(sorted) = list.sort(&rows, |(key, _)| parse_integer(key.get(column.len() + 1..)?))
+            && let Some(column) = list.integer_column()
+            && let Some(sorted) = list.sort(&rows, |row| key_number(row, column))
         {
             return self.sorted_statement(&list, &sorted, |row| *row);
         }
@@ -180,15 +202,15 @@ impl GeneratedCheck {
     }
 
     /// Returns a statement that matches the written rows whose generated values differ from the source's.
-    /// Each item of `rows` is a key condition and a condition on the values. A key may occur more than once,
-    /// as in a REPLACE.
-    pub fn statement<'r>(&self, rows: impl Iterator<Item = (&'r [u8], &'r [u8])> + Clone) -> CheckStatement {
+    /// A key may occur more than once, as in a REPLACE.
+    pub fn statement<'r>(&self, rows: impl Iterator<Item = RowTexts<'r>> + Clone) -> CheckStatement {
         let mut out = self.head.clone();
-        for (n, (key, _)) in rows.clone().enumerate() {
+        for (n, row) in rows.clone().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b" OR " });
-            out.extend_from_slice(key);
+            out.extend_from_slice(row.key);
         }
-        for (n, (key, values)) in rows.enumerate() {
+
+        for (n, RowTexts { key, values }) in rows.enumerate() {
             out.extend_from_slice(if n == 0 { b") AND (" } else { b" OR " });
             out.extend_from_slice(key);
             if !values.is_empty() {

@@ -53,6 +53,26 @@ struct InputColumn {
     source_labels: Vec<String>,
 }
 
+impl InputColumn {
+    /// Returns `None` if the source lacks the column, or if the servers would shift it differently.
+    fn new(column: &Column, source: &TableModel, plans: &[ColumnPlan]) -> Option<Self> {
+        let index = source.column_index(&column.name)?;
+        let mut plan = plans.get(index)?.clone();
+        // If a column is a TIMESTAMP on only one server, the other does not convert it between time zones.
+        if (plan.source_kind == TypeKind::Timestamp) != (plan.target_kind == TypeKind::Timestamp) {
+            return None;
+        }
+
+        if plan.encoding == StringEncoding::Same
+            && let Some(charset) = &column.charset
+        {
+            plan.encoding = StringEncoding::Introduced(introducer(charset));
+        }
+        let source_labels = source.columns[index].ty.labels.clone();
+        Some(Self { index, column: column.clone(), plan, source_labels })
+    }
+}
+
 /// A generated column that is one of [`SIMPLE_FUNCTIONS`] of a TIMESTAMP column.
 #[derive(Debug, Clone)]
 struct SimpleGeneratedColumn {
@@ -99,8 +119,13 @@ impl<'m> ConditionBuilder<'m> {
     /// Appends the expression of a generated column, converted as the column stores it. Returns `None`,
     /// leaving the builder incomplete, if the expression or its type is not supported.
     fn push_expression(&mut self, column: &Column, nesting: usize) -> Option<()> {
-        let (before, after) = cast_to_column_type(column).filter(|_| nesting < MAX_NESTING)?;
-        let (text, mut copied) = (&column.expression.0, 0);
+        if nesting >= MAX_NESTING {
+            return None;
+        }
+        let (before, after) = cast_to_column_type(column)?;
+
+        let text = &column.expression.0;
+        let mut copied = 0;
         self.push_text(before);
         for token in tokenize(text, SqlMode::default()).ok()? {
             // UNIX_TIMESTAMP reads the stored value, which no offset changes.
@@ -127,12 +152,13 @@ impl<'m> ConditionBuilder<'m> {
         builder.push_expression(column, 0)?;
         builder.push_text(" <=> ");
         builder.push_column(column);
-        let depends = builder.read.iter().any(|column| column.ty.kind == TypeKind::Timestamp);
+
+        let depends_on_zone = builder.read.iter().any(|column| column.ty.kind == TypeKind::Timestamp);
         let is_supported = builder
             .read
             .iter()
             .all(|c| cast_to_column_type(c).is_some() || c.ty.kind.is_float() || c.ty.kind == TypeKind::Enum);
-        (depends && is_supported).then_some(builder)
+        (depends_on_zone && is_supported).then_some(builder)
     }
 }
 
@@ -167,10 +193,11 @@ impl SimpleGeneratedColumn {
             [cast, argument, _, to] if cast.is_word("cast") && to.is_word("date") => (to, argument),
             _ => return None,
         };
+        let (_, part) = SIMPLE_FUNCTIONS.iter().find(|(name, _)| function.is_word(name))?;
         Some(Self {
             result: source.column_index(&column.name)?,
             timestamp: source.column_index(&argument.identifier()?)?,
-            part: SIMPLE_FUNCTIONS.iter().find(|(name, _)| function.is_word(name))?.1.clone(),
+            part: part.clone(),
         })
     }
 
@@ -183,6 +210,7 @@ impl SimpleGeneratedColumn {
         };
         let digits =
             |text: &[u8]| text.iter().copied().skip_while(|digit| *digit == b'0').collect::<Vec<_>>();
+
         match (row[self.timestamp], row[self.result]) {
             (Some(Value::Null), Some(Value::Null)) => true,
             (Some(Value::Timestamp { secs: secs @ 1.., .. }), Some(result)) if result != Value::Null => {
@@ -206,40 +234,33 @@ impl ZoneSearch {
         printed: &TableModel,
         plans: &[ColumnPlan],
     ) -> Option<Self> {
-        let (mut condition, mut inputs, mut simple) =
-            (Vec::new(), Vec::<InputColumn>::new(), Some(Vec::new()));
+        let mut condition = Vec::new();
+        let mut inputs: Vec<InputColumn> = Vec::new();
+        let mut simple = Some(Vec::new());
+        // The first affected column is named in the error.
         let mut first = None;
         for stored in target.columns.iter().filter(|column| column.generated == Generated::Stored) {
             let Some((own, column)) = source.column(&stored.name).zip(printed.column(&stored.name)) else {
                 continue;
             };
             let Some(builder) = ConditionBuilder::condition(printed, column) else { continue };
-            let input = |column: &&Column| {
-                let index = source.column_index(&column.name)?;
-                let (plan, source_labels) =
-                    (plans.get(index)?.clone(), source.columns[index].ty.labels.clone());
-                // If a column is a TIMESTAMP on only one server, the other does not convert it between time
-                // zones.
-                let agrees =
-                    (plan.source_kind == TypeKind::Timestamp) == (plan.target_kind == TypeKind::Timestamp);
-                agrees.then(|| InputColumn { index, column: Column::clone(column), plan, source_labels })
-            };
+            let input = |column: &&Column| InputColumn::new(column, source, plans);
             let Some(read) = builder.read.iter().map(input).collect::<Option<Vec<_>>>() else { continue };
+
             inputs.extend(read);
-            condition.extend(first.is_some().then(|| ConditionPart::Text(" AND ".to_owned())));
+            if first.is_some() {
+                condition.push(ConditionPart::Text(" AND ".to_owned()));
+            }
             condition.extend(builder.fragments);
-            simple = simple
-                .zip(SimpleGeneratedColumn::parse(source, column))
-                .map(|(all, one)| [all, vec![one]].concat());
+            match (&mut simple, SimpleGeneratedColumn::parse(source, column)) {
+                (Some(all), Some(parsed)) => all.push(parsed),
+                _ => simple = None,
+            }
             first.get_or_insert((own, stored));
         }
         inputs.sort_by_key(|input| input.index);
         inputs.dedup_by_key(|input| input.index);
-        for input in &mut inputs {
-            if let (StringEncoding::Same, Some(charset)) = (&input.plan.encoding, &input.column.charset) {
-                input.plan.encoding = StringEncoding::Introduced(introducer(charset));
-            }
-        }
+
         let (own, stored) = first?;
         let remedy = format!(
             "On the target, convert the stored generated columns of {} that depend on a TIMESTAMP to \
@@ -299,10 +320,8 @@ impl ZoneSearch {
         for InputColumn { index, column, plan, source_labels } in &self.inputs {
             let literal = match (row.get(*index).copied().flatten().unwrap_or(Value::Null), &plan.encoding) {
                 (Value::Bytes(bytes), StringEncoding::Introduced(introducer)) => {
-                    format!(
-                        "{introducer} X'{}'",
-                        bytes.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat()
-                    )
+                    let digits: String = bytes.iter().map(|byte| format!("{byte:02X}")).collect();
+                    format!("{introducer} X'{digits}'")
                 }
                 (Value::Enum(number), _) => {
                     let label = usize::from(number).checked_sub(1).and_then(|n| source_labels.get(n));
@@ -314,9 +333,10 @@ impl ZoneSearch {
                     String::from_utf8_lossy(&literal).into_owned()
                 }
             };
+
             // An integer stays an integer: a DECIMAL would divide differently.
-            let (before, after) =
-                cast_to_column_type(column).filter(|_| !column.ty.kind.is_integer()).unwrap_or_default();
+            let cast = if column.ty.kind.is_integer() { None } else { cast_to_column_type(column) };
+            let (before, after) = cast.unwrap_or_default();
             items.push(format!("{before}{literal}{after} {}", quote_identifier(&column.name)));
         }
         Ok(items.join(", "))

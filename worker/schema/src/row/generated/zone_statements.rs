@@ -1,4 +1,4 @@
-//! Writes rows in the time zone that their stored generated columns need. See [`crate::row::generated::zone_search`].
+//! Writes rows in the time zone that their stored generated columns need. See [`super::zone_search`].
 
 use crate::{
     model::TypeKind,
@@ -19,13 +19,15 @@ impl RowWriter {
     /// Returns the UTC offset, in minutes, in which a row must be written, if it can be found without a
     /// query.
     pub fn known_offset(&self, row: RowImage<'_, '_>) -> Option<i16> {
+        let Some(search) = &self.zone_search else { return Some(0) };
+
         // The default of an omitted TIMESTAMP column is written in UTC.
-        let omits = self
+        let omits_timestamp = self
             .columns
             .iter()
             .zip(row)
             .any(|(plan, value)| value.is_none() && plan.target_kind == TypeKind::Timestamp);
-        self.zone_search.as_ref().filter(|_| !omits).map_or(Some(0), |search| search.known_offset(row))
+        if omits_timestamp { Some(0) } else { search.known_offset(row) }
     }
 
     /// Returns the SELECT that represents one numbered row in [`Self::offset_query`].
@@ -47,15 +49,18 @@ impl RowWriter {
         let mut key = Vec::new();
         for &i in self.identity.iter().flatten() {
             let Some(Some(value)) = row.get(i) else { continue };
-            key.extend_from_slice(if key.is_empty() { b"".as_slice() } else { b" AND " });
+            if !key.is_empty() {
+                key.extend_from_slice(b" AND ");
+            }
             if let Err(error) = push_key_condition(&mut key, &self.columns[i], value) {
                 return error.into();
             }
         }
-        self.zone_search.as_ref().map_or_else(
-            || self.missing_column_error(0),
-            |search| search.not_found_error().with_row_key(&key),
-        )
+
+        match &self.zone_search {
+            Some(search) => search.not_found_error().with_row_key(&key),
+            None => self.missing_column_error(0),
+        }
     }
 
     /// Returns a writer whose statements need a session with this offset from UTC.
@@ -63,8 +68,12 @@ impl RowWriter {
     pub fn with_offset(&self, minutes: i16) -> Self {
         let mut writer = self.clone();
         writer.offset = minutes;
-        writer.columns.iter_mut().for_each(|plan| plan.set_offset(minutes));
-        writer.coarse_keys.iter_mut().for_each(|keys| keys.set_offset(minutes));
+        for plan in &mut writer.columns {
+            plan.set_offset(minutes);
+        }
+        if let Some(keys) = &mut writer.coarse_keys {
+            keys.set_offset(minutes);
+        }
         writer
     }
 

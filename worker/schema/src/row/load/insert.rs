@@ -77,6 +77,7 @@ impl LoadWriter {
     pub fn with_time_zone(mut self, zone: &str) -> Self {
         const VALUES: &[u8] = b") VALUES ";
         self.auto_datetimes.set_zone(zone);
+
         let names = self.insert.len().saturating_sub(VALUES.len());
         self.insert.truncate(names);
         for (name, now) in self.auto_datetimes.insert_values() {
@@ -106,7 +107,9 @@ impl LoadWriter {
 
     /// Appends the clause that follows the last row of a statement, if there is one.
     pub fn push_insert_suffix(&self, out: &mut Vec<u8>) {
-        if let Some(ColumnPlan { quoted, .. }) = self.columns.first().filter(|_| self.keeps_existing_rows) {
+        if self.keeps_existing_rows
+            && let Some(ColumnPlan { quoted, .. }) = self.columns.first()
+        {
             // The newline terminates a trailing comment in a dump file.
             out.extend_from_slice(&[b"\nON DUPLICATE KEY UPDATE ".as_slice(), quoted, b"=", quoted].concat());
         }
@@ -121,7 +124,9 @@ impl LoadWriter {
     /// Returns the DELETE statements for the rows that a row replaces, if the table
     /// [`Self::has_coarse_keys`].
     pub fn deletions<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> Vec<Vec<u8>> {
+        let Some(keys) = &self.coarse_keys else { return Vec::new() };
         let literal = |column: usize, plan: &ColumnPlan| {
+            // The extracted columns follow the selected ones.
             let Some(value) = values.get(column) else {
                 return self.extracted_literals.get(column - values.len()).cloned();
             };
@@ -129,13 +134,15 @@ impl LoadWriter {
             push_selected(&mut out, plan, value.as_ref()?.as_ref());
             Some(out)
         };
-        self.coarse_keys.as_ref().map(|keys| keys.deletions(literal)).unwrap_or_default()
+        keys.deletions(literal)
     }
 
     /// Returns a writer that uses `LOAD DATA`, or `None` if the table's columns do not allow it.
     pub fn load_data_writer(&self) -> Option<LoadDataWriter> {
+        if self.keeps_existing_rows {
+            return None;
+        }
         LoadDataWriter::new(&self.target, &self.columns, &self.assignments)
-            .filter(|_| !self.keeps_existing_rows)
     }
 
     /// Returns whether each statement must be followed by [`Self::generated_check`].
@@ -155,35 +162,44 @@ impl LoadWriter {
         target: &TableModel,
         extracted: &[ExtractedColumn],
     ) -> Result<Self, WriteError> {
-        let (extended, added) = append_extracted_columns(source, target, extracted)?;
+        let (extended, extracted_values) = append_extracted_columns(source, target, extracted)?;
         let mut columns = plan_columns(&extended, target)?;
-        let (mut row_suffix, mut assignments, mut literals) = (Vec::new(), Vec::new(), Vec::new());
-        for (plan, value) in columns.iter().skip(source.columns.len()).zip(&added) {
+
+        // The values of extracted columns are the same in every row.
+        let mut row_suffix = Vec::new();
+        let mut assignments = Vec::new();
+        let mut extracted_literals = Vec::new();
+        for (plan, value) in columns.iter().skip(source.columns.len()).zip(&extracted_values) {
             row_suffix.push(b',');
-            let from = row_suffix.len();
+            let start = row_suffix.len();
             value.push_literal(&mut row_suffix, plan)?;
-            literals.push(row_suffix[from..].to_vec());
-            let (column, value) =
-                (String::from_utf8_lossy(&plan.quoted), String::from_utf8_lossy(&row_suffix[from..]));
-            assignments.push(format!("{column}={value}"));
+
+            let literal = row_suffix[start..].to_vec();
+            let column = String::from_utf8_lossy(&plan.quoted);
+            assignments.push(format!("{column}={}", String::from_utf8_lossy(&literal)));
+            extracted_literals.push(literal);
         }
+
+        // These need the plans of the generated columns too.
         let strict_mode = StrictModePolicy::for_table(&extended, target, &columns);
         let zone_search = ZoneSearch::for_table(source, target, source, &columns);
         let generated_check =
             GeneratedCheck::for_table(&extended, target).map(|check| LoadCheck::new(check, &columns));
-        columns.retain(|p| !p.generated);
-        let read = columns.len() - added.len();
-        let select = columns.iter().take(read).map(select_expression).collect::<Vec<_>>().join(",");
-        let names: Vec<&[u8]> = columns.iter().map(|p| p.quoted.as_slice()).collect();
+
+        // The INSERT has the columns that the target does not generate.
+        columns.retain(|plan| !plan.generated);
+        let names: Vec<&[u8]> = columns.iter().map(|plan| plan.quoted.as_slice()).collect();
         let mut insert = format!("INSERT INTO {} (", target.name.quoted()).into_bytes();
         insert.extend_from_slice(&names.join(&b','));
         insert.extend_from_slice(b") VALUES ");
         let coarse_keys = CoarseKeys::detect(&extended, target, &columns);
-        columns.truncate(read);
-        let auto_datetimes = AutoDatetimes::for_table(&extended, target);
-        let target = target.name.clone();
+
+        // The SELECT has those of them that the source has.
+        columns.truncate(columns.len() - extracted_values.len());
+        let select = columns.iter().map(select_expression).collect::<Vec<_>>().join(",");
+
         Ok(LoadWriter {
-            target,
+            target: target.name.clone(),
             columns,
             select,
             insert,
@@ -191,11 +207,11 @@ impl LoadWriter {
             row_suffix,
             assignments,
             strict_mode,
-            auto_datetimes,
+            auto_datetimes: AutoDatetimes::for_table(&extended, target),
             coarse_keys,
             zone_search,
             generated_check,
-            extracted_literals: literals,
+            extracted_literals,
         })
     }
 
@@ -219,7 +235,9 @@ impl LoadWriter {
 
     /// Writes long JSON numbers in a spelling that the target parses faster. This does not suit a dump file.
     pub fn respell_numbers(&mut self) {
-        self.columns.iter_mut().for_each(|plan| plan.respells_numbers = true);
+        for plan in &mut self.columns {
+            plan.respells_numbers = true;
+        }
     }
 
     /// Removes the values of the stored generated columns from a row, and returns the row's conditions for
@@ -232,6 +250,7 @@ impl LoadWriter {
     ) -> Result<Option<CheckedRow>, WriteError> {
         let Some(check) = &self.generated_check else { return Ok(None) };
         let stored = values.split_off(values.len().saturating_sub(check.stored.len()));
+
         let mut row = CheckedRow::default();
         for (plan, position) in &check.key {
             match values.get(*position) {
@@ -241,6 +260,7 @@ impl LoadWriter {
                 None => row.push_literal_key(plan, &self.extracted_literals[position - values.len()]),
             }
         }
+
         for (plan, text) in check.stored.iter().zip(&stored) {
             row.push_selected_value(plan, text.as_ref().map(AsRef::as_ref), offset)?;
         }
@@ -250,9 +270,12 @@ impl LoadWriter {
     /// Returns the statement that verifies the stored generated columns of these rows, if there are any. It
     /// must follow their INSERT and match no row.
     pub fn generated_check(&self, rows: &[CheckedRow]) -> Option<CheckStatement> {
-        let found = self.generated_check.as_ref()?;
-        let (key, _) = found.key.first()?;
-        (!rows.is_empty()).then(|| found.check.loaded_statement(key, rows))
+        let load_check = self.generated_check.as_ref()?;
+        let (key, _) = load_check.key.first()?;
+        if rows.is_empty() {
+            return None;
+        }
+        Some(load_check.check.loaded_statement(key, rows))
     }
 
     /// Removes the last value from a row and returns it as the UTC offset, in minutes, in which the row must
@@ -324,6 +347,7 @@ impl LoadWriter {
         offset: i16,
     ) -> Result<(), WriteError> {
         check_row(&self.target, &self.columns, values)?;
+
         out.extend_from_slice(if first { b"(" } else { b",(" });
         for (i, (plan, value)) in self.columns.iter().zip(values).enumerate() {
             if i > 0 {

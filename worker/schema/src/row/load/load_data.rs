@@ -5,7 +5,7 @@ use crate::{
     name::TableName,
     quote::push_load_data_field,
     row::{
-        columns::plan::{ColumnPlan, StringEncoding, WARNING_INTRODUCERS},
+        columns::plan::{ColumnPlan, StringEncoding},
         error::WriteError,
         values::{
             json_numbers::{escape_unit_separators, needs_expression},
@@ -35,18 +35,22 @@ impl LoadDataWriter {
         if columns.len() < 2 || columns.iter().any(|plan| plan.quoted_value || plan.labels.is_some()) {
             return None;
         }
-        let (mut fields, mut assigned) = (Vec::new(), assigned.to_vec());
+
+        let mut fields = Vec::new();
+        let mut assigned = assigned.to_vec();
         for (number, plan) in columns.iter().enumerate() {
             let column = String::from_utf8_lossy(&plan.quoted);
             let variable = format!("@f{number}");
-            match field_conversion(plan, &variable)? {
-                None => fields.push(column.into_owned()),
-                Some(value) => {
+            match field_conversion(plan, &variable) {
+                FieldConversion::Unsupported => return None,
+                FieldConversion::Direct => fields.push(column.into_owned()),
+                FieldConversion::Expression(value) => {
                     assigned.push(format!("{column}={value}"));
                     fields.push(variable);
                 }
             }
         }
+
         let set = if assigned.is_empty() { String::new() } else { format!(" SET {}", assigned.join(",")) };
         let statement = format!(
             "LOAD DATA LOCAL INFILE 'rows' INTO TABLE {} CHARACTER SET binary FIELDS TERMINATED BY '\\t' ESCAPED BY '\\\\' \
@@ -80,6 +84,7 @@ impl LoadDataWriter {
         values: &[Option<B>],
     ) -> Result<(), WriteError> {
         check_row(&self.table, &self.columns, values)?;
+
         for (i, (plan, value)) in self.columns.iter().zip(values).enumerate() {
             if i > 0 {
                 out.push(b'\t');
@@ -119,20 +124,29 @@ pub(crate) fn check_row<B: AsRef<[u8]>>(
     Ok(())
 }
 
-/// Returns the SET expression that converts the variable `field` for a column. `Some(None)` means that no
-/// conversion is needed, and `None` that `LOAD DATA` cannot load the column.
-fn field_conversion(plan: &ColumnPlan, field: &str) -> Option<Option<String>> {
-    let converted = |charset: &str| Some(Some(format!("CONVERT({field} USING {charset})")));
+/// How a field of a line gets into its column.
+enum FieldConversion {
+    /// The field is loaded as it is.
+    Direct,
+    /// The field is loaded into a user variable, which this expression converts.
+    Expression(String),
+    /// `LOAD DATA` cannot load the column.
+    Unsupported,
+}
+
+/// Chooses the conversion for a column. `field` is the user variable that an expression reads.
+fn field_conversion(plan: &ColumnPlan, field: &str) -> FieldConversion {
+    let converted = |charset: &str| FieldConversion::Expression(format!("CONVERT({field} USING {charset})"));
     match (plan.source_kind, &plan.encoding) {
         // As a string, the number would be read as a member name or as characters.
         (TypeKind::Bit | TypeKind::Enum | TypeKind::Set, _) => {
-            Some(Some(format!("CAST({field} AS UNSIGNED)")))
+            FieldConversion::Expression(format!("CAST({field} AS UNSIGNED)"))
         }
         (_, StringEncoding::Uuid | StringEncoding::Inet4 | StringEncoding::Inet6) => converted("utf8mb4"),
-        (_, StringEncoding::Transcoded(..) | StringEncoding::VectorText) => None,
-        (_, StringEncoding::Introduced(name)) if WARNING_INTRODUCERS.contains(&name.as_str()) => None,
+        (_, StringEncoding::Transcoded(..) | StringEncoding::VectorText) => FieldConversion::Unsupported,
+        (_, encoding) if encoding.causes_warnings() => FieldConversion::Unsupported,
         (_, StringEncoding::Introduced(name)) => converted(name.trim_start_matches('_')),
-        (TypeKind::Geometry | TypeKind::Vector, _) => Some(Some(field.to_owned())),
-        _ => Some(None),
+        (TypeKind::Geometry | TypeKind::Vector, _) => FieldConversion::Expression(field.to_owned()),
+        _ => FieldConversion::Direct,
     }
 }

@@ -47,14 +47,18 @@ impl SourceComparison {
         if !source.ty.kind.is_text() || !target.ty.kind.is_text() {
             return None;
         }
-        let (from, to) = (effective_collation(source)?, effective_collation(target)?);
+        let from = effective_collation(source)?;
+        let to = effective_collation(target)?;
         let pads = |name: &str| !name.contains("_0900_") && !name.contains("_nopad_");
         let is_finer = to.ends_with("_bin") && (pads(from) || !pads(to));
         let is_same = from == to || same_rules(from, to);
+        if is_same || is_finer {
+            return None;
+        }
+
         // A collation that the definition does not name may have been inherited, so nothing is assumed about it.
         let is_named = source.collation.is_some();
-        (!is_same && !is_finer)
-            .then(|| Self { ignores_case: is_named && from.ends_with("_ci"), pads: is_named && pads(from) })
+        Some(Self { ignores_case: is_named && from.ends_with("_ci"), pads: is_named && pads(from) })
     }
 
     /// Appends ` AND ` and the comparison of `column` with `value`.
@@ -68,8 +72,8 @@ impl SourceComparison {
     /// Appends `operand` as a binary string without the letter case and trailing spaces that this comparison
     /// ignores.
     fn push_operand(self, out: &mut Vec<u8>, operand: &[u8]) {
-        let (lower, trim) =
-            (if self.ignores_case { "LOWER" } else { "" }, if self.pads { "RTRIM" } else { "" });
+        let lower = if self.ignores_case { "LOWER" } else { "" };
+        let trim = if self.pads { "RTRIM" } else { "" };
         out.extend_from_slice(format!("CAST({lower}({trim}(CONVERT(").as_bytes());
         out.extend_from_slice(operand);
         out.extend_from_slice(b" USING utf8mb4))) AS BINARY)");
@@ -98,13 +102,18 @@ impl CoarseKeys {
             |name: &str| SourceComparison::if_coarser(source.column(name)?, target.column(name)?);
         let mut names =
             target.unique_keys().flat_map(|key| &key.parts).filter_map(|part| part.column.as_deref());
-        names.find_map(comparison)?;
+        if names.all(|name| comparison(name).is_none()) {
+            return None;
+        }
+
         let part = |index: usize| {
             let target_column = &target.columns[index];
             let column = columns.iter().position(|plan| target_column.is_named(&plan.name))?;
-            let (mut plan, compared) = (columns[column].clone(), comparison(&target_column.name));
-            if let (Some(_), StringEncoding::Same, Some(charset)) =
-                (compared, &plan.encoding, &target_column.charset)
+            let mut plan = columns[column].clone();
+            let compared = comparison(&target_column.name);
+            if compared.is_some()
+                && plan.encoding == StringEncoding::Same
+                && let Some(charset) = &target_column.charset
             {
                 plan.encoding = StringEncoding::Introduced(introducer(charset));
             }
@@ -117,7 +126,9 @@ impl CoarseKeys {
 
     /// Sets the session's UTC offset, for which TIMESTAMP literals are written.
     pub fn set_offset(&mut self, minutes: i16) {
-        self.keys.iter_mut().flatten().for_each(|part| part.plan.set_offset(minutes));
+        for part in self.keys.iter_mut().flatten() {
+            part.plan.set_offset(minutes);
+        }
     }
 
     /// Returns the DELETE statements that remove the rows which conflict with a new row. `literal` returns

@@ -4,12 +4,12 @@ use dm_binlog::{ColumnHint, TableMap, Value};
 
 use crate::{
     model::{TableModel, TypeKind},
-    quote::quote_identifier,
+    quote::{push_quoted_bytes, quote_identifier},
     row::{
         change::RowImage,
         columns::plan::{ColumnPlan, StringEncoding, plan_columns},
         error::WriteError,
-        values::byte_literal::introducer,
+        values::{byte_literal::introducer, literal::push_value},
         writer::{fragments::is_unchanged, predicate::push_key_condition},
     },
 };
@@ -24,14 +24,23 @@ pub(crate) fn column_bit(column: usize) -> u64 {
     1 << (column % 63)
 }
 
+/// One column of the key by which a [`RowFinder`] finds rows.
+#[derive(Debug, Clone)]
+struct FinderColumn {
+    /// The position of the column in a row image.
+    index: usize,
+    plan: ColumnPlan,
+    /// The members of an ENUM column.
+    labels: Vec<String>,
+}
+
 /// Turns the key of a row image into a condition that finds the row on the source and on the target.
 ///
 /// Text is compared by its exact characters, because the servers may use different collations.
 #[derive(Debug, Clone)]
 pub struct RowFinder {
     table: String,
-    key: Vec<(usize, ColumnPlan)>,
-    labels: Vec<Vec<String>>,
+    key: Vec<FinderColumn>,
     hints: Vec<ColumnHint>,
 }
 
@@ -41,6 +50,7 @@ impl RowFinder {
     pub fn new(source: &TableModel) -> Option<Self> {
         let all = plan_columns(source, source).ok()?;
         let (_, columns) = source.identity_key()?;
+
         let mut key = Vec::new();
         for index in columns {
             let mut plan = all.get(index)?.clone();
@@ -50,20 +60,22 @@ impl RowFinder {
             ) {
                 return None;
             }
-            if let (true, Some(charset)) =
-                (plan.source_kind.is_text() && !source.utf8_only, &source.columns[index].charset)
+            let column = &source.columns[index];
+            if plan.source_kind.is_text()
+                && !source.utf8_only
+                && let Some(charset) = &column.charset
             {
                 plan.encoding = StringEncoding::Introduced(introducer(charset));
             }
-            key.push((index, plan));
+            key.push(FinderColumn { index, plan, labels: column.ty.labels.clone() });
         }
-        let labels = key.iter().map(|(i, _)| source.columns[*i].ty.labels.clone()).collect();
-        Some(Self { table: source.name.quoted(), key, labels, hints: source.column_hints() })
+
+        Some(Self { table: source.name.quoted(), key, hints: source.column_hints() })
     }
 
     /// Returns the names of the key columns.
     pub fn key_columns(&self) -> impl Iterator<Item = &str> {
-        self.key.iter().map(|(_, plan)| plan.name.as_str())
+        self.key.iter().map(|column| column.plan.name.as_str())
     }
 
     /// Returns the column hints for decoding row events.
@@ -74,10 +86,11 @@ impl RowFinder {
     /// Returns whether a TABLE_MAP event matches `source` up to the last key column. Later columns may have
     /// been added or dropped since the event.
     pub fn key_matches_map(&self, source: &TableModel, map: &TableMap) -> bool {
-        let needed = self.key.iter().map(|(i, _)| i + 1).max().unwrap_or(0);
+        let needed = self.key.iter().map(|column| column.index + 1).max().unwrap_or(0);
         if map.columns.len() < needed {
             return false;
         }
+
         let mut head = source.clone();
         head.columns.truncate(needed);
         let first = TableMap { columns: map.columns[..needed].into(), ..map.clone() };
@@ -95,30 +108,33 @@ impl RowFinder {
         image: RowImage<'_, '_>,
         fallback: Option<RowImage<'_, '_>>,
     ) -> Result<(), WriteError> {
-        for (n, ((index, plan), labels)) in self.key.iter().zip(&self.labels).enumerate() {
+        for (n, FinderColumn { index, plan, labels }) in self.key.iter().enumerate() {
             let in_fallback = || fallback.and_then(|fallback| fallback.get(*index).copied().flatten());
             let value = image.get(*index).copied().flatten().or_else(in_fallback);
             let value = value.ok_or_else(|| WriteError::ImageNotFull {
                 table: self.table.clone(),
                 column: plan.name.clone(),
             })?;
+
             if n > 0 {
                 out.extend_from_slice(b" AND ");
             }
+
             // ENUM indexes may differ between the source and the target, but labels do not.
             if let Some(label) = enum_label(labels, &value) {
                 out.extend_from_slice(&plan.quoted);
                 out.extend_from_slice(b"=_utf8mb4");
-                crate::quote::push_quoted_bytes(out, label.as_bytes());
+                push_quoted_bytes(out, label.as_bytes());
                 continue;
             }
+
             push_key_condition(out, plan, &value)?;
             if plan.source_kind.is_text() {
                 let name = quote_identifier(&plan.name);
                 out.extend_from_slice(
                     format!(" AND CAST(CONVERT({name} USING utf8mb4) AS BINARY)=CAST(CONVERT(").as_bytes(),
                 );
-                crate::row::values::literal::push_value(out, plan, &value)?;
+                push_value(out, plan, &value)?;
                 out.extend_from_slice(b" USING utf8mb4) AS BINARY)");
             }
         }
@@ -133,26 +149,29 @@ impl RowFinder {
         {
             return !ROW_EXISTENCE_BIT;
         }
-        let changed = before.iter().zip(after).enumerate().filter(|(_, (b, a))| !is_unchanged(**b, **a));
-        changed.fold(0, |bits, (column, _)| bits | column_bit(column))
+
+        let mut changed = 0;
+        for (column, (old, new)) in before.iter().zip(after).enumerate() {
+            if !is_unchanged(*old, *new) {
+                changed |= column_bit(column);
+            }
+        }
+        changed
     }
 
     /// Returns whether an UPDATE changes the row's key.
     pub fn changes_key(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> bool {
-        let at = |image: RowImage<'_, '_>, i: usize| image.get(i).copied().flatten().is_some();
-        self.key.iter().any(|(i, _)| at(after, *i) && !is_unchanged(before[*i], after[*i]))
+        self.key.iter().any(|column| {
+            let i = column.index;
+            matches!(after.get(i), Some(Some(_))) && !is_unchanged(before[i], after[i])
+        })
     }
 }
 
 /// Returns the label of an ENUM value, or `None` for other values and for labels that are not known exactly.
 fn enum_label<'a>(labels: &'a [String], value: &Value<'_>) -> Option<&'a String> {
-    match value {
-        Value::Enum(number) => {
-            // The server may have printed another character as `?`, and that label would match no row.
-            labels
-                .get(usize::from(*number).checked_sub(1)?)
-                .filter(|label| !label.contains(['?', char::REPLACEMENT_CHARACTER]))
-        }
-        _ => None,
-    }
+    let Value::Enum(number) = value else { return None };
+    let label = labels.get(usize::from(*number).checked_sub(1)?)?;
+    // The server may have printed another character as `?`, and that label would match no row.
+    if label.contains(['?', char::REPLACEMENT_CHARACTER]) { None } else { Some(label) }
 }

@@ -14,7 +14,7 @@ use crate::{
             literal::{member_label, push_member_number, push_value},
         },
         writer::{
-            fragments::{EncodedChange, SqlFragments, is_unchanged},
+            fragments::{EncodedChange, FragmentRange, SqlFragments, is_unchanged},
             row_writer::RowWriter,
         },
     },
@@ -96,7 +96,11 @@ impl RowWriter {
             RowChange::Update { before, after } => (Some(before), after),
             RowChange::Delete { .. } => return Ok(Vec::new()),
         };
-        before.into_iter().chain([after]).try_for_each(|image| self.check_column_count(image))?;
+        if let Some(before) = before {
+            self.check_column_count(before)?;
+        }
+        self.check_column_count(after)?;
+
         let uses_defaults = before.is_none() || resets_omitted;
         let conflicts =
             self.unique_keys.iter().map(|key| self.key_conflict(key, before, after, uses_defaults));
@@ -128,12 +132,13 @@ impl RowWriter {
         conflicts: &[KeyConflict],
     ) {
         let start = out.len();
-        change.removals = (out.next_index(), conflicts.len());
+        change.removals = FragmentRange { first: out.next_index(), count: conflicts.len() };
         for KeyConflict { key_condition, removable, is_other_row, .. } in conflicts {
             let condition = all_of(&[key_condition.clone(), removable.clone(), is_other_row.clone()]);
             out.text.extend([b"DELETE FROM ".as_slice(), &self.table, b" WHERE ", &condition].concat());
             out.end_fragment();
         }
+
         change.bytes += out.len() - start + conflicts.len();
         // The conflict tokens do not cover the other keys of a deleted row, so the change must keep its position.
         change.standalone = true;
@@ -165,7 +170,10 @@ impl RowWriter {
         {
             return Ok(None);
         }
-        let (mut written, mut kept) = (Vec::new(), Vec::new());
+
+        // The conditions on the parts that the change writes, and on those that an UPDATE keeps.
+        let mut written = Vec::new();
+        let mut kept = Vec::new();
         let mut removable = if key.is_unique_on_source { b"TRUE".to_vec() } else { b"FALSE".to_vec() };
         for part in &key.parts {
             let plan = &self.columns[part.column];
@@ -180,36 +188,44 @@ impl RowWriter {
                 }
                 (None, ..) => return Ok(None),
             };
-            let (column, value) = (part.indexed_prefix(&plan.quoted), part.indexed_prefix(&value));
+            let column = part.indexed_prefix(&plan.quoted);
+            let value = part.indexed_prefix(&value);
             conditions.push([&column, b"=".as_slice(), &value].concat());
             if let Some(comparison) = part.source {
                 comparison.push_condition(&mut removable, &column, &value);
             }
         }
+        if written.is_empty() {
+            return Ok(None);
+        }
+
         let is_other_row = match before {
-            _ if written.is_empty() => return Ok(None),
             None => b"TRUE".to_vec(),
             Some(before) => {
                 let differs = [b"(".as_slice(), &all_of(&written), b") IS NOT TRUE"].concat();
                 self.select_from_updated_row(&differs, before)?
             }
         };
+
         let key_condition = all_of(&[written, kept].concat());
         Ok(Some(KeyConflict { index: key.name.clone(), key_condition, removable, is_other_row, changes_key }))
     }
 
     fn key_part_literal(&self, part: &UniquePart, value: &Value<'_>) -> Result<Vec<u8>, WriteError> {
-        let (mut plan, mut literal) = (self.columns[part.column].clone(), Vec::new());
+        let mut plan = self.columns[part.column].clone();
         // A function would treat a literal without an introducer as bytes.
         if let (StringEncoding::Same, Some(charset)) = (&plan.encoding, &plan.target_charset)
             && (part.prefix.is_some() || part.source.is_some())
         {
             plan.encoding = StringEncoding::Introduced(introducer(charset));
         }
+
+        let mut literal = Vec::new();
         // The empty text equals both index 0 and an empty member.
-        match member_label(&plan, value).is_some_and(|label| label.is_empty()) {
-            true => push_member_number(&mut literal, &plan, value),
-            false => push_value(&mut literal, &plan, value)?,
+        if member_label(&plan, value).is_some_and(|label| label.is_empty()) {
+            push_member_number(&mut literal, &plan, value);
+        } else {
+            push_value(&mut literal, &plan, value)?;
         }
         Ok(literal)
     }
@@ -221,9 +237,11 @@ impl RowWriter {
         expression: &[u8],
         before: RowImage<'_, '_>,
     ) -> Result<Vec<u8>, WriteError> {
-        let (mut key, mut rest) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
         self.push_identity_condition(&mut key, Some(before), None)?;
+        let mut rest = Vec::new();
         self.push_full_row_condition(&mut rest, before)?;
+
         let select =
             [b"SELECT ", expression, b" AS v FROM ", &self.table, b" WHERE ", &all_of(&[key, rest])].concat();
         Ok([b"(SELECT updated.v FROM (".as_slice(), &select, b" LIMIT 1) updated)"].concat())

@@ -2,11 +2,12 @@
 
 use super::{
     key_list::{KeyList, max_listed_values},
+    set_clause::Selector,
     sorted_rows::{SortedRows, push_all},
 };
 use crate::row::{
     columns::strict_mode::StrictModeNeeds,
-    generated::check::CheckStatement,
+    generated::check::{CheckStatement, RowTexts},
     writer::{
         fragments::{EncodedChange, RowKind, SqlFragments, has_bit},
         row_writer::{ExpectedResult, RowWriter},
@@ -34,7 +35,10 @@ impl RowWriter {
     /// Returns the expected result of the statement for `changes`.
     pub(crate) fn expected_result(&self, changes: &[EncodedChange]) -> ExpectedResult {
         let mut needs = StrictModeNeeds::default();
-        changes.iter().for_each(|change| needs += change.needs);
+        for change in changes {
+            needs += change.needs;
+        }
+
         ExpectedResult {
             rows: changes.len() as u64,
             any_row_count: changes.first().is_some_and(|change| change.is_replay),
@@ -82,17 +86,18 @@ impl RowWriter {
         let rows = changes
             .iter()
             .filter_map(|change| change.check)
-            .map(|key| (fragments.get(key), fragments.get(key + 1)));
-        if rows.clone().all(|(_, values)| values.is_empty()) {
+            .map(|key| RowTexts { key: fragments.get(key), values: fragments.get(key + 1) });
+        if rows.clone().all(|row| row.values.is_empty()) {
             return None;
         }
-        let Some((key, sorted)) = self.sort_by_key(changes).filter(|(key, _)| key.positions == check.key)
-        else {
-            return Some(check.statement(rows));
+
+        let sorted = self.sort_by_key(changes).filter(|(key, _)| key.positions == check.key);
+        let Some((key, sorted)) = sorted else { return Some(check.statement(rows)) };
+        let texts = |change: &EncodedChange| RowTexts {
+            key: fragments.get(change.lookup),
+            values: change.check.map(|key| fragments.get(key + 1)).unwrap_or_default(),
         };
-        let values =
-            |change: &EncodedChange| change.check.map(|key| fragments.get(key + 1)).unwrap_or_default();
-        Some(check.sorted_statement(key, &sorted, |change| (fragments.get(change.lookup), values(change))))
+        Some(check.sorted_statement(key, &sorted, texts))
     }
 
     /// Returns the statements that must run before a change, with foreign key checks off: updates of child
@@ -105,10 +110,11 @@ impl RowWriter {
         change: &EncodedChange,
         cascades: bool,
     ) -> impl Iterator<Item = &'p [u8]> + use<'p> {
-        let (first, count) = change.preparations;
-        let count = if cascades || change.kind == RowKind::Insert { count } else { 0 };
-        let removals = change.removals.0..change.removals.0 + change.removals.1;
-        removals.chain(first..first + count).map(move |fragment| fragments.get(fragment))
+        let mut preparations = change.preparations;
+        if !cascades && change.kind != RowKind::Insert {
+            preparations.count = 0;
+        }
+        change.removals.indexes().chain(preparations.indexes()).map(move |fragment| fragments.get(fragment))
     }
 
     /// Appends a multi-row INSERT, or a REPLACE in safe mode.
@@ -123,6 +129,7 @@ impl RowWriter {
         let replaces = first.is_replay && self.coarse_keys.is_none();
         out.extend_from_slice(if replaces { b"REPLACE INTO " } else { b"INSERT INTO " });
         self.begin_insert(out, |i| has_bit(included, i));
+
         for (n, change) in changes.iter().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b",(" });
             let values = self.written_columns(fragments, change).map(|(_, fragment)| fragments.get(fragment));
@@ -155,28 +162,46 @@ impl RowWriter {
         } else {
             out.extend_from_slice(b"UPDATE ");
             out.extend_from_slice(&self.table);
-            out.extend_from_slice(b" SET ");
-            let mut comma = false;
-            let mut values = self.written_columns(fragments, change).peekable();
-            for (i, plan) in self.columns.iter().enumerate() {
-                let value = values.next_if(|(column, _)| *column == i);
-                if plan.generated || (value.is_none() && !plan.on_update_now) {
-                    continue;
-                }
-                if std::mem::replace(&mut comma, true) {
-                    out.push(b',');
-                }
-                out.extend_from_slice(&plan.quoted);
-                out.push(b'=');
-                out.extend_from_slice(value.map_or(&plan.quoted, |(_, fragment)| fragments.get(fragment)));
-            }
-            self.push_auto_datetimes(out, comma);
+            self.push_single_row_set_clause(out, fragments, change);
         }
+
         out.extend_from_slice(b" WHERE ");
         self.push_row_condition(out, fragments, change);
         if self.is_keyless() {
             out.extend_from_slice(b" LIMIT 1");
         }
+    }
+
+    fn push_single_row_set_clause(
+        &self,
+        out: &mut Vec<u8>,
+        fragments: &SqlFragments,
+        change: &EncodedChange,
+    ) {
+        out.extend_from_slice(b" SET ");
+
+        let mut has_assignments = false;
+        let mut values = self.written_columns(fragments, change).peekable();
+        for (i, plan) in self.columns.iter().enumerate() {
+            let value = values.next_if(|(column, _)| *column == i);
+            if plan.generated || (value.is_none() && !plan.on_update_now) {
+                continue;
+            }
+
+            if has_assignments {
+                out.push(b',');
+            }
+            has_assignments = true;
+            out.extend_from_slice(&plan.quoted);
+            out.push(b'=');
+            match value {
+                Some((_, fragment)) => out.extend_from_slice(fragments.get(fragment)),
+                // Assigning an `ON UPDATE CURRENT_TIMESTAMP` column to itself keeps the server from setting it.
+                None => out.extend_from_slice(&plan.quoted),
+            }
+        }
+
+        self.push_auto_datetimes(out, has_assignments);
     }
 
     /// Appends an UPDATE or DELETE of rows that share no unique value, so that the server may change them in any order.
@@ -188,6 +213,7 @@ impl RowWriter {
         kind: RowKind,
     ) {
         let sorted = self.sort_by_key(changes);
+
         if kind == RowKind::Delete {
             // Only the multi-table form accepts an index hint, without which the server would more often scan a small table.
             push_all(out, &[b"DELETE ", &self.table, b" FROM "]);
@@ -195,13 +221,11 @@ impl RowWriter {
         } else {
             out.extend_from_slice(b"UPDATE ");
             self.push_table_with_hint(out);
-            self.push_set_clause(
-                out,
-                fragments,
-                changes,
-                sorted.as_ref().map(|(_, rows)| (rows, rows.operand)),
-            );
+            let selector =
+                sorted.as_ref().map(|(_, sorted)| Selector { sorted, first_operand: sorted.operand });
+            self.push_set_clause(out, fragments, changes, selector);
         }
+
         let Some((key, sorted)) = sorted else { return self.push_where_clause(out, fragments, changes) };
         out.extend_from_slice(b" WHERE ");
         key.push_condition(out, &sorted, kind == RowKind::Update, |change| fragments.get(change.lookup));
@@ -213,7 +237,10 @@ impl RowWriter {
 
     /// Appends the assignments of target-only DATETIME columns to a SET list, unless the list is empty.
     pub(crate) fn push_auto_datetimes(&self, out: &mut Vec<u8>, has_assignments: bool) {
-        for (name, now) in self.auto_datetimes.update_values().filter(|_| has_assignments) {
+        if !has_assignments {
+            return;
+        }
+        for (name, now) in self.auto_datetimes.update_values() {
             out.extend_from_slice(format!(",{name}={now}").as_bytes());
         }
     }
@@ -234,7 +261,10 @@ impl RowWriter {
     /// Appends a WHERE clause that matches the rows of all changes.
     fn push_where_clause(&self, out: &mut Vec<u8>, fragments: &SqlFragments, changes: &[EncodedChange]) {
         out.extend_from_slice(b" WHERE ");
-        if let Some(key) = self.integer_key().filter(|_| !self.matches_full_row) {
+
+        if !self.matches_full_row
+            && let Some(key) = self.integer_key()
+        {
             out.extend_from_slice(key);
             out.extend_from_slice(b" IN (");
             for (n, change) in changes.iter().enumerate() {
@@ -246,6 +276,7 @@ impl RowWriter {
             out.push(b')');
             return;
         }
+
         for (n, change) in changes.iter().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b" OR (" });
             self.push_row_condition(out, fragments, change);
@@ -255,7 +286,8 @@ impl RowWriter {
 
     /// Appends the condition that matches the row of one change.
     fn push_row_condition(&self, out: &mut Vec<u8>, fragments: &SqlFragments, change: &EncodedChange) {
-        let (key, rest) = (fragments.get(change.key), fragments.get(change.extra_condition));
+        let key = fragments.get(change.key);
+        let rest = fragments.get(change.extra_condition);
         out.extend_from_slice(key);
         if !key.is_empty() && !rest.is_empty() {
             out.extend_from_slice(b" AND ");

@@ -39,6 +39,7 @@ impl KeyList {
         if !positions.iter().all(|&i| is_listable(&plans[i])) {
             return None;
         }
+
         let is_integer = matches!(positions, &[i] if plans[i].target_kind.is_integer());
         let mut names = Vec::new();
         push_list(&mut names, b",", positions, |out, &i| out.extend_from_slice(&plans[i].quoted));
@@ -71,6 +72,7 @@ impl KeyList {
                 _ => None,
             });
         };
+
         for &i in &self.positions {
             let Some(value) = &image[i] else { return Ok(None) };
             push_value(out, &plans[i], value)?;
@@ -89,10 +91,8 @@ impl KeyList {
         if rows.len() < MIN_ROWS {
             return None;
         }
-        SortedRows::new(
-            self.operand(),
-            rows.iter().map(|row| Some((number(row)?, row))).collect::<Option<_>>()?,
-        )
+        let numbered = rows.iter().map(|row| Some((number(row)?, row))).collect::<Option<_>>()?;
+        SortedRows::new(self.operand(), numbered)
     }
 
     /// Appends a condition that matches the rows. `literals` returns the text that [`Self::encode`] has appended.
@@ -105,6 +105,7 @@ impl KeyList {
     ) {
         let (first, last) = sorted.bounds();
         let may_scan = self.may_scan && is_update;
+
         if self.hash.is_some() {
             push_all(out, &[b"(", &self.names, b") IN (("]);
             // The server sorts the keys twice, which is faster if they are almost in order.
@@ -123,6 +124,7 @@ impl KeyList {
         } else {
             out.extend_from_slice(&self.names);
         }
+
         out.extend_from_slice(b" IN (");
         sorted.push_numbers(out);
         out.push(b')');

@@ -11,6 +11,7 @@ use dm_binlog::{DecodeError, Value};
 use super::{
     key_list::max_listed_values,
     row_hash::{DIGEST_LENGTH, HashInput, RowHash, is_listable},
+    set_clause::Selector,
     sorted_rows::{SortedRows, push_all, push_integer, push_list},
 };
 use crate::{
@@ -84,8 +85,10 @@ impl KeylessScan {
         let start = out.len();
         let first = out.next_index();
         let value = |i: usize| before[i].unwrap_or(Value::Null);
+
         self.hash.push_digest(&mut out.text, plans, before)?;
         out.end_fragment();
+
         for (n, &i) in self.compared.iter().enumerate() {
             if n > 0 {
                 out.text.extend_from_slice(b" AND ");
@@ -93,10 +96,12 @@ impl KeylessScan {
             push_exact_condition(&mut out.text, &plans[i], &value(i))?;
         }
         out.end_fragment();
+
         for &i in self.indexes.iter().flatten() {
             push_value(&mut out.text, &plans[i], &value(i))?;
             out.end_fragment();
         }
+
         if out.len() - start > MAX_LOOKUP_BYTES {
             out.truncate(start, first);
             return Ok(None);
@@ -112,6 +117,7 @@ impl KeylessScan {
         fragments: &SqlFragments,
         changes: &[EncodedChange],
     ) {
+        // The literals follow the two fragments of the digest and the condition.
         let mut offset = 2;
         for index in &self.indexes {
             // IN never matches NULL, so each combination of NULL columns has its own list.
@@ -123,15 +129,20 @@ impl KeylessScan {
                 lists.entry(nulls).or_default().insert(values.join(&b','));
             }
             offset += index.len();
+
             out.push(b'(');
             push_list(out, b" OR ", &lists, |out, (nulls, tuples)| {
                 let columns = |is_null: bool| {
                     let wanted = index.iter().zip(nulls).filter(move |(_, null)| **null == is_null);
                     wanted.map(|(&i, _)| plans[i].quoted.as_slice())
                 };
-                columns(true).for_each(|column| push_all(out, &[column, b" IS NULL AND "]));
+                for column in columns(true) {
+                    push_all(out, &[column, b" IS NULL AND "]);
+                }
                 if columns(false).next().is_none() {
-                    return out.push(b'1');
+                    // The constant completes the last AND.
+                    out.push(b'1');
+                    return;
                 }
                 push_all(out, &[b"(", &columns(false).collect::<Vec<_>>().join(&b','), b") IN (("]);
                 push_list(out, b"),(", tuples, |out, tuple| out.extend_from_slice(tuple));
@@ -151,33 +162,41 @@ struct RowIdentity<'f> {
 }
 
 /// The before images of a statement, in the order of their slots.
-struct Slots<'f>(Vec<RowIdentity<'f>>);
+struct Slots<'f> {
+    rows: Vec<RowIdentity<'f>>,
+}
 
 impl Slots<'_> {
     /// Returns the digits of each counter, and the text of all counters. The first slot of identical rows has their number.
     fn counters(&self) -> (usize, String) {
-        let counts = || self.0.chunk_by(PartialEq::eq).map(<[_]>::len);
+        let counts = || self.rows.chunk_by(PartialEq::eq).map(<[_]>::len);
         let width = counts().max().unwrap_or(0).to_string().len();
-        (width, counts().map(|count| format!("{count:0width$}") + &"0".repeat(width * (count - 1))).collect())
+        let text =
+            counts().map(|count| format!("{count:0width$}") + &"0".repeat(width * (count - 1))).collect();
+        (width, text)
     }
 
     /// Returns an expression for the first slot of the current row, which is 0 or NULL if the row has none.
     fn first_slot_sql(&self, scan: &KeylessScan) -> Option<Vec<u8>> {
         let mut out = [b"(LOCATE(", scan.hash.digest_sql.as_slice(), b",_binary'"].concat();
-        self.0.iter().for_each(|row| out.extend_from_slice(row.digest));
+        for row in &self.rows {
+            out.extend_from_slice(row.digest);
+        }
         // The search starts after the slots with a smaller checksum.
         push_all(
             &mut out,
             &[format!("',1+{DIGEST_LENGTH}*INTERVAL(").as_bytes(), &scan.hash.checksum_sql, b","],
         );
-        push_list(&mut out, b",", &self.0, |out, row| push_integer(out, row.checksum + 1));
+        push_list(&mut out, b",", &self.rows, |out, row| push_integer(out, row.checksum + 1));
         out.extend_from_slice(format!("))+{}) DIV {DIGEST_LENGTH}", DIGEST_LENGTH - 1).as_bytes());
         if scan.compared.is_empty() {
             return Some(out);
         }
+
+        // Rows with the same digest may still differ in the compared columns, which a CASE tells apart.
         out.splice(0..0, *b"CAST(ELT(");
         let mut slot = 1;
-        for similar in self.0.chunk_by(|a, b| a.digest == b.digest) {
+        for similar in self.rows.chunk_by(|a, b| a.digest == b.digest) {
             out.extend_from_slice(b",CASE");
             for (n, identical) in similar.chunk_by(PartialEq::eq).enumerate() {
                 if n == MAX_ROWS_PER_DIGEST {
@@ -211,9 +230,11 @@ impl RowWriter {
         if !self.is_keyless() || self.needs_offsets() {
             return;
         }
+
         let plans = &self.columns;
         let matched: Vec<usize> =
             (0..plans.len()).filter(|&i| !plans[i].generated && !plans[i].unreliable).collect();
+
         let mut indexes = Vec::new();
         for key in target.keys.iter().filter(|key| !key.special) {
             let position = |name: &String| matched.iter().copied().find(|&i| same_name(&plans[i].name, name));
@@ -227,8 +248,11 @@ impl RowWriter {
                 }
                 index.truncate(end);
             }
-            indexes.extend((!index.is_empty()).then_some(index));
+            if !index.is_empty() {
+                indexes.push(index);
+            }
         }
+
         let is_compared =
             |i: &usize| matches!(HashInput::for_column(&plans[*i]), None | Some(HashInput::Rounded));
         let compared = matched.iter().copied().filter(is_compared).collect();
@@ -251,6 +275,7 @@ impl RowWriter {
         if changes.len() < MIN_ROWS {
             return None;
         }
+
         let identify = |change: &EncodedChange| {
             let digest = fragments.get(change.lookup);
             Some(RowIdentity {
@@ -259,11 +284,12 @@ impl RowWriter {
                 condition: fragments.get(change.lookup + 1),
             })
         };
+
         // Slots are taken from the end, so the first of several identical rows gets the first change.
         let mut rows: Vec<_> =
             changes.iter().rev().map(|change| Some((identify(change)?, change))).collect::<Option<_>>()?;
         rows.sort_by_key(|(identity, _)| *identity);
-        let slots = Slots(rows.iter().map(|(identity, _)| *identity).collect());
+        let slots = Slots { rows: rows.iter().map(|(identity, _)| *identity).collect() };
         let first_slot = slots.first_slot_sql(scan)?;
         let (width, counters) = slots.counters();
 
@@ -278,18 +304,21 @@ impl RowWriter {
             let take = [b"COALESCE(", take.as_slice(), b",(SELECT 1 UNION ALL SELECT 2))"].concat();
             let sorted = SortedRows::new(SLOT, (1..).zip(rows.iter().map(|(_, change)| *change)).collect())?;
             push_all(&mut sql, &[b"UPDATE ", &self.table]);
-            if self.push_set_clause(&mut sql, fragments, changes, Some((&sorted, &take))) {
+            let selector = Selector { sorted: &sorted, first_operand: &take };
+            if self.push_set_clause(&mut sql, fragments, changes, Some(selector)) {
                 assignments += ASSIGNMENTS;
             }
         }
+
         sql.extend_from_slice(b" WHERE ");
         scan.push_index_conditions(&mut sql, &self.columns, fragments, changes);
         push_all(&mut sql, &[b"CASE WHEN ", &scan.hash.checksum_sql, b" IN ("]);
-        push_list(&mut sql, b",", &slots.0, |out, row| push_integer(out, row.checksum));
+        push_list(&mut sql, b",", &slots.rows, |out, row| push_integer(out, row.checksum));
         sql.push(b')');
-        self.default_conditions
-            .iter()
-            .for_each(|condition| push_all(&mut sql, &[b" AND ", condition.as_bytes()]));
+        for condition in &self.default_conditions {
+            push_all(&mut sql, &[b" AND ", condition.as_bytes()]);
+        }
+
         let take = Slots::take_sql(&first_slot, "@dm_unmatched", width);
         push_all(&mut sql, &[b" THEN ", &take, format!(" END LIMIT {}", changes.len()).as_bytes()]);
 

@@ -82,8 +82,8 @@ struct JoinQuery {
 impl JoinQuery {
     /// Joins the `own` columns of the changed rows to the `other` columns of `table`, whose alias is `i`.
     fn new(selected: &str, own: &[String], table: &str, other: &[String]) -> Self {
-        let conditions =
-            Vec::from_iter(own.iter().zip(other).map(|(own, other)| format!("i.{other}=r.{own}")));
+        let conditions: Vec<_> =
+            own.iter().zip(other).map(|(own, other)| format!("i.{other}=r.{own}")).collect();
         Self {
             prefix: format!("SELECT {selected} FROM (SELECT {} FROM ", own.join(",")),
             suffix: format!(
@@ -110,14 +110,17 @@ impl PageReads {
                 primary.retain(|column| !columns.contains(column));
                 columns.extend(primary);
             }
+
             let names = || columns.iter().map(|&i| target.columns[i].name.as_str());
-            let quoted = Vec::from_iter(names().map(quote_identifier));
+            let quoted: Vec<_> = names().map(quote_identifier).collect();
             let table = format!("{} i FORCE INDEX ({})", target.name.quoted(), quote_identifier(&key.name));
+
             // With a descending part, ORDER BY would sort half of the index.
             let is_ascending = |key: &Key| key.parts.iter().all(|part| !part.descending);
             let is_ordered =
                 is_ascending(key) && target.keys.iter().filter(|key| key.primary).all(is_ascending);
             let sizes = columns.iter().map(|&i| StoredSize::of_type(&target.columns[i].ty));
+
             Some(IndexLookup {
                 least_sizes: if is_ordered { sizes.collect() } else { None },
                 columns: names().map(|name| source.column_index(name)).collect::<Option<_>>()?,
@@ -137,10 +140,11 @@ impl PageReads {
                 .columns
                 .iter()
                 .find(|column| !child.keys.iter().any(|key| key.has_column(&column.name)));
-            let selected = unindexed.map_or_else(
-                || "i.*".to_owned(),
-                |column| format!("LENGTH(i.{})", quote_identifier(&column.name)),
-            );
+            let selected = match unindexed {
+                Some(column) => format!("LENGTH(i.{})", quote_identifier(&column.name)),
+                None => "i.*".to_owned(),
+            };
+
             let table = format!("{} i", child.name.quoted());
             let links =
                 child.foreign_keys.iter().filter_map(|key| ForeignKeyLink::from_foreign_key(child, key));
@@ -160,14 +164,16 @@ impl RowWriter {
         changes: &[EncodedChange],
         cascades: bool,
     ) {
-        let mut changes =
-            Vec::from_iter(changes.iter().filter(|change| !fragments.get(change.key).is_empty()));
+        let mut changes: Vec<_> =
+            changes.iter().filter(|change| !fragments.get(change.key).is_empty()).collect();
         if self.integer_key().is_some() {
             // The statement visits its rows in this order.
             changes.sort_by_key(|change| change.number);
         }
+
         // A cascade needs several pages for each row.
-        for changes in changes.chunks(if cascades { 2 } else { ROWS_PER_QUERY }) {
+        let rows_per_query = if cascades { 2 } else { ROWS_PER_QUERY };
+        for changes in changes.chunks(rows_per_query) {
             let kind = changes[0].kind;
             let query_rows = |prefix: &str, suffix: &str| {
                 let mut sql = Vec::new();
@@ -178,6 +184,7 @@ impl RowWriter {
                 });
                 sql
             };
+
             queries.push(query_rows("SELECT 1 FROM ", ""));
             for index in &self.page_reads.indexes {
                 if !changes.iter().any(|change| index.is_changed_by(fragments, change)) {
@@ -188,10 +195,11 @@ impl RowWriter {
                 }
                 queries.extend(self.new_entries_query(index, fragments, changes));
             }
+
             if cascades {
-                queries.extend(
-                    self.page_reads.children.iter().map(|join| query_rows(&join.prefix, &join.suffix)),
-                );
+                for join in &self.page_reads.children {
+                    queries.push(query_rows(&join.prefix, &join.suffix));
+                }
             }
         }
     }
@@ -209,7 +217,7 @@ impl RowWriter {
                 .iter()
                 .filter(|change| index.is_changed_by(fragments, change))
                 .filter_map(|change| self.new_entry(index, fragments, change));
-            let scans = Vec::from_iter(entries.map(|entry| neighbour_scans(&index.table, &entry, sizes)));
+            let scans: Vec<_> = entries.map(|entry| neighbour_scans(&index.table, &entry, sizes)).collect();
             queries.extend(scans.chunks(ROWS_PER_NEIGHBOUR_QUERY).map(|scans| scans.join(&b';')));
         }
     }
@@ -263,6 +271,7 @@ fn push_comparison(out: &mut Vec<u8>, parts: &[EntryPart<'_>], operator: &[u8]) 
 fn neighbour_scans(table: &str, entry: &[EntryPart<'_>], sizes: &[StoredSize]) -> Vec<u8> {
     let entry_bytes: usize = entry.iter().zip(sizes).map(|(part, size)| size.bytes(part.value)).sum();
     let limit = format!(" LIMIT {},1", PAGE_BYTES / (entry_bytes + ENTRY_OVERHEAD_BYTES));
+
     let push_scan = |out: &mut Vec<u8>, operator: &[u8]| {
         push_all(out, &[b"SELECT 1 FROM ", table.as_bytes(), b" WHERE "]);
         // The range optimizer does not use an index for a comparison of rows.
@@ -270,6 +279,7 @@ fn neighbour_scans(table: &str, entry: &[EntryPart<'_>], sizes: &[StoredSize]) -
             push_comparison(out, &entry[..parts], operator)
         });
     };
+
     let mut sql = Vec::new();
     // ORDER BY would cause index dives. They are harmless in the second scan, whose range starts at the first page.
     push_scan(&mut sql, b">");

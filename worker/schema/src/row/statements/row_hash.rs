@@ -47,6 +47,7 @@ impl HashInput {
             }
             _ => false,
         };
+
         match to {
             _ if from.is_integer() && to.is_integer() => Some(Self::Number),
             _ if from.is_text() && to.is_text() && keeps_bytes => Some(Self::Bytes),
@@ -89,30 +90,14 @@ impl RowHash {
     pub fn new(plans: &[ColumnPlan], positions: &[usize]) -> Option<Self> {
         let columns: Vec<_> =
             positions.iter().filter_map(|&i| Some((i, HashInput::for_column(&plans[i])?))).collect();
-        let hash_sql = |open: &[u8], close: &[u8]| {
-            // CONCAT_WS skips NULL, so the commas are arguments.
-            let mut out = [open, b"CONCAT_WS('',"].concat();
-            push_list(&mut out, b",',',", &columns, |out, &(i, input)| {
-                let column = plans[i].quoted.as_slice();
-                match input {
-                    // The addition removes the padding of ZEROFILL.
-                    HashInput::Number | HashInput::EnumIndex => push_all(out, &[column, b"+0"]),
-                    HashInput::Temporal => push_all(out, &[column]),
-                    HashInput::Bytes => push_all(out, &[open, b"CAST(", column, b" AS BINARY)", close]),
-                    HashInput::Rounded => {
-                        push_all(
-                            out,
-                            &[b"CAST(FLOOR(LEAST(GREATEST(", column, b",-1e12),1e12)*1048576) AS SIGNED)"],
-                        );
-                    }
-                }
-            });
-            push_all(&mut out, &[b")", close]);
-            out
-        };
-        let checksum_sql = hash_sql(b"CRC32(", b")");
-        let digest_sql = hash_sql(b"LEFT(SHA2(", format!(",256),{DIGEST_LENGTH})").as_bytes());
-        (!columns.is_empty()).then_some(Self { columns, checksum_sql, digest_sql })
+        if columns.is_empty() {
+            return None;
+        }
+
+        let checksum_sql = hash_sql(plans, &columns, b"CRC32(", b")");
+        let digest_sql =
+            hash_sql(plans, &columns, b"LEFT(SHA2(", format!(",256),{DIGEST_LENGTH})").as_bytes());
+        Some(Self { columns, checksum_sql, digest_sql })
     }
 
     /// Returns a CRC-32, which is cheap for the server, but can be equal for different rows.
@@ -132,6 +117,7 @@ impl RowHash {
         Ok(())
     }
 
+    /// Returns the text that is hashed. It must equal the text that [`hash_sql`] makes the server build.
     fn text(
         &self,
         plans: &[ColumnPlan],
@@ -140,6 +126,7 @@ impl RowHash {
     ) -> Result<Vec<u8>, DecodeError> {
         let mut out = Vec::with_capacity(128);
         let rounded = |x: f64| (x.clamp(-1e12, 1e12) * 1_048_576.0).floor() as i128;
+
         for &(i, _) in &self.columns {
             match image[i].unwrap_or(Value::Null) {
                 Value::Bytes(bytes) => push_hash(&mut out, &stored_bytes(&plans[i], bytes)),
@@ -154,6 +141,26 @@ impl RowHash {
         out.pop();
         Ok(out)
     }
+}
+
+/// Returns the SQL expression that hashes `columns`. `open` and `close` enclose the argument of the hash function.
+fn hash_sql(plans: &[ColumnPlan], columns: &[(usize, HashInput)], open: &[u8], close: &[u8]) -> Vec<u8> {
+    // CONCAT_WS skips NULL, so the commas are arguments.
+    let mut out = [open, b"CONCAT_WS('',"].concat();
+    push_list(&mut out, b",',',", columns, |out, &(i, input)| {
+        let column = plans[i].quoted.as_slice();
+        match input {
+            // The addition removes the padding of ZEROFILL.
+            HashInput::Number | HashInput::EnumIndex => push_all(out, &[column, b"+0"]),
+            HashInput::Temporal => push_all(out, &[column]),
+            HashInput::Bytes => push_all(out, &[open, b"CAST(", column, b" AS BINARY)", close]),
+            HashInput::Rounded => {
+                push_all(out, &[b"CAST(FLOOR(LEAST(GREATEST(", column, b",-1e12),1e12)*1048576) AS SIGNED)"]);
+            }
+        }
+    });
+    push_all(&mut out, &[b")", close]);
+    out
 }
 
 /// Restores the trailing zero bytes that the binlog omits from a BINARY value.

@@ -13,8 +13,21 @@ use crate::{
     },
 };
 
-/// Sorted changes, and the expression that replaces the first occurrence of their operand.
-type Selector<'a> = (&'a SortedRows<'a, EncodedChange>, &'a [u8]);
+/// Selects each row's value by the row's number.
+#[derive(Clone, Copy)]
+pub(crate) struct Selector<'a> {
+    pub sorted: &'a SortedRows<'a, EncodedChange>,
+    /// The expression that replaces the first occurrence of the rows' operand.
+    pub first_operand: &'a [u8],
+}
+
+/// A column to which the rows of a statement assign different values.
+#[derive(Clone, Copy)]
+struct VaryingColumn<'a> {
+    plan: &'a ColumnPlan,
+    /// The position of the column among the values of a change.
+    value_index: usize,
+}
 
 impl RowWriter {
     /// Appends ` SET ` and the columns that any of the changes modifies. Without a `selector`, each row is compared
@@ -29,73 +42,86 @@ impl RowWriter {
         let is_changed = |i: usize| changes.iter().any(|change| has_bit(fragments.get(change.changed), i));
         // The source may log an update that changes nothing. Its rows must still be matched.
         let nothing_changed = changes.iter().all(|change| change.changed_count == 0);
+
+        // A column with the same value in all rows needs no expression that selects it.
         let mut varying = Vec::new();
         let mut constant = Vec::new();
-        let mut written = self.written_columns(fragments, &changes[0]).enumerate().peekable();
+        let first_change = &changes[0];
+        let mut written = self.written_columns(fragments, first_change).peekable();
         for (i, plan) in self.columns.iter().enumerate().filter(|(_, plan)| !plan.generated) {
-            match written.next_if(|(_, (column, _))| *column == i) {
-                Some((n, (_, first))) if nothing_changed || is_changed(i) || plan.on_update_now => {
-                    let first = fragments.get(first);
-                    match changes.iter().all(|change| fragments.get(change.values + n) == first) {
-                        true => constant.push((plan, first)),
-                        false => varying.push((plan, n)),
+            match written.next_if(|(column, _)| *column == i) {
+                Some((_, fragment)) if nothing_changed || is_changed(i) || plan.on_update_now => {
+                    let value_index = fragment - first_change.values;
+                    let first_value = fragments.get(fragment);
+                    if changes.iter().all(|change| fragments.get(change.values + value_index) == first_value)
+                    {
+                        constant.push((plan, first_value));
+                    } else {
+                        varying.push(VaryingColumn { plan, value_index });
                     }
                 }
                 None if plan.on_update_now => constant.push((plan, &plan.quoted)),
                 _ => {}
             }
         }
+
         out.extend_from_slice(b" SET ");
         // An assignment sees the results of the previous ones, so only the first can identify a row by its values.
-        push_list(out, b",", &varying, |out, &(plan, n)| {
-            push_all(out, &[&plan.quoted, b"="]);
-            self.push_selection(out, fragments, changes, selector, (plan, n));
-            selector = selector.map(|(sorted, _)| (sorted, sorted.operand));
+        push_list(out, b",", &varying, |out, &column| {
+            push_all(out, &[&column.plan.quoted, b"="]);
+            self.push_selection(out, fragments, changes, selector, column);
+            if let Some(selector) = &mut selector {
+                selector.first_operand = selector.sorted.operand;
+            }
         });
         if !varying.is_empty() && !constant.is_empty() {
             out.push(b',');
         }
         push_list(out, b",", &constant, |out, (plan, value)| push_all(out, &[&plan.quoted, b"=", value]));
         self.push_auto_datetimes(out, !varying.is_empty() || !constant.is_empty());
+
         !varying.is_empty()
     }
 
-    /// Appends an expression that selects the value with index `n` of each row's change.
+    /// Appends an expression that selects each row's value of `column`.
     fn push_selection(
         &self,
         out: &mut Vec<u8>,
         fragments: &SqlFragments,
         changes: &[EncodedChange],
         selector: Option<Selector<'_>>,
-        (plan, n): (&ColumnPlan, usize),
+        column: VaryingColumn<'_>,
     ) {
-        let value = |change: &EncodedChange| fragments.get(change.values + n);
+        let plan = column.plan;
+        let value = |change: &EncodedChange| fragments.get(change.values + column.value_index);
+
         // A CASE of documents and strings is a string, whose numbers the JSON parser would round. MySQL 5.7 also
         // stores the text of a CASE of documents, so JSON_EXTRACT wraps it. A CAST would not store NULL there.
         let needs_documents = changes.iter().any(|change| is_json_expression(value(change)));
-        let push_value = |out: &mut Vec<u8>, change: &EncodedChange| match needs_documents {
-            true => push_all(out, &[b"CAST(", value(change), b" AS JSON)"]),
-            false => out.extend_from_slice(value(change)),
+        let push_value = |out: &mut Vec<u8>, change: &EncodedChange| {
+            if needs_documents {
+                push_all(out, &[b"CAST(", value(change), b" AS JSON)"]);
+            } else {
+                out.extend_from_slice(value(change));
+            }
         };
+
         // A CASE of signed and unsigned numbers is a DECIMAL, which a SET would round to a DOUBLE.
         let needs_unsigned = plan.target_kind == TypeKind::Set
             && changes.iter().any(|change| parse_integer(value(change)) > Some(i64::MAX.into()));
+
         if needs_unsigned {
             out.extend_from_slice(b"CAST(");
         } else if needs_documents {
             out.extend_from_slice(b"JSON_EXTRACT(");
         }
         match selector {
-            Some((sorted, operand)) if supports_elt(plan) && !needs_documents => {
-                sorted.push_elt(out, operand, push_value)
+            Some(Selector { sorted, first_operand }) if supports_elt(plan) && !needs_documents => {
+                sorted.push_elt(out, first_operand, push_value)
             }
-            Some((sorted, operand)) => {
-                sorted.push_case(
-                    out,
-                    operand,
-                    |change| !needs_documents && value(change) == b"NULL",
-                    push_value,
-                );
+            Some(Selector { sorted, first_operand }) => {
+                let is_null = |change: &EncodedChange| !needs_documents && value(change) == b"NULL";
+                sorted.push_case(out, first_operand, is_null, push_value);
             }
             None => {
                 out.extend_from_slice(b"CASE");

@@ -22,7 +22,9 @@ pub(crate) fn push_integer(out: &mut Vec<u8>, number: i128) {
 
 /// Appends several pieces of SQL text.
 pub(crate) fn push_all(out: &mut Vec<u8>, parts: &[&[u8]]) {
-    parts.iter().for_each(|part| out.extend_from_slice(part));
+    for part in parts {
+        out.extend_from_slice(part);
+    }
 }
 
 /// Appends the text of each item, with `separator` between them.
@@ -56,6 +58,7 @@ pub(crate) fn supports_elt(plan: &ColumnPlan) -> bool {
 pub(crate) struct SortedRows<'a, T> {
     /// The SQL expression for the number.
     pub operand: &'a [u8],
+    /// Each row with its number.
     pub rows: Vec<(i128, &'a T)>,
 }
 
@@ -84,13 +87,17 @@ impl<'a, T> SortedRows<'a, T> {
         out.extend_from_slice(b"CASE");
         let mut operand = first_operand;
         for group in self.rows.chunks((2 * self.rows.len()).isqrt()) {
-            push_all(out, &[b" WHEN ", std::mem::replace(&mut operand, self.operand), b"<="]);
-            push_integer(out, group[group.len() - 1].0);
+            let (last_number, _) = group[group.len() - 1];
+            push_all(out, &[b" WHEN ", operand, b"<="]);
+            push_integer(out, last_number);
+            operand = self.operand;
+
             // On MySQL 5.7, a CASE of only NULLs is a string, and would turn the other groups' numbers into strings.
             if group.iter().all(|(_, row)| is_null(row)) {
                 out.extend_from_slice(b" THEN NULL");
                 continue;
             }
+
             push_all(out, &[b" THEN CASE ", self.operand]);
             for (number, row) in group {
                 out.extend_from_slice(b" WHEN ");
@@ -106,9 +113,8 @@ impl<'a, T> SortedRows<'a, T> {
     /// Appends `ELT(position,a,b,..)`, which evaluates only the row's own value, and returns it as a string. The
     /// position is a subtraction for consecutive numbers, and otherwise the binary search of `INTERVAL`.
     pub fn push_elt(&self, out: &mut Vec<u8>, operand: &[u8], push_value: impl Fn(&mut Vec<u8>, &T)) {
-        if let (first @ 0.., _) = self.bounds()
-            && self.is_consecutive()
-        {
+        let (first, _) = self.bounds();
+        if first >= 0 && self.is_consecutive() {
             push_all(out, &[b"ELT(", operand, format!("-{first}+1,").as_bytes()]);
         } else {
             push_all(out, &[b"ELT(INTERVAL(", operand, b","]);
@@ -129,7 +135,9 @@ impl<'a, T> SortedRows<'a, T> {
 
     /// Returns the first and the last number.
     pub fn bounds(&self) -> (i128, i128) {
-        (self.rows[0].0, self.rows[self.rows.len() - 1].0)
+        let (first, _) = self.rows[0];
+        let (last, _) = self.rows[self.rows.len() - 1];
+        (first, last)
     }
 
     pub fn is_consecutive(&self) -> bool {

@@ -13,6 +13,7 @@ pub(crate) fn push_binary_literal(out: &mut Vec<u8>, bytes: &[u8], length: usize
     out.extend_from_slice(b"_binary");
     push_quoted_bytes(out, bytes);
     if bytes.len() < length {
+        // The padding belongs before the closing quote.
         out.pop();
         for _ in bytes.len()..length {
             out.extend_from_slice(b"\\0");

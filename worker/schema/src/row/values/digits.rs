@@ -2,12 +2,15 @@
 
 /// Splits `text` at the first `separator`. The second part is empty if there is none.
 pub(crate) fn split_at_byte(text: &[u8], separator: u8) -> (&[u8], &[u8]) {
-    let position = text.iter().position(|b| *b == separator);
-    position.map_or((text, &[][..]), |n| (&text[..n], &text[n + 1..]))
+    match text.iter().position(|byte| *byte == separator) {
+        Some(position) => (&text[..position], &text[position + 1..]),
+        None => (text, &[]),
+    }
 }
 
 pub(crate) fn trim_trailing_zeros(digits: &[u8]) -> &[u8] {
-    &digits[..digits.iter().rposition(|b| *b != b'0').map_or(0, |n| n + 1)]
+    let length = digits.iter().rposition(|digit| *digit != b'0').map_or(0, |last| last + 1);
+    &digits[..length]
 }
 
 /// Removes the leading zeros that ZEROFILL adds, so that a number has the same text as in the binlog.

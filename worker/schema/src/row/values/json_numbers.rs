@@ -4,12 +4,13 @@
 //! every DECIMAL as a DOUBLE. Its SQL parser is exact. Most such numbers have another spelling that the JSON parser
 //! reads exactly. A document with any other is written with `JSON_ARRAY` and `JSON_OBJECT`, which is much slower.
 
-use super::byte_literal::push_utf8_literal;
-use crate::row::statements::sorted_rows::push_integer;
-use dm_binlog::push_json_double;
 use std::{borrow::Cow, ops::Range};
 
+use dm_binlog::push_json_double;
 use serde_json::Value as Json;
+
+use super::byte_literal::push_utf8_literal;
+use crate::row::statements::sorted_rows::push_integer;
 
 /// The JSON parser is exact if both the digits and the power of ten are exact as a DOUBLE.
 const EXACT_DIGITS: usize = 15;
@@ -38,19 +39,25 @@ pub(crate) fn exact_json_text(document: &[u8]) -> Option<Cow<'_, [u8]>> {
             continue;
         };
         let value = number.parse::<f64>().ok().filter(|value| value.is_finite())?;
+
         text.reserve(document.len() - copied + 64);
         text.extend_from_slice(&document[copied..token.start]);
+
         // A number that is not the usual text of its DOUBLE may be a DECIMAL.
         let start = text.len();
         push_json_double(&mut text, value);
-        (text[start..] == *number.as_bytes()).then_some(())?;
+        if text[start..] != *number.as_bytes() {
+            return None;
+        }
         text.truncate(start);
+
         let (digits, power) = exact_quotient(value)?;
         push_integer(&mut text, digits.into());
         text.extend_from_slice(b"e-");
         push_integer(&mut text, power.into());
         copied = token.end;
     }
+
     if copied == 0 {
         return Some(document.into());
     }
@@ -85,6 +92,7 @@ pub(crate) fn exact_json_expression(document: &[u8]) -> Option<Vec<u8>> {
     }
     // This checks the syntax, on which the builder relies.
     serde_json::from_slice::<Json>(document).ok()?;
+
     let mut builder = ExpressionBuilder {
         document,
         tokens: json_tokens(document),
@@ -112,7 +120,10 @@ pub(crate) fn has_integral_double(document: &[u8]) -> bool {
 pub(crate) fn other_spellings(document: &[u8]) -> Vec<Vec<u8>> {
     let as_mysql_57 = |number: &str| number.strip_suffix(".0").map(str::to_owned);
     let as_earlier_releases = |number: &str| {
-        let value = number.parse::<f64>().ok().filter(|_| !is_integer(number))?;
+        if is_integer(number) {
+            return None;
+        }
+        let value = number.parse::<f64>().ok()?;
         let has_changed = (1e-15..1e-4).contains(&value.abs()) || (1e15..1e16).contains(&value.abs());
         let earlier = format!("{value:?}");
         // Earlier releases have also rounded a tie in the last digit up.
@@ -127,7 +138,8 @@ pub(crate) fn other_spellings(document: &[u8]) -> Vec<Vec<u8>> {
 
 /// Rewrites the numbers of a document with `spell`. Returns `None` if no number is replaced.
 fn rewrite_numbers(document: &[u8], spell: impl Fn(&str) -> Option<String>) -> Option<Vec<u8>> {
-    let (mut text, mut copied) = (Vec::new(), 0);
+    let mut text = Vec::new();
+    let mut copied = 0;
     for token in json_tokens(document) {
         if let Some(number) = as_number(&document[token.clone()]).and_then(&spell) {
             text.extend_from_slice(&document[copied..token.start]);
@@ -135,7 +147,10 @@ fn rewrite_numbers(document: &[u8], spell: impl Fn(&str) -> Option<String>) -> O
             copied = token.end;
         }
     }
-    (copied > 0).then(|| [&text, &document[copied..]].concat())
+    if copied == 0 {
+        return None;
+    }
+    Some([&text, &document[copied..]].concat())
 }
 
 /// Returns whether SQL text is the result of [`exact_json_expression`].
@@ -155,7 +170,10 @@ pub(crate) fn escape_unit_separators(document: &[u8]) -> Cow<'_, [u8]> {
 /// Parses a document for a comparison. Numbers become strings of all their digits, so that none is rounded.
 pub(crate) fn parse_for_comparison(document: &[u8]) -> Option<Json> {
     let document = &*escape_unit_separators(document);
-    let (mut text, mut copied) = (Vec::with_capacity(document.len() * 2), 0);
+
+    // The prefixes `n` and `s` keep a number apart from a string with the same digits.
+    let mut text = Vec::with_capacity(document.len() * 2);
+    let mut copied = 0;
     for token in json_tokens(document) {
         text.extend_from_slice(&document[copied..token.start]);
         copied = token.end;
@@ -198,13 +216,17 @@ fn push_canonical_number(out: &mut Vec<u8>, number: &str) -> Option<()> {
         out.extend_from_slice(number.as_bytes());
         return Some(());
     }
+
     // A number with an exponent is a DOUBLE, of which several texts may exist.
     let value = if has_exponent(number) {
-        Decimal::from_double(number.parse().ok()?)
+        Decimal::from_double(number.parse().ok()?)?
     } else {
-        Decimal::parse(number)
-    }?;
-    out.extend(value.negative.then_some(b'-'));
+        Decimal::parse(number)?
+    };
+
+    if value.negative {
+        out.push(b'-');
+    }
     out.extend_from_slice(value.digits.as_bytes());
     if value.power != 0 {
         out.extend_from_slice(format!("e{}", value.power).as_bytes());
@@ -221,6 +243,7 @@ fn json_tokens(document: &[u8]) -> impl Iterator<Item = Range<usize>> {
         while is_separator(*document.get(at)?) {
             at += 1;
         }
+
         let start = at;
         at += 1;
         if document[start] == b'"' {
@@ -241,7 +264,10 @@ fn json_tokens(document: &[u8]) -> impl Iterator<Item = Range<usize>> {
 }
 
 fn as_number(token: &[u8]) -> Option<&str> {
-    matches!(token.first()?, b'-' | b'0'..=b'9').then(|| std::str::from_utf8(token).ok())?
+    match token.first()? {
+        b'-' | b'0'..=b'9' => std::str::from_utf8(token).ok(),
+        _ => None,
+    }
 }
 
 fn has_exponent(number: &str) -> bool {
@@ -255,20 +281,26 @@ fn is_integer(number: &str) -> bool {
 /// Returns the digits before the point, the digits after it, and the power of ten of the last digit.
 fn split_number(number: &str) -> Option<(&str, &str, i64)> {
     let exponent_at = number.bytes().position(|byte| byte.eq_ignore_ascii_case(&b'e'));
-    let (mantissa, exponent) = exponent_at.map_or((number, "0"), |at| (&number[..at], &number[at + 1..]));
+    let (mantissa, exponent) = match exponent_at {
+        Some(at) => (&number[..at], &number[at + 1..]),
+        None => (number, "0"),
+    };
     let mantissa = mantissa.trim_start_matches('-');
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    Some((whole, fraction, i64::from(exponent.parse::<i32>().ok()?) - i64::try_from(fraction.len()).ok()?))
+    let power = i64::from(exponent.parse::<i32>().ok()?) - i64::try_from(fraction.len()).ok()?;
+    Some((whole, fraction, power))
 }
 
 /// Returns whether MySQL's JSON parser reads the number without a rounding error.
 fn is_parsed_exactly(number: &str) -> bool {
-    is_integer(number)
-        || split_number(number).is_some_and(|(whole, fraction, power)| {
-            let zeros = whole.bytes().chain(fraction.bytes()).take_while(|digit| *digit == b'0').count();
-            let digits = whole.len() + fraction.len() - zeros;
-            number != NEGATIVE_ZERO && digits <= EXACT_DIGITS && power.unsigned_abs() <= EXACT_POWER
-        })
+    if is_integer(number) {
+        return true;
+    }
+
+    let Some((whole, fraction, power)) = split_number(number) else { return false };
+    let leading_zeros = whole.bytes().chain(fraction.bytes()).take_while(|digit| *digit == b'0').count();
+    let digits = whole.len() + fraction.len() - leading_zeros;
+    number != NEGATIVE_ZERO && digits <= EXACT_DIGITS && power.unsigned_abs() <= EXACT_POWER
 }
 
 /// A number in a form that is equal for equal values.
@@ -287,14 +319,18 @@ impl Decimal {
         if digits.is_empty() {
             return Some(Self::default());
         }
+
         let zeros = i64::try_from(all.len() - all.trim_end_matches('0').len()).ok()?;
         Some(Self { negative: number.starts_with('-'), digits: digits.to_owned(), power: power + zeros })
     }
 
     /// Returns the shortest decimal number that identifies the DOUBLE, as the servers print it.
     fn from_double(value: f64) -> Option<Self> {
+        if !value.is_finite() {
+            return None;
+        }
         let mut text = Vec::new();
-        value.is_finite().then(|| push_json_double(&mut text, value))?;
+        push_json_double(&mut text, value);
         Self::parse(std::str::from_utf8(&text).ok()?)
     }
 }
@@ -304,6 +340,7 @@ fn number_literal(number: &str) -> Option<String> {
     if is_integer(number) {
         return Some(number.to_owned());
     }
+
     let double = number.parse::<f64>().ok().filter(|value| value.is_finite())?;
     let (whole, fraction, _) = split_number(number)?;
     let is_decimal = !has_exponent(number)
@@ -344,24 +381,26 @@ impl<T: Iterator<Item = Range<usize>>> ExpressionBuilder<'_, T> {
         if depth > MAX_DEPTH {
             return None;
         }
+
         let written = self.out.len();
-        self.out.extend_from_slice(if self.document[start] == b'[' {
-            b"JSON_ARRAY(".as_slice()
-        } else {
-            b"JSON_OBJECT("
-        });
-        let (mut exact, mut first) = (true, true);
+        let function: &[u8] = if self.document[start] == b'[' { b"JSON_ARRAY(" } else { b"JSON_OBJECT(" };
+        self.out.extend_from_slice(function);
+
+        let mut exact = true;
+        let mut is_first = true;
         // Keys and values alternate, as the arguments of JSON_OBJECT do.
         let end = loop {
             let token = self.tokens.next()?;
             if matches!(self.document[token.start], b']' | b'}') {
                 break token.end;
             }
-            if !std::mem::take(&mut first) {
+            if !is_first {
                 self.out.push(b',');
             }
+            is_first = false;
             exact &= self.push_value(token, depth)?;
         };
+
         if exact {
             // The server parses text faster than it evaluates functions.
             self.out.truncate(written);

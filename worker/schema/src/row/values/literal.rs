@@ -31,6 +31,7 @@ pub(crate) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         push_label(out, &label);
         return Ok(());
     }
+
     match value {
         Value::Null => out.extend_from_slice(b"NULL"),
         Value::Bytes(bytes) => push_bytes(out, plan, bytes),
@@ -127,10 +128,10 @@ pub(crate) fn shift_timestamp_literal(out: &mut Vec<u8>, start: usize, minutes: 
 /// Appends the text of a numeric or temporal value, without trailing zeros that the target column cannot
 /// store.
 fn push_digits(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
-    let from = out.len();
+    let start = out.len();
     value.write_text(out)?;
-    let kept = plan.trim_insignificant_zeros(out.get(from..).unwrap_or_default()).len();
-    out.truncate(from + kept);
+    let kept = plan.trim_insignificant_zeros(out.get(start..).unwrap_or_default()).len();
+    out.truncate(start + kept);
     Ok(())
 }
 
@@ -147,9 +148,15 @@ fn target_enum_index(fit: &ColumnFit, index: u16) -> u16 {
 /// Maps the bit mask of a SET value from the source to the target.
 fn target_set_mask(fit: &ColumnFit, mask: u64) -> u64 {
     let ColumnFit::Members(map) = fit else { return mask };
-    let bits = map.iter().enumerate().filter(|(n, _)| mask >> n & 1 == 1);
-    // A member that the target lacks gives a mask that matches no row.
-    bits.fold(0, |out, (_, to)| out | 1_u64.checked_shl(u32::from(*to)).unwrap_or(u64::MAX))
+
+    let mut target_mask = 0;
+    for (source_bit, target_bit) in map.iter().enumerate() {
+        if mask >> source_bit & 1 == 1 {
+            // A member that the target lacks gives a mask that matches no row.
+            target_mask |= 1_u64.checked_shl(u32::from(*target_bit)).unwrap_or(u64::MAX);
+        }
+    }
+    target_mask
 }
 
 /// Appends the literal of stored bytes, or `NULL` if they need a conversion to UTF-8 that fails.
@@ -185,6 +192,7 @@ pub(crate) fn push_bytes(out: &mut Vec<u8>, plan: &ColumnPlan, bytes: &[u8]) {
 pub(crate) fn push_selected(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
     let kind = plan.source_kind;
     let text = plan.trim_insignificant_zeros(text);
+
     if kind.is_float() {
         out.extend_from_slice(text);
         if !text.iter().any(|b| matches!(b, b'e' | b'E')) {
@@ -239,6 +247,7 @@ fn inet6_text(bytes: [u8; 16]) -> String {
     let zeros = |start: usize| groups[start..].iter().take_while(|group| **group == 0).count();
     // `max_by_key` returns the last of equal maxima, which is the first run here.
     let start = (0..groups.len()).rev().max_by_key(|start| zeros(*start)).unwrap_or(0);
+
     let hex = |groups: &[u16]| groups.iter().map(|group| format!("{group:x}")).collect::<Vec<_>>().join(":");
     let ipv4 = Ipv4Addr::new(bytes[12], bytes[13], bytes[14], bytes[15]);
     match (start, zeros(start)) {
@@ -275,6 +284,7 @@ pub(crate) fn uuid_text(stored: &[u8; 16]) -> String {
         memory[8..10].copy_from_slice(&stored[6..8]);
         memory[10..16].copy_from_slice(&stored[0..6]);
     }
+
     let mut out = String::with_capacity(36);
     for (i, byte) in memory.iter().enumerate() {
         if matches!(i, 4 | 6 | 8 | 10) {

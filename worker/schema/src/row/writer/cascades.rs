@@ -48,6 +48,7 @@ impl ForeignKey {
         if !tokens.windows(2).any(|pair| pair[0].is_word("DELETE") && pair[1].is_word("CASCADE")) {
             return None;
         }
+
         let list = tokens.iter().take_while(|token| !token.is_punct(')'));
         Some(list.filter_map(|token| Some(token.identifier()?.into_owned())).collect())
     }
@@ -57,6 +58,8 @@ impl ForeignKeyLink {
     /// Parses the referenced columns and the actions of a foreign key of `child`.
     pub fn from_foreign_key(child: &TableModel, key: &ForeignKey) -> Option<Self> {
         let quoted = |name: &str| quote_identifier(&name.to_lowercase());
+
+        // The text reads `(columns) ON DELETE action ON UPDATE action`.
         let tokens = tokenize(&key.reference_tail.0, SqlMode::default()).ok()?;
         let list = tokens.iter().take_while(|token| !token.is_punct(')'));
         let action = |event: &str| {
@@ -67,6 +70,7 @@ impl ForeignKeyLink {
                 _ => ReferentialAction::Restrict,
             }
         };
+
         let parent =
             TableName::new(key.parent_schema.as_ref().unwrap_or(&child.name.schema), &key.parent_table);
         let timestamps: Vec<_> =
@@ -121,22 +125,25 @@ impl Cascades {
             .filter(|(_, key)| key.cascades)
             .filter_map(|(child, key)| ForeignKeyLink::from_foreign_key(child, key))
             .collect();
+
         // Each round carries the flags at least one level up.
         for _ in 0..=MAX_DEPTH {
             for n in 0..links.len() {
                 let link = &links[n];
                 let below = || links.iter().filter(|next| next.refers_to(&link.child));
-                let update = link.update_matters
+                let update_matters = link.update_matters
                     || below()
                         .any(|next| next.on_update != ReferentialAction::Restrict && next.update_matters);
-                let delete = match link.on_delete {
+                let delete_matters = match link.on_delete {
                     ReferentialAction::Restrict => false,
                     ReferentialAction::Cascade => below().any(|next| next.delete_matters),
-                    ReferentialAction::SetNull => update,
+                    ReferentialAction::SetNull => update_matters,
                 };
-                (links[n].update_matters, links[n].delete_matters) = (update, delete);
+                links[n].update_matters = update_matters;
+                links[n].delete_matters = delete_matters;
             }
         }
+
         links.iter().any(|link| link.update_matters).then_some(Self { links })
     }
 
@@ -149,7 +156,7 @@ impl Cascades {
         condition: &[u8],
         assignments: Option<Vec<Assignment>>,
     ) -> Option<Vec<Vec<u8>>> {
-        let updated = assignments.iter().map(|_| table).collect();
+        let updated = if assignments.is_some() { vec![table] } else { Vec::new() };
         let rows = AffectedRows {
             table,
             condition: condition.to_vec(),
@@ -158,7 +165,9 @@ impl Cascades {
             updated,
             depth: 0,
         };
-        let (mut statements, mut paths_left) = (Vec::new(), MAX_PATHS);
+
+        let mut statements = Vec::new();
+        let mut paths_left = MAX_PATHS;
         self.push_child_updates(&rows, &mut statements, &mut paths_left)?;
         Some(statements)
     }
@@ -172,17 +181,24 @@ impl Cascades {
         statements: &mut Vec<Vec<u8>>,
         paths_left: &mut usize,
     ) -> Option<()> {
-        for link in self.links.iter().filter(|link| rows.depth < MAX_DEPTH && link.refers_to(rows.table)) {
+        if rows.depth >= MAX_DEPTH {
+            return Some(());
+        }
+
+        for link in self.links.iter().filter(|link| link.refers_to(rows.table)) {
             let Some(children) = rows.children(link) else { continue };
             *paths_left = paths_left.checked_sub(1)?;
             self.push_child_updates(&children, statements, paths_left)?;
+
             let Some(assignments) = &children.assignments else { continue };
             let assigned =
                 assignments.iter().map(|(column, value)| [column.as_bytes(), b"=", value].concat());
+            // Assigning a timestamp to itself keeps the server from setting it.
             let is_kept = |name: &&String| assignments.iter().all(|(column, _)| column != *name);
             let kept =
                 link.timestamps.iter().filter(is_kept).map(|name| format!("{name}={name}").into_bytes());
             let list = assigned.chain(kept).collect::<Vec<_>>().join(&b',');
+
             statements.push(
                 [b"UPDATE ", link.child.as_bytes(), b" SET ", &list, b" WHERE ", &children.condition]
                     .concat(),
@@ -198,7 +214,8 @@ impl<'a> AffectedRows<'a> {
         let nulls = || link.columns.iter().map(|column| (column.clone(), b"NULL".to_vec())).collect();
         let assignments: Option<Vec<Assignment>> = match &self.assignments {
             None if !link.delete_matters => return None,
-            None => (link.on_delete == ReferentialAction::SetNull).then(nulls),
+            None if link.on_delete == ReferentialAction::SetNull => Some(nulls()),
+            None => None,
             Some(assignments) => {
                 let new_value = |(column, referenced): (&String, &String)| {
                     let (_, value) = assignments.iter().find(|(assigned, _)| assigned == referenced)?;
@@ -214,12 +231,18 @@ impl<'a> AffectedRows<'a> {
                 Some(if link.on_update == ReferentialAction::SetNull { nulls() } else { changed })
             }
         };
+
         // The derived table allows an UPDATE to read its own table.
-        let (columns, referenced) = (link.columns.join(","), link.referenced.join(","));
+        let columns = link.columns.join(",");
+        let referenced = link.referenced.join(",");
         let head =
             format!("({columns}) IN (SELECT * FROM (SELECT DISTINCT {referenced} FROM {} WHERE ", self.table);
+
         let mut updated = self.updated.clone();
-        updated.extend(assignments.iter().map(|_| link.child.as_str()));
+        if assignments.is_some() {
+            updated.push(link.child.as_str());
+        }
+
         Some(Self {
             table: &link.child,
             condition: [head.as_bytes(), &self.condition, b") parents)"].concat(),

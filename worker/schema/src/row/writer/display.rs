@@ -52,7 +52,9 @@ impl RowWriter {
 
     pub(crate) fn display_select_list(&self) -> String {
         let select = |plan: &ColumnPlan| {
-            let (column, length) = (String::from_utf8_lossy(&plan.quoted), MAX_VALUE_CHARS + 1);
+            let column = String::from_utf8_lossy(&plan.quoted);
+            // The additional character shows whether the value is longer.
+            let length = MAX_VALUE_CHARS + 1;
             match plan.target_kind {
                 TypeKind::Bit => format!("{column}+0"),
                 // A server prints only six digits of a FLOAT.
@@ -75,6 +77,7 @@ fn display_logged_value(plan: &ColumnPlan, value: &Value<'_>) -> Result<String, 
         push_value(&mut text, plan, value)?;
         return Ok(String::from_utf8_lossy(&text).trim_start_matches("_utf8mb4").to_owned());
     }
+
     value.write_text(&mut text)?;
     let transcoder = match &plan.encoding {
         StringEncoding::Same => {
@@ -87,9 +90,11 @@ fn display_logged_value(plan: &ColumnPlan, value: &Value<'_>) -> Result<String, 
     if let StringEncoding::Padded(length) = plan.encoding {
         text.resize(length.max(text.len()), 0);
     }
-    Ok(transcoder
-        .to_utf8(&text)
-        .map_or_else(|| display_bytes(&text), |text| display_value(plan.target_kind, &text)))
+
+    Ok(match transcoder.to_utf8(&text) {
+        Some(utf8) => display_value(plan.target_kind, &utf8),
+        None => display_bytes(&text),
+    })
 }
 
 /// Returns the labels of an ENUM or SET value.
@@ -98,6 +103,7 @@ fn member_text(plan: &ColumnPlan, value: &Value<'_>, target: &TableModel) -> Str
         let mut digits = Vec::new();
         push_member_number(&mut digits, plan, value);
         let number: u64 = String::from_utf8_lossy(&digits).parse().unwrap_or_default();
+
         let is_member = |index: u32| match value {
             Value::Enum(_) => number == u64::from(index) + 1,
             _ => number.checked_shr(index).is_some_and(|bits| bits & 1 == 1),
@@ -109,9 +115,11 @@ fn member_text(plan: &ColumnPlan, value: &Value<'_>, target: &TableModel) -> Str
 }
 
 fn display_value(kind: TypeKind, value: &[u8]) -> String {
-    let Some(text) = std::str::from_utf8(value).ok().filter(|_| !is_bytes(kind)) else {
+    if is_bytes(kind) {
         return display_bytes(value);
-    };
+    }
+    let Ok(text) = std::str::from_utf8(value) else { return display_bytes(value) };
+
     let number = match kind {
         TypeKind::Float => text.parse::<f32>().ok().map(|number| format!("{number:?}")),
         TypeKind::Double => text.parse::<f64>().ok().map(|number| format!("{number:?}")),

@@ -3,7 +3,7 @@
 use dm_binlog::Value;
 
 use super::{
-    fragments::{EncodedChange, RowKind, SqlFragments, is_unchanged, push_bitmap},
+    fragments::{EncodedChange, FragmentRange, RowKind, SqlFragments, is_unchanged, push_bitmap},
     predicate::{push_exact_condition, push_json_value_condition, push_key_condition},
     row_writer::RowWriter,
 };
@@ -60,7 +60,9 @@ impl RowWriter {
         change: RowChange<'_, '_>,
         mode: WriteMode,
     ) -> Result<EncodedChange, WriteError> {
-        let (text, fragments) = (out.text.len(), out.ends.len());
+        let text_length = out.text.len();
+        let fragment_count = out.ends.len();
+
         let written = match change {
             RowChange::Insert { after } => self.push_fragments(out, RowKind::Insert, None, Some(after), mode),
             RowChange::Update { before, after } => {
@@ -71,7 +73,7 @@ impl RowWriter {
             }
         };
         if written.is_err() {
-            out.truncate(text, fragments);
+            out.truncate(text_length, fragment_count);
         }
         written
     }
@@ -90,13 +92,18 @@ impl RowWriter {
             self.check_column_count(image)?;
         }
         let is_replay = matches!(mode, WriteMode::Replay | WriteMode::ReplayByKey);
-        let resets = mode == WriteMode::ResetOmitted;
+        let resets_omitted = mode == WriteMode::ResetOmitted;
+        let is_update = kind == RowKind::Update;
         let begin = out.text.len();
+
+        // The first fragments find the row: by its key, by its other columns, and among the rows of a statement.
         let key = out.next_index();
         self.push_identity_condition(&mut out.text, before, after)?;
         // The row may already be deleted, and the target's coarser key could then match another row.
-        if let (true, Some(keys), Some(identity), Some(_)) =
-            (is_replay, &self.coarse_keys, &self.identity, before)
+        if is_replay
+            && before.is_some()
+            && let Some(keys) = &self.coarse_keys
+            && let Some(identity) = &self.identity
         {
             keys.push_source_conditions(&mut out.text, identity, |i, plan| {
                 key_literal(plan, column_value(before, i))
@@ -104,46 +111,54 @@ impl RowWriter {
         }
         out.end_fragment();
         let key_bytes = out.text.len() - begin;
+
         let extra_condition = out.next_index();
         if let Some(before) = before
             && mode != WriteMode::ReplayByKey
         {
-            match if is_replay { self.nullable_key_condition(before)? } else { None } {
-                Some(condition) => out.text.extend_from_slice(&condition),
-                None => self.push_full_row_condition(&mut out.text, before)?,
+            if is_replay && let Some(condition) = self.nullable_key_condition(before)? {
+                out.text.extend_from_slice(&condition);
+            } else {
+                self.push_full_row_condition(&mut out.text, before)?;
             }
         }
         out.end_fragment();
+
         let lookup = out.next_index();
         // A scan must find every row.
         let number =
             if is_replay && self.is_keyless() { None } else { self.push_lookup(out, before, after)? };
+
+        // Two bitmaps follow: the columns that have a value, and those of them that change.
         // An INSERT writes the source's defaults for the columns that its image omits.
-        let filled = |i: usize| {
-            (kind == RowKind::Insert || resets) && self.columns[i].omitted_value != OmittedValue::Generated
+        let gets_default = |i: usize| {
+            (kind == RowKind::Insert || resets_omitted)
+                && self.columns[i].omitted_value != OmittedValue::Generated
         };
-        let written = |i: usize| {
-            let has_value = column_value(after, i).is_some() || filled(i);
+        let is_written = |i: usize| {
+            let has_value = column_value(after, i).is_some() || gets_default(i);
             after.is_some() && has_value && !self.columns[i].generated
         };
         let included = out.next_index();
-        let values_written = push_bitmap(&mut out.text, self.columns.len(), written);
+        let values_written = push_bitmap(&mut out.text, self.columns.len(), is_written);
         out.end_fragment();
+
         let changed = out.next_index();
         // A verified generated column has to be computed from the source's values, also where a filter has skipped an
         // earlier change of the row.
-        let always = |i: usize| {
+        let is_always_set = |i: usize| {
             self.columns[i].unreliable || (self.generated_check.is_some() && !self.key_columns.contains(&i))
         };
-        let differs = |i: usize| {
-            written(i) && (always(i) || !is_unchanged(column_value(before, i), column_value(after, i)))
-        };
-        let changed_count = push_bitmap(&mut out.text, self.columns.len(), differs);
+        let is_changed = |i: usize| !is_unchanged(column_value(before, i), column_value(after, i));
+        let must_set = |i: usize| is_written(i) && (is_always_set(i) || is_changed(i));
+        let changed_count = push_bitmap(&mut out.text, self.columns.len(), must_set);
         out.end_fragment();
+
+        // Each written value is a fragment of its own.
         let values = out.next_index();
         let mut needs = StrictModeNeeds::default();
         for (i, (plan, value)) in self.columns.iter().zip(after.unwrap_or_default()).enumerate() {
-            if !written(i) {
+            if !is_written(i) {
                 continue;
             }
             match (value, &plan.omitted_value) {
@@ -158,8 +173,11 @@ impl RowWriter {
                     return Err(self.missing_column_error(i));
                 }
             }
+
             out.end_fragment();
         }
+
+        // The last fragments belong to other statements, which run before and after that of the change.
         let statements = match (before, &self.coarse_keys) {
             (Some(before), _) => {
                 self.cascade_statements([out.get(key), out.get(extra_condition)], before, after)?
@@ -169,11 +187,12 @@ impl RowWriter {
             }
             (None, _) => Vec::new(),
         };
-        let preparations = (out.next_index(), statements.len());
+        let preparations = FragmentRange { first: out.next_index(), count: statements.len() };
         for statement in &statements {
             out.text.extend_from_slice(statement);
             out.end_fragment();
         }
+
         let checked = match (&self.generated_check, after) {
             (Some(check), Some(after)) => check.logged_row(&self.columns, before, after)?,
             _ => None,
@@ -183,41 +202,43 @@ impl RowWriter {
             out.text.extend_from_slice(fragment);
             out.end_fragment();
         }
+
         // A multi-row UPDATE sets values with CASE, which warns differently.
-        let needs_plain_update = kind == RowKind::Update && (resets || needs.has_enum_zeros());
+        let needs_plain_update = is_update && (resets_omitted || needs.has_enum_zeros());
+        let is_excluded_from_scan = self.is_keyless() && before.is_some() && number.is_none();
+        let standalone = self.needs_own_statement(kind, before, after)
+            || needs_plain_update
+            || is_excluded_from_scan
+            || !statements.is_empty();
+
         // A multi-row UPDATE repeats `WHEN key THEN` for each column, or a checksum and a share of its expression.
         let selection_bytes =
             self.key_list.as_ref().map_or(0, |key| key.operand().len() / 2) + key_bytes + 16;
-        let repeated = if kind == RowKind::Update { values_written * selection_bytes } else { 0 };
-        let is_changed = |&i: &usize| !is_unchanged(column_value(before, i), column_value(after, i));
+        let repeated_bytes = if is_update { values_written * selection_bytes } else { 0 };
+        let check_bytes = checked.map_or(0, |row| row.bytes());
+        let bytes = out.text.len() - begin + repeated_bytes + self.auto_datetimes.bytes() + check_bytes + 32;
+
         Ok(EncodedChange {
             kind,
             key,
             extra_condition,
             number,
             lookup,
-            has_expression: kind == RowKind::Update
+            has_expression: is_update
                 && !self.is_keyless()
                 && (values..values + values_written).any(|value| is_json_expression(out.get(value))),
-            changes_unique_key: kind == RowKind::Update && self.key_columns.iter().any(is_changed),
+            changes_unique_key: is_update && self.key_columns.iter().any(|&i| is_changed(i)),
             values,
             included,
             changed,
             changed_count,
             preparations,
-            removals: (0, 0),
+            removals: FragmentRange::default(),
             check,
-            standalone: self.needs_own_statement(kind, before, after)
-                || needs_plain_update
-                || (self.is_keyless() && before.is_some() && number.is_none())
-                || !statements.is_empty(),
+            standalone,
             is_replay,
             needs,
-            bytes: out.text.len() - begin
-                + repeated
-                + self.auto_datetimes.bytes()
-                + checked.map_or(0, |row| row.bytes())
-                + 32,
+            bytes,
         })
     }
 
@@ -231,6 +252,7 @@ impl RowWriter {
         if let Some((scan, before)) = self.scan.as_ref().zip(before) {
             return Ok(scan.encode(out, &self.columns, before)?.map(i128::from));
         }
+
         // Only the check of generated columns has to find an inserted row.
         let image = if self.generated_check.is_some() { before.or(after) } else { before };
         let Some((key, image)) = self.key_list.as_ref().zip(image) else { return Ok(None) };
@@ -247,17 +269,21 @@ impl RowWriter {
         after: Option<RowImage<'_, '_>>,
     ) -> Result<Vec<Vec<u8>>, WriteError> {
         let Some(cascades) = &self.cascades else { return Ok(Vec::new()) };
+
         let conditions: Vec<_> = conditions.into_iter().filter(|condition| !condition.is_empty()).collect();
         let mut assignments = Vec::new();
         for (i, plan) in self.columns.iter().enumerate() {
-            if let Some(value) = column_value(after, i).filter(|value| !is_unchanged(before[i], Some(*value)))
+            if let Some(value) = column_value(after, i)
+                && !is_unchanged(before[i], Some(value))
             {
                 let mut literal = Vec::new();
                 push_value(&mut literal, plan, &value)?;
                 assignments.push((quote_identifier(&plan.name.to_lowercase()), literal));
             }
         }
-        let (table, condition) = (self.target().quoted(), conditions.join(b" AND ".as_slice()));
+
+        let table = self.target().quoted();
+        let condition = conditions.join(b" AND ".as_slice());
         cascades.statements(&table, &condition, after.map(|_| assignments)).ok_or_else(|| WriteError::Value {
             table,
             column: "(foreign keys)".to_owned(),
@@ -296,6 +322,7 @@ impl RowWriter {
         after: Option<RowImage<'_, '_>>,
     ) -> Result<(), WriteError> {
         let Some(image) = before.or(after) else { return Ok(()) };
+
         for (n, &i) in self.identity.as_deref().unwrap_or_default().iter().enumerate() {
             let value = match &image[i] {
                 Some(value) => value,
@@ -322,8 +349,10 @@ impl RowWriter {
         if !self.matches_full_row {
             return Ok(());
         }
+
         let key = self.identity.as_deref().unwrap_or_default();
-        let (mut and, mut preferred) = (false, Vec::new());
+        let mut needs_and = false;
+        let mut order_by = Vec::new();
         for (i, (plan, value)) in self.columns.iter().zip(before).enumerate() {
             // The key condition matches text only by collation, but other key columns exactly.
             let is_covered_by_key = key.contains(&i) && !plan.target_kind.is_text();
@@ -338,10 +367,12 @@ impl RowWriter {
                 // Without this column, the condition might match another shard's row.
                 None => return Err(self.missing_column_error(i)),
             };
-            if and {
+
+            if needs_and {
                 out.extend_from_slice(b" AND ");
             }
-            and = true;
+            needs_and = true;
+
             // No index supports the exact comparison of text. Invalid text could make the other comparison fail.
             if plan.target_kind.is_text()
                 && self.scan.as_ref().is_some_and(|scan| scan.is_indexed(i))
@@ -350,27 +381,27 @@ impl RowWriter {
                 push_key_condition(out, plan, value)?;
                 out.extend_from_slice(b" AND ");
             }
-            if !push_json_value_condition(out, plan, value)? {
+            let is_tolerant = push_json_value_condition(out, plan, value)?;
+            if !is_tolerant {
                 push_exact_condition(out, plan, value)?;
             } else if self.is_keyless() {
-                preferred.extend_from_slice(if preferred.is_empty() {
-                    b" ORDER BY ".as_slice()
-                } else {
-                    b","
-                });
-                push_exact_condition(&mut preferred, plan, value)?;
-                preferred.extend_from_slice(b" DESC");
+                let separator: &[u8] = if order_by.is_empty() { b" ORDER BY " } else { b"," };
+                order_by.extend_from_slice(separator);
+                push_exact_condition(&mut order_by, plan, value)?;
+                order_by.extend_from_slice(b" DESC");
             }
         }
+
         for condition in &self.default_conditions {
-            if and {
+            if needs_and {
                 out.extend_from_slice(b" AND ");
             }
-            and = true;
+            needs_and = true;
             out.extend_from_slice(condition.as_bytes());
         }
+
         // Prefer the row with the same JSON text among rows with equal values.
-        out.extend_from_slice(&preferred);
+        out.extend_from_slice(&order_by);
         Ok(())
     }
 }
@@ -382,7 +413,8 @@ fn column_value<'v>(image: Option<RowImage<'_, 'v>>, column: usize) -> Option<Va
 /// Returns the SQL literal of a key value, or `None` if it is NULL or missing. A corrupt value fails when the
 /// row itself is written.
 fn key_literal(plan: &ColumnPlan, value: Option<Value<'_>>) -> Option<Vec<u8>> {
-    let (value, mut literal) = (value.filter(|value| !matches!(value, Value::Null))?, Vec::new());
+    let value = value.filter(|value| !matches!(value, Value::Null))?;
+    let mut literal = Vec::new();
     push_value(&mut literal, plan, &value).ok()?;
     Some(literal)
 }

@@ -1,5 +1,7 @@
 //! Row changes encoded as SQL fragments, from which single-row and multi-row statements are assembled.
 
+use std::ops::Range;
+
 use dm_binlog::Value;
 
 use crate::row::columns::strict_mode::StrictModeNeeds;
@@ -21,6 +23,19 @@ pub struct SqlFragments {
     pub(crate) text: Vec<u8>,
     /// The end offset of each fragment, at which the next one starts.
     pub(crate) ends: Vec<usize>,
+}
+
+/// Consecutive fragments of a [`SqlFragments`] buffer.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct FragmentRange {
+    pub first: usize,
+    pub count: usize,
+}
+
+impl FragmentRange {
+    pub fn indexes(self) -> Range<usize> {
+        self.first..self.first + self.count
+    }
 }
 
 /// One row change, as indexes into a [`SqlFragments`] buffer.
@@ -47,10 +62,10 @@ pub struct EncodedChange {
     /// The bitmap of the columns whose value changes.
     pub(crate) changed: usize,
     pub(crate) changed_count: usize,
-    /// The first of the statements that must run before the change, and their number.
-    pub(crate) preparations: (usize, usize),
-    /// The first of the statements that delete the rows which the change overwrites, and their number.
-    pub(crate) removals: (usize, usize),
+    /// The statements that must run before the change.
+    pub(crate) preparations: FragmentRange,
+    /// The statements that delete the rows which the change overwrites.
+    pub(crate) removals: FragmentRange,
     /// The key of the written row, followed by the fragment that compares its stored generated columns.
     pub(crate) check: Option<usize>,
     /// Whether the change needs a statement of its own.
@@ -88,14 +103,17 @@ impl SqlFragments {
             std::mem::swap(self, other);
             return 0;
         }
-        let (base, fragments) = (self.text.len(), self.ends.len());
+
+        let text_offset = self.text.len();
+        let index_offset = self.ends.len();
         self.text.append(&mut other.text);
-        self.ends.extend(other.ends.drain(..).map(|end| end + base));
-        fragments
+        self.ends.extend(other.ends.drain(..).map(|end| end + text_offset));
+        index_offset
     }
 
     pub(crate) fn get(&self, fragment: usize) -> &[u8] {
-        let start = fragment.checked_sub(1).and_then(|p| self.ends.get(p)).copied().unwrap_or(0);
+        let start =
+            fragment.checked_sub(1).and_then(|previous| self.ends.get(previous)).copied().unwrap_or(0);
         let end = self.ends.get(fragment).copied().unwrap_or(start);
         self.text.get(start..end).unwrap_or_default()
     }
@@ -126,11 +144,14 @@ pub(crate) fn has_bit(bits: &[u8], column: usize) -> bool {
 pub(crate) fn push_bitmap(out: &mut Vec<u8>, columns: usize, wanted: impl Fn(usize) -> bool) -> usize {
     let mut count = 0;
     for first in (0..columns).step_by(8) {
-        let bits = (first..columns.min(first + 8)).filter(|&i| wanted(i));
-        out.push(bits.fold(0, |byte, i| {
-            count += 1;
-            byte | 1 << (i - first)
-        }));
+        let mut byte = 0;
+        for i in first..columns.min(first + 8) {
+            if wanted(i) {
+                byte |= 1 << (i - first);
+                count += 1;
+            }
+        }
+        out.push(byte);
     }
     count
 }
@@ -145,8 +166,8 @@ impl EncodedChange {
         self.included += by;
         self.changed += by;
         self.values += by;
-        self.preparations.0 += by;
-        self.removals.0 += by;
+        self.preparations.first += by;
+        self.removals.first += by;
         self.check = self.check.map(|fragment| fragment + by);
         self
     }
@@ -190,16 +211,12 @@ impl EncodedChange {
     /// ensure that no change between them touches a key of the row.
     #[must_use]
     pub fn compact_with(&self, next: &Self, fragments: &mut SqlFragments) -> Option<Self> {
-        if self.standalone
-            || next.standalone
-            || self.is_replay
-            || self.changes_unique_key
-            || next.changes_unique_key
-            || next.is_replay
-            || fragments.get(self.key) != fragments.get(next.key)
-        {
+        let may_combine =
+            |change: &Self| !change.standalone && !change.is_replay && !change.changes_unique_key;
+        if !may_combine(self) || !may_combine(next) || fragments.get(self.key) != fragments.get(next.key) {
             return None;
         }
+
         match (self.kind, next.kind) {
             // The combined change matches the row as it was before both changes.
             (RowKind::Insert | RowKind::Update, RowKind::Update) if self.same_columns(next, fragments) => {
@@ -208,11 +225,14 @@ impl EncodedChange {
                 if fragments.get(self.changed) == fragments.get(next.changed) {
                     return Some(both);
                 }
-                let bits = |fragment| fragments.get(fragment).to_vec();
-                let (a, b) = (bits(self.changed), bits(next.changed));
+
+                // The combined change sets every column that either of the two changes.
+                let earlier = fragments.get(self.changed).to_vec();
+                let later = fragments.get(next.changed).to_vec();
+                let columns = earlier.len().max(later.len()) * 8;
                 let changed = fragments.next_index();
-                let any = |i: usize| has_bit(&a, i) || has_bit(&b, i);
-                let changed_count = push_bitmap(&mut fragments.text, a.len().max(b.len()) * 8, any);
+                let changed_count =
+                    push_bitmap(&mut fragments.text, columns, |i| has_bit(&earlier, i) || has_bit(&later, i));
                 fragments.end_fragment();
                 Some(Self { changed, changed_count, ..both })
             }

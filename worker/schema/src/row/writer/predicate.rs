@@ -26,6 +26,7 @@ pub(crate) fn push_key_condition(
         out.extend_from_slice(b" IS NULL");
         return Ok(());
     }
+
     out.push(b'=');
     // The empty text equals both index 0 and an empty member.
     if member_label(plan, value).is_some_and(|label| label.is_empty()) {
@@ -45,6 +46,7 @@ pub(crate) fn push_exact_condition(
     if matches!(value, Value::Null) {
         return push_key_condition(out, plan, value);
     }
+
     match value {
         Value::Bytes(_) | Value::CompressedBytes(_) | Value::Json(_)
             if plan.target_kind == TypeKind::Json =>
@@ -105,11 +107,13 @@ pub(crate) fn push_json_value_condition(
     if !matches!(value, Value::Json(_)) {
         return Ok(false);
     }
+
     let mut document = Vec::new();
     value.write_text(&mut document)?;
     if plan.target_kind.is_text() {
         return Ok(push_spellings_condition(out, plan, &document));
     }
+
     if plan.target_kind != TypeKind::Json || !has_integral_double(&document) {
         return Ok(false);
     }
@@ -126,6 +130,7 @@ fn push_spellings_condition(out: &mut Vec<u8>, plan: &ColumnPlan, document: &[u8
     if others.is_empty() {
         return false;
     }
+
     push_wrapped_column(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY) IN (_binary");
     push_quoted_bytes(out, document);
     for other in others {
@@ -141,12 +146,8 @@ fn push_spellings_condition(out: &mut Vec<u8>, plan: &ColumnPlan, document: &[u8
 fn push_zero_condition(out: &mut Vec<u8>, plan: &ColumnPlan, negative: bool) -> Result<(), DecodeError> {
     out.extend_from_slice(&plan.quoted);
     out.extend_from_slice(b"=0 AND ");
-    push_wrapped_column(
-        out,
-        b"LEFT(",
-        plan,
-        if negative { b",1)=LEFT(-0e0,1)".as_slice() } else { b",1)=LEFT(0e0,1)" },
-    );
+    let comparison: &[u8] = if negative { b",1)=LEFT(-0e0,1)" } else { b",1)=LEFT(0e0,1)" };
+    push_wrapped_column(out, b"LEFT(", plan, comparison);
     Ok(())
 }
 
@@ -158,8 +159,9 @@ fn push_text_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) 
         }
         _ => push_wrapped_column(out, b"CAST(", plan, b" AS BINARY)="),
     }
+
     let charset = plan.target_charset.as_deref().unwrap_or("utf8mb4");
-    let converted = match (&plan.encoding, value) {
+    let needs_conversion = match (&plan.encoding, value) {
         (_, Value::Json(_)) => charset != "utf8mb4",
         // utf8mb3 is introduced as utf8mb4, and its bytes are the same there.
         (StringEncoding::Introduced(introducer), _) => {
@@ -167,12 +169,13 @@ fn push_text_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) 
         }
         _ => false,
     };
+
     out.extend_from_slice(b"CAST(");
-    if converted {
+    if needs_conversion {
         out.extend_from_slice(b"CONVERT(");
     }
     push_value(out, plan, value)?;
-    if converted {
+    if needs_conversion {
         out.extend_from_slice(b" USING ");
         out.extend_from_slice(charset.as_bytes());
         out.push(b')');

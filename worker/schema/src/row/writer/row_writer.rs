@@ -1,8 +1,12 @@
 //! Converts row changes to SQL statements.
 
+use std::sync::Arc;
+
+use dm_binlog::Value;
+
 use super::{cascades::Cascades, fragments::SqlFragments, safe_keys::SafeModeKeys};
 use crate::{
-    model::{Column, TableModel, initial_value::equals_default_condition},
+    model::{Column, Key, TableModel, initial_value::equals_default_condition},
     name::TableName,
     quote::quote_identifier,
     row::{
@@ -24,9 +28,6 @@ use crate::{
         statements::{key_list::KeyList, keyless_scan::KeylessScan, page_reads::PageReads},
     },
 };
-use std::sync::Arc;
-
-use dm_binlog::Value;
 
 /// The expected result of a statement on the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,23 +116,24 @@ impl RowWriter {
         let (source, extracted_values) = append_extracted_columns(source, target, extracted)?;
         let source = &source;
         let mut columns = plan_columns(source, target)?;
-        columns.iter_mut().for_each(|plan| plan.respells_numbers = true);
-        let in_source = |i: usize| source.column_index(&target.columns[i].name);
-        let identity = target.unique_keys().find_map(|key| {
-            let columns = target.full_key_columns(key)?.into_iter();
-            let columns = columns.map(|i| if target.columns[i].nullable { None } else { in_source(i) });
-            Some((key, columns.collect::<Option<Vec<_>>>()?))
-        });
-        let parts = target.unique_keys().flat_map(|key| &key.parts);
-        let key_columns = parts.filter_map(|part| source.column_index(part.column.as_deref()?)).collect();
-        let index = identity.as_ref().filter(|(key, _)| !key.name.is_empty());
-        let index = index.map(|(key, _)| quote_identifier(&key.name).into_bytes());
+        for plan in &mut columns {
+            plan.respells_numbers = true;
+        }
         let zone_search = ZoneSearch::for_table(source, target, target, &columns).map(Arc::new);
-        let key_list =
-            identity.as_ref().and_then(|(key, positions)| KeyList::new(&columns, positions, key.primary));
-        // The checksum of a TIMESTAMP depends on the session's time zone.
-        let key_list = key_list.filter(|key| zone_search.is_none() || key.integer_column().is_some());
-        let identity = identity.map(|(_, columns)| columns);
+
+        let mut identity = None;
+        let mut index = None;
+        let mut key_list = None;
+        if let Some((key, positions)) = find_identity_key(source, target) {
+            if !key.name.is_empty() {
+                index = Some(quote_identifier(&key.name).into_bytes());
+            }
+            // The checksum of a TIMESTAMP depends on the session's time zone.
+            key_list = KeyList::new(&columns, &positions, key.primary)
+                .filter(|key| zone_search.is_none() || key.integer_column().is_some());
+            identity = Some(positions);
+        }
+
         Ok(RowWriter {
             strict_mode: StrictModePolicy::for_table(source, target, &columns),
             coarse_keys: CoarseKeys::detect(source, target, &columns),
@@ -154,7 +156,7 @@ impl RowWriter {
             tokens: ConflictTokens::new(source, target, identity.is_some()),
             identity,
             index,
-            key_columns,
+            key_columns: unique_key_columns(source, target),
             extracted_values,
             enum_labels: Vec::new(),
             default_conditions: Vec::new(),
@@ -200,6 +202,7 @@ impl RowWriter {
     /// [`Self::set_unreliable_columns`].
     pub fn tolerate_other_shards(&mut self, source: &TableModel, target: &TableModel) {
         self.safe.has_other_shards = true;
+
         // The target gets a new expression with the last shard. The table is outdated from the first on.
         let is_deferred = |(column, plan): (&Column, &ColumnPlan)| {
             plan.unreliable
@@ -217,6 +220,7 @@ impl RowWriter {
         if !self.is_keyless() {
             return;
         }
+
         let known = |c: &Column| {
             self.columns.iter().any(|own| c.is_named(&own.name))
                 || dropped.iter().any(|name| c.is_named(name))
@@ -237,10 +241,10 @@ impl RowWriter {
         if self.identity.is_none() {
             return Ok(());
         }
+
         let (source, _) = append_extracted_columns(source, target, extracted)?;
         let target = target.with_unique_keys_of(&source);
-        let parts = target.unique_keys().flat_map(|key| &key.parts);
-        self.key_columns = parts.filter_map(|part| source.column_index(part.column.as_deref()?)).collect();
+        self.key_columns = unique_key_columns(&source, &target);
         self.tokens = ConflictTokens::new(&source, &target, true);
         Ok(())
     }
@@ -249,9 +253,13 @@ impl RowWriter {
     /// are any. Use this if the source does not log character sets, because rows may be older than the
     /// definition.
     pub fn distrust_charsets(&mut self) -> bool {
-        let narrow = self.columns.iter_mut().filter_map(|plan| plan.value_check.as_mut());
-        // Unlike `any`, `count` visits every column.
-        narrow.map(|narrow| Arc::make_mut(narrow).distrust_charset()).filter(|found| *found).count() > 0
+        let mut has_smaller_charset = false;
+        for plan in &mut self.columns {
+            if let Some(check) = &mut plan.value_check {
+                has_smaller_charset |= Arc::make_mut(check).distrust_charset();
+            }
+        }
+        has_smaller_charset
     }
 
     /// Returns whether row images must pass through [`Self::convert_image`] before they are written.
@@ -312,6 +320,7 @@ impl RowWriter {
     pub(crate) fn begin_insert(&self, out: &mut Vec<u8>, included: impl Fn(usize) -> bool) {
         out.extend_from_slice(&self.table);
         out.extend_from_slice(b" (");
+
         let mut comma = false;
         for (i, plan) in self.columns.iter().enumerate() {
             if plan.generated || !included(i) {
@@ -324,11 +333,13 @@ impl RowWriter {
             out.extend_from_slice(&plan.quoted);
         }
         for (name, _) in self.auto_datetimes.insert_values() {
-            if std::mem::replace(&mut comma, true) {
+            if comma {
                 out.push(b',');
             }
+            comma = true;
             out.extend_from_slice(name.as_bytes());
         }
+
         out.extend_from_slice(b") VALUES ");
     }
 
@@ -360,4 +371,23 @@ impl RowWriter {
             got: image.len(),
         })
     }
+}
+
+/// Returns the first unique key of the target that identifies a row, and the source positions of its columns. These
+/// columns must be NOT NULL, and the source must have them.
+fn find_identity_key<'t>(source: &TableModel, target: &'t TableModel) -> Option<(&'t Key, Vec<usize>)> {
+    let source_position = |i: usize| {
+        let column = &target.columns[i];
+        if column.nullable { None } else { source.column_index(&column.name) }
+    };
+    target.unique_keys().find_map(|key| {
+        let positions = target.full_key_columns(key)?.into_iter().map(source_position);
+        Some((key, positions.collect::<Option<_>>()?))
+    })
+}
+
+/// Returns the source positions of the columns in the target's unique keys.
+fn unique_key_columns(source: &TableModel, target: &TableModel) -> Vec<usize> {
+    let parts = target.unique_keys().flat_map(|key| &key.parts);
+    parts.filter_map(|part| source.column_index(part.column.as_deref()?)).collect()
 }

@@ -1,6 +1,6 @@
 //! The properties of a table that decide whether safe mode can replay a change.
 
-use crate::model::TableModel;
+use crate::model::{Key, TableModel};
 
 /// The key columns and target-only columns that restrict safe mode.
 #[derive(Debug, Clone, Default)]
@@ -25,16 +25,12 @@ pub(crate) struct SafeModeKeys {
 
 impl SafeModeKeys {
     pub fn for_table(source: &TableModel, target: &TableModel, is_merged: bool) -> Self {
-        let columns = |unique: bool| {
-            let parts = target.keys.iter().filter(|k| k.unique || !unique).flat_map(|k| &k.parts);
-            parts.map(|p| source.column_index(p.column.as_ref()?)).collect::<Option<Vec<_>>>()
-        };
-        let extra =
+        let target_only =
             target.columns.iter().find(|c| !c.is_generated() && source.column_index(&c.name).is_none());
         Self {
-            unique: columns(true),
-            keys: columns(false),
-            target_only_column: extra.map(|c| c.name.clone()),
+            unique: source_positions(source, target.keys.iter().filter(|key| key.unique)),
+            keys: source_positions(source, target.keys.iter()),
+            target_only_column: target_only.map(|c| c.name.clone()),
             has_other_shards: false,
             is_merged,
             unique_key_count: target.unique_keys().count(),
@@ -55,4 +51,9 @@ impl SafeModeKeys {
     pub fn allows_partial_images(&self) -> bool {
         false
     }
+}
+
+/// Returns the source positions of the keys' columns, or `None` if a part is not a column of the source.
+fn source_positions<'k>(source: &TableModel, keys: impl Iterator<Item = &'k Key>) -> Option<Vec<usize>> {
+    keys.flat_map(|key| &key.parts).map(|part| source.column_index(part.column.as_ref()?)).collect()
 }

@@ -14,16 +14,13 @@ impl RowWriter {
     /// Returns whether safe mode applies to a change. In a table without an identity key, it needs a value in a unique
     /// key. Other changes are written as usual.
     pub fn can_replay(&self, change: RowChange<'_, '_>) -> bool {
-        let (before, after) = match change {
-            RowChange::Insert { after } => (None, Some(after)),
-            RowChange::Update { before, after } => (Some(before), Some(after)),
-            RowChange::Delete { before } => (Some(before), None),
-        };
+        let (before, after) = change.images();
         let loses_column = after.is_some() && self.safe.target_only_column.is_some();
         if !self.is_keyless() {
             // Any rolling schema change would otherwise stop the shards that are behind.
             return !(loses_column && self.safe.has_other_shards);
         }
+
         !loses_column
             && after.is_none_or(|after| self.first_missing_column(after).is_none())
             && before.into_iter().chain(after).any(|image| self.has_unique_value(image))
@@ -60,9 +57,11 @@ impl RowWriter {
         after: RowImage<'_, '_>,
     ) -> Result<[EncodedChange; 2], WriteError> {
         self.check_replacing_row(after)?;
+
         let mode = if self.is_keyless() { WriteMode::Replay } else { WriteMode::ReplayByKey };
         let delete = self.encode_with_mode(out, RowChange::Delete { before: after }, mode)?;
         let insert = self.encode(out, RowChange::Insert { after })?;
+
         // Neither may be merged with another change, which could alter their order or their conditions.
         Ok([delete, insert].map(|change| EncodedChange { standalone: true, ..change }))
     }
@@ -106,8 +105,8 @@ impl RowWriter {
 fn columns_are_equal(columns: Option<&[usize]>, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> bool {
     columns.is_some_and(|columns| {
         columns.iter().all(|&i| {
-            let (before, after) =
-                (before.get(i).and_then(Option::as_ref), after.get(i).and_then(Option::as_ref));
+            let before = before.get(i).and_then(Option::as_ref);
+            let after = after.get(i).and_then(Option::as_ref);
             before.is_some() && before == after
         })
     })
