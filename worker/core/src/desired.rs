@@ -89,10 +89,11 @@ impl DesiredSubtask {
         let mut subtask = task.subtask(source_id).ok_or_else(|| {
             Code::SubtaskNotFound.error(format!("source {source_id} is not in the task's `mysql-instances`"))
         })?;
+
         if let Some(CutoverPosition { file, pos, gtid, .. }) = self.start_position.clone() {
+            let gtid = if gtid.is_empty() { None } else { Some(gtid) };
             subtask.task_mode = TaskMode::Incremental;
-            subtask.start =
-                Some(StartPosition { file: Some(file), pos, gtid: Some(gtid).filter(|set| !set.is_empty()) });
+            subtask.start = Some(StartPosition { file: Some(file), pos, gtid });
         }
         Ok(subtask)
     }

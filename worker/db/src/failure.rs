@@ -155,7 +155,8 @@ impl Failure {
     /// Replaces the workaround with one that does not involve copying all tables again.
     #[must_use]
     pub fn workaround(mut self, text: impl Into<String>) -> Self {
-        (self.advises_reload, self.repair) = (false, None);
+        self.advises_reload = false;
+        self.repair = None;
         self.edit_workaround(|_| text.into())
     }
 
@@ -303,6 +304,7 @@ impl From<Error> for Failure {
         };
         let advises_reload = RELOAD_CODES.iter().any(|code| error.is(*code));
         let forbids_skip = error.is(Code::ReplayNotPossible);
+
         Self {
             error,
             retry_policy,
@@ -365,7 +367,7 @@ pub const PRIVILEGE_ERRORS: [u16; 4] = [
 /// Converts a driver error into a failure, and chooses the error code and the retry policy. `message` says
 /// what failed, and `scope` on which server.
 pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<String>) -> Failure {
-    let (code, next) = match error {
+    let (code, policy) = match error {
         mysql_async::Error::Server(e) => match e.code {
             ER_DBACCESS_DENIED_ERROR
             | ER_ACCESS_DENIED_ERROR
@@ -391,23 +393,21 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<S
         _ => (Code::DatabaseOpen, RetryPolicy::Manual),
     };
     let mut failure =
-        Failure::new(code, message).scope(scope).cause(format_mysql_error(error)).retry_policy(next);
-    if let mysql_async::Error::Server(rejection) = error {
-        failure.server_error = Some(rejection.code);
-        failure.is_unclassified = is_unclassified_error(rejection.code, &rejection.message);
-        // The worker's own query has failed, and not a replicated transaction.
-        failure.forbids_skip |= failure.is_unclassified;
-    }
-    match error {
-        mysql_async::Error::Server(e) => match login_workaround(e.code) {
-            Some(text) => failure.workaround(text),
-            // Checks and diffs report these errors too, so the workaround does not mention the task.
-            None if PRIVILEGE_ERRORS.contains(&e.code) => {
-                failure.without_skip().with_repair(Repair::Privileges)
-            }
-            None => failure,
-        },
-        _ => failure,
+        Failure::new(code, message).scope(scope).cause(format_mysql_error(error)).retry_policy(policy);
+    let mysql_async::Error::Server(rejection) = error else { return failure };
+
+    failure.server_error = Some(rejection.code);
+    failure.is_unclassified = is_unclassified_error(rejection.code, &rejection.message);
+    // The worker's own query has failed, and not a replicated transaction.
+    failure.forbids_skip |= failure.is_unclassified;
+
+    match login_workaround(rejection.code) {
+        Some(text) => failure.workaround(text),
+        // Checks and diffs report these errors too, so the workaround does not mention the task.
+        None if PRIVILEGE_ERRORS.contains(&rejection.code) => {
+            failure.without_skip().with_repair(Repair::Privileges)
+        }
+        None => failure,
     }
 }
 

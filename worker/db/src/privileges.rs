@@ -62,6 +62,7 @@ impl Grants {
         if !dot.is_punct('.') {
             return;
         }
+
         self.has_roles |= grantee.first().is_some_and(|name| name.is_word("PUBLIC"));
         if self.account.is_empty()
             && let [user, at, host, ..] = grantee
@@ -72,6 +73,7 @@ impl Grants {
             };
             self.account = format!("{}@{}", quoted(user), quoted(host));
         }
+
         let mut privileges = privilege_names(&rest[..on]);
         if grantee.windows(2).any(|pair| pair[0].is_word("GRANT") && pair[1].is_word("OPTION")) {
             privileges.insert("GRANT OPTION".to_owned());
@@ -119,6 +121,7 @@ impl Grants {
         if names.iter().any(|name| self.has_global(&[name]) && !is_revoked(name)) {
             return true;
         }
+
         let matching: Vec<(usize, &Privileges)> = self
             .databases
             .iter()
@@ -146,20 +149,17 @@ impl Grants {
     /// table-level grant in another letter case counts too.
     pub fn can_select(&self, table: &TableName, case_sensitive: bool) -> bool {
         let lower = |name: &TableName| name.quoted().to_lowercase();
-        let spellings = self
-            .tables
-            .iter()
-            .map(|(name, _)| name)
-            .filter(|name| !case_sensitive && lower(name) == lower(table));
+        let is_other_spelling = |name: &&TableName| !case_sensitive && lower(name) == lower(table);
+        let spellings = self.tables.iter().map(|(name, _)| name).filter(is_other_spelling);
         spellings.chain([table]).any(|name| self.has_on_table(name, &["SELECT"]))
     }
 
     /// Returns whether the account's privileges let it see the triggers of a table, or of every table of a
     /// database. Always true on TiDB, which has no triggers.
     pub fn sees_triggers(&self, object: &TableName) -> bool {
-        let names: &[&str] = match self.product == Product::MariaDb {
-            true => &["TRIGGER", "INSERT", "UPDATE", "DELETE"],
-            false => &["TRIGGER"],
+        let names: &[&str] = match self.product {
+            Product::MariaDb => &["TRIGGER", "INSERT", "UPDATE", "DELETE"],
+            Product::MySql | Product::TiDb => &["TRIGGER"],
         };
         self.is_tidb() || self.has_on_table(object, names)
     }
@@ -209,6 +209,7 @@ impl Grants {
             "CREATE ROUTINE",
             "ALTER ROUTINE",
         ];
+
         let mut patterns = self.databases.iter().map(|(pattern, _)| pattern.as_str());
         let exact = patterns.find(|pattern| self.names.specificity(pattern, schema) == Some(usize::MAX));
         let is_repeated = |name: &str| {
@@ -217,6 +218,7 @@ impl Grants {
                 && self.has_on_schema(schema, &[name])
                 && !self.has_global(&[name])
         };
+
         let mut names: Vec<&str> =
             USED.into_iter().filter(|name| privileges.contains(name) || is_repeated(name)).collect();
         names.extend(privileges.iter().filter(|name| !USED.contains(name)));
@@ -261,6 +263,7 @@ impl NameMatching {
         if self.literal_names {
             return self.equal(pattern, schema).then_some(usize::MAX);
         }
+
         // Comparing every account with every database is common, and nearly all such pairs differ at one end.
         let differs = |wanted: Option<char>, actual: Option<char>| {
             wanted.zip(actual).is_some_and(|(wanted, actual)| {
@@ -272,10 +275,13 @@ impl NameMatching {
         {
             return None;
         }
+
         let chars = |text: &str| -> Vec<char> {
             if self.folds_names { text.to_lowercase().chars().collect() } else { text.chars().collect() }
         };
-        let (mut pattern, name) = (chars(pattern).into_iter().enumerate(), chars(schema));
+        let mut pattern = chars(pattern).into_iter().enumerate();
+        let name = chars(schema);
+
         // `matched[n]`: the pattern so far matches the first n characters of the name.
         let mut matched: Vec<bool> = (0..=name.len()).map(|n| n == 0).collect();
         let mut first_wildcard = usize::MAX;
@@ -288,6 +294,7 @@ impl NameMatching {
             if literal.is_none() {
                 first_wildcard = first_wildcard.min(index);
             }
+
             let mut next = vec![c == '%' && matched[0]];
             for (n, actual) in name.iter().enumerate() {
                 next.push(match c {
@@ -297,6 +304,7 @@ impl NameMatching {
             }
             matched = next;
         }
+
         matched[name.len()].then_some(first_wildcard)
     }
 }

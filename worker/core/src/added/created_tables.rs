@@ -42,15 +42,16 @@ impl CreatedTables {
                 self.emptied_databases.insert(name.schema.clone());
             }
             DdlKind::CreateTable | DdlKind::CreateTableLike | DdlKind::CreateTableSelect => {
-                let absent = self.emptied_databases.contains(&name.schema) || self.dropped.contains(name);
-                match uncertain_at.filter(|_| part.if_not_exists && !absent) {
-                    None => {
+                let was_absent = self.emptied_databases.contains(&name.schema) || self.dropped.contains(name);
+                match uncertain_at {
+                    Some(at) if part.if_not_exists && !was_absent => {
+                        if !self.tables.contains(name) {
+                            self.possibly_created.entry(name.clone()).or_insert(at);
+                        }
+                    }
+                    _ => {
                         self.possibly_created.remove(name);
                         self.tables.insert(name.clone());
-                    }
-                    Some(_) if self.tables.contains(name) => {}
-                    Some(at) => {
-                        self.possibly_created.entry(name.clone()).or_insert(at);
                     }
                 }
             }
@@ -82,11 +83,13 @@ impl CreatedTables {
     /// Returns whether the recorded statements created the table. For `CREATE TABLE IF NOT EXISTS`, the
     /// server's `create_time` decides.
     pub fn contains(&self, name: &TableName, create_time: Option<u64>) -> bool {
-        let since = self
-            .possibly_created
-            .get(name)
-            .is_some_and(|at| create_time.is_some_and(|create_time| create_time >= u64::from(*at)));
-        since || self.tables.contains(name)
+        if self.tables.contains(name) {
+            return true;
+        }
+        match (self.possibly_created.get(name), create_time) {
+            (Some(&statement_time), Some(create_time)) => create_time >= u64::from(statement_time),
+            _ => false,
+        }
     }
 
     /// Returns whether [`Self::contains`] needs the table's creation time to decide.

@@ -102,15 +102,18 @@ impl RuleChangeCheck<'_> {
     /// Compares the current rules with the previous rules, and decides whether the task can continue, must
     /// load tables first, or would miss rows. Only reads from both servers.
     pub async fn decide(&self, source: &mut Conn, target: &mut Conn) -> Result<RuleChangeDecision, Failure> {
-        let Some(before) = self.previous.rules.as_ref().filter(|_| !self.previous.unchanged) else {
+        let Some(before) = &self.previous.rules else { return Ok(RuleChangeDecision::Continue) };
+        if self.previous.unchanged {
             return Ok(RuleChangeDecision::Continue);
-        };
+        }
+
         let rules = RuleChange { previous: parse_rules_text(before)?, newer: Rules::new(self.subtask)? };
         let message = "cannot list the tables on the source";
         let names =
             catalog::list_user_tables(source).await.map_err(|e| from_mysql(&e, Scope::Upstream, message))?;
         let rules = self.with_lookalikes(rules, &names).await?;
         let mut added = TableChanges::between(self.previous, &rules.previous, &rules.newer, &names)?;
+
         let can_load = self.subtask.task_mode == TaskMode::All
             && self.previous.from_checkpoint
             && !self.subtask.ignore_checks.contains(ADDED_TABLES);
@@ -118,6 +121,7 @@ impl RuleChangeCheck<'_> {
         if can_load && self.previous.resumable_load_rules == Some(load_rules_text(self.subtask)) {
             return Ok(load);
         }
+
         let identity = ServerInfo::of_source(source).await?;
         let candidates = LoadCandidates::new(&rules, &added.tables)?;
         let mut obstacle = None;
@@ -125,6 +129,7 @@ impl RuleChangeCheck<'_> {
         if (can_load || added != TableChanges::default()) && self.subtask.task_mode.syncs() {
             obstacle = self.scan_unread_ddl(source, &identity, &candidates, &mut added).await?;
         }
+
         let mut missing = added.tables;
         let mut rerouted = Vec::new();
         for table in added.rerouted {
@@ -132,40 +137,50 @@ impl RuleChangeCheck<'_> {
                 rerouted.push((table, remedy));
             }
         }
+
         if !can_load || (missing.is_empty() && added.removed.is_empty()) {
             return Ok(self
                 .missing_rows_error(&missing, None, &rerouted)
                 .map_or(RuleChangeDecision::Continue, RuleChangeDecision::Reject));
         }
+
         if obstacle.is_none() {
-            obstacle = candidates.setting_obstacle();
+            obstacle = self.find_load_obstacle(source, target, &identity, &candidates, &names).await?;
         }
         if obstacle.is_none() {
-            obstacle = candidates.foreign_key_obstacle(source, &identity, self.subtask).await?;
-        }
-        if obstacle.is_none() {
-            let keeps_rows = self.subtask.loader.on_duplicate == OnDuplicate::Ignore;
-            obstacle = candidates
-                .existing_rows_obstacle(
-                    target,
-                    &names,
-                    self.others,
-                    &self.previous.tracked_tables,
-                    keeps_rows,
-                )
-                .await?;
-        }
-        if obstacle.is_none() {
+            // The load will copy these tables.
             missing.clear();
         }
         Ok(self.missing_rows_error(&missing, obstacle, &rerouted).map_or(load, RuleChangeDecision::Reject))
     }
 
+    /// Returns the first obstacle to a load in the task's settings, the source's foreign keys or the target's rows.
+    async fn find_load_obstacle(
+        &self,
+        source: &mut Conn,
+        target: &mut Conn,
+        identity: &ServerInfo,
+        candidates: &LoadCandidates<'_>,
+        source_tables: &[TableName],
+    ) -> Result<Option<Obstacle>, Failure> {
+        if let Some(obstacle) = candidates.setting_obstacle() {
+            return Ok(Some(obstacle));
+        }
+        if let Some(obstacle) = candidates.foreign_key_obstacle(source, identity, self.subtask).await? {
+            return Ok(Some(obstacle));
+        }
+
+        let keeps_rows = self.subtask.loader.on_duplicate == OnDuplicate::Ignore;
+        let tracked = &self.previous.tracked_tables;
+        candidates.existing_rows_obstacle(target, source_tables, self.others, tracked, keeps_rows).await
+    }
+
     /// Gives both sets of rules the stored lookalikes, and those among the added tables.
     async fn with_lookalikes(&self, rules: RuleChange, tables: &[TableName]) -> Result<RuleChange, Failure> {
         read_lookalikes(&rules.previous, self.subtask, tables).await?;
-        let (lookalikes, mut found) =
-            (rules.previous.lookalikes.clone(), rules.newer.find_lookalikes(tables));
+        let lookalikes = rules.previous.lookalikes.clone();
+
+        let mut found = rules.newer.find_lookalikes(tables);
         found.retain(|name| !rules.previous.allow.allows_table(&name.schema, &name.table));
         lookalikes.extend(found);
         Ok(rules.with_lookalikes(&lookalikes))
@@ -181,24 +196,33 @@ impl RuleChangeCheck<'_> {
         added: &mut TableChanges,
     ) -> Result<Option<Obstacle>, Failure> {
         let until = read_binlog_status(source).await?.unwrap_or_default().location.position;
-        let (mut complete, mut created, mut obstacle) =
-            (CreatedTables::default(), CreatedTables::default(), None);
-        let is_migrated = |name: &TableName| candidates.rules.previous.migrates(name);
+
+        // Both have the tables that the binlog creates. `complete` also has the migrated tables that it renames.
+        let mut created = CreatedTables::default();
+        let mut complete = CreatedTables::default();
         let mut removed = BTreeSet::new();
+        let mut obstacle = None;
+        let is_migrated = |name: &TableName| candidates.rules.previous.migrates(name);
         scan_unapplied_ddl(self.source, identity, self.executed, &until, |statement, at| {
             for part in statement {
                 let removes = matches!(part.kind, DdlKind::DropTable | DdlKind::DropDatabase)
                     || part.new_name.is_some();
-                let existed = |name: &&TableName| {
-                    removes && candidates.rules.adds(name) && !complete.contains(name, None)
-                };
-                removed.extend(part.subject().filter(existed).cloned());
+                if removes
+                    && let Some(name) = part.subject()
+                    && candidates.rules.adds(name)
+                    && !complete.contains(name, None)
+                {
+                    removed.insert(name.clone());
+                }
                 complete.record(part, at, is_migrated);
                 created.record(part, at, |_| false);
             }
-            obstacle = obstacle.take().or_else(|| candidates.statement_obstacle(statement));
+            if obstacle.is_none() {
+                obstacle = candidates.statement_obstacle(statement);
+            }
         })
         .await?;
+
         added.rerouted.retain(|table| !created.contains(&table.source, None));
         for name in added.tables.clone() {
             let at = if complete.needs_create_time(&name) {
@@ -223,7 +247,7 @@ impl RuleChangeCheck<'_> {
         new_rules: &Rules,
         names: &[TableName],
     ) -> Result<Option<String>, Failure> {
-        let (from, to) = (&table.from, &table.to);
+        let ReroutedTable { from, to, .. } = table;
         if target_occupancy(target, from).await? != Occupancy::HasRows {
             return Ok(None);
         }
@@ -231,14 +255,18 @@ impl RuleChangeCheck<'_> {
             let schema = TableName::schema_only(to.schema.as_str());
             return Ok(Some(format!("CREATE DATABASE IF NOT EXISTS {schema}; RENAME TABLE {from} TO {to};")));
         }
+
         // If other tables write to the old target table, its rows cannot be attributed.
         let shared = names.iter().any(|name| {
             *name != table.source
                 && new_rules.target_of(name).is_ok_and(|to| to.is_some_and(|to| may_be_same_table(&to, from)))
         });
+        if shared {
+            return Ok(None);
+        }
+
         let backup = TableName::new(from.schema.as_str(), format!("{}_copied", from.table));
-        Ok((!shared)
-            .then(|| format!("INSERT INTO {to} SELECT * FROM {from}; RENAME TABLE {from} TO {backup};")))
+        Ok(Some(format!("INSERT INTO {to} SELECT * FROM {from}; RENAME TABLE {from} TO {backup};")))
     }
 
     /// Builds the failure that lists the uncopied and the rerouted tables with their workarounds. Returns
@@ -249,8 +277,9 @@ impl RuleChangeCheck<'_> {
         obstacle: Option<Obstacle>,
         rerouted: &[(ReroutedTable, String)],
     ) -> Option<Failure> {
-        let (task, source) = (&self.subtask.task, &self.subtask.source_id);
-        let (mut problems, mut remedies) = (Vec::new(), Vec::new());
+        let mut problems = Vec::new();
+        let mut remedies = Vec::new();
+
         if !tables.is_empty() {
             problems.push(format!(
                 "the existing rows of these tables were never copied: {}",
@@ -275,36 +304,38 @@ impl RuleChangeCheck<'_> {
                 format_do_tables(tables)
             ));
         }
+
         if !rerouted.is_empty() {
-            let each = rerouted.iter().take(MAX_LISTED_TABLES);
-            let texts: Vec<_> = each
-                .map(|(m, _)| {
-                    format!(
-                        "the rows of {} are in {}, but the table is now routed to {}",
-                        m.source, m.from, m.to
-                    )
-                })
-                .collect();
+            let mut texts = Vec::new();
+            let mut sql = Vec::new();
+            for (ReroutedTable { source, from, to }, move_rows) in rerouted.iter().take(MAX_LISTED_TABLES) {
+                texts
+                    .push(format!("the rows of {source} are in {from}, but the table is now routed to {to}"));
+                sql.push(move_rows.as_str());
+            }
             problems.push(format!("{}{}", texts.join("; "), format_omitted_count(rerouted.len())));
-            let sql: Vec<_> = rerouted.iter().take(MAX_LISTED_TABLES).map(|(_, sql)| sql.as_str()).collect();
             remedies.push(format!(
                 "Start the task with its previous routes, or first run this on the target: {}",
                 sql.join(" ")
             ));
         }
+
         if problems.is_empty() {
             return None;
         }
+
         remedies.push(format!(
             "If the target already has all these rows as of the task's checkpoint, set \
              `ignore-checking-items: [{ADDED_TABLES}]`."
         ));
+        let SubtaskConfig { task, source_id: source, .. } = self.subtask;
         let message = format!(
             "the rules of task {task} for source {source} have changed, and rows would be missing on the \
              target: {}",
             problems.join("; ")
         );
-        let (failure, text) = (Failure::new(Code::TablesAdded, message), remedies.join(" "));
+        let failure = Failure::new(Code::TablesAdded, message);
+        let text = remedies.join(" ");
         Some(if advises_reload { failure.reload_workaround(text) } else { failure.workaround(text) })
     }
 }
@@ -327,12 +358,12 @@ fn format_do_tables(tables: &BTreeSet<TableName>) -> String {
     let text = |name: &str| format!("'{}'", name.replace('\'', "''"));
     let entry =
         |schema: &str, table: &str| format!("{{db-name: {}, tbl-name: {}}}", text(schema), text(table));
-    let all: Vec<String> = match tables.len() <= MAX_LISTED_TABLES {
-        true => tables.iter().map(|t| entry(&t.schema, &t.table)).collect(),
-        false => {
-            let schemas: BTreeSet<&str> = tables.iter().map(|t| t.schema.as_str()).collect();
-            schemas.into_iter().map(|schema| entry(schema, "*")).collect()
-        }
+
+    let all: Vec<String> = if tables.len() <= MAX_LISTED_TABLES {
+        tables.iter().map(|t| entry(&t.schema, &t.table)).collect()
+    } else {
+        let schemas: BTreeSet<&str> = tables.iter().map(|t| t.schema.as_str()).collect();
+        schemas.into_iter().map(|schema| entry(schema, "*")).collect()
     };
     all.join(", ")
 }

@@ -46,27 +46,32 @@ pub async fn check_added_tables(
     let Some(checkpoint) = &resume.checkpoint else { return Ok(None) };
     let current_rules = rules_text(&context.subtask);
     let mut previous = read_previous_rules(&current_rules, resume)?;
-    let Some(rules) = previous.rules.clone().filter(|rules| !previous.unchanged && *rules != current_rules)
-    else {
+    let Some(rules) = previous.rules.clone() else { return Ok(None) };
+    if previous.unchanged || rules == current_rules {
         return Ok(None);
-    };
-    let (subtask, source, executed) = (&context.subtask, &context.source, &resume.executed);
+    }
+
+    let SubtaskContext { subtask, source, .. } = context;
+    let executed = &resume.executed;
     // If DM's checkpoint is ahead, DM ran the task last, and its rules are unknown.
     if DmTables::read(context, false).await?.checkpoint.is_some_and(|dm| dm.is_ahead_of(executed)) {
         return Ok(None);
     }
+
     let changed = checkpoint.definitions.iter().flatten();
     previous.tracked_tables.extend(changed.map(|row| TableName::new(&row.schema, &row.table)));
-    let task =
+    let check =
         RuleChangeCheck { subtask, others: &context.other_subtasks, source, previous: &previous, executed };
+
     info!("the task's rules have changed; checking for added tables");
     let mut source = source::connect(source).await?;
     let mut target = target_server::connect(subtask).await?;
-    let verdict = task.decide(&mut source, &mut target).await?;
+    let verdict = check.decide(&mut source, &mut target).await?;
     for conn in [source, target] {
         // The connection only read, so an error on disconnect does not matter.
         drop(conn.disconnect().await);
     }
+
     match verdict {
         RuleChangeDecision::Continue => Ok(None),
         RuleChangeDecision::Load(tables) => {
@@ -77,6 +82,7 @@ pub async fn check_added_tables(
                 );
                 return Err(Failure::new(Code::TablesAdded, message).workaround(CATCH_UP_WORKAROUND));
             }
+
             // The snapshot must contain every transaction that has been replicated.
             check_source_continuity(context, checkpoint, executed).await?;
             info!(%tables, "loading the added tables");
@@ -106,6 +112,7 @@ pub async fn store_rules(
     if previous.unchanged {
         return Ok(());
     }
+
     let rules = Some(previous.updated_record(current_rules, &applied_state_text(resume)).encode());
     let stored = attachment.checkpoint(CheckpointUpdate { rules, ..CheckpointUpdate::default() }).await;
     stored.map_err(|e| target_failure(&context.process, &context.task, &context.source_id, &e))

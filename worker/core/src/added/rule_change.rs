@@ -55,7 +55,8 @@ impl RuleChange {
         current_rules: &Rules,
         copied: impl Iterator<Item = &'s TableName> + Clone,
     ) -> AffectedTables<'s> {
-        let (mut added, mut others) = (None, false);
+        let mut added = None;
+        let mut others = false;
         for part in statement.iter().filter(|part| !matches!(part.kind, DdlKind::Skip(_))) {
             for name in objects_changed_by(part) {
                 if self.adds(name) {
@@ -68,6 +69,7 @@ impl RuleChange {
                 }
             }
         }
+
         match added {
             Some(name) if others => AffectedTables::Both(name),
             Some(_) => AffectedTables::Added,
@@ -92,6 +94,7 @@ pub fn changed_tables(rules: &Rules, parts: &[DdlStatement]) -> Vec<TableName> {
     let named = parts.iter().filter(is_about_tables).flat_map(objects_changed_by);
     let is_migrated =
         |name: &&TableName| !name.is_schema() && rules.target_of(name).is_ok_and(|to| to.is_some());
+
     let mut tables: Vec<TableName> = named.filter(is_migrated).cloned().collect();
     tables.sort();
     tables.dedup();

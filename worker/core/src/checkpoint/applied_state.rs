@@ -14,7 +14,9 @@ pub async fn read_applied_state(target: &mut Conn, subtask: &SubtaskConfig) -> R
     // The queries depend only on the names.
     let spec =
         TargetSpec::new(target_address(subtask), meta_schema, task, source_id, "", 0, 1, TxnIdMode::Position);
+
     let results = target.query_batch(&AppliedState::queries(&spec)).await?;
+    // A result is missing if its meta table does not exist.
     let Some(results) = results.into_iter().collect() else { return Ok(None) };
     AppliedState::parse(results).map_err(|error| Error::Other(error.into()))
 }

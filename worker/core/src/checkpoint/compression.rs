@@ -17,6 +17,7 @@ pub fn compress_if_large(text: Vec<u8>, max_packet: usize) -> Vec<u8> {
     if text.len() <= max_packet / 2 {
         return text;
     }
+
     let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());
     // Writing to memory cannot fail.
     match encoder.write_all(&text).and_then(|()| encoder.finish()) {
@@ -30,6 +31,7 @@ pub fn decompress_if_needed(stored: &[u8]) -> io::Result<Cow<'_, [u8]>> {
     if stored.first() != Some(&ZLIB_MAGIC) {
         return Ok(Cow::Borrowed(stored));
     }
+
     let mut text = Vec::new();
     ZlibDecoder::new(stored).read_to_end(&mut text)?;
     Ok(Cow::Owned(text))

@@ -6,11 +6,11 @@ use dm_proto::{
     config::StartPosition,
     error::{Code, Scope},
 };
-use dm_schema::quote_string;
+use dm_schema::{TableName, quote_string};
 use dm_target::{ExecutedSet, MetaTable, TxnId};
 use dm_worker_db::{
     catalog::table_names_sql,
-    connection::{BatchQuery as _, QueryTimeout, convert_rows},
+    connection::{BatchQuery as _, QueryTimeout, SharedConnection, convert_rows},
     failure::{Failure, from_mysql},
 };
 use mysql_async::Row;
@@ -19,6 +19,7 @@ use crate::context::SubtaskContext;
 
 const READ_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(30));
 const READ_ERROR: &str = "cannot read DM's checkpoint from the target";
+const SYNCER_CHECKPOINT: &str = "syncer_checkpoint";
 
 /// DM's checkpoint of one source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,8 +62,9 @@ impl DmTables {
         if self.checkpoint.is_none() {
             return Vec::new();
         }
+
         let name = MetaTable::SyncerCheckpoint.name(&context.task);
-        let table = dm_schema::TableName::new(context.subtask.meta_schema.as_str(), name).quoted();
+        let table = TableName::new(context.subtask.meta_schema.as_str(), name).quoted();
         let id = quote_string(&context.source_id);
         vec![format!(
             "UPDATE {table} SET update_time = create_time WHERE id = _utf8mb4{id} AND cp_schema = '' AND cp_table = ''"
@@ -72,66 +74,95 @@ impl DmTables {
 
 /// Runs the queries of [`DmTables::read`], without a timeout.
 async fn query_dm_tables(context: &SubtaskContext, is_first_start: bool) -> Result<DmTables, Failure> {
-    let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, READ_ERROR);
-    let (task, schema) = (&context.task, &context.subtask.meta_schema);
-    let name = |suffix: &str| format!("{task}_{suffix}");
-    let quoted = |suffix: &str| dm_schema::TableName::new(schema.as_str(), name(suffix)).quoted();
+    let checkpoint_table = dm_table(context, SYNCER_CHECKPOINT);
     let queries = [
-        table_names_sql(schema),
+        table_names_sql(&context.subtask.meta_schema),
         format!(
             "SELECT id, cp_table <> '' OR cp_schema <> '', binlog_name, binlog_pos, binlog_gtid, exit_safe_binlog_name, \
              exit_safe_binlog_pos, exit_safe_binlog_gtid, update_time <> create_time FROM {}",
-            quoted("syncer_checkpoint")
+            checkpoint_table.quoted()
         ),
     ];
-    let mut reading = context.target_connection.clone();
-    let mut found =
-        reading.query_batch(&queries).await.map_err(failed)?.into_iter().map(Option::unwrap_or_default);
-    let present: Vec<String> = convert_rows(found.next().unwrap_or_default()).map_err(failed)?;
-    let has = |suffix: &str| present.contains(&name(suffix));
+    let mut target = context.target_connection.clone();
+    let results = target.query_batch(&queries).await.map_err(read_failure)?;
+    let mut results = results.into_iter().map(Option::unwrap_or_default);
+
+    let existing: Vec<String> = convert_rows(results.next().unwrap_or_default()).map_err(read_failure)?;
     let rows: Option<Vec<SyncerCheckpointRow>> =
-        found.flatten().map(|row| parse_checkpoint_row(&row)).collect();
+        results.flatten().map(|row| parse_checkpoint_row(&row)).collect();
     let rows = rows.ok_or_else(|| {
         unusable_checkpoint_error(format!(
             "cannot parse a row of DM's checkpoint table {}",
-            quoted("syncer_checkpoint")
+            checkpoint_table.quoted()
         ))
     })?;
+
     let checkpoint = match checkpoint_of_source(&rows, &context.source_id) {
         Ok(checkpoint) => checkpoint,
         Err(reason) if is_first_start => return Err(unusable_checkpoint_error(reason)),
         Err(_) => None,
     };
     if is_first_start && checkpoint.is_none() {
-        let ours =
-            |id: &str| id == context.source_id || context.other_subtasks.iter().any(|o| o.source_id == id);
-        if let Some(row) = rows.iter().find(|r| !ours(&r.id)) {
+        reject_other_source_ids(context, &rows)?;
+        reject_unfinished_load(context, &mut target, &existing).await?;
+    }
+
+    Ok(DmTables { present: existing.contains(&checkpoint_table.table), checkpoint })
+}
+
+/// Fails if DM's checkpoint has a row of a source that the task does not know.
+fn reject_other_source_ids(context: &SubtaskContext, rows: &[SyncerCheckpointRow]) -> Result<(), Failure> {
+    let is_own = |id: &str| {
+        id == context.source_id || context.other_subtasks.iter().any(|other| other.source_id == id)
+    };
+    let Some(row) = rows.iter().find(|row| !is_own(&row.id)) else { return Ok(()) };
+
+    Err(unusable_checkpoint_error(format!(
+        "DM's checkpoint table {} belongs to source {}, but this source is called {}: the source \
+         ids must be the same",
+        dm_table(context, SYNCER_CHECKPOINT).quoted(),
+        row.id,
+        context.source_id
+    )))
+}
+
+/// Fails if DM has started to load this source. `existing` has the names of the tables in the meta schema.
+async fn reject_unfinished_load(
+    context: &SubtaskContext,
+    target: &mut SharedConnection,
+    existing: &[String],
+) -> Result<(), Failure> {
+    for (suffix, source_column) in [("loader_checkpoint", "id"), ("lightning_checkpoint_list", "source_name")]
+    {
+        let table = dm_table(context, suffix);
+        if !existing.contains(&table.table) {
+            continue;
+        }
+
+        let sql = format!(
+            "SELECT 1 FROM {} WHERE {source_column} = {} LIMIT 1",
+            table.quoted(),
+            quote_string(&context.source_id)
+        );
+        if !target.query_rows::<u8>(sql).await.map_err(read_failure)?.is_empty() {
             return Err(unusable_checkpoint_error(format!(
-                "DM's checkpoint table {} belongs to source {}, but this source is called {}: the source \
-                 ids must be the same",
-                quoted("syncer_checkpoint"),
-                row.id,
+                "{} has records of source {}: DM has started to load this source, but has not started \
+                 to sync it",
+                table.quoted(),
                 context.source_id
             )));
         }
-        let loads = [("loader_checkpoint", "id"), ("lightning_checkpoint_list", "source_name")];
-        for (suffix, column) in loads.into_iter().filter(|(suffix, _)| has(suffix)) {
-            let sql = format!(
-                "SELECT 1 FROM {} WHERE {column} = {} LIMIT 1",
-                quoted(suffix),
-                quote_string(&context.source_id)
-            );
-            if !reading.query_rows::<u8>(sql).await.map_err(failed)?.is_empty() {
-                return Err(unusable_checkpoint_error(format!(
-                    "{} has records of source {}: DM has started to load this source, but has not started \
-                     to sync it",
-                    quoted(suffix),
-                    context.source_id
-                )));
-            }
-        }
     }
-    Ok(DmTables { present: has("syncer_checkpoint"), checkpoint })
+    Ok(())
+}
+
+/// Returns the name of one of DM's tables for this task in the meta schema.
+fn dm_table(context: &SubtaskContext, suffix: &str) -> TableName {
+    TableName::new(context.subtask.meta_schema.as_str(), format!("{}_{suffix}", context.task))
+}
+
+fn read_failure(error: mysql_async::Error) -> Failure {
+    from_mysql(&error, Scope::Downstream, READ_ERROR)
 }
 
 fn parse_checkpoint_row(row: &Row) -> Option<SyncerCheckpointRow> {
@@ -162,10 +193,12 @@ fn checkpoint_of_source(rows: &[SyncerCheckpointRow], source: &str) -> Result<Op
             None => Ok(None),
         };
     };
+
     let point = global.point.clone();
     if point.position.file.is_empty() && point.gtids.is_empty() {
         return Err(format!("DM's checkpoint of source {source} has an empty position"));
     }
+
     let after = |p: &BinlogPosition| *p > point.position;
     // The exit point equals the checkpoint if DM stopped between two transactions with everything applied.
     let exact = global.exit == point && !ours().any(|r| r.is_table_row && after(&r.point.position));
@@ -175,11 +208,13 @@ fn checkpoint_of_source(rows: &[SyncerCheckpointRow], source: &str) -> Result<Op
 /// Removes the number of the relay log directory that DM inserts into file names, as in
 /// `binlog|000001.000003`.
 fn without_relay_suffix(file: &str) -> String {
-    match file.rsplit_once('.').and_then(|(base, number)| Some((base.rsplit_once('|')?, number))) {
-        Some(((base, directory), number)) if directory.bytes().all(|b| b.is_ascii_digit()) => {
-            format!("{base}.{number}")
-        }
-        _ => file.to_owned(),
+    if let Some((name, number)) = file.rsplit_once('.')
+        && let Some((base, directory)) = name.rsplit_once('|')
+        && directory.bytes().all(|b| b.is_ascii_digit())
+    {
+        format!("{base}.{number}")
+    } else {
+        file.to_owned()
     }
 }
 
@@ -188,10 +223,13 @@ impl DmCheckpoint {
     /// the GTID set and the file position, because without it the GTID set may be incomplete.
     pub fn start_position(&self, by_gtid: bool) -> StartPosition {
         let BinlogLocation { position, gtids } = &self.global;
-        let gtid = Some(gtids.clone()).filter(|g| !g.is_empty() && (by_gtid || position.file.is_empty()));
-        // A GTID set needs no file, and the file may belong to a previous server.
-        let file = Some(position.file.clone()).filter(|_| gtid.is_none());
-        StartPosition { file, pos: position.pos, gtid }
+        let starts_by_gtid = !gtids.is_empty() && (by_gtid || position.file.is_empty());
+        if starts_by_gtid {
+            // A GTID set needs no file, and the file may belong to a previous server.
+            StartPosition { file: None, pos: position.pos, gtid: Some(gtids.clone()) }
+        } else {
+            StartPosition { file: Some(position.file.clone()), pos: position.pos, gtid: None }
+        }
     }
 
     /// Returns whether DM has run since raft-dm wrote the row: DM has updated the row, or has applied more
@@ -200,6 +238,7 @@ impl DmCheckpoint {
         if self.updated_by_dm {
             return true;
         }
+
         let gtids = &self.global.gtids;
         match executed {
             // The executed set may extend beyond `low`, which advances only at a checkpoint.

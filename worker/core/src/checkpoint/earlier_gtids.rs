@@ -20,6 +20,7 @@ pub fn lacks_only_earlier_gtids(
     if !missing.is_subset_of(start) {
         return false;
     }
+
     match (source, applied, missing) {
         (
             SourceGtids::MySql { executed: GtidSet::MySql(executed), .. },
@@ -53,12 +54,13 @@ pub fn lacks_only_earlier_gtids(
 fn continues_history(executed: &MySqlGtidSet, applied: &MySqlGtidSet, has_later: bool) -> bool {
     let mut is_related = false;
     for (sid, tag, intervals) in applied.sources() {
-        let Some((.., found)) = executed.sources().find(|other| (other.0, other.1) == (sid, tag)) else {
-            continue;
-        };
-        let Some(&(_, last)) = intervals.last() else { continue };
-        is_related = match found.iter().find(|(_, end)| *end >= last) {
-            Some((first, _)) => *first <= last + 1,
+        let on_server =
+            executed.sources().find(|(other_sid, other_tag, _)| *other_sid == sid && *other_tag == tag);
+        let Some((.., executed_intervals)) = on_server else { continue };
+        let Some(&(_, last_applied)) = intervals.last() else { continue };
+
+        is_related = match executed_intervals.iter().find(|(_, end)| *end >= last_applied) {
+            Some((first, _)) => *first <= last_applied + 1,
             None => has_later,
         };
         if !is_related {

@@ -30,21 +30,21 @@ pub async fn check_same_numbering(
     executed: &ExecutedSet,
 ) -> Result<(), Failure> {
     let source = SourceGtids::read(&context.source, &context.identity).await?;
+
     if let Some(applied) = fingerprint.and_then(|fingerprint| fingerprint.applied)
         && let Ok(gtid) = Gtid::parse(Flavor::MariaDb, &applied.gtid)
         && matches!(executed, ExecutedSet::MariaDb(set) if set.last().any(|last| last == gtid))
         && source.contains(&gtid)
     {
         let search = has_commit_event(context, &source, &gtid, &applied);
-        match SEARCH_TIMEOUT
-            .run("cannot find the last applied transaction in the source's binlog", search)
-            .await
-        {
+        let message = "cannot find the last applied transaction in the source's binlog";
+        match SEARCH_TIMEOUT.run(message, search).await {
             Ok(true) => return Ok(()),
             Err(failure) if !failure.error.is(Code::SourceLacksTransactions) => return Err(failure),
             Ok(false) | Err(_) => {}
         }
     }
+
     Err(other_node_failure(context, previous))
 }
 
@@ -68,6 +68,7 @@ async fn has_commit_event(
     let before = Gtid::parse(Flavor::MariaDb, &applied.before).ok();
     let start = StartAt::Gtid(source.set_without(gtid, before.as_ref()));
     let mut client = connect_binlog(&context.source, &context.identity, start).await?;
+
     let mut decoder = Decoder::new(Flavor::MariaDb);
     let mut is_inside = false;
     loop {

@@ -9,57 +9,13 @@ use dm_worker_db::{
     connection::{BatchQuery as _, QueryTimeout, SharedConnection},
     failure::Failure,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use super::{
-    compression::decompress_if_needed,
-    stored::{ShadowState, StoredOnlineDdl, StoredStatement},
-};
+use super::{compression::decompress_if_needed, stored::StoredOnlineDdl};
 use crate::{context::SubtaskContext, rules::Rules};
 
 const SOURCE_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(120));
 const TARGET_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
-/// Earlier releases would skip a lookalike's rows. They fail to read this text, and quote it in their error.
-const GUARD: &str = "written by a later version: run that one";
-
-/// The stored form of [`StoredOnlineDdl`].
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum OnlineRecord {
-    Change {
-        schema: String,
-        table: String,
-        real: String,
-        statements: Vec<StoredStatement>,
-        #[serde(default, skip_serializing_if = "ShadowState::is_empty")]
-        shadow: ShadowState,
-    },
-    Lookalike {
-        schema: String,
-        table: String,
-        statements: String,
-    },
-}
-
-impl From<StoredOnlineDdl> for OnlineRecord {
-    fn from(StoredOnlineDdl { schema, table, real, statements, shadow }: StoredOnlineDdl) -> Self {
-        match real.is_empty() {
-            true => Self::Lookalike { schema, table, statements: GUARD.to_owned() },
-            false => Self::Change { schema, table, real, statements, shadow },
-        }
-    }
-}
-
-impl From<OnlineRecord> for StoredOnlineDdl {
-    fn from(record: OnlineRecord) -> Self {
-        match record {
-            OnlineRecord::Change { schema, table, real, statements, shadow } => {
-                Self { schema, table, real, statements, shadow }
-            }
-            OnlineRecord::Lookalike { schema, table, .. } => Self::lookalike(TableName { schema, table }),
-        }
-    }
-}
 
 pub(crate) fn lookalike_names(online: &[StoredOnlineDdl]) -> BTreeSet<TableName> {
     online.iter().filter(|entry| entry.is_lookalike()).map(StoredOnlineDdl::shadow_table).collect()
@@ -77,9 +33,10 @@ fn parse_lookalikes(record: &[u8]) -> BTreeSet<TableName> {
     struct Record {
         online: Vec<StoredOnlineDdl>,
     }
-    let record =
-        decompress_if_needed(record).ok().and_then(|text| serde_json::from_slice::<Record>(&text).ok());
-    record.map(|record| lookalike_names(&record.online)).unwrap_or_default()
+
+    let Ok(json) = decompress_if_needed(record) else { return BTreeSet::new() };
+    let Ok(record) = serde_json::from_slice::<Record>(&json) else { return BTreeSet::new() };
+    lookalike_names(&record.online)
 }
 
 /// Sets the subtask's lookalikes from its checkpoint.
@@ -99,6 +56,7 @@ pub async fn read_lookalikes(
     if !tables.iter().any(|name| rules.may_be_lookalike(name)) {
         return Ok(());
     }
+
     // The global row sorts first, and overrides the base record.
     let sql = format!(
         "SELECT definition FROM {} WHERE source_id = {} AND schema_name = '' AND table_name IN ('', {}) \
@@ -107,12 +65,16 @@ pub async fn read_lookalikes(
         quote_string(&subtask.source_id),
         quote_string(ALL_DEFINITIONS)
     );
+
     let mut target = SharedConnection::new(subtask.target.clone());
     let message = "cannot read the task's checkpoint from the target";
     let records: Vec<Vec<u8>> = TARGET_TIMEOUT.query(message, Box::pin(target.query_rows(sql))).await?;
-    rules.lookalikes.set(
-        records.first().map_or_else(|| rules.find_lookalikes(tables), |record| parse_lookalikes(record)),
-    );
+
+    let names = match records.first() {
+        Some(record) => parse_lookalikes(record),
+        None => rules.find_lookalikes(tables),
+    };
+    rules.lookalikes.set(names);
     Ok(())
 }
 
@@ -147,10 +109,12 @@ async fn confirmed_lookalikes<F: Future<Output = Result<Vec<TableName>, Failure>
 /// Sets the lookalikes of a stream that starts without a load. The source may have changed since the start position,
 /// so the target's tables count too, unless routes rename them.
 pub async fn find_initial_lookalikes(context: &SubtaskContext) -> Result<(), Failure> {
-    let (rules, mut target) = (Rules::new(&context.subtask)?, context.target_connection.clone());
+    let rules = Rules::new(&context.subtask)?;
+    let mut target = context.target_connection.clone();
     let tables = TARGET_TIMEOUT
         .query("cannot list the target's tables", Box::pin(list_user_tables(&mut target)))
         .await?;
+
     let keeps_name = |name: &TableName| rules.target_of(name).is_ok_and(|to| to.as_ref() == Some(name));
     let mut names = rules.find_lookalikes(&tables);
     names.retain(|name| rules.possible_originals(name).iter().all(keeps_name));

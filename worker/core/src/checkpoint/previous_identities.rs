@@ -20,6 +20,7 @@ pub async fn find_previous_ids(
     let Some(fingerprint) = SourceFingerprint::parse(&checkpoint.source_fingerprint)? else {
         return Ok(Vec::new());
     };
+
     let current = context.identity.unique_id();
     if fingerprint.server.is_empty() || fingerprint.server == current {
         return Ok(fingerprint.previous_ids);

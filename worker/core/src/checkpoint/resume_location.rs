@@ -34,8 +34,10 @@ impl ResumeLocation {
         if crate::test_switches::ignores_source_reset() {
             return Ok(None);
         }
+
         let own = fingerprint.filter(|fingerprint| context.identity.has_binlog_of(&fingerprint.server));
         let Some(own) = own else { return Ok(None) };
+
         let stored = match &own.resume_at {
             Some(stored) => Some(stored.clone()),
             None => location_after_applied_event(context, own).await?,
@@ -48,12 +50,14 @@ impl ResumeLocation {
             )
             .cause(e)
         })?;
-        let exists =
-            match SourceCatalog::new(Arc::clone(&context.source)).binlog_file_size(&position.file).await? {
-                Some(size) => size >= position.pos,
-                None => read_from_relay_log(context, &position.file, 4).await.is_some(),
-            };
-        Ok(exists.then_some(Self { position, gtids }))
+
+        let file_size =
+            SourceCatalog::new(Arc::clone(&context.source)).binlog_file_size(&position.file).await?;
+        let exists = match file_size {
+            Some(size) => size >= position.pos,
+            None => read_from_relay_log(context, &position.file, 4).await.is_some(),
+        };
+        if exists { Ok(Some(Self { position, gtids })) } else { Ok(None) }
     }
 
     /// Returns whether every transaction before this location is in `executed`.
@@ -67,10 +71,12 @@ impl ResumeLocation {
         if wanted.is_empty() {
             return Ok(true);
         }
+
         let end = SourceCatalog::new(Arc::clone(&context.source)).binlog_end().await?.position;
         let mut at = self.position.clone();
         let mut scan =
             BinlogScan::open(&context.source, &context.identity, StartAt::Position(at.clone())).await?;
+
         while !wanted.is_empty() && !at.has_reached(&end) {
             let (header, event) = scan.next(|| at.text()).await?;
             at.pos = header.next_position().map_or(at.pos, u64::from);
@@ -83,6 +89,7 @@ impl ResumeLocation {
                 _ => {}
             }
         }
+
         scan.close().await;
         Ok(wanted.is_empty())
     }
@@ -93,10 +100,11 @@ async fn location_after_applied_event(
     context: &SubtaskContext,
     fingerprint: &SourceFingerprint,
 ) -> Result<Option<BinlogLocation>, Failure> {
-    let Some(applied) = fingerprint.applied.as_ref().filter(|a| a.settled && a.end <= LAST_32_BIT_POSITION)
-    else {
+    let Some(applied) = &fingerprint.applied else { return Ok(None) };
+    if !applied.settled || applied.end > LAST_32_BIT_POSITION {
         return Ok(None);
-    };
+    }
+
     let position = BinlogPosition::new(&fingerprint.file, applied.end);
     match gtids_at(&context.source, &context.identity, &position).await {
         Err(failure) if failure.error.is(Code::PositionBeyondEnd) => Ok(None),

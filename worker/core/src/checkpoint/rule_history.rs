@@ -36,14 +36,24 @@ impl StoredRules {
 
     /// Parses the stored record. Returns `None` if an earlier release wrote the checkpoint without rules.
     pub fn parse(stored: &[u8]) -> Result<Option<Self>, Failure> {
-        let broken = |e| {
+        if stored.is_empty() {
+            return Ok(None);
+        }
+        serde_json::from_slice(stored).map(Some).map_err(|e| {
             Failure::new(
                 Code::CheckpointBroken,
                 "cannot parse the table rules that are stored in the checkpoint",
             )
             .cause(e)
-        };
-        if stored.is_empty() { Ok(None) } else { serde_json::from_slice(stored).map(Some).map_err(broken) }
+        })
+    }
+
+    /// Returns the rules under which the stream has reached `executed`. A change since then has had no effect yet.
+    fn into_effective_rules(self, executed: &str) -> String {
+        match self.before {
+            Some(before) if before.executed == executed => before.rules,
+            _ => self.rules,
+        }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -98,24 +108,24 @@ impl PreviousRules {
         schemas: &[u8],
         executed: &str,
     ) -> Result<Self, Failure> {
-        let followed = StoredRules::parse(stored)?;
-        let unchanged = followed.as_ref().is_some_and(|followed| followed.rules == current_rules);
-        let followed = followed.map(|followed| {
-            let before = followed.before.filter(|before| before.executed == executed);
-            before.map_or(followed.rules, |before| before.rules)
-        });
+        let record = StoredRules::parse(stored)?;
+        let unchanged = record.as_ref().is_some_and(|record| record.rules == current_rules);
+        let followed = record.map(|record| record.into_effective_rules(executed));
         if unchanged {
             return Ok(Self { rules: followed, from_checkpoint: true, unchanged, ..Self::default() });
         }
+
         // An unreadable manifest leaves the rules unknown.
         let manifest_rules: ManifestRules = decompress_if_needed(manifest)
             .ok()
             .and_then(|text| serde_json::from_slice(&text).ok())
             .unwrap_or_default();
-        let resumable =
-            manifest_rules.added.is_some_and(|to| Some(to.rules) == followed && to.executed == executed);
+        let is_resumable = manifest_rules
+            .added
+            .is_some_and(|base| Some(base.rules) == followed && base.executed == executed);
+
         Ok(Self {
-            resumable_load_rules: manifest_rules.rules.clone().filter(|_| resumable),
+            resumable_load_rules: if is_resumable { manifest_rules.rules.clone() } else { None },
             from_checkpoint: followed.is_some(),
             rules: followed.or(manifest_rules.rules),
             tracked_tables: StoredTables::decode(schemas)?.by_name().into_keys().collect(),
@@ -125,8 +135,12 @@ impl PreviousRules {
 
     /// Returns the record to store in the checkpoint when `current_rules` take effect.
     pub fn updated_record(&self, current_rules: String, executed: &str) -> StoredRules {
-        let before = self.rules.clone().filter(|rules| self.from_checkpoint && *rules != current_rules);
-        let before = before.map(|rules| SupersededRules { rules, executed: executed.to_owned() });
+        let before = match &self.rules {
+            Some(rules) if self.from_checkpoint && *rules != current_rules => {
+                Some(SupersededRules { rules: rules.clone(), executed: executed.to_owned() })
+            }
+            _ => None,
+        };
         StoredRules { rules: current_rules, before }
     }
 }

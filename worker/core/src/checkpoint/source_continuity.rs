@@ -27,6 +27,7 @@ pub async fn check_source_continuity(
 ) -> Result<Option<SourceGtids>, Failure> {
     check_replication_mode(context, executed)?;
     let is_same_server = context.identity.has_binlog_of(&checkpoint.source_identity);
+
     if !matches!(executed, ExecutedSet::Position(_)) {
         if !is_same_server && !context.identity.has_portable_gtids() {
             let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
@@ -35,20 +36,29 @@ pub async fn check_source_continuity(
         }
         return check_has_applied_gtids(context, checkpoint, executed).await.map(Some);
     }
-    let current = context.identity.unique_id();
-    if is_same_server {
-        // A task that has started by position is still in its first generation.
-        let has_switched =
-            context.identity.flavor == Flavor::MariaDb && context.gtid_mode() && checkpoint.generation > 1;
-        let message = format!(
-            "the source has logged a GTID out of order, so the task replicates by binlog position from server \
-             {current}, and cannot follow a failover"
-        );
-        let finding = has_switched.then(|| Failure::new(Code::ReplicatingByPosition, message));
-        context.status.set_findings(CHECK, finding.as_slice());
-        return Ok(None);
+
+    if !is_same_server {
+        return Err(other_server_error(context, checkpoint, executed)?);
     }
-    Err(other_server_error(context, checkpoint, executed)?)
+    context.status.set_findings(CHECK, switched_to_positions_finding(context, checkpoint).as_slice());
+    Ok(None)
+}
+
+/// Returns the finding for a task that replicates by position, if it has started by GTID.
+fn switched_to_positions_finding(context: &SubtaskContext, checkpoint: &CheckpointRow) -> Option<Failure> {
+    // A task that has started by position is still in its first generation.
+    let has_switched =
+        context.identity.flavor == Flavor::MariaDb && context.gtid_mode() && checkpoint.generation > 1;
+    if !has_switched {
+        return None;
+    }
+
+    let current = context.identity.unique_id();
+    let message = format!(
+        "the source has logged a GTID out of order, so the task replicates by binlog position from server \
+         {current}, and cannot follow a failover"
+    );
+    Some(Failure::new(Code::ReplicatingByPosition, message))
 }
 
 /// Returns the failure of a task that replicates by position, and whose source cannot prove that it has the same binlog.
@@ -118,6 +128,7 @@ async fn check_has_applied_gtids(
     let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
     let source = SourceGtids::read(&context.source, &context.identity).await?;
     let missing = source.missing_gtids(applied);
+
     let earlier = tolerated_gtids(context, checkpoint, &source, applied, &missing)?;
     let finding = earlier.as_ref().map(|earlier| {
         let server = context.identity.unique_id();
@@ -127,6 +138,7 @@ async fn check_has_applied_gtids(
     });
     context.status.set_findings(CHECK, finding.as_slice());
     context.status.set_tolerated_gtids(earlier);
+
     if missing.is_empty()
         || finding.is_some()
         || Box::pin(binlog_has_applied_gtids(context, &source, applied, fingerprint.as_ref())).await?
@@ -149,10 +161,11 @@ fn tolerated_gtids(
     missing: &str,
 ) -> Result<Option<GtidSet>, Failure> {
     let records = AppliedBefore::parse(&checkpoint.windows)?;
-    let Some(start) = records.iter().find_map(AppliedBefore::start_gtids).filter(|_| !missing.is_empty())
-    else {
+    let Some(start) = records.iter().find_map(AppliedBefore::start_gtids) else { return Ok(None) };
+    if missing.is_empty() {
         return Ok(None);
-    };
+    }
+
     let parse = |text: &str| {
         GtidSet::parse(context.identity.flavor, text).map_err(|e| {
             Failure::new(
@@ -163,8 +176,10 @@ fn tolerated_gtids(
         })
     };
     let missing = parse(missing)?;
-    Ok(lacks_only_earlier_gtids(&context.identity, source, applied, &parse(start)?, &missing)
-        .then_some(missing))
+    let start = parse(start)?;
+
+    let is_tolerated = lacks_only_earlier_gtids(&context.identity, source, applied, &start, &missing);
+    Ok(is_tolerated.then_some(missing))
 }
 
 /// Returns whether the binlog of a MariaDB source has the applied GTIDs that its variables do not show. A
@@ -181,6 +196,7 @@ async fn binlog_has_applied_gtids(
         Err(failure) if failure.error.is(Code::SourceIdentityChanged) => return Ok(false),
         verified => verified?,
     };
+
     let missing = applied.last().filter(|gtid| !source.contains(gtid)).collect();
     location.binlog_has(context, missing).await
 }
@@ -191,23 +207,23 @@ fn missing_gtids_error(
     missing: &str,
     fingerprint: Option<&SourceFingerprint>,
 ) -> Failure {
-    let failure = Failure::new(
+    let mut failure = Failure::new(
         Code::SourceLacksTransactions,
         format!("the source lacks transactions that are applied on the target: {missing}"),
     );
-    let failure = match context.identity.enforces_gtids() {
-        true => failure,
-        false => failure
-            .context("gtid_strict_mode of the source is OFF, so it may have logged lower sequence numbers"),
-    };
+    if !context.identity.enforces_gtids() {
+        failure = failure
+            .context("gtid_strict_mode of the source is OFF, so it may have logged lower sequence numbers");
+    }
+
     // A source that has the last applied transaction is not lagging. It may have been restored from a backup
     // without the older GTIDs.
-    let last = fingerprint.and_then(|p| Gtid::parse(context.identity.flavor, &p.applied.as_ref()?.gtid).ok());
-    let Some(accepts) =
-        last.filter(|last| source.contains(last)).and_then(|_| source.mark_executed_sql(missing))
-    else {
+    let applied = fingerprint.and_then(|fingerprint| fingerprint.applied.as_ref());
+    let last = applied.and_then(|applied| Gtid::parse(context.identity.flavor, &applied.gtid).ok());
+    if !last.is_some_and(|last| source.contains(&last)) {
         return failure;
-    };
+    }
+    let Some(accepts) = source.mark_executed_sql(missing) else { return failure };
     failure.workaround(format!(
         "If the source was restored from a backup that has the rows of these transactions, run \
          `{accepts}` there, then `resume-task`. If it lacks their rows, point the source at the server \
@@ -232,6 +248,7 @@ fn check_replication_mode(context: &SubtaskContext, executed: &ExecutedSet) -> R
         ExecutedSet::MySql(_) => Flavor::MySql,
         ExecutedSet::MariaDb(_) => Flavor::MariaDb,
     };
+
     if context.identity.flavor != flavor {
         return Err(Failure::new(
             Code::SourceIdentityChanged,
@@ -245,6 +262,7 @@ fn check_replication_mode(context: &SubtaskContext, executed: &ExecutedSet) -> R
     if context.gtid_mode() {
         return Ok(());
     }
+
     let (code, setting) = match flavor {
         Flavor::MySql => (Code::CheckGtidMode, "gtid_mode"),
         Flavor::MariaDb => (Code::GtidStrictModeOff, "gtid_strict_mode"),

@@ -44,6 +44,7 @@ pub async fn build_start_point(
 ) -> Result<StartPoint, Failure> {
     // The file name may be empty if the user gave a GTID set.
     let fingerprint = read_fingerprint_text(context, &at.position.file).await?;
+
     let executed = if context.gtid_mode() {
         let set = GtidSet::parse(context.identity.flavor, &at.gtids).map_err(|e| {
             Failure::new(
@@ -62,19 +63,20 @@ pub async fn build_start_point(
         // The target assigns the real generation when the stream starts.
         ExecutedSet::up_to_position(0, at.position.clone())
     };
+
     let mut stored = StoredTables { online: lookalike_entries(context), ..StoredTables::default() };
     for (name, create) in tables {
         stored.add_table(&name, create);
     }
+
+    let windows =
+        if context.gtid_mode() { AppliedBefore::started_after(&at.gtids).to_text() } else { String::new() };
     Ok(StartPoint {
         executed,
         source_identity: context.identity.unique_id(),
         source_fingerprint: fingerprint,
         schemas: compress_if_large(stored.encode(), attachment.max_packet()),
-        windows: match context.gtid_mode() {
-            true => AppliedBefore::started_after(&at.gtids).to_text(),
-            false => String::new(),
-        },
+        windows,
         rules: StoredRules::from_config(&context.subtask).encode(),
         extra_statements: Vec::new(),
     })

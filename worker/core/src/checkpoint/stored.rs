@@ -14,7 +14,10 @@ use dm_schema::{
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 use serde::{Deserialize, Serialize};
 
-use crate::checkpoint::{compression::decompress_if_needed, lookalikes::OnlineRecord};
+use crate::checkpoint::compression::decompress_if_needed;
+
+/// Earlier releases would skip a lookalike's rows. They fail to read this text, and quote it in their error.
+const LOOKALIKE_GUARD: &str = "written by a later version: run that one";
 
 /// A DDL of the source in canonical form (read without ANSI_QUOTES and NO_BACKSLASH_ESCAPES).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,6 +116,46 @@ pub struct StoredOnlineDdl {
     pub shadow: ShadowState,
 }
 
+/// The stored form of [`StoredOnlineDdl`].
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum OnlineRecord {
+    Change {
+        schema: String,
+        table: String,
+        real: String,
+        statements: Vec<StoredStatement>,
+        #[serde(default, skip_serializing_if = "ShadowState::is_empty")]
+        shadow: ShadowState,
+    },
+    Lookalike {
+        schema: String,
+        table: String,
+        statements: String,
+    },
+}
+
+impl From<StoredOnlineDdl> for OnlineRecord {
+    fn from(StoredOnlineDdl { schema, table, real, statements, shadow }: StoredOnlineDdl) -> Self {
+        if real.is_empty() {
+            Self::Lookalike { schema, table, statements: LOOKALIKE_GUARD.to_owned() }
+        } else {
+            Self::Change { schema, table, real, statements, shadow }
+        }
+    }
+}
+
+impl From<OnlineRecord> for StoredOnlineDdl {
+    fn from(record: OnlineRecord) -> Self {
+        match record {
+            OnlineRecord::Change { schema, table, real, statements, shadow } => {
+                Self { schema, table, real, statements, shadow }
+            }
+            OnlineRecord::Lookalike { schema, table, .. } => Self::lookalike(TableName { schema, table }),
+        }
+    }
+}
+
 /// How a shadow table was created, and how far its swap has come. Earlier releases did not store it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -126,7 +169,7 @@ pub struct ShadowState {
 }
 
 impl ShadowState {
-    pub(super) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
@@ -173,6 +216,7 @@ impl StoredOnlineDdl {
         if !self.shadow.awaits_rename {
             return false;
         }
+
         let creates = matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike);
         let is_on_shadow = part.subject() == Some(&self.shadow_table());
         match &part.new_name {
@@ -242,6 +286,7 @@ impl StoredTables {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
+
         let broken = |cause: &dyn Display| {
             Failure::new(Code::CheckpointBroken, "cannot read the table definitions in the checkpoint")
                 .cause(cause)
@@ -261,11 +306,13 @@ impl StoredTables {
     /// recent.
     pub fn for_cluster(mut self, cluster: &str) -> Self {
         if self.cluster != cluster {
-            let numbered = |t: &Arc<StoredTable>| !(t.merge.left_when.is_empty() && t.merge.made.is_empty());
-            for table in self.tables.iter_mut().filter(|t| numbered(t)) {
-                let merge = &mut Arc::make_mut(table).merge;
-                merge.left_when.clear();
-                merge.made.clear();
+            for table in &mut self.tables {
+                let has_numbers = !table.merge.left_when.is_empty() || !table.merge.made.is_empty();
+                if has_numbers {
+                    let merge = &mut Arc::make_mut(table).merge;
+                    merge.left_when.clear();
+                    merge.made.clear();
+                }
             }
             cluster.clone_into(&mut self.cluster);
         }
@@ -304,12 +351,15 @@ impl StoredTable {
     /// ends at `end`.
     pub fn includes_transaction(&self, gtid: Option<&Gtid>, end: &BinlogPosition) -> bool {
         // MariaDB's GTIDs may be out of order, so they decide only where positions cannot be compared.
-        let Some(gtid) = gtid.filter(|_| !self.is_from_current_server) else {
-            let known = BinlogPosition { file: self.known_file.clone(), pos: self.known_pos };
-            return !known.file.is_empty() && known.has_reached(end);
-        };
-        !self.known_gtids.is_empty()
-            && GtidSet::parse(gtid.flavor(), &self.known_gtids).is_ok_and(|set| set.contains(gtid))
+        if let Some(gtid) = gtid
+            && !self.is_from_current_server
+        {
+            return !self.known_gtids.is_empty()
+                && GtidSet::parse(gtid.flavor(), &self.known_gtids).is_ok_and(|set| set.contains(gtid));
+        }
+
+        let known = BinlogPosition { file: self.known_file.clone(), pos: self.known_pos };
+        !known.file.is_empty() && known.has_reached(end)
     }
 
     /// Compares `known_server` with the current `server`. A stream that has switched to positions has passed the
@@ -344,13 +394,17 @@ impl StoredTable {
         if written.column(from).is_none() || written.column(to).is_some() {
             return Ok(());
         }
+
         if let Some(unreliable) = self.merge.loose.iter_mut().find(|name| **name == from.to_lowercase()) {
             *unreliable = to.to_lowercase();
         }
+
         let renamed = &mut self.merge.renamed;
         match renamed.values_mut().find(|target_name| target_name.eq_ignore_ascii_case(from)) {
             Some(target_name) => to.clone_into(target_name),
-            None => _ = renamed.insert(from.to_lowercase(), to.to_owned()),
+            None => {
+                renamed.insert(from.to_lowercase(), to.to_owned());
+            }
         }
         renamed.retain(|own, target_name| *own != target_name.to_lowercase());
         Ok(())
@@ -377,14 +431,16 @@ impl StoredTable {
             )
             .cause(e)
         };
+
         let mode = SqlMode::from_bits(self.mode);
-        let charset = Some(self.charset.clone()).filter(|c| !c.is_empty());
+        let charset = if self.charset.is_empty() { None } else { Some(self.charset.clone()) };
         let defaults = TableDefaults { charset, collation: None };
         let mut model =
             TableModel::parse_create(&self.create, mode, &name.schema, &defaults).map_err(|e| broken(&e))?;
         for change in &self.altered {
             model.apply_alter(&change.sql, SqlMode::from_bits(change.mode)).map_err(|e| broken(&e))?;
         }
+
         // If the first default is unknown, the columns that have it must not get a later default of the table.
         if !self.altered.is_empty() && defaults.charset.is_some() {
             model.inherit_defaults(&defaults);

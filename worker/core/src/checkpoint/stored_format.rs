@@ -26,6 +26,7 @@ pub async fn check_stored_format(
     let done: Option<String> = none_if_missing(target.query_first(sql).await)
         .map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint from the target"))?
         .flatten();
+
     check_format(&done.unwrap_or_default())
         .map_err(|error| classify_target_error(&error).cause(format!("source {source_id}: {error}")))
 }

@@ -51,11 +51,14 @@ impl StartDefinitions {
         let mut inserts: Vec<String> = Vec::new();
         for (name, create) in definitions {
             let values = [&name.schema, &name.table, create].map(|text| quote_string(text)).join(", ");
-            match inserts.last_mut().filter(|insert| insert.len() < MAX_STATEMENT_BYTES) {
-                Some(insert) => insert.push_str(&format!(", ({source_id}, {values})")),
-                None => inserts.push(format!("REPLACE INTO {table} VALUES ({source_id}, {values})")),
+            match inserts.last_mut() {
+                Some(insert) if insert.len() < MAX_STATEMENT_BYTES => {
+                    insert.push_str(&format!(", ({source_id}, {values})"))
+                }
+                _ => inserts.push(format!("REPLACE INTO {table} VALUES ({source_id}, {values})")),
             }
         }
+
         let delete = format!("DELETE FROM {table} WHERE `source_id` = {source_id}");
         [delete].into_iter().chain(inserts).collect()
     }
@@ -82,6 +85,7 @@ impl StartDefinitions {
                 Ok(Vec::new())
             };
         }
+
         let Self { table, source_id } =
             Self::new(&context.subtask.meta_schema, &context.task, &context.source_id);
         let sql = format!(
@@ -90,6 +94,7 @@ impl StartDefinitions {
         let mut conn = source::connect(&context.source).await?;
         let rows: Vec<(String, String, String)> =
             TIMEOUT.query(&format!("cannot read {table} on the source"), conn.query_rows(sql)).await?;
+
         let rules = Rules::for_attempt(context)?;
         let definitions =
             rows.into_iter().map(|(schema, table, create)| (TableName::new(schema, table), create));
@@ -112,6 +117,7 @@ pub fn start_on_current_server(
     if start.gtid.is_some() && context.gtid_mode() && context.identity.has_portable_gtids() {
         return Ok(StartPosition { file: None, ..start.clone() });
     }
+
     let message = format!(
         "the switch took place at {position} on server {}, but the source is now server {current}",
         position.server
@@ -123,6 +129,7 @@ pub fn start_on_current_server(
 async fn restored_definitions(context: &SubtaskContext) -> Result<Vec<(TableName, String)>, Failure> {
     let rules = Rules::for_attempt(context)?;
     let mut names = BTreeSet::from_iter(SourceCatalog::new(Arc::clone(&context.source)).list_tables().await?);
+
     // The backup also has the tables that the source has since dropped or renamed.
     let mut conn = target_server::connect(&context.subtask).await?;
     let listing = catalog::list_table_sizes(&mut conn, catalog::Databases::All);
@@ -131,6 +138,7 @@ async fn restored_definitions(context: &SubtaskContext) -> Result<Vec<(TableName
         .await?;
     let known = BTreeSet::from_iter(names.iter().map(TableName::folded));
     names.extend(restored.into_iter().map(|table| table.name).filter(|name| !known.contains(&name.folded())));
+
     let (sources, targets): (Vec<_>, Vec<_>) = rules.routed_tables(names.iter())?.into_iter().unzip();
     let definitions = TargetCatalog::new(context).read_definitions(&targets).await?;
     Ok(sources.into_iter().zip(definitions).filter_map(|(name, create)| Some((name, create?))).collect())

@@ -29,13 +29,11 @@ pub async fn scan_unapplied_ddl(
         ResumePoint::Position(Some(at)) => StartAt::at_or_before(at.clone()),
         ResumePoint::Position(None) => return Ok(()),
     };
-    let author = SourceSyntax {
-        mariadb: identity.flavor == dm_binlog::Flavor::MariaDb,
-        lower_case: identity.stores_lower_case_names(),
-        collations: std::sync::Arc::default(),
-    };
+    let syntax = SourceSyntax::of_server(identity);
     let mut scan = BinlogScan::open(source, identity, start).await?;
-    let (mut at, mut gtid): (BinlogPosition, Option<Gtid>) = Default::default();
+
+    let mut at = BinlogPosition::default();
+    let mut gtid: Option<Gtid> = None;
     while at.file.is_empty() || at < *until {
         let (header, event) = scan.next(|| at.text()).await?;
         if let Event::Rotate(rotate) = &event {
@@ -49,8 +47,10 @@ pub async fn scan_unapplied_ddl(
             // The source resends this event when the stream starts in the middle of a file.
             continue;
         }
+
         let before = at.pos;
         at.pos = header.end_position_low_bits(at.pos).map_or(at.pos, |bits| position_after(at.pos, bits));
+
         match &event {
             Event::Heartbeat(_) => {
                 // A heartbeat has the server's position: after omitted transactions, or at the end of the
@@ -68,17 +68,11 @@ pub async fn scan_unapplied_ddl(
                 if matches!(sql.trim(), "BEGIN" | "COMMIT" | "ROLLBACK") {
                     continue;
                 }
-                let name = match (executed, &gtid) {
-                    (ExecutedSet::Position(set), _) => {
-                        let generation = set.generation();
-                        Some(TxnId::Position { generation, end: at.clone() })
-                    }
-                    (_, gtid) => gtid.clone().map(TxnId::Gtid),
-                };
-                if name.is_some_and(|name| executed.contains(&name)) {
+                if is_executed(executed, gtid.as_ref(), &at) {
                     continue;
                 }
-                if let Ok(mut statement) = parse_statement(query, &sql, garbled, &author, &header, false) {
+
+                if let Ok(mut statement) = parse_statement(query, &sql, garbled, &syntax, &header, false) {
                     let unconfirmed_at = query.vars.ddl_xid.is_none().then_some(header.timestamp);
                     // If the server logs effects and has logged none, an `IF NOT EXISTS` statement did
                     // nothing.
@@ -92,6 +86,18 @@ pub async fn scan_unapplied_ddl(
             _ => {}
         }
     }
+
     scan.close().await;
     Ok(())
+}
+
+/// Returns whether the transaction that has `gtid` and ends at `end` is in `executed`.
+fn is_executed(executed: &ExecutedSet, gtid: Option<&Gtid>, end: &BinlogPosition) -> bool {
+    match (executed, gtid) {
+        (ExecutedSet::Position(set), _) => {
+            executed.contains(&TxnId::Position { generation: set.generation(), end: end.clone() })
+        }
+        (_, Some(gtid)) => executed.contains(&TxnId::Gtid(gtid.clone())),
+        (_, None) => false,
+    }
 }

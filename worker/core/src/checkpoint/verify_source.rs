@@ -49,17 +49,21 @@ pub async fn verify_source_fingerprint(
     if crate::test_switches::ignores_source_reset() {
         return Ok(SourceVerification::PositionUnconfirmed);
     }
+
     let Some(expected) = expected.filter(|p| !p.file.is_empty()) else {
         return Ok(SourceVerification::PositionUnconfirmed);
     };
+
     let now = context.identity.unique_id();
     if expected.server.is_empty() || context.identity.has_binlog_of(&expected.server) {
         return verify_on_same_server(context, expected, by_position).await;
     }
+
     // In position mode, a change of server has already been rejected.
     let Some(applied) = &expected.applied else { return Ok(SourceVerification::PositionUnconfirmed) };
     info!(before = %expected.server, %now, "the source's address leads to a different server");
-    verify_on_other_server(context, applied).await.map(|()| SourceVerification::PositionUnconfirmed)
+    verify_on_other_server(context, applied).await?;
+    Ok(SourceVerification::PositionUnconfirmed)
 }
 
 /// Fails if the source no longer has its binlog from the snapshot at `since` on, where the stream will start.
@@ -76,18 +80,22 @@ pub async fn check_binlog_retained(
         // The task has no sync stage, and its account may not be allowed to read the binlog.
         return Ok(());
     }
+
     let is_current = |server: &str| context.identity.has_binlog_of(server);
     if let Some(expected) = SourceFingerprint::parse(expected)?.filter(|stored| is_current(&stored.server)) {
         return verify_on_same_server(context, &expected, true).await.map(drop);
     }
+
     if since.at.gtids.is_empty() {
         // Positions of another server are meaningless here. The load detects that case itself.
         return Ok(());
     }
+
     let has_failed_over = !since.server.is_empty() && !is_current(&since.server);
     if has_failed_over && !context.identity.has_portable_gtids() {
         return Err(other_node_failure(context, &since.server));
     }
+
     let gtids = GtidSet::parse(context.identity.flavor, &since.at.gtids).map_err(|e| {
         Failure::new(
             Code::CheckpointBroken,
@@ -95,6 +103,7 @@ pub async fn check_binlog_retained(
         )
         .cause(e)
     })?;
+
     let response = read_stream_start(&context.source, &context.identity, StartAt::Gtid(gtids), false).await?;
     let message = "cannot read the source's binlog from the start of the load";
     response.map(drop).map_err(|error| {
@@ -125,42 +134,16 @@ async fn verify_on_same_server(
         applied.is_some(),
     )
     .await?;
+
     let found = match response {
         Ok(found) => found,
         Err(error) if error.kind == ReplicationErrorKind::Purged => {
             // The relay log may still have the purged file, and continues from there without a gap.
-            if let Some(found) = read_from_relay_log(context, &expected.file, at).await {
-                return compare_fingerprint(expected, applied, &found)
-                    .map(|()| SourceVerification::PositionConfirmed);
-            }
-            if let Some(reached) = &expected.reached
-                && let Ok(found) = read_stream_start(
-                    &context.source,
-                    &context.identity,
-                    StartAt::beginning_of_file(&reached.file),
-                    false,
-                )
-                .await?
-            {
-                let later = SourceFingerprint {
-                    file: reached.file.clone(),
-                    created: reached.created,
-                    ..SourceFingerprint::default()
-                };
-                return compare_fingerprint(&later, None, &found)
-                    .map(|()| SourceVerification::PositionUnconfirmed);
-            }
-            return match &expected.applied {
-                _ if by_position => Err(binlog_missing_error(expected, false).cause(error)),
-                Some(applied) => check_purged_not_reset(context, expected, applied, &error)
-                    .await
-                    .map(|()| SourceVerification::PositionUnconfirmed),
-                None => {
-                    warn!(file = %expected.file, "the binlog file in which the task started is purged; continuing, because the source \
-                     has all applied GTIDs");
-                    Ok(SourceVerification::PositionUnconfirmed)
-                }
+            let Some(found) = read_from_relay_log(context, &expected.file, at).await else {
+                verify_without_file(context, expected, by_position, error).await?;
+                return Ok(SourceVerification::PositionUnconfirmed);
             };
+            found
         }
         Err(error)
             if error.code == Some(ER_SOURCE_FATAL_ERROR_READING_BINLOG)
@@ -172,7 +155,42 @@ async fn verify_on_same_server(
         }
         Err(error) => return Err(binlog_failure(&error)),
     };
-    compare_fingerprint(expected, applied, &found).map(|()| SourceVerification::PositionConfirmed)
+
+    compare_fingerprint(expected, applied, &found)?;
+    Ok(SourceVerification::PositionConfirmed)
+}
+
+/// Fails unless the server's history is still the `expected` one, although its file is missing with `error`.
+async fn verify_without_file(
+    context: &SubtaskContext,
+    expected: &SourceFingerprint,
+    by_position: bool,
+    error: ReplicationError,
+) -> Result<(), Failure> {
+    // A later file that the stream has reached is as good a proof.
+    if let Some(reached) = &expected.reached {
+        let start = StartAt::beginning_of_file(&reached.file);
+        if let Ok(found) = read_stream_start(&context.source, &context.identity, start, false).await? {
+            let later = SourceFingerprint {
+                file: reached.file.clone(),
+                created: reached.created,
+                ..SourceFingerprint::default()
+            };
+            return compare_fingerprint(&later, None, &found);
+        }
+    }
+
+    if by_position {
+        return Err(binlog_missing_error(expected, MissingFile::PurgedOrReset).cause(error));
+    }
+    match &expected.applied {
+        Some(applied) => check_purged_not_reset(context, expected, applied, &error).await,
+        None => {
+            warn!(file = %expected.file, "the binlog file in which the task started is purged; continuing, because the source \
+             has all applied GTIDs");
+            Ok(())
+        }
+    }
 }
 
 /// Returns the creation time of a binlog file and the hash of its event at `pos`, if the relay log has them.
@@ -218,19 +236,21 @@ async fn check_purged_not_reset(
     error: &ReplicationError,
 ) -> Result<(), Failure> {
     let Some(gtid) = parse_stored_gtid(context, &applied.gtid)? else {
-        return Err(binlog_missing_error(expected, false).cause(error));
+        return Err(binlog_missing_error(expected, MissingFile::PurgedOrReset).cause(error));
     };
+
     let purged = match &SourceGtids::read(&context.source, &context.identity).await? {
         source @ SourceGtids::MySql { .. } => source.is_purged(&gtid),
         // The oldest remaining file starts with a list of the GTIDs in the purged files.
         SourceGtids::MariaDb { .. } => is_purged_on_mariadb(context, &gtid).await?,
     };
+
     if purged {
         warn!(file = %expected.file, %gtid, "the binlog of the last applied transaction is purged; continuing, because the source lists its \
          GTID as purged");
         return Ok(());
     }
-    Err(binlog_missing_error(expected, true).cause(error))
+    Err(binlog_missing_error(expected, MissingFile::Reset).cause(error))
 }
 
 /// Returns whether the GTID list of MariaDB's oldest binlog file shows that `gtid` was in an earlier file.
@@ -262,6 +282,7 @@ async fn verify_on_other_server(context: &SubtaskContext, applied: &AppliedEvent
     let Some(gtid) = parse_stored_gtid(context, &applied.gtid)? else { return Ok(()) };
     let before = parse_stored_gtid(context, &applied.before)?;
     let source = SourceGtids::read(&context.source, &context.identity).await?;
+
     let unverified = |reason: &str| {
         warn!(%gtid, "cannot verify that the new source server has the same transaction, continuing anyway: {reason}");
         Ok(())
@@ -269,32 +290,40 @@ async fn verify_on_other_server(context: &SubtaskContext, applied: &AppliedEvent
     if source.is_purged(&gtid) {
         return unverified("its binlog is purged");
     }
+
     let start = StartAt::Gtid(source.set_without(&gtid, before.as_ref()));
-    match SEARCH_TIMEOUT.run(SEARCH_ERROR, find_commit_time(context, start, &gtid, applied.committed)).await?
-    {
-        Ok(Some(committed)) if committed == applied.committed => Ok(()),
-        Ok(Some(_)) if applied.committed == 0 => unverified("its commit time is unknown"),
-        Ok(Some(committed)) => Err(diverged_history_error(
+    let search = find_commit_time(context, start, &gtid, applied.committed);
+    match SEARCH_TIMEOUT.run(SEARCH_ERROR, search).await? {
+        CommitSearch::Found(committed) if committed == applied.committed => Ok(()),
+        CommitSearch::Found(_) if applied.committed == 0 => unverified("its commit time is unknown"),
+        CommitSearch::Found(committed) => Err(diverged_history_error(
             &gtid,
             format!(
                 "its commit timestamp is {committed}, but that of the applied transaction is {}",
                 applied.committed
             ),
         )),
-        Ok(None) => {
+        CommitSearch::OtherTransaction => {
             Err(diverged_history_error(&gtid, "the binlog has a different GTID in its place".to_owned()))
         }
-        Err(error) if error.kind == ReplicationErrorKind::Purged => unverified("its binlog is purged"),
-        Err(error) if error.kind == ReplicationErrorKind::Diverged => {
-            Err(diverged_history_error(&gtid, error.to_string()))
-        }
-        Err(error) => Err(binlog_failure(&error)),
+        CommitSearch::StreamFailed(error) => match error.kind {
+            ReplicationErrorKind::Purged => unverified("its binlog is purged"),
+            ReplicationErrorKind::Diverged => Err(diverged_history_error(&gtid, error.to_string())),
+            _ => Err(binlog_failure(&error)),
+        },
     }
 }
 
-/// Reads the binlog from `start` and returns the commit time of `wanted` (microseconds on MySQL, seconds on
-/// MariaDB), or `None` if another transaction of its MariaDB domain comes first. The inner error is that of
-/// the binlog connection, and the outer error is a corrupt event.
+/// The result of a search for a transaction in the binlog.
+enum CommitSearch {
+    /// The commit time: microseconds on MySQL, seconds on MariaDB.
+    Found(u64),
+    /// Another transaction of its MariaDB domain comes first.
+    OtherTransaction,
+    StreamFailed(ReplicationError),
+}
+
+/// Reads the binlog from `start` to find the commit time of `wanted`. Fails for a corrupt event.
 ///
 /// On MariaDB, the result is `expected` if any event of the transaction has that time, because a replica logs the time of
 /// the last statement as the commit time.
@@ -303,47 +332,53 @@ async fn find_commit_time(
     start: StartAt,
     wanted: &Gtid,
     expected: u64,
-) -> Result<Result<Option<u64>, ReplicationError>, Failure> {
+) -> Result<CommitSearch, Failure> {
     let mut client = match open_binlog(&context.source, &context.identity, start).await {
         Ok(client) => client,
-        Err(error) => return Ok(Err(error)),
+        Err(error) => return Ok(CommitSearch::StreamFailed(error)),
     };
     let mut decoder = Decoder::new(context.identity.flavor);
     let mut position = BinlogPosition::default();
+    // Set once the GTID event of the wanted transaction has been read from MariaDB.
     let mut mariadb_time = None;
     loop {
         let bytes = match client.next().await {
             Ok(bytes) => bytes,
-            Err(error) => return Ok(Err(error)),
+            Err(error) => return Ok(CommitSearch::StreamFailed(error)),
         };
         let (header, event) =
             decoder.decode(&bytes).map_err(|e| corrupt_event_failure(position.text(), e))?;
         position.pos = header.next_position().map_or(position.pos, u64::from);
         let time = u64::from(header.timestamp);
-        let found = match &event {
-            Event::MariaGtid(e) if e.gtid == *wanted => {
+
+        let result = match (&event, mariadb_time) {
+            (Event::MariaGtid(e), _) if e.gtid == *wanted => {
                 mariadb_time = Some(time);
-                (time == expected).then_some(mariadb_time)
+                if time != expected {
+                    continue;
+                }
+                CommitSearch::Found(time)
             }
-            Event::Query(_) | Event::Rows(_) if mariadb_time.is_some() && time == expected => {
-                Some(Some(time))
-            }
+            (Event::Query(_) | Event::Rows(_), Some(_)) if time == expected => CommitSearch::Found(time),
             // The transaction has ended.
-            Event::Xid(_) | Event::MariaGtid(_) | Event::Heartbeat(_) if mariadb_time.is_some() => {
-                Some(mariadb_time)
+            (Event::Xid(_) | Event::MariaGtid(_) | Event::Heartbeat(_), Some(time)) => {
+                CommitSearch::Found(time)
             }
-            Event::Rotate(rotate) => {
+            (Event::Rotate(rotate), _) => {
                 position.file = String::from_utf8_lossy(rotate.file).into_owned();
-                None
+                continue;
             }
-            Event::Gtid(e) if e.gtid.as_ref() == Some(wanted) => Some(Some(e.original_commit_us)),
-            Event::MariaGtid(e) if gtid_domain(&e.gtid) == gtid_domain(wanted) => Some(None),
-            _ => None,
+            (Event::Gtid(e), _) if e.gtid.as_ref() == Some(wanted) => {
+                CommitSearch::Found(e.original_commit_us)
+            }
+            (Event::MariaGtid(e), _) if gtid_domain(&e.gtid) == gtid_domain(wanted) => {
+                CommitSearch::OtherTransaction
+            }
+            _ => continue,
         };
-        if let Some(found) = found {
-            client.close().await;
-            return Ok(Ok(found));
-        }
+
+        client.close().await;
+        return Ok(result);
     }
 }
 
@@ -385,13 +420,20 @@ fn binlog_reset_error(expected: &SourceFingerprint, reason: &str) -> Failure {
     .reload_workaround(diverged_source_instructions())
 }
 
-/// Builds the failure for a binlog file that the source no longer has. `reset` is true if a purge cannot
-/// explain its absence.
-fn binlog_missing_error(expected: &SourceFingerprint, reset: bool) -> Failure {
-    let (code, reason) = if reset {
-        (Code::SourceIdentityChanged, "its binlogs were reset, or it was restored")
-    } else {
-        (Code::SourceLacksTransactions, "it was purged, or the binlogs were reset")
+/// Why a binlog file may be missing.
+enum MissingFile {
+    PurgedOrReset,
+    /// A purge cannot explain the absence of the file.
+    Reset,
+}
+
+/// Builds the failure for a binlog file that the source no longer has.
+fn binlog_missing_error(expected: &SourceFingerprint, missing: MissingFile) -> Failure {
+    let (code, reason) = match missing {
+        MissingFile::Reset => (Code::SourceIdentityChanged, "its binlogs were reset, or it was restored"),
+        MissingFile::PurgedOrReset => {
+            (Code::SourceLacksTransactions, "it was purged, or the binlogs were reset")
+        }
     };
     Failure::new(
         code,

@@ -76,7 +76,10 @@ impl AuthorityStore {
     /// Returns the highest accepted authority, or `None` before the first one.
     pub fn highest(&self) -> Option<Authority> {
         let accepted = &self.state.lock().accepted;
-        (!accepted.cluster_id.is_empty()).then(|| Authority {
+        if accepted.cluster_id.is_empty() {
+            return None;
+        }
+        Some(Authority {
             cluster_id: accepted.cluster_id.clone(),
             term: accepted.term,
             revision: accepted.revision,
@@ -89,6 +92,7 @@ impl AuthorityStore {
     /// Accepts the authority of a leader's message, or returns why the worker does not follow that leader.
     pub fn admit(&self, authority: Option<&Authority>) -> Result<(), AuthorityError> {
         let new = authority.filter(|a| !a.cluster_id.is_empty()).ok_or(AuthorityError::Missing)?;
+
         // A later entry alone can wait for the periodic write. Otherwise every command would delay the next ping.
         let is_new_assignment = self.state.lock().admit(new)?;
         if is_new_assignment {
@@ -96,6 +100,7 @@ impl AuthorityStore {
             self.flush();
             hold(Failpoint::AfterAuthority);
         }
+
         match self.storage_error() {
             Some(error) if !Safeguard::AuthorityInMemory.is_enabled() => Err(io::Error::other(error).into()),
             _ => Ok(()),
@@ -132,6 +137,7 @@ impl AuthorityStore {
         if accepted == *stored {
             return;
         }
+
         match accepted.write(&self.data_dir) {
             Ok(()) => {
                 *stored = accepted;
@@ -161,6 +167,7 @@ impl State {
             self.accepted.former_clusters.clone_from(&new.former_clusters);
             self.accepted.last_entry = None;
         }
+
         self.invited_successor = None;
         let accepted = &mut self.accepted;
         let is_new = !is_own_cluster || (new.term, new.revision) != (accepted.term, accepted.revision);
@@ -179,6 +186,7 @@ impl State {
         if !new.former_clusters.contains(&ours) {
             return Err(AuthorityError::ForeignCluster { ours, theirs });
         }
+
         let is_invited = self
             .invited_successor
             .as_ref()
@@ -186,6 +194,7 @@ impl State {
         if !is_invited && Safeguard::SuccessorConsent.is_enabled() {
             return Err(AuthorityError::UninvitedSuccessor { ours, theirs });
         }
+
         info!(former = %ours, cluster = %theirs, "switching to the recovered cluster");
         Ok(())
     }
@@ -195,15 +204,14 @@ impl State {
         if OBEY_STALE_LEADERS.load(std::sync::atomic::Ordering::Relaxed) {
             return Ok(());
         }
+
         let AuthorityFile { term: seen_term, revision: seen_revision, last_entry, .. } = self.accepted;
         // The operator has accepted this history, whose terms may be lower.
-        if new
-            .history
-            .as_ref()
-            .is_some_and(|history| history.generation > last_entry.map_or(0, |seen| seen.generation))
-        {
+        let seen_generation = last_entry.map_or(0, |seen| seen.generation);
+        if new.history.as_ref().is_some_and(|history| history.generation > seen_generation) {
             return Ok(());
         }
+
         if (new.term, new.revision) < (seen_term, seen_revision) {
             return Err(AuthorityError::Stale {
                 term: new.term,
@@ -212,6 +220,7 @@ impl State {
                 seen_revision,
             });
         }
+
         let Some(seen) = last_entry.map(SeenEntry::to_history) else { return Ok(()) };
         // A request outside the session has no history, and must come from the leader of the session.
         let has_entry =

@@ -75,9 +75,11 @@ impl AuthorityFile {
     pub fn write(&self, data_dir: &Path) -> io::Result<()> {
         let mut bytes = serde_json::to_vec(self).map_err(io::Error::other)?;
         bytes.resize(bytes.len().max(RESERVED_BYTES), b' ');
+
         let path = data_dir.join(FILE_NAME);
         let spare = data_dir.join(SPARE_NAME);
         overwrite(&spare, &bytes)?.sync_all()?;
+
         // The exchange fails for the first version, and on file systems such as NFS.
         if renameat_with(CWD, &spare, CWD, &path, RenameFlags::EXCHANGE).is_err() {
             fs::rename(&spare, &path)?;
@@ -117,6 +119,7 @@ fn ensure_private_directory(data_dir: &Path) -> io::Result<()> {
         }
         return DirBuilder::new().mode(PRIVATE).create(data_dir);
     }
+
     if fs::metadata(data_dir)?.permissions().mode() & 0o077 != 0
         && let Err(error) = fs::set_permissions(data_dir, Permissions::from_mode(PRIVATE))
     {

@@ -111,6 +111,7 @@ impl Process {
         if dm_net::is_simulated() {
             return None;
         }
+
         let directories = [Some(&self.settings.data_dir), self.settings.relay_dir.as_ref()];
         let space = directories
             .into_iter()
@@ -134,13 +135,11 @@ impl Process {
     pub fn running_subtasks(&self) -> Vec<SubtaskKey> {
         let mut keys = Vec::new();
         for source in self.assignment.borrow().iter().flat_map(|assignment| &assignment.sources) {
-            let running = source
-                .subtasks
-                .iter()
-                .filter(|s| s.desired() == Stage::Running && !s.switched && s.drain.is_none());
-            keys.extend(
-                running.map(|s| SubtaskKey { task: s.task.clone(), source_id: source.source_id.clone() }),
-            );
+            for subtask in &source.subtasks {
+                if subtask.desired() == Stage::Running && !subtask.switched && subtask.drain.is_none() {
+                    keys.push(SubtaskKey { task: subtask.task.clone(), source_id: source.source_id.clone() });
+                }
+            }
         }
         keys
     }
@@ -195,11 +194,13 @@ impl Process {
                 ours: self.incarnation,
             });
         }
+
         // Sessions of the previous and the current leader can be open concurrently. Without the lock, an
         // older assignment could be admitted first and applied last.
-        let _one = self.assignment_lock.lock();
+        let _guard = self.assignment_lock.lock();
         self.admit(Some(&authority))?;
         self.contact.set_grace(assignment.master_loss_grace_ms);
+
         self.assignment.send_if_modified(|current| {
             let differs = current.as_deref() != Some(&assignment);
             if differs {
@@ -213,6 +214,7 @@ impl Process {
             }
             differs
         });
+
         if let Some(applied) = self.assignment.borrow().clone() {
             self.last_assignments.record_assignment(&authority, applied);
         }

@@ -10,28 +10,47 @@ const MAX_AGE: Duration = Duration::from_secs(5);
 
 /// The profile of the last pre-check.
 #[derive(Default)]
-pub struct ProfileCache(Mutex<Option<(Key, Instant, Profile)>>);
+pub struct ProfileCache(Mutex<Option<CachedProfile>>);
 
-/// The server, the meta schema and the task, which together identify the probed lane table.
-type Key = (Endpoint, String, String);
+struct CachedProfile {
+    key: Key,
+    detected_at: Instant,
+    profile: Profile,
+}
+
+/// Identifies the probed lane table.
+#[derive(PartialEq)]
+struct Key {
+    server: Endpoint,
+    meta_schema: String,
+    task: String,
+}
 
 fn cache_key(subtask: &SubtaskConfig) -> Key {
-    (subtask.target.clone(), subtask.meta_schema.as_str().to_owned(), subtask.task.clone())
+    Key {
+        server: subtask.target.clone(),
+        meta_schema: subtask.meta_schema.as_str().to_owned(),
+        task: subtask.task.clone(),
+    }
 }
 
 impl ProfileCache {
     /// Stores the profile that a pre-check detected. `None` clears the cache.
     pub fn set(&self, subtask: &SubtaskConfig, profile: Option<Profile>) {
-        let found = profile.map(|profile| (cache_key(subtask), Instant::now(), profile));
-        *self.0.lock() = found;
+        let cached = profile.map(|profile| CachedProfile {
+            key: cache_key(subtask),
+            detected_at: Instant::now(),
+            profile,
+        });
+        *self.0.lock() = cached;
     }
 
     /// Removes and returns the cached profile if it is recent and belongs to the subtask's target. A retry
     /// therefore probes again.
     pub fn take(&self, subtask: &SubtaskConfig) -> Option<Profile> {
         let mut last = self.0.lock();
-        let (_, at, profile) = last.take_if(|(of, ..)| *of == cache_key(subtask))?;
-        (at.elapsed() < MAX_AGE).then_some(profile)
+        let cached = last.take_if(|cached| cached.key == cache_key(subtask))?;
+        if cached.detected_at.elapsed() < MAX_AGE { Some(cached.profile) } else { None }
     }
 }
 

@@ -37,6 +37,7 @@ impl RecentServers {
                 return Ok(entry.server.clone());
             }
         }
+
         let polled_at = Instant::now();
         let server = ServerInfo::locate(address, scope, expected).await?;
         self.0.lock().push(RecentServer { address: address.clone(), polled_at, server: server.clone() });

@@ -56,11 +56,13 @@ impl RetryHints {
     /// Records an unclassified error at the time `now`, and returns whether the subtask should retry.
     pub fn retries_unclassified_error(&self, stop: Option<&StopPoint>, now: Instant) -> bool {
         let mut errors = self.unclassified.lock();
+
         // A statement that fails only after a long time must not be repeated for ever.
         let earlier = errors.take().filter(|earlier| {
             now - earlier.last_at < UNCLASSIFIED_RETRY_TIME
                 || (stop.is_some() && earlier.last_stop.as_ref() == stop)
         });
+
         let first_at = earlier.map_or(now, |earlier| earlier.first_at);
         if now - first_at < UNCLASSIFIED_RETRY_TIME {
             *errors = Some(UnclassifiedErrors { first_at, last_at: now, last_stop: stop.cloned() });
@@ -127,7 +129,11 @@ impl RetryHints {
     pub fn switch_index_method(&self, table: &TableName, method: IndexMethod) -> bool {
         let mut methods = self.index_methods.lock();
         let current = methods.entry(table.folded()).or_default();
-        std::mem::replace(current, method.max(*current)) < method
+        if method <= *current {
+            return false;
+        }
+        *current = method;
+        true
     }
 
     pub fn index_method(&self, table: &TableName) -> IndexMethod {

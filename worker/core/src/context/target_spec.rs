@@ -39,6 +39,7 @@ pub fn target_spec(context: &SubtaskContext) -> TargetSpec {
     };
     let foreign_key_checks = foreign_key_checks(&context.subtask);
     let lanes = lane_count(context.subtask.syncer.worker_count);
+
     let mut spec = TargetSpec::new(
         target_address(&context.subtask),
         &context.subtask.meta_schema,
@@ -49,10 +50,12 @@ pub fn target_spec(context: &SubtaskContext) -> TargetSpec {
         lanes,
         mode,
     );
+
     spec.former_clusters.clone_from(&context.former_clusters);
     spec.foreign_key_checks = foreign_key_checks;
     spec.profile.clone_from(&context.profile);
     spec.split_ddl = dm_schema::split_alter;
+
     #[cfg(feature = "test-switches")]
     {
         spec.broken = crate::test_switches::disabled_guarantees();

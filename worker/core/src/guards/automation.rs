@@ -106,18 +106,21 @@ impl TriggersAndEvents {
             }
             results => results,
         };
+
         let mut results = results.map_err(|e| read_failure(&e))?.into_iter();
         let counts = StatementCounts::from_status_rows(&rows_or_empty(results.next())?);
         let comments: Vec<String> = rows_or_empty(results.next())?;
         let folds_names: Vec<(String, String)> = rows_or_empty(results.next())?;
         let triggers: Vec<(String, String, String, Option<String>)> = rows_or_empty(results.next())?;
         let events: Vec<(String, String, Option<Vec<u8>>, bool)> = rows_or_empty(results.next())?;
+
         let trigger_versions = triggers
             .iter()
             .map(|(schema, _, name, created)| (TableName::new(schema, name), created.clone()))
             .collect();
         let (barriers, triggers): (Vec<_>, Vec<_>) =
             triggers.into_iter().partition(|(_, _, name, _)| name.starts_with(catalog::OWN_OBJECT_PREFIX));
+
         Ok(Self {
             counts,
             trigger_versions,
@@ -147,10 +150,7 @@ impl TriggersAndEvents {
     /// Returns the triggers on the target tables of `migrated`, and the events that belong to or mention the
     /// databases of those tables.
     pub fn affecting_tables(&self, migrated: &MigratedTables) -> Offenders {
-        let fold = |name: &TableName| match self.folds_names {
-            true => name.folded(),
-            false => name.clone(),
-        };
+        let fold = |name: &TableName| if self.folds_names { name.folded() } else { name.clone() };
         let with_schema = |name: &TableName| [fold(name), fold(&TableName::schema_only(&name.schema))];
         let written: HashSet<TableName> =
             migrated.tables.iter().flat_map(|table| with_schema(&table.target)).collect();
@@ -170,6 +170,7 @@ impl TriggersAndEvents {
         for (table, name) in self.triggers.iter().filter(|(table, _)| is_written(table)) {
             offenders.triggers.push(format!("{} on {table}", TableName::new(&table.schema, name)));
         }
+
         for event in &self.events {
             // An event of another database reaches a migrated one through a qualified name.
             let tokens = tokenize(&event.body, SqlMode::default()).unwrap_or_default();
@@ -184,6 +185,7 @@ impl TriggersAndEvents {
                 offenders.event_has_run |= event.has_run;
             }
         }
+
         offenders.triggers.sort();
         offenders.events.sort();
         offenders

@@ -13,10 +13,7 @@ pub fn unlogged_databases(status: &BinlogStatus, schemas: BTreeSet<&str>) -> Vec
 /// if `binlog-do-db` is set.
 fn is_database_logged(status: &BinlogStatus, schema: &str) -> bool {
     let is_listed = |list: &str| list.split(',').any(|name| name == schema);
-    match status.do_db.is_empty() {
-        true => !is_listed(&status.ignore_db),
-        false => is_listed(&status.do_db),
-    }
+    if status.do_db.is_empty() { !is_listed(&status.ignore_db) } else { is_listed(&status.do_db) }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use dm_proto::{
-    config::{SubtaskConfig, TaskMode},
+    config::{ExpressionFilterConfig, SubtaskConfig, TaskMode},
     error::Scope,
 };
 use dm_schema::{FilterDecision, TableName};
@@ -43,7 +43,8 @@ impl ParentChange {
     /// Returns whether a binlog event filter skips this kind of change on `table`.
     fn is_filtered(self, rules: &Rules, table: &TableName) -> bool {
         let [_, update, delete] = rules.dml_verdicts(table);
-        matches!(if self == Self::Update { update } else { delete }, FilterDecision::Skip(_))
+        let verdict = if self == Self::Update { update } else { delete };
+        matches!(verdict, FilterDecision::Skip(_))
     }
 }
 
@@ -137,27 +138,33 @@ fn filter_reason(
     rules: &Rules,
 ) -> Option<&'static str> {
     let ForeignKeyRules { child, parent, .. } = key;
+    if !rules.migrates(parent) {
+        return Some(PARENT_EXCLUDED);
+    }
+
+    let skips_inserts = |table| {
+        let [insert, ..] = rules.dml_verdicts(table);
+        matches!(insert, FilterDecision::Skip(_))
+    };
+    if change.is_filtered(rules, parent) || (skips_inserts(parent) && !skips_inserts(child)) {
+        return Some("a binlog event filter skips changes of the parent table");
+    }
+
     let names: Vec<&str> = rules.expressions.filter_names(parent).collect();
     let mut expressions = subtask.expressions.iter().filter(|filter| names.contains(&filter.name.as_str()));
-    let skips_inserts = |table| matches!(rules.dml_verdicts(table)[0], FilterDecision::Skip(_));
-    let copies = subtask.task_mode == TaskMode::All;
-    if !rules.migrates(parent) {
-        Some(PARENT_EXCLUDED)
-    } else if change.is_filtered(rules, parent) || (skips_inserts(parent) && !skips_inserts(child)) {
-        Some("a binlog event filter skips changes of the parent table")
-    } else if expressions.any(|filter| {
-        filter.insert.is_some()
-            || match change {
-                ParentChange::Update => filter.update_old.is_some() || filter.update_new.is_some(),
-                ParentChange::Delete => filter.delete.is_some(),
-            }
-    }) {
-        Some("an expression filter skips rows of the parent table")
-    } else if copies && (!rules.selects_for_load(parent) || rules.where_condition().is_some()) {
-        Some("the load does not copy all rows of the parent table")
-    } else {
-        None
+    let skips_change = |filter: &ExpressionFilterConfig| match change {
+        ParentChange::Update => filter.update_old.is_some() || filter.update_new.is_some(),
+        ParentChange::Delete => filter.delete.is_some(),
+    };
+    if expressions.any(|filter| filter.insert.is_some() || skips_change(filter)) {
+        return Some("an expression filter skips rows of the parent table");
     }
+
+    let loads = subtask.task_mode == TaskMode::All;
+    if loads && (!rules.selects_for_load(parent) || rules.where_condition().is_some()) {
+        return Some("the load does not copy all rows of the parent table");
+    }
+    None
 }
 
 /// The tables and foreign keys of the target, by lower-case name.
@@ -177,6 +184,7 @@ impl TargetKeys {
     ) -> Result<Self, Failure> {
         let failed = |e| from_mysql(&e, Scope::Downstream, "cannot read the foreign keys of the target");
         let tables = catalog::list_all_tables(target).await.map_err(failed)?;
+
         let mut keys: HashMap<TableName, Vec<ForeignKeyRules>> = HashMap::new();
         for key in list_visible_foreign_key_rules(target).await.map_err(failed)? {
             keys.entry(key.child.folded()).or_default().push(key);
@@ -200,12 +208,14 @@ impl TargetKeys {
                 *needed.entry((&key.child, &key.parent, change, action)).or_default() += 1;
             }
         }
+
         let mut lost = Vec::new();
         for ((child, parent, change, action), count) in needed {
             let on_target = |name| rules.target_of(name).ok().flatten().as_ref().map(TableName::folded);
             let (Some(target_child), Some(target_parent)) = (on_target(child), on_target(parent)) else {
                 continue;
             };
+
             let present = self.keys.get(&target_child).into_iter().flatten().filter(|key| {
                 let listed = key.parent.folded();
                 listed.table == target_parent.table
@@ -213,6 +223,7 @@ impl TargetKeys {
                     && cascading_actions(key)
                         .any(|own| own == (change, action) || action == ReferentialAction::Unknown)
             });
+
             if self.tables.contains(&target_child) && present.count() < count {
                 let reason = "the target has no foreign key with this action";
                 lost.push(LostCascade { child: child.clone(), parent: parent.clone(), change, reason });
@@ -237,6 +248,7 @@ impl RiskyChanges {
             if risky.insert((table.folded(), change), description.clone()).is_some() {
                 continue;
             }
+
             // The target performs cascades into a migrated table itself, and filters do not apply to them.
             for key in source_keys.iter().filter(|key| key.child == table && !rules.migrates(&table)) {
                 for (cause, action) in cascading_actions(key) {

@@ -28,10 +28,12 @@ pub(crate) async fn record_damage(context: &SubtaskContext, hazard: Failure) -> 
     let json = serde_json::json!(record).to_string();
     verification::add_risk(&context.status, &ALL_TABLES, DAMAGE_REASON);
     report_damage(&context.status, record);
+
     verification::flush(context).await;
     if let Err(error) = dm_target::record_damage(&target_spec(context), json.as_bytes()).await {
         warn!(%error, "cannot record on the target that rows may be wrong; the finding will be lost when this worker stops");
     }
+
     let remedy = format!("{} {REPAIR_ADVICE}", hazard.error.workaround);
     hazard.workaround(remedy)
 }

@@ -30,6 +30,10 @@ impl Hazard {
 
     /// Returns the error that names the offending objects, or `None` if there are none.
     pub fn failure(self, objects: &[String]) -> Option<Failure> {
+        if objects.is_empty() {
+            return None;
+        }
+
         let (code, problem, remedy) = match self {
             Self::Triggers => (
                 Code::TargetAutomation,
@@ -65,22 +69,26 @@ impl Hazard {
                  databases with block-allow-list.".to_owned(),
             ),
         };
-        (!objects.is_empty()).then(|| {
-            Failure::new(code, format!("{problem}: {}", format_name_list(objects))).workaround(format!(
-                "{remedy} If the migrated tables are not affected, add `{}` to `ignore-checking-items`.",
-                self.item()
-            ))
-        })
+
+        let failure = Failure::new(code, format!("{problem}: {}", format_name_list(objects)));
+        Some(failure.workaround(format!(
+            "{remedy} If the migrated tables are not affected, add `{}` to `ignore-checking-items`.",
+            self.item()
+        )))
     }
 }
 
 /// Builds a statement for each object that a message names. Each of `objects` begins with a quoted, qualified name.
 fn statements_for(objects: &[String], statement: impl Fn(&str) -> String) -> String {
-    let names = objects
-        .iter()
-        .take(MAX_NAMES)
-        .filter_map(|object| object.get(..tokenize(object, SqlMode::default()).ok()?.get(2)?.end));
+    let names = objects.iter().take(MAX_NAMES).filter_map(|object| leading_name(object));
     names.map(statement).collect::<Vec<_>>().join(" ")
+}
+
+/// Returns the qualified name with which `object` begins: the database, the dot and the name.
+fn leading_name(object: &str) -> Option<&str> {
+    let tokens = tokenize(object, SqlMode::default()).ok()?;
+    let [_, _, name, ..] = tokens.as_slice() else { return None };
+    object.get(..name.end)
 }
 
 /// Returns whether `ignore-checking-items` covers an item. An ignored item is not enforced at run time either.

@@ -14,10 +14,12 @@ pub async fn has_no_foreign_write(context: &SubtaskContext) -> Result<bool, Fail
     if context.switch_position().is_none() {
         return Ok(true);
     }
+
     let checking = async {
         let mut conn = target_server::connect(&context.subtask).await?;
         let key = (context.task.clone(), ServerInfo::of_target(&mut conn).await?.unique_id());
         let Some(end) = read_binlog_status(&mut conn).await? else { return Ok(false) };
+
         let mut sides = context.process.clean_idle_sides.subscribe();
         let watched = sides
             .wait_for(|sides| sides.get(&key).is_some_and(|clean| clean.has_reached(&end.location.position)));

@@ -30,11 +30,17 @@ impl Origin {
     /// Hashes a table's name together with its server. Other versions of raft-dm read these hashes from the
     /// binlog, so the computation must not change.
     pub fn new(server: &ServerIdentity, table: &TableName) -> Self {
-        let hash = |seed, name: &String| match server.folds_names {
-            true => xxh3_64_with_seed(name.to_lowercase().as_bytes(), seed),
-            false => xxh3_64_with_seed(name.as_bytes(), seed),
+        let hash = |name: &str, seed: u64| {
+            if server.folds_names {
+                xxh3_64_with_seed(name.to_lowercase().as_bytes(), seed)
+            } else {
+                xxh3_64_with_seed(name.as_bytes(), seed)
+            }
         };
-        Self([&table.schema, &table.table].into_iter().fold(xxh3_64(server.text.as_bytes()), hash))
+
+        let of_server = xxh3_64(server.text.as_bytes());
+        let of_database = hash(&table.schema, of_server);
+        Self(hash(&table.table, of_database))
     }
 }
 
@@ -69,6 +75,7 @@ impl OriginMarker {
         if !Self::may_be_in(&event.table) {
             return;
         }
+
         let mut rows = event.cursor(&[]);
         while let Ok(Some(row)) = rows.advance() {
             if let Some(Some(Value::Bytes(text))) =
@@ -83,7 +90,8 @@ impl OriginMarker {
 
     /// Parses the stored text of a marker. Returns `None` if the text is not a marker.
     fn decode(text: &[u8]) -> Option<Self> {
-        serde_json::from_slice(text.strip_prefix(HEADER)?.split(|byte| *byte == b'\n').next()?).ok()
+        let json = text.strip_prefix(HEADER)?.split(|byte| *byte == b'\n').next()?;
+        serde_json::from_slice(json).ok()
     }
 }
 
@@ -101,7 +109,8 @@ impl<'a> LoopGuard<'a> {
     /// Returns whether the load copies a table. Fails if the table's target is the table itself.
     pub fn copies(&self, rules: &Rules, source: &TableName) -> Result<bool, Failure> {
         let Some(target) = rules.load_target_of(source)? else { return Ok(false) };
-        self.check(source, &target, &OriginMarker::default()).map(|_| true)
+        self.check(source, &target, &OriginMarker::default())?;
+        Ok(true)
     }
 
     /// Returns the origin of the changes that are read from `source` and written to `target`. `marker` is the marker of
@@ -117,10 +126,12 @@ impl<'a> LoopGuard<'a> {
         if read == written {
             return Err(self_replication_failure(source));
         }
+
         // The second case is a loop that native replication closes: the source is a replica of the target.
         if !marker.origins.contains(&written) && !marker.origins.contains(&read) {
             return Ok(read);
         }
+
         let task = shell_word(&self.context.task);
         let message = format!(
             "a raft-dm task wrote this change of {source} to the source, and the change came from this task's target: \

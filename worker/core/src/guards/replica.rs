@@ -13,8 +13,10 @@ pub fn unlogged_changes(source: &ServerInfo) -> Option<String> {
         None
     } else if source.is_applying() {
         Some("the source is a running replica".to_owned())
+    } else if source.has_writable_peers() {
+        Some("the source is a node of a Galera cluster".to_owned())
     } else {
-        source.has_writable_peers().then(|| "the source is a node of a Galera cluster".to_owned())
+        None
     }
 }
 

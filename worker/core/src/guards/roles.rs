@@ -52,6 +52,7 @@ pub async fn ensure_target_not_demoted(
     if status.guards.first_roles.target.get().is_none() {
         return Ok(());
     }
+
     // The attempt reports an unreachable target itself.
     let Ok(target) = ServerInfo::at(&subtask.target, Scope::Downstream).await else { return Ok(()) };
     check_target(subtask, status, &target)
@@ -60,35 +61,43 @@ pub async fn ensure_target_not_demoted(
 fn check_target(subtask: &SubtaskConfig, status: &SubtaskStatus, target: &ServerInfo) -> Result<(), Failure> {
     let role = target.role();
     let first = *status.guards.first_roles.target.get_or_init(|| role);
+
     let is_standby = role == Role::Secondary || (role.is_follower() && target.is_read_only());
     let is_suspect = is_standby || (role != first && role != Role::Primary);
-    let finding = (is_suspect && !is_ignored(subtask, TARGET_ITEM)).then(|| target_role_finding(target));
-    match finding {
-        Some(finding) if is_standby && !first.is_follower() => {
-            Err(finding.retry_policy(RetryPolicy::Unreachable))
-        }
-        finding => {
-            status.set_findings(TARGET_ITEM, finding.as_slice());
-            Ok(())
-        }
+    if !is_suspect || is_ignored(subtask, TARGET_ITEM) {
+        status.set_findings(TARGET_ITEM, &[]);
+        return Ok(());
     }
+
+    let finding = target_role_finding(target);
+    let is_demoted = is_standby && !first.is_follower();
+    if is_demoted {
+        return Err(finding.retry_policy(RetryPolicy::Unreachable));
+    }
+    status.set_findings(TARGET_ITEM, &[finding]);
+    Ok(())
 }
 
 fn check_source(context: &SubtaskContext, source: &ServerInfo) {
     let status = &context.status;
     let role = source.role();
     let first = *status.guards.first_roles.source.get_or_init(|| role);
+
     // A switch makes the source read-only itself, and checks the role on its own connections.
     let is_switching = context.desired.borrow().as_ref().is_some_and(|desired| desired.drain.is_some());
     if is_switching || is_ignored(&context.subtask, SOURCE_ITEM) {
         status.sync.set_replica_lag(ReplicaLag::default());
-        return status.set_findings(SOURCE_ITEM, &[]);
+        status.set_findings(SOURCE_ITEM, &[]);
+        return;
     }
-    let demotion = (role.is_follower() && !first.is_follower()).then(|| {
-        Failure::new(Code::ServerNotPrimary, format!("the source is now {}", source.describe_role()))
-            .scope(Scope::Upstream)
-    });
-    status.set_findings(SOURCE_ITEM, stale_source_finding(source).or(demotion).as_slice());
+
+    let mut finding = stale_source_finding(source);
+    let is_demoted = role.is_follower() && !first.is_follower();
+    if finding.is_none() && is_demoted {
+        let message = format!("the source is now {}", source.describe_role());
+        finding = Some(Failure::new(Code::ServerNotPrimary, message).scope(Scope::Upstream));
+    }
+    status.set_findings(SOURCE_ITEM, finding.as_slice());
     status.sync.set_replica_lag(ReplicaLag::of(source));
 }
 
@@ -129,7 +138,10 @@ impl<'a> RoleWatch<'a> {
         let located =
             process.recent_servers.locate(&subtask.target, Scope::Downstream, &profile.server, self.created);
         let Some(target) = if_reachable(located.await) else { return Ok(()) };
-        if !target.is(&profile.server) && !self.target.as_ref().is_some_and(|own| target.is_peer_of(own)) {
+
+        let is_same_or_peer =
+            target.is(&profile.server) || self.target.as_ref().is_some_and(|own| target.is_peer_of(own));
+        if !is_same_or_peer {
             return Err(target.moved_failure(&subtask.target, Scope::Downstream));
         }
         check_target(subtask, status, self.target.insert(target))
@@ -140,6 +152,7 @@ async fn poll_source(context: &SubtaskContext, since: Instant) -> Result<(), Fai
     if !context.subtask.task_mode.syncs() {
         return Ok(());
     }
+
     let address = &context.source.from;
     let expected = context.identity.server();
     let located = context.process.recent_servers.locate(address, Scope::Upstream, &expected, since);

@@ -43,11 +43,13 @@ impl SwitchedTables {
         tables.retain(|name| {
             MetaTable::Checkpoint.task_of(name).or(MetaTable::Switched.task_of(name)).is_some()
         });
+
         let quoted = |name: &String| TableName::new(meta_schema, name).quoted();
         let select =
             |name| format!("SELECT `source_id`, `windows` FROM {} WHERE {}", quoted(name), seal_condition());
         let queries = Vec::from_iter(tables.iter().map(select));
         let results = target.query_each::<(String, String)>(&queries).await?;
+
         let mut records = Vec::new();
         for (name, rows) in tables.iter().zip(results) {
             let sealed = MetaTable::Checkpoint.task_of(name);
@@ -75,10 +77,12 @@ impl SwitchedTables {
         for table in tables {
             self.tables.remove(&table.folded().quoted());
         }
-        let is_changed = self.tables.len() < count;
+        if self.tables.len() == count {
+            return None;
+        }
+
         let names = quote_string(&Vec::from_iter(self.tables).join("\n"));
-        is_changed
-            .then(|| format!("UPDATE {} SET `windows` = _utf8mb4{names} WHERE {}", self.table, self.row))
+        Some(format!("UPDATE {} SET `windows` = _utf8mb4{names} WHERE {}", self.table, self.row))
     }
 }
 
@@ -111,6 +115,7 @@ pub async fn keep_removed_seal(context: &SubtaskContext) -> Result<(), Failure> 
     if context.switch_position().is_some() {
         return Ok(());
     }
+
     let schema = &context.subtask.meta_schema;
     let mut target = context.target_connection.clone();
     let keeping = async {

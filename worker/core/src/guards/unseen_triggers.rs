@@ -84,6 +84,7 @@ impl UnseenTriggers {
         if !self.is_suspicious() {
             return Ok(None);
         }
+
         // When the summary is full, the server counts all new statements in one row without a digest.
         let sql = format!(
             "SELECT SCHEMA_NAME, DIGEST_TEXT, COUNT_STAR FROM performance_schema.events_statements_summary_by_digest \
@@ -96,6 +97,7 @@ impl UnseenTriggers {
                 from_mysql(&e, Scope::Downstream, "cannot list the triggers and events of the target")
             })?,
         };
+
         if digests.iter().map(|(.., count)| count).sum::<u64>() < self.created {
             return Ok(None);
         }
@@ -115,16 +117,15 @@ impl UnseenTriggers {
 
     /// Returns the finding if any statement is suspicious.
     pub fn finding(&self) -> Option<Failure> {
-        (self.was_suspicious || self.is_suspicious()).then(|| {
-            Failure::new(
-                Code::TargetAutomation,
-                "CREATE TRIGGER ran on the target server, and the trigger may be hidden from the account or already dropped",
-            )
-            .workaround(
-                "If the trigger was on a migrated table, drop it and run `dmctl diff --repair`. To clear \
-                 this finding, run `pause-task` and `resume-task`.",
-            )
-        })
+        if !self.was_suspicious && !self.is_suspicious() {
+            return None;
+        }
+
+        let message = "CREATE TRIGGER ran on the target server, and the trigger may be hidden from the account or already dropped";
+        Some(Failure::new(Code::TargetAutomation, message).workaround(
+            "If the trigger was on a migrated table, drop it and run `dmctl diff --repair`. To clear \
+             this finding, run `pause-task` and `resume-task`.",
+        ))
     }
 }
 
@@ -136,6 +137,7 @@ fn table_of_trigger(default_schema: Option<&str>, digest: &str) -> Option<TableN
         TokenKind::QuotedIdent => token.identifier().map(String::from),
         _ => None,
     };
+
     let after = |word: &str| Some(&tokens[tokens.iter().position(|token| token.is_word(word))? + 1..]);
     match (after("TRIGGER")?, after("ON")?) {
         (_, [schema, dot, table, ..]) if dot.is_punct('.') => {

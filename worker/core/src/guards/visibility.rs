@@ -38,15 +38,22 @@ pub fn visibility_finding(
     privileges: &[&str],
     objects: &[TableName],
 ) -> Option<Failure> {
+    if objects.is_empty() {
+        return None;
+    }
+
     let server = server_role(scope);
-    objects.first()?;
     let names: Vec<String> = objects.iter().map(ToString::to_string).collect();
     let account = grants.account();
     let message =
         format!("account {account} cannot see {what} of {} on the {server}", format_name_list(&names));
-    let grant = |object: &TableName| match object.is_schema() {
-        true => grants.grant_on_schema(privileges, &object.schema),
-        false => format!("GRANT {} ON {} TO {account}", privileges.join(", "), object.quoted()),
+
+    let grant = |object: &TableName| {
+        if object.is_schema() {
+            grants.grant_on_schema(privileges, &object.schema)
+        } else {
+            format!("GRANT {} ON {} TO {account}", privileges.join(", "), object.quoted())
+        }
     };
     let statements = objects.iter().take(MAX_ADVISED_GRANTS).map(grant).collect();
     Some(Failure::new(Code::CatalogNotVisible, message).advise_grants(scope, statements))
@@ -59,12 +66,11 @@ pub fn hidden_triggers_and_events(grants: &Grants, migrated: &MigratedTables) ->
     };
     let triggers = lacking(&|name| grants.sees_triggers(name));
     let events = lacking(&|name| grants.sees_events(&name.schema));
-    [("the triggers", "TRIGGER", triggers), ("the events", "EVENT", events)]
-        .iter()
-        .filter_map(|(what, privilege, schemas)| {
-            visibility_finding(grants, Scope::Downstream, what, &[privilege], schemas)
-        })
-        .collect()
+
+    let mut findings = Vec::new();
+    findings.extend(visibility_finding(grants, Scope::Downstream, "the triggers", &["TRIGGER"], &triggers));
+    findings.extend(visibility_finding(grants, Scope::Downstream, "the events", &["EVENT"], &events));
+    findings
 }
 
 /// Returns a finding that names the databases and tables that the task selects and the source account cannot
@@ -82,6 +88,7 @@ pub fn hidden_tables(
     let invisible = named_schemas(subtask).filter(|name| !schemas.iter().any(|schema| same(schema, name)));
     let candidates: BTreeSet<&str> =
         schemas.iter().chain(invisible).map(String::as_str).chain(grants.revoked_schemas()).collect();
+
     let mut hidden = BTreeSet::new();
     for schema in candidates.into_iter().filter(|schema| !grants.has_on_schema(schema, &["SELECT"])) {
         // The task's own checkpoints may be on the same server.
@@ -105,10 +112,12 @@ pub fn hidden_tables(
             hidden.insert(TableName::schema_only(schema));
         }
     }
+
     if hidden.is_empty() && grants.lacks_select() {
         // Patterns name no database, and a diff of no tables must not count as equal.
         return hidden_databases(grants, subtask);
     }
+
     let hidden: Vec<TableName> = hidden.into_iter().collect();
     let failure =
         visibility_finding(grants, Scope::Upstream, "all tables and columns", &["SELECT"], &hidden)?;
@@ -129,14 +138,14 @@ pub fn hidden_databases(grants: &Grants, subtask: &SubtaskConfig) -> Option<Fail
     if patterns.is_empty() {
         patterns.push("*");
     }
+
     let is_covered = |pattern: &&str| {
-        let sample = match pattern.starts_with('~') || pattern.contains('[') {
-            true => ANY_NAME.to_owned(),
-            false => pattern.replace(['*', '?'], ANY_NAME),
-        };
+        let has_no_sample = pattern.starts_with('~') || pattern.contains('[');
+        let sample = if has_no_sample { ANY_NAME.to_owned() } else { pattern.replace(['*', '?'], ANY_NAME) };
         is_literal(pattern) || grants.has_on_schema(&sample, &["SELECT"])
     };
     let pattern = patterns.into_iter().find(|pattern| !is_covered(pattern))?;
+
     let account = grants.account();
     let message = format!(
         "account {account} cannot see every database of the source that may match `{pattern}`, and the task skips \

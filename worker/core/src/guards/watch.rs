@@ -5,8 +5,10 @@
 use std::time::Duration;
 
 use dm_proto::{UnitKind, error::Scope};
+use dm_schema::TableName;
 use dm_target::Feature;
 use dm_worker_db::{
+    catalog::foreign_keys::ForeignKeyRules,
     connection::SharedConnection,
     failure::{Failure, RetryPolicy},
     server::ServerInfo,
@@ -79,6 +81,16 @@ struct Survey {
     source_cascades: bool,
 }
 
+/// The result of a survey that has found no hazard.
+enum SurveyOutcome {
+    Done {
+        /// Whether migrated tables have cascading keys on the source.
+        source_cascades: bool,
+    },
+    /// The stream is too far behind for a comparison of the foreign keys.
+    StreamBehind,
+}
+
 /// The guards of one unit.
 pub struct GuardWatch<'a> {
     context: &'a SubtaskContext,
@@ -118,7 +130,7 @@ impl<'a> GuardWatch<'a> {
             next_survey: Instant::now(),
             blind_to_triggers: false,
             unseen_triggers: UnseenTriggers::new(),
-            clean_at_rows: streams.then(|| context.status.sync.rows_read()),
+            clean_at_rows: if streams { Some(context.status.sync.rows_read()) } else { None },
             started: false,
         })
     }
@@ -130,12 +142,14 @@ impl<'a> GuardWatch<'a> {
         let status = &self.context.status;
         status.sync.require_guard_checks(true);
         status.set_findings(UNSEEN_TRIGGER, &[]);
+
         match with_guard_timeout(Scope::Downstream, CHECK_ERROR_MESSAGE, self.scan_target()).await {
             Err(GuardError::Query(failure)) if failure.retry_policy == RetryPolicy::Unreachable => {
                 return Err(failure);
             }
             outcome => self.record_outcome(SCAN_FAILED, outcome)?,
         };
+
         self.started = true;
         Ok(())
     }
@@ -167,21 +181,28 @@ impl<'a> GuardWatch<'a> {
     /// Runs the guards once, and returns whether all of them could be evaluated. If so, the task may report
     /// `synced` for the binlog end that it had reached before the check. Fails on a hazard.
     async fn check(&mut self) -> Result<bool, Failure> {
-        let (status, began) = (&self.context.status, Instant::now());
-        let (reached_end, idle_at_rows) = (status.sync.reached_end(), status.sync.rows_read_if_idle());
-        let reached_end = reached_end.filter(|_| status.guards.objects.is_current());
+        let status = &self.context.status;
+        let began = Instant::now();
+
+        // The check vouches only for what was applied before it began.
+        let reached_end = status.sync.reached_end();
+        let idle_at_rows = status.sync.rows_read_if_idle();
+        let guarded_end = if status.guards.objects.is_current() { reached_end } else { None };
+
         let outcome = Box::pin(self.poll_target()).await;
         status.set_findings(UNSEEN_TRIGGER, self.unseen_triggers.finding().as_slice());
         let mut complete = self.record_outcome(SCAN_FAILED, outcome)?;
+
         if self.streams {
             let outcome =
                 with_timeout(POLL_TIMEOUT, Scope::Upstream, CHECK_ERROR_MESSAGE, self.poll_replica()).await;
             complete &= self.record_outcome(REPLICA_FAILED, outcome)?;
             complete &= Box::pin(self.survey_if_due()).await?;
         }
+
         if complete && self.streams {
             self.clean_at_rows = idle_at_rows;
-            status.sync.set_guarded_end(reached_end);
+            status.sync.set_guarded_end(guarded_end);
         }
         status.guards.end_check(began.into_std());
         Ok(complete)
@@ -215,6 +236,7 @@ impl<'a> GuardWatch<'a> {
         if Instant::now() >= self.rescan_until {
             self.unseen_triggers.start_period();
         }
+
         let ddl = self.context.status.guards.ddl_counts();
         let is_current =
             |scan: &Scan| scan.at.elapsed() < MAX_LIST_AGE && (scan.ddl == ddl || !scan.found_objects);
@@ -231,10 +253,12 @@ impl<'a> GuardWatch<'a> {
         if self.scan.is_none() {
             return;
         }
+
         let created = counts.create_trigger.saturating_sub(previous.create_trigger);
         if created > 0 || counts.create_or_alter_event > previous.create_or_alter_event {
             self.rescan_until = Instant::now() + RESCAN_WINDOW;
         }
+
         if created > 0 && !is_ignored(&self.context.subtask, Hazard::Triggers.item()) {
             let none_fired =
                 counts.executed_triggers.is_some() && counts.executed_triggers == previous.executed_triggers;
@@ -254,6 +278,7 @@ impl<'a> GuardWatch<'a> {
         context.status.guards.set_legacy(automation.legacy_task);
         self.update_counts(automation.counts);
         self.unseen_triggers.record_list(automation.trigger_versions.clone());
+
         let loads_files = !self.streams && context.subtask.task_mode.reads_files();
         let mut source = SharedConnection::new(context.source.from.clone());
         let offenders = if automation.is_empty() {
@@ -263,6 +288,7 @@ impl<'a> GuardWatch<'a> {
         } else {
             automation.affecting_tables(&MigratedTables::read(&mut source, &self.rules).await?)
         };
+
         // Evaluate both hazards before failing, so that the findings of each are current when the task stops.
         let triggers =
             self.enforce_hazard(Hazard::Triggers, &offenders.triggers, self.wrote_or_loaded_rows()).await;
@@ -271,6 +297,7 @@ impl<'a> GuardWatch<'a> {
             .await;
         triggers.and(events)?;
         self.scan = Some(Scan { at: Instant::now(), ddl, found_objects: !automation.is_empty() });
+
         // The tables of a load from files need not exist on the source.
         if !loads_files && let Some(tables) = self.unseen_triggers.read_tables(&mut self.target).await? {
             self.unseen_triggers
@@ -284,6 +311,7 @@ impl<'a> GuardWatch<'a> {
         if logs_replicated_changes(&self.context.identity) {
             return Ok(());
         }
+
         let mut conn = match self.source.take() {
             Some(conn) => conn,
             None => source::connect(&self.context.source).await?,
@@ -296,8 +324,8 @@ impl<'a> GuardWatch<'a> {
     /// Compares the foreign keys and checks the privileges again if the last result is stale and the backoff
     /// has passed. Returns whether the result is up to date.
     async fn survey_if_due(&mut self) -> Result<bool, Failure> {
-        let guards = &self.context.status.guards;
-        let (ddl, target_alters) = (guards.ddl_counts(), self.counts.alter_table);
+        let ddl = self.context.status.guards.ddl_counts();
+        let target_alters = self.counts.alter_table;
         let is_current = |survey: &Survey| {
             survey.ddl.with_references == ddl.with_references
                 && (survey.target_alters == target_alters || !survey.source_cascades)
@@ -307,14 +335,16 @@ impl<'a> GuardWatch<'a> {
         if (was_current && is_fresh) || Instant::now() < self.next_survey {
             return Ok(was_current);
         }
+
         let began = Instant::now();
         let outcome = with_guard_timeout(Scope::Upstream, CHECK_ERROR_MESSAGE, self.run_survey()).await;
         self.next_survey = Instant::now() + began.elapsed() * SURVEY_BACKOFF;
         let source_cascades = match outcome {
-            Ok(None) => return Ok(false),
-            Ok(Some(source_cascades)) => source_cascades,
+            Ok(SurveyOutcome::StreamBehind) => return Ok(false),
+            Ok(SurveyOutcome::Done { source_cascades }) => source_cascades,
             Err(_) => false,
         };
+
         let done = self.record_outcome(SURVEY_FAILED, outcome.map(drop))?;
         if done {
             self.survey = Some(Survey { at: Instant::now(), ddl, target_alters, source_cascades });
@@ -324,58 +354,50 @@ impl<'a> GuardWatch<'a> {
 
     /// Checks that the target has the source's cascading foreign keys, and reports the objects that the
     /// accounts cannot see.
-    ///
-    /// Returns whether migrated tables have cascading keys, or `None` if the stream is too far behind for a
-    /// comparison.
-    async fn run_survey(&mut self) -> Result<Option<bool>, GuardError> {
-        let SubtaskContext { subtask, status, profile, identity, .. } = self.context;
+    async fn run_survey(&mut self) -> Result<SurveyOutcome, GuardError> {
+        let SubtaskContext { subtask, status, identity, .. } = self.context;
         let mut source = source::connect(&self.context.source).await?;
         self.check_binlog_filters(&mut source).await?;
         self.report_visibility(&mut source).await?;
+
         let logs_cascades = identity.logs_cascades() && !status.guards.has_seen_unlogged_cascades();
         if logs_cascades || is_ignored(subtask, Hazard::Cascades.item()) {
-            return Ok(Some(false));
+            return Ok(SurveyOutcome::Done { source_cascades: false });
         }
+
         let ddl = status.guards.ddl_counts();
         let mut keys = cascades::read_cascading_keys(&mut source).await?;
         keys.retain(|key| self.rules.migrates(&key.child));
+
         // The stream stops at the change that would lose one of these cascades, so nothing is wrong yet.
         let filtered =
             cascades::describe_lost_cascades(&cascades::lost_to_filters(&keys, subtask, &self.rules));
         status.set_findings(FILTERED_CASCADES, Hazard::Cascades.failure(&filtered).as_slice());
-        // Healing gives these tables their foreign keys and their rows.
-        let is_healing = |table: &dm_schema::TableName| matches!(self.rules.target_of(table), Ok(Some(to)) if status.verification.read(|ledger| ledger.is_healing(&to)));
-        let (rules, target) = (&self.rules, &self.target);
-        let read_missing = || async {
-            let mut listed =
-                TargetKeys::read(&mut target.clone(), !profile.lacks.contains(&Feature::ListedParents))
-                    .await?;
-            if profile.lacks.contains(&Feature::ForeignKeys) {
-                listed.forget_keys();
-            }
-            let settled = Vec::from_iter(
-                keys.iter().filter(|key| !is_healing(&key.child) && !is_healing(&key.parent)).cloned(),
-            );
-            Ok::<_, Failure>(cascades::describe_lost_cascades(&listed.missing_cascades(&settled, rules)))
+
+        let mut missing = if keys.is_empty() {
+            Vec::new()
+        } else {
+            read_missing_cascades(self.context, &self.rules, &self.target, &keys).await?
         };
-        let mut missing = if keys.is_empty() { Vec::new() } else { read_missing().await? };
         if !missing.is_empty() {
             // The statement that adds the key, or drops it again, may still be in the stream.
             let end = read_binlog_status(&mut source).await?.unwrap_or_default().location.position;
             let deadline = Instant::now() + CATCH_UP_TIMEOUT;
             while !status.sync.has_applied(&end) {
                 if Instant::now() >= deadline {
-                    return Ok(None);
+                    return Ok(SurveyOutcome::StreamBehind);
                 }
                 sleep(CATCH_UP_POLL_INTERVAL).await;
             }
-            missing = read_missing().await?;
+
+            missing = read_missing_cascades(self.context, &self.rules, &self.target, &keys).await?;
             if !missing.is_empty() && status.guards.ddl_counts() != ddl {
-                return Ok(None);
+                return Ok(SurveyOutcome::StreamBehind);
             }
         }
+
         self.enforce_hazard(Hazard::Cascades, &missing, self.wrote_rows()).await?;
-        Ok(Some(!keys.is_empty()))
+        Ok(SurveyOutcome::Done { source_cascades: !keys.is_empty() })
     }
 
     /// Fails if the source does not log the changes of a migrated database, as after a restart with other options.
@@ -384,6 +406,7 @@ impl<'a> GuardWatch<'a> {
         if status.do_db.is_empty() && status.ignore_db.is_empty() {
             return Ok(());
         }
+
         let migrated = MigratedTables::read(source, &self.rules).await?;
         let unlogged = unlogged_databases(&status, migrated.source_schemas());
         self.enforce_hazard(Hazard::UnloggedDatabases, &unlogged, true).await
@@ -395,12 +418,14 @@ impl<'a> GuardWatch<'a> {
         if is_ignored(subtask, visibility::ITEM) {
             return Ok(());
         }
+
         let migrated = MigratedTables::read(source, &self.rules).await?;
         let schemas = visibility::read_schemas(source).await?;
         let source_grants = ServerInfo::of_source(source).await?.grants;
         let target_grants = ServerInfo::at(&subtask.target, Scope::Downstream).await?.grants;
         self.blind_to_triggers =
             migrated.tables.iter().any(|table| !target_grants.sees_triggers(&table.target));
+
         let mut findings = visibility::hidden_triggers_and_events(&target_grants, &migrated);
         findings.extend(visibility::hidden_tables(&source_grants, &schemas, subtask, &self.rules));
         self.context.status.set_findings(visibility::ITEM, &findings);
@@ -429,9 +454,11 @@ impl<'a> GuardWatch<'a> {
         if is_ignored(&self.context.subtask, hazard.item()) {
             return Ok(());
         }
+
         let status = &self.context.status;
         let (tolerated, new) = status.guards.partition(hazard.item(), objects);
         status.set_findings(hazard.item(), hazard.failure(&tolerated).as_slice());
+
         let Some(failure) = hazard.failure(&new) else { return Ok(()) };
         if !may_have_harmed {
             return Err(GuardError::Hazard(
@@ -440,4 +467,27 @@ impl<'a> GuardWatch<'a> {
         }
         Err(GuardError::Hazard(Box::pin(damage::record_damage(self.context, failure)).await))
     }
+}
+
+/// Describes the cascades among `source_keys` for which the target has no foreign key now.
+async fn read_missing_cascades(
+    context: &SubtaskContext,
+    rules: &Rules,
+    target: &SharedConnection,
+    source_keys: &[ForeignKeyRules],
+) -> Result<Vec<String>, Failure> {
+    let lacks = &context.profile.lacks;
+    let mut listed = TargetKeys::read(&mut target.clone(), !lacks.contains(&Feature::ListedParents)).await?;
+    if lacks.contains(&Feature::ForeignKeys) {
+        listed.forget_keys();
+    }
+
+    // Healing gives these tables their foreign keys and their rows.
+    let is_healing = |table: &TableName| match rules.target_of(table) {
+        Ok(Some(to)) => context.status.verification.read(|ledger| ledger.is_healing(&to)),
+        _ => false,
+    };
+    let settled = source_keys.iter().filter(|key| !is_healing(&key.child) && !is_healing(&key.parent));
+    let settled: Vec<ForeignKeyRules> = settled.cloned().collect();
+    Ok(cascades::describe_lost_cascades(&listed.missing_cascades(&settled, rules)))
 }

@@ -90,6 +90,7 @@ impl DiffMetrics {
             ("different", tables.different),
         ];
         set_counts(&self.verified_tables, subtask, &counts);
+
         if tables.verified > 0 {
             self.oldest_result.with_label_values(&subtask).set(tables.oldest_verified_at_ms as f64 / 1000.0);
         }
@@ -111,6 +112,7 @@ impl DiffMetrics {
             DiffStage::DiffFailed => "failed",
         };
         set_counts(&self.stage, subtask, &[(stage, 1)]);
+
         let done = diff.tables_equal + diff.tables_different + diff.tables_not_compared;
         let tables = [
             ("pending", diff.tables.saturating_sub(done)),
@@ -119,6 +121,7 @@ impl DiffMetrics {
             ("not-compared", diff.tables_not_compared),
         ];
         set_counts(&self.tables, subtask, &tables);
+
         let rows = [
             ("missing", diff.missing),
             ("extra", diff.extra),

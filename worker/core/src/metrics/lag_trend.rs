@@ -26,6 +26,7 @@ impl LagTrend {
                 (lag < self.initial_lag).then(|| (self.initial_lag - lag) as f64 / passed.as_secs_f64());
             *self = Self { speed, ..Self::new(lag, now) };
         }
+
         // Binlog timestamps are rounded, so a lag of one second can mean none.
         if lag <= 1 { Some(0.0) } else { self.speed.map(|speed| lag as f64 / speed) }
     }

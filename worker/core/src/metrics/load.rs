@@ -83,10 +83,12 @@ impl LoadMetrics {
         if !in_progress {
             return;
         }
+
         self.progress.with_label_values(&labels).set(load_percent(load) / 100.0);
         if load.rows_per_second > 0.0 {
             self.remaining.with_label_values(&labels).set(load.eta_seconds as f64);
         }
+
         let left = || load.tables.iter().filter(|table| !table.finished);
         self.tables_left.with_label_values(&labels).set(left().count() as f64);
         for table in left().filter(|table| table.rows_done > 0) {

@@ -88,6 +88,7 @@ impl ReportedMetrics {
         ] {
             family.reset();
         }
+
         let mut trends = std::mem::take(&mut self.trends);
         for source in &report.sources {
             let id = source.source_id.as_str();
@@ -103,7 +104,10 @@ impl ReportedMetrics {
 
     /// Sets the gauges of one subtask, and carries its lag trend over from `trends`.
     fn set_subtask(&mut self, source: &str, subtask: &SubtaskReport, trends: &mut Trends) {
-        let (task, worker, unit) = (subtask.task.as_str(), self.worker.as_str(), subtask.unit.as_str());
+        let task = subtask.task.as_str();
+        let worker = self.worker.as_str();
+        let unit = subtask.unit.as_str();
+
         if let Some(error) = subtask.errors.first() {
             self.task_error
                 .with_label_values(&[task, source, worker, unit, &error.code.to_string()])
@@ -111,6 +115,7 @@ impl ReportedMetrics {
         }
         let is_stalled = subtask.findings.iter().any(|finding| finding.code == Code::NoProgress.number());
         self.stalled.with_label_values(&[task, source]).set(u8::from(is_stalled).into());
+
         if let Some(load) = &subtask.load {
             let in_progress =
                 subtask.unit().is_some_and(UnitKind::copies_tables) && subtask.stage() != Stage::Finished;
@@ -126,9 +131,13 @@ impl ReportedMetrics {
             let waits = shards.ddl.as_ref().is_some_and(|ddl| ddl.waits);
             self.shard_waits.with_label_values(&[task, source]).set(u8::from(waits).into());
         }
+
         if let Some(sync) = &subtask.sync {
-            let (lag, now, key) = (sync.seconds_behind, Instant::now(), [task, source].map(str::to_owned));
+            let lag = sync.seconds_behind;
             self.lag.with_label_values(&[task, source, worker]).set(lag as f64);
+
+            let now = Instant::now();
+            let key = [task, source].map(str::to_owned);
             let mut trend = trends.remove(&key).unwrap_or_else(|| LagTrend::new(lag, now));
             if let Some(seconds) = trend.seconds_to_catch_up(lag, now) {
                 self.remaining.with_label_values(&[task, source, worker]).set(seconds);

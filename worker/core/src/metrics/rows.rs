@@ -77,6 +77,7 @@ impl TableSeries {
             RowsKind::Update => 1,
             RowsKind::Delete => 2,
         };
+
         let is_rerouted = match self.by_source.lock().get(source) {
             Some(counts) if counts.target != *target => true,
             Some(TableCounts { by_kind, .. }) => match &by_kind[slot] {

@@ -50,6 +50,7 @@ impl ValidationMetrics {
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
         let files = applied.file_number().saturating_sub(validated.file_number());
         let bytes = if files == 0 { applied.pos.saturating_sub(validated.pos) } else { 0 };
+
         self.errors.with_label_values(&labels).set(number(report.errors_new));
         self.behind_files.with_label_values(&labels).set(number(files));
         self.behind_bytes.with_label_values(&labels).set(number(bytes));

@@ -57,9 +57,11 @@ impl Metrics {
             );
             IntCounterVec::new(Opts::new(name, help), &["task", "source_id", "resumable_err"])
         };
+
         let info = Opts::new("dm_worker_info", "Always 1; the labels identify the worker and its version");
         let info = registry.add(IntGaugeVec::new(info, &["worker", "version"])?)?;
         info.with_label_values(&[worker, env!("CARGO_PKG_VERSION")]).set(1);
+
         let metrics = Self {
             task_state: registry.add(IntGaugeVec::new(
                 Opts::new(
@@ -142,9 +144,12 @@ impl Metrics {
         if report.sources.iter().all(|source| source.relay.is_none()) {
             self.relay.forget_space();
         }
-        for (source, subtask) in report.sources.iter().flat_map(|s| s.subtasks.iter().map(move |t| (s, t))) {
-            self.set_task_state(&subtask.task, &source.source_id, subtask.stage());
+        for source in &report.sources {
+            for subtask in &source.subtasks {
+                self.set_task_state(&subtask.task, &source.source_id, subtask.stage());
+            }
         }
+
         let tasks = tokio::runtime::Handle::try_current().map_or(0, |h| h.metrics().num_alive_tasks());
         self.goroutines
             .with_label_values::<&str>(&[])
@@ -153,6 +158,7 @@ impl Metrics {
             self.certificate_expires.set(i64::try_from(health.expires.as_secs()).unwrap_or(i64::MAX));
             self.certificate_stale.set(health.stale.into());
         }
+
         self.registry.encode_text()
     }
 
@@ -170,6 +176,7 @@ impl Metrics {
         } else {
             self.task_state.with_label_values(&labels).set(number);
         }
+
         // Samples exist with value 0 before the first event.
         for (_, counter) in &self.exits {
             for resumable in ["true", "false"] {

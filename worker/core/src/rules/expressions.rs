@@ -38,7 +38,14 @@ pub struct ExpressionRules {
 struct ExpressionRule {
     name: String,
     table: TableName,
-    parts: Vec<(RowImageKind, String, Expression)>,
+    parts: Vec<ExpressionPart>,
+}
+
+/// The expression of a filter for one kind of row image.
+struct ExpressionPart {
+    image: RowImageKind,
+    text: String,
+    parsed: Expression,
 }
 
 /// An expression filter that is bound to the columns of one table. It skips a row change if all its
@@ -79,9 +86,10 @@ impl ExpressionRules {
         // Bind first, so that the load rejects the same expressions as the sync unit.
         let bound = self.bind(model)?;
         let zone = zone.map_or_else(|| "@@GLOBAL.time_zone".to_owned(), quote_string);
+
         let mut conditions = Vec::new();
         for (rule, bound) in self.rules_for_table(&model.name).zip(bound.iter()) {
-            for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&bound.parts) {
+            for (ExpressionPart { image, text, .. }, (_, expression)) in rule.parts.iter().zip(&bound.parts) {
                 if *image == kind {
                     // The newline terminates a trailing comment in the expression.
                     let text = localise_times(text, expression, &zone);
@@ -116,12 +124,15 @@ impl ExpressionRules {
         let mut all = Vec::new();
         for rule in Vec::from_iter(self.rules_for_table(&model.name)) {
             let mut bound = rule.bind(model)?;
-            for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&mut bound.parts) {
+            for (ExpressionPart { image, text, .. }, (_, expression)) in
+                rule.parts.iter().zip(&mut bound.parts)
+            {
                 let mut edits = Vec::new();
                 for literal in expression.timestamp_literals().iter().filter(|literal| !literal.is_utc) {
                     let utc = source.convert_to_utc(&literal.time, zone).await?;
                     edits.push((literal.range.clone(), quote_string(&utc)));
                 }
+
                 let in_utc =
                     Expression::parse(&replace_ranges(text, edits)).and_then(|parsed| parsed.bind(model));
                 *expression = in_utc.map_err(|e| invalid_expression_error(&rule.name, *image, text, &e))?;
@@ -140,47 +151,56 @@ impl ExpressionRule {
             (RowImageKind::UpdateNew, &filter.update_new),
             (RowImageKind::Delete, &filter.delete),
         ];
+
         let mut parts = Vec::new();
         for (image, text) in given {
             let Some(text) = text else { continue };
             let parsed = Expression::parse(text)
                 .map_err(|e| invalid_expression_error(&filter.name, image, text, &e))?;
-            parts.push((image, text.clone(), parsed));
+            parts.push(ExpressionPart { image, text: text.clone(), parsed });
         }
         Ok(Self { name: filter.name.clone(), table: TableName::new(&filter.schema, &filter.table), parts })
     }
 
     fn bind(&self, model: &TableModel) -> Result<BoundRule, Failure> {
-        let parts = self.parts.iter().map(|(image, text, parsed)| {
-            let bound = parsed.bind(model);
-            bound.map(|b| (*image, b)).map_err(|e| invalid_expression_error(&self.name, *image, text, &e))
-        });
-        Ok(BoundRule { name: self.name.clone(), parts: parts.collect::<Result<_, _>>()? })
+        let mut parts = Vec::new();
+        for ExpressionPart { image, text, parsed } in &self.parts {
+            let bound =
+                parsed.bind(model).map_err(|e| invalid_expression_error(&self.name, *image, text, &e))?;
+            parts.push((*image, bound));
+        }
+        Ok(BoundRule { name: self.name.clone(), parts })
     }
 }
 
 /// Rewrites the current-time functions and the TIMESTAMP literals of an expression, so that a UTC session evaluates
 /// them in `zone`.
 fn localise_times(text: &str, expression: &BoundExpression, zone: &str) -> String {
-    let calls = expression.local_times().iter().filter_map(|range| {
-        let call = text.get(range.clone())?.to_ascii_uppercase();
+    let mut edits = Vec::new();
+
+    for range in expression.local_times() {
+        let Some(call) = text.get(range.clone()) else { continue };
+        let call = call.to_ascii_uppercase();
         let now = format!("CONVERT_TZ(NOW(),'+00:00',{zone})");
         let is_date = call.starts_with("CUR") && !call.contains("STAMP");
-        Some((range.clone(), if is_date { format!("DATE({now})") } else { now }))
-    });
-    let literals = expression.timestamp_literals().iter();
-    let literals = literals.map(|literal| {
+        edits.push((range.clone(), if is_date { format!("DATE({now})") } else { now }));
+    }
+
+    for literal in expression.timestamp_literals() {
         // MySQL 5.7 and MariaDB would ignore the offset in the original literal.
         let time = quote_string(&literal.time);
         let utc = if literal.is_utc { time } else { format!(" CONVERT_TZ({time},{zone},'+00:00')") };
-        (literal.range.clone(), utc)
-    });
-    replace_ranges(text, calls.chain(literals).collect())
+        edits.push((literal.range.clone(), utc));
+    }
+
+    replace_ranges(text, edits)
 }
 
 fn replace_ranges(text: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
+    // The last range is replaced first, so that the offsets of the earlier ones stay valid.
     edits.sort_by_key(|(range, _)| std::cmp::Reverse(range.start));
     edits.dedup();
+
     let mut out = text.to_owned();
     for (range, replacement) in edits {
         out.replace_range(range, &replacement);

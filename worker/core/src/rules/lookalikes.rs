@@ -47,6 +47,7 @@ impl Rules {
                 without_underscores(real).chain(untimed).collect()
             }
         };
+
         tables
             .into_iter()
             .filter(|table| !table.is_empty())
@@ -80,8 +81,9 @@ impl Rules {
     pub fn set_loaded_lookalikes(&self, found: BTreeSet<TableName>) -> Option<TableName> {
         let before = self.lookalikes.names();
         let kept = before.iter().filter(|name| !self.is_new_to_task(name)).cloned();
-        let after: BTreeSet<_> =
-            kept.chain(found.into_iter().filter(|name| self.is_new_to_task(name))).collect();
+        let loaded = found.into_iter().filter(|name| self.is_new_to_task(name));
+        let after: BTreeSet<_> = kept.chain(loaded).collect();
+
         let changed = before.symmetric_difference(&after).next().cloned();
         self.lookalikes.set(after);
         changed

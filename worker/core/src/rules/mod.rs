@@ -5,6 +5,7 @@ mod lookalikes;
 mod online_names;
 pub(crate) mod row_filter;
 pub mod stored;
+
 use std::collections::BTreeSet;
 
 use dm_proto::{
@@ -72,6 +73,7 @@ impl Rules {
             ignore_dbs: list.ignore_dbs.clone(),
             ignore_tables: patterns(&list.ignore_tables),
         };
+
         let routes: Vec<RouteRule> = subtask
             .routes
             .iter()
@@ -83,10 +85,11 @@ impl Rules {
                 extract: r.extract.iter().map(to_extract_rule).collect(),
             })
             .collect();
-        let online = subtask
-            .online_ddl
-            .as_ref()
-            .map_or((&[][..], &[][..]), |o| (o.shadow.as_slice(), o.trash.as_slice()));
+        let online: (&[String], &[String]) = match &subtask.online_ddl {
+            Some(online) => (&online.shadow, &online.trash),
+            None => (&[], &[]),
+        };
+
         Ok(Self {
             events: compile_event_filters(&subtask.filters, subtask.case_sensitive)?,
             expressions: ExpressionRules::new(&subtask.expressions, subtask.case_sensitive)?,
@@ -176,15 +179,14 @@ impl Rules {
     /// Returns whether the rules allow any source table to be written to `target`. An empty table name stands
     /// for a database.
     pub fn may_write_to(&self, target: &TableName) -> bool {
-        let by_its_name = match target.is_schema() {
-            true => self.target_databases(target).is_ok_and(|found| found.contains(target)),
-            false => {
-                let is =
-                    |to: Result<Option<TableName>, Failure>| to.is_ok_and(|t| t.as_ref() == Some(target));
-                is(self.possible_target_of(target)) || is(self.load_target_of(target))
-            }
+        let is_written_under_own_name = if target.is_schema() {
+            self.target_databases(target).is_ok_and(|found| found.contains(target))
+        } else {
+            let keeps_name =
+                |to: Result<Option<TableName>, Failure>| to.is_ok_and(|to| to.as_ref() == Some(target));
+            keeps_name(self.possible_target_of(target)) || keeps_name(self.load_target_of(target))
         };
-        by_its_name || self.routes_to(target)
+        is_written_under_own_name || self.routes_to(target)
     }
 
     /// Returns whether a route rule has `target` as its destination.
@@ -194,10 +196,9 @@ impl Rules {
 
     /// Returns a table's role in an online schema change.
     pub fn online_ddl_role(&self, source: &TableName) -> OnlineDdlRole {
-        match self.role_by_name(source) {
-            role if role == OnlineDdlRole::Ordinary || !self.lookalikes.contains(source) => role,
-            _ => OnlineDdlRole::Ordinary,
-        }
+        let role = self.role_by_name(source);
+        let is_lookalike = role != OnlineDdlRole::Ordinary && self.lookalikes.contains(source);
+        if is_lookalike { OnlineDdlRole::Ordinary } else { role }
     }
 
     /// Infers a table's role in an online schema change from its name. The table is ordinary if the table
@@ -207,8 +208,10 @@ impl Rules {
         if role == OnlineRole::Real {
             return OnlineDdlRole::Ordinary;
         }
+
         let mut originals = self.possible_originals(source).into_iter();
-        match (role, originals.find(|real| self.allow.allows_table(&real.schema, &real.table))) {
+        let migrated_original = originals.find(|real| self.allow.allows_table(&real.schema, &real.table));
+        match (role, migrated_original) {
             (OnlineRole::Shadow(_), Some(real)) => OnlineDdlRole::Shadow(real),
             (OnlineRole::Trash(_), Some(_)) => OnlineDdlRole::Trash,
             _ => OnlineDdlRole::Ordinary,
@@ -246,7 +249,7 @@ impl Rules {
         let mut owners = MetaTable::ALL.iter().filter_map(|kind| kind.task_of(&target.table));
         let is_meta_table = target.schema == self.meta_schema
             && owners.any(|task| task == self.task || task.contains("_reverse"));
-        Ok((!is_meta_table).then_some(target))
+        if is_meta_table { Ok(None) } else { Ok(Some(target)) }
     }
 
     /// Returns whether the load selects a table, even if its name looks like that of an online schema change.
@@ -285,10 +288,11 @@ impl Rules {
     pub fn databases_to_create(&self, schema: &str) -> Result<Vec<String>, Failure> {
         let source = TableName::schema_only(schema);
         let statement = format!("CREATE DATABASE {source}");
-        let skips = self.events.decide_schema(schema, DdlKind::CreateDatabase, &[&statement]);
-        if skips != FilterDecision::Keep || !self.needs_load(&source) {
+        let decision = self.events.decide_schema(schema, DdlKind::CreateDatabase, &[&statement]);
+        if decision != FilterDecision::Keep || !self.needs_load(&source) {
             return Ok(Vec::new());
         }
+
         Ok(self.target_databases(&source)?.into_iter().map(|target| target.schema).collect())
     }
 
@@ -309,7 +313,11 @@ impl Rules {
                 name.clone()
             }
         });
-        failure.map_or_else(|| Ok(quote_names(&sql).into_owned()), Err)
+
+        match failure {
+            Some(failure) => Err(failure),
+            None => Ok(quote_names(&sql).into_owned()),
+        }
     }
 
     /// Returns the columns that the `extract-*` rules of a table's route fill on the target, with their
@@ -329,9 +337,8 @@ fn ambiguous_route_error(source: &TableName, error: &FilterError) -> Failure {
 
 /// Compiles the table selection of the mydumper block's `extra-args`.
 fn compile_load_selection(tables: &CopiedTables, case_sensitive: bool) -> Result<CopySelection, Failure> {
-    let pattern = |r: &CopyRule| {
-        let (schema, table) = (r.tables.schema.clone(), r.tables.table.clone());
-        (r.copies, TablePattern { schema, table })
+    let pattern = |rule: &CopyRule| {
+        (rule.copies, TablePattern { schema: rule.tables.schema.clone(), table: rule.tables.table.clone() })
     };
     let rules: Option<Vec<_>> = tables.rules.as_ref().map(|rules| rules.iter().map(pattern).collect());
     CopySelection::new(&tables.databases, rules.as_deref(), case_sensitive).map_err(|e| {
@@ -367,6 +374,7 @@ pub fn compile_event_filters(filters: &[FilterConfig], case_sensitive: bool) -> 
                 format!("unknown event `{event}`; the valid events are: {known}"),
             ));
         }
+
         rules.push(EventRule {
             name: filter.name.clone(),
             schema_pattern: filter.schema_pattern.clone(),
@@ -380,6 +388,7 @@ pub fn compile_event_filters(filters: &[FilterConfig], case_sensitive: bool) -> 
             },
         });
     }
+
     let names = || filters.iter().map(|f| f.name.as_str()).collect::<Vec<_>>().join(", ");
     EventFilter::new(&rules, case_sensitive).map_err(|e| invalid(&names(), e.to_string()))
 }
@@ -411,17 +420,18 @@ impl Rules {
             format!("ALTER TABLE {table} DROP PARTITION p"),
             format!("ALTER TABLE {table} TRUNCATE PARTITION p"),
         ];
+
+        let is_skipped = |part: DdlStatement| {
+            EventTypes::for_statement(&part, None).into_iter().any(|types| {
+                let decision =
+                    self.events.decide(&source.schema, &source.table, Some(&types), &[part.canonical()]);
+                matches!(decision, FilterDecision::Skip(_))
+            })
+        };
         statements
             .iter()
             .flat_map(|sql| dm_schema::ddl::parse(sql, SqlMode::default(), "").unwrap_or_default())
-            .any(|part| {
-                let decide = |types| {
-                    self.events.decide(&source.schema, &source.table, Some(&types), &[part.canonical()])
-                };
-                EventTypes::for_statement(&part, None)
-                    .into_iter()
-                    .any(|types| matches!(decide(types), FilterDecision::Skip(_)))
-            })
+            .any(is_skipped)
     }
 
     /// Returns whether no event filter, expression filter or `where` condition excludes any row change of a

@@ -21,6 +21,7 @@ pub(super) fn compile_online_names(shadow: &[String], trash: &[String]) -> Resul
     {
         return Ok(cached.names.clone());
     }
+
     let names = OnlineNames::new(shadow, trash)?;
     let mut cache = CACHE.lock();
     cache.push_front(CompiledPatterns {

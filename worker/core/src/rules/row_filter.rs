@@ -14,8 +14,9 @@ use crate::rules::{
 /// The filters of one table, prepared once for each definition of the table.
 #[derive(Debug, Clone, Default)]
 pub struct RowFilter {
-    /// The actions for INSERT, UPDATE and DELETE, in that order.
-    actions: [EventAction; 3],
+    on_insert: EventAction,
+    on_update: EventAction,
+    on_delete: EventAction,
     expressions: Arc<[BoundRule]>,
 }
 
@@ -33,14 +34,15 @@ impl RowFilter {
         if rules.events.is_empty() {
             return Self::default();
         }
-        let actions = rules.dml_verdicts(source).map(|verdict| match verdict {
+
+        let [on_insert, on_update, on_delete] = rules.dml_verdicts(source).map(|verdict| match verdict {
             FilterDecision::Keep => EventAction::Keep,
             FilterDecision::Skip(_) => EventAction::Skip,
             FilterDecision::Reject(name) | FilterDecision::Unknown(name) => {
                 EventAction::Reject(name.to_owned())
             }
         });
-        Self { actions, ..Self::default() }
+        Self { on_insert, on_update, on_delete, ..Self::default() }
     }
 
     /// Adds the table's expression filters.
@@ -69,20 +71,20 @@ impl RowFilter {
             .iter()
             .flat_map(|rule| &rule.parts)
             .any(|(image, _)| matches!(image, RowImageKind::Insert));
-        self.actions[0] == EventAction::Keep && !filters_inserts
+        self.on_insert == EventAction::Keep && !filters_inserts
     }
 
     /// Returns whether the event filters skip every INSERT, UPDATE and DELETE of the table.
     pub fn skips_all(&self) -> bool {
-        self.actions.iter().all(|k| *k == EventAction::Skip)
+        [&self.on_insert, &self.on_update, &self.on_delete].iter().all(|action| **action == EventAction::Skip)
     }
 
     /// Returns whether an event filter skips the row event. Fails if the filter's action is `Error`.
     pub fn skips_event(&self, rows: &RowsEvent<'_>, source: &TableName) -> Result<bool, Failure> {
         let (action, event) = match rows.kind {
-            RowsKind::Write => (&self.actions[0], "insert"),
-            RowsKind::Update => (&self.actions[1], "update"),
-            RowsKind::Delete => (&self.actions[2], "delete"),
+            RowsKind::Write => (&self.on_insert, "insert"),
+            RowsKind::Update => (&self.on_update, "update"),
+            RowsKind::Delete => (&self.on_delete, "delete"),
         };
         match action {
             EventAction::Keep => Ok(false),
@@ -98,31 +100,36 @@ impl RowFilter {
     /// row is skipped.
     pub fn skips_row(&self, change: RowChange<'_, '_>, source: &TableName) -> Result<bool, Failure> {
         for rule in self.expressions.iter() {
-            let (mut applies, mut skips) = (false, true);
-            for (image, expression) in &rule.parts {
-                let row = match (image, change) {
-                    (RowImageKind::Insert, RowChange::Insert { after }) => after,
-                    (RowImageKind::UpdateOld, RowChange::Update { before, .. }) => before,
-                    (RowImageKind::UpdateNew, RowChange::Update { after, .. }) => after,
-                    (RowImageKind::Delete, RowChange::Delete { before }) => before,
-                    _ => continue,
-                };
-                applies = true;
-                skips = skips
-                    && expression.is_true(row).map_err(|unknown| {
-                        Failure::new(
-                            Code::ExpressionUndecided,
-                            format!(
-                                "cannot evaluate expression-filter `{}` for a row of {source}: {unknown}",
-                                rule.name
-                            ),
-                        )
-                    })?;
-            }
-            if applies && skips {
+            if rule_skips_row(rule, change, source)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
+}
+
+/// Returns whether `rule` has expressions for this kind of row change, and all of them are true.
+fn rule_skips_row(rule: &BoundRule, change: RowChange<'_, '_>, source: &TableName) -> Result<bool, Failure> {
+    let mut applies = false;
+    for (image, expression) in &rule.parts {
+        let row = match (image, change) {
+            (RowImageKind::Insert, RowChange::Insert { after }) => after,
+            (RowImageKind::UpdateOld, RowChange::Update { before, .. }) => before,
+            (RowImageKind::UpdateNew, RowChange::Update { after, .. }) => after,
+            (RowImageKind::Delete, RowChange::Delete { before }) => before,
+            _ => continue,
+        };
+        applies = true;
+
+        let is_true = expression.is_true(row).map_err(|unknown| {
+            Failure::new(
+                Code::ExpressionUndecided,
+                format!("cannot evaluate expression-filter `{}` for a row of {source}: {unknown}", rule.name),
+            )
+        })?;
+        if !is_true {
+            return Ok(false);
+        }
+    }
+    Ok(applies)
 }

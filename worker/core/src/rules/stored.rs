@@ -1,7 +1,7 @@
 //! Serialises the rules that select and route tables. The text is stored on the target, to detect changed
 //! rules.
 use dm_proto::{
-    config::{CopiedTables, CopyRule, SubtaskConfig, TablePattern},
+    config::{CopiedTables, CopyRule, RouteConfig, SubtaskConfig, TablePattern},
     error::Code,
 };
 use dm_schema::{BlockAllowRules, RouteRule};
@@ -18,13 +18,14 @@ pub fn rules_text(subtask: &SubtaskConfig) -> String {
     let tables = |patterns: &[TablePattern]| -> Vec<_> {
         patterns.iter().map(|t| json!([t.schema, t.table])).collect()
     };
-    let routes = subtask.routes.iter().map(|r| {
-        let added = r.extract.iter().map(|e| json!([e.from.keys().0, e.regexp, e.column]));
-        let added: Vec<_> = added.collect();
-        json!([r.schema_pattern, r.table_pattern, r.target_schema, r.target_table, added])
-    });
-    let routes: Vec<_> = routes.collect();
+    let route = |route: &RouteConfig| {
+        let extracted: Vec<_> =
+            route.extract.iter().map(|e| json!([e.from.keys().0, e.regexp, e.column])).collect();
+        json!([route.schema_pattern, route.table_pattern, route.target_schema, route.target_table, extracted])
+    };
+    let routes: Vec<_> = subtask.routes.iter().map(route).collect();
     let online = subtask.online_ddl.as_ref().map(|o| json!([o.shadow, o.trash]));
+
     let mut all = vec![
         json!(subtask.case_sensitive),
         json!([list.do_dbs, list.ignore_dbs]),
@@ -32,6 +33,7 @@ pub fn rules_text(subtask: &SubtaskConfig) -> String {
         json!(routes),
         json!(online),
     ];
+
     // INSERT expression filters exclude rows from the load.
     let filters = subtask.expressions.iter().filter(|f| f.insert.is_some());
     let filters: Vec<_> = filters.map(|f| json!([f.schema, f.table, f.insert])).collect();
@@ -43,13 +45,17 @@ pub fn rules_text(subtask: &SubtaskConfig) -> String {
 
 /// Returns [`rules_text`] extended by the `where` condition and the table selection of a partial load.
 pub fn load_rules_text(subtask: &SubtaskConfig) -> String {
-    let (text, read) = (rules_text(subtask), &subtask.mydumper);
-    if read.condition.is_none() && read.tables == CopiedTables::default() {
+    let text = rules_text(subtask);
+    let load = &subtask.mydumper;
+    if load.condition.is_none() && load.tables == CopiedTables::default() {
         return text;
     }
+
     let rule = |r: &CopyRule| json!([r.copies, r.tables.schema, r.tables.table]);
-    let rules: Option<Vec<_>> = read.tables.rules.as_ref().map(|rules| rules.iter().map(rule).collect());
-    let part = json!({ "where": read.condition, "databases": read.tables.databases, "tables": rules });
+    let rules: Option<Vec<_>> = load.tables.rules.as_ref().map(|rules| rules.iter().map(rule).collect());
+    let part = json!({ "where": load.condition, "databases": load.tables.databases, "tables": rules });
+
+    // The text is a JSON array, to which the part is appended.
     format!("{},{part}]", text.strip_suffix(']').unwrap_or(&text))
 }
 
@@ -71,11 +77,13 @@ pub fn parse_rules_text(text: &str) -> Result<Rules, Failure> {
     fn read<T: DeserializeOwned>(value: Value) -> Result<T, serde_json::Error> {
         serde_json::from_value(value)
     }
+
     let case_sensitive: bool = read(part(0)).map_err(broken)?;
     let (do_dbs, ignore_dbs): (Names, Names) = read(part(1)).map_err(broken)?;
     let (do_tables, ignore_tables): (TablePatterns, TablePatterns) = read(part(2)).map_err(broken)?;
     let routes: Vec<Route> = read(part(3)).map_err(broken)?;
     let online: Option<(Names, Names)> = read(part(4)).map_err(broken)?;
+
     let patterns = |tables: TablePatterns| {
         tables.into_iter().map(|(schema, table)| dm_schema::TablePattern { schema, table }).collect()
     };
@@ -92,8 +100,8 @@ pub fn parse_rules_text(text: &str) -> Result<Rules, Failure> {
         target_table: to_table.unwrap_or_default(),
         extract: Vec::new(),
     });
-    let online = online.unwrap_or_default();
-    Rules::from_table_rules(&list, &routes.collect::<Vec<_>>(), (&online.0, &online.1), case_sensitive)
+    let (shadow, trash) = online.unwrap_or_default();
+    Rules::from_table_rules(&list, &routes.collect::<Vec<_>>(), (&shadow, &trash), case_sensitive)
 }
 
 /// Returns the part of a [`load_rules_text`] that restricts only the load, if it has one.

@@ -51,10 +51,14 @@ impl BinlogEndRequests {
         let mut state = self.lock();
         match result {
             Ok(read_at) => {
-                (state.took, state.read_at) = (took, Some(read_at));
+                state.took = took;
+                state.read_at = Some(read_at);
                 state.error.clear();
             }
-            Err(error) => (state.took, state.error) = (Duration::ZERO, error),
+            Err(error) => {
+                state.took = Duration::ZERO;
+                state.error = error;
+            }
         }
     }
 

@@ -34,6 +34,7 @@ impl DefinitionCall {
             )
             .workaround("Wait until `query-status` shows that the task is paused, then retry the command.")
         };
+
         actor
             .try_send(Self { request, reply })
             .map_err(|_| busy("the subtask is stopping or has too many pending requests"))?;
@@ -60,6 +61,7 @@ impl DefinitionCall {
     pub async fn respond_with(self, work: impl Future<Output = Result<DefinitionResponse, Failure>>) {
         let request = self.request;
         info!(op = ?request.op(), schema = %request.schema, table = %request.table, "handling a table definition request");
+
         let done = match tokio::time::timeout(CALL_TIMEOUT, work).await {
             Ok(done) => done,
             Err(_) => Err(Failure::new(
@@ -71,6 +73,7 @@ impl DefinitionCall {
             )
             .workaround("Check that the source and the target respond, then retry the command.")),
         };
+
         // The caller may have timed out.
         let _ = self.reply.send(done);
     }

@@ -6,7 +6,7 @@ use dm_schema::TableName;
 use dm_target::TargetSpec;
 use parking_lot::Mutex;
 
-use super::ChangeSignal;
+use super::change_signal::ChangeSignal;
 
 #[derive(Default)]
 struct State {
@@ -90,7 +90,11 @@ impl DiffStatus {
     pub fn details(&self, samples: bool) -> Option<(DiffProgress, Vec<DiffTable>)> {
         let state = self.state.lock();
         let mut tables: Vec<DiffTable> = state.tables.values().cloned().collect();
-        tables.iter_mut().filter(|_| !samples).for_each(|table| table.samples.clear());
+        if !samples {
+            for table in &mut tables {
+                table.samples.clear();
+            }
+        }
         Some((state.progress()?, tables))
     }
 }

@@ -73,10 +73,8 @@ impl GuardState {
     pub fn partition(&self, item: &'static str, objects: &[String]) -> (Vec<String>, Vec<String>) {
         let mut state = self.lock();
         let legacy_task = !state.guarded_task;
-        let tolerated = state
-            .tolerated
-            .entry(item)
-            .or_insert_with(|| objects.iter().filter(|_| legacy_task).cloned().collect());
+        let first_objects = || if legacy_task { objects.iter().cloned().collect() } else { BTreeSet::new() };
+        let tolerated = state.tolerated.entry(item).or_insert_with(first_objects);
         objects.iter().cloned().partition(|object| tolerated.contains(object))
     }
 
@@ -114,7 +112,8 @@ impl GuardState {
     /// Records the start time and the duration of a finished check.
     pub fn end_check(&self, began: Instant) {
         let mut state = self.lock();
-        (state.last_check_began, state.check_duration) = (Some(began), began.elapsed());
+        state.last_check_began = Some(began);
+        state.check_duration = began.elapsed();
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -26,15 +26,43 @@ struct SubtaskEntry {
     calls: mpsc::Sender<DefinitionCall>,
 }
 
+/// The report on a cutover that this worker coordinates.
+struct CutoverEntry {
+    coordinator_epoch: u64,
+    report: CutoverReport,
+}
+
 #[derive(Default)]
 struct SourceEntry {
     epoch: u64,
     subtasks: BTreeMap<String, SubtaskEntry>,
     relay: Option<Arc<RelayStatus>>,
     binlog_end_requests: Option<Arc<BinlogEndRequests>>,
-    /// The cutovers that this worker coordinates, by task, each with its coordinator's epoch.
-    cutovers: BTreeMap<String, (u64, CutoverReport)>,
+    /// The cutovers by task.
+    cutovers: BTreeMap<String, CutoverEntry>,
     released_at: Option<Instant>,
+}
+
+impl SourceEntry {
+    fn report(&self, source_id: &str) -> SourceReport {
+        let error = self
+            .subtasks
+            .values()
+            .find_map(|subtask| subtask.status.source_unreachable())
+            .or_else(|| self.relay.as_ref()?.source_unreachable());
+        // The step of a deposed coordinator must not pass for its successor's.
+        let cutovers = self.cutovers.values().filter(|cutover| cutover.coordinator_epoch == self.epoch);
+
+        SourceReport {
+            source_id: source_id.to_owned(),
+            epoch: self.epoch,
+            error,
+            subtasks: self.subtasks.values().map(|subtask| subtask.status.report()).collect(),
+            relay: self.relay.as_ref().and_then(|relay| relay.report()),
+            cutovers: cutovers.map(|cutover| cutover.report.clone()).collect(),
+            end: self.binlog_end_requests.as_ref().map(|requests| requests.report()),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -105,7 +133,8 @@ impl StatusRegistry {
         status: Arc<SubtaskStatus>,
         calls: mpsc::Sender<DefinitionCall>,
     ) {
-        let (task, entry) = (status.task().to_owned(), SubtaskEntry { status, calls });
+        let task = status.task().to_owned();
+        let entry = SubtaskEntry { status, calls };
         self.update_and_notify(|inner| {
             inner.sources.entry(source_id.to_owned()).or_default().subtasks.insert(task, entry);
         });
@@ -127,7 +156,7 @@ impl StatusRegistry {
     pub fn set_cutover(&self, source_id: &str, epoch: u64, report: CutoverReport) {
         self.update_and_notify(|inner| {
             if let Some(entry) = inner.sources.get_mut(source_id) {
-                entry.cutovers.insert(report.task.clone(), (epoch, report));
+                entry.cutovers.insert(report.task.clone(), CutoverEntry { coordinator_epoch: epoch, report });
             }
         });
     }
@@ -201,35 +230,14 @@ impl StatusRegistry {
     pub fn report(&self) -> Report {
         let mut inner = self.lock();
         inner.sources.retain(|_, e| e.released_at.is_none_or(|at| at.elapsed() < RELEASED_SOURCE_RETENTION));
+
         let mut report = Report {
             obeyed: inner.obeyed.clone(),
             leaving: inner.leaving,
             runs_checks: Arc::strong_count(&self.running_checks) > 1,
             disk: None,
             storage_error: String::new(),
-            sources: inner
-                .sources
-                .iter()
-                .map(|(source_id, entry)| SourceReport {
-                    source_id: source_id.clone(),
-                    epoch: entry.epoch,
-                    error: entry
-                        .subtasks
-                        .values()
-                        .find_map(|s| s.status.source_unreachable())
-                        .or_else(|| entry.relay.as_ref()?.source_unreachable()),
-                    subtasks: entry.subtasks.values().map(|s| s.status.report()).collect(),
-                    relay: entry.relay.as_ref().and_then(|relay| relay.report()),
-                    // The step of a deposed coordinator must not pass for its successor's.
-                    cutovers: entry
-                        .cutovers
-                        .values()
-                        .filter(|(epoch, _)| *epoch == entry.epoch)
-                        .map(|(_, report)| report.clone())
-                        .collect(),
-                    end: entry.binlog_end_requests.as_ref().map(|requests| requests.report()),
-                })
-                .collect(),
+            sources: inner.sources.iter().map(|(source_id, entry)| entry.report(source_id)).collect(),
         };
         truncate_validation_details(&mut report);
         report
@@ -247,16 +255,19 @@ impl StatusRegistry {
 
 /// Truncates the validation's table and row lists, so that they cannot make the report too large to deliver.
 fn truncate_validation_details(report: &mut Report) {
-    let (mut tables, mut rows) = (MAX_TABLE_BYTES, MAX_ROW_ERROR_BYTES);
+    let mut table_budget = MAX_TABLE_BYTES;
+    let mut row_budget = MAX_ROW_ERROR_BYTES;
+
     let subtasks = report.sources.iter_mut().flat_map(|s| &mut s.subtasks);
     for validation in subtasks.filter_map(|s| s.validation.as_mut()) {
         // Tables with a message are sorted first, so they are kept.
         let size = |table: &ValidatedTable| 4 + table.encoded_len();
-        let kept = count_fitting(validation.tables.iter().map(size), &mut tables);
+        let kept = count_fitting(validation.tables.iter().map(size), &mut table_budget);
         validation.tables.truncate(kept);
+
         // Keep the newest row errors.
         let size = |e: &RowError| 64 + e.source_data.len() + e.target_data.len() + 2 * e.source.len();
-        let kept = count_fitting(validation.rows.iter().rev().map(size), &mut rows);
+        let kept = count_fitting(validation.rows.iter().rev().map(size), &mut row_budget);
         validation.rows.drain(..validation.rows.len() - kept);
     }
 }
@@ -264,11 +275,14 @@ fn truncate_validation_details(report: &mut Report) {
 /// Returns how many leading `sizes` fit into `budget`, and deducts them. A size that does not fit exhausts
 /// the budget.
 fn count_fitting(sizes: impl Iterator<Item = usize>, budget: &mut usize) -> usize {
-    sizes
-        .take_while(|size| {
-            let rest = budget.checked_sub(*size);
-            *budget = rest.unwrap_or(0);
-            rest.is_some()
-        })
-        .count()
+    let mut count = 0;
+    for size in sizes {
+        if size > *budget {
+            *budget = 0;
+            break;
+        }
+        *budget -= size;
+        count += 1;
+    }
+    count
 }

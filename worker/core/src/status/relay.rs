@@ -60,10 +60,14 @@ impl RelayStatus {
     /// Sets the stage and the last error, and triggers a report to the leader if anything changed.
     pub fn set_stage(&self, stage: Stage, resume_serial: u64, failure: Option<&Failure>) {
         let errors: Vec<ProcessError> = failure.iter().map(|f| (&f.error).into()).collect();
+
         let mut state = self.lock();
         let same = state.stage == stage && state.resume_serial == resume_serial && state.errors == errors;
-        (state.stage, state.resume_serial, state.errors) = (stage, resume_serial, errors);
+        state.stage = stage;
+        state.resume_serial = resume_serial;
+        state.errors = errors;
         drop(state);
+
         if !same {
             self.changes.notify();
         }
@@ -77,7 +81,7 @@ impl RelayStatus {
             .log
             .as_ref()
             .is_some_and(|log| log.head().availability == RelayAvailability::SourceUnreachable);
-        state.errors.first().filter(|_| unreachable).cloned()
+        if unreachable { state.errors.first().cloned() } else { None }
     }
 
     pub fn count_heartbeat(&self) {
@@ -96,7 +100,8 @@ impl RelayStatus {
     /// Records the source's current binlog position and GTID set.
     pub fn set_source(&self, end: BinlogPosition, gtids: String) {
         let mut state = self.lock();
-        (state.source, state.source_gtids) = (end, gtids);
+        state.source = end;
+        state.source_gtids = gtids;
     }
 
     /// Returns the position up to which the relay log is durable.
@@ -112,6 +117,7 @@ impl RelayStatus {
         if matches!(state.stage, Stage::Invalid | Stage::Stopped) {
             return None;
         }
+
         let folder = state.log.as_ref().map(|log| log.head().subdir).unwrap_or_default();
         Some(RelayReport {
             stage: state.stage.into(),

@@ -23,10 +23,14 @@ impl SlowTables {
         if times.is_empty() {
             return;
         }
+
         if self.total() > MEMORY {
-            self.times.values_mut().for_each(|time| *time /= 2);
+            for time in self.times.values_mut() {
+                *time /= 2;
+            }
             self.other_time /= 2;
         }
+
         for (cost, time) in times {
             *self.times.entry(cost).or_default() += time;
         }
@@ -52,6 +56,7 @@ impl SlowTables {
         let shares = self.times.iter().map(|(cost, time)| (100 * time.as_micros() / total, cost));
         let mut shares: Vec<_> = shares.filter(|(percent, _)| *percent >= MIN_PERCENT).collect();
         shares.sort_by_key(|(percent, cost)| (Reverse(*percent), &cost.table));
+
         let describe = |(percent, TableCost { table, reason }): (u128, &TableCost)| {
             let reason = if reason.is_empty() { "the number or size of its changes" } else { reason };
             format!("{table} takes {percent}% of the write time: {reason}")

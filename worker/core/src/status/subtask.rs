@@ -1,4 +1,5 @@
 //! The observed state of one subtask.
+mod report;
 mod shards;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,9 +9,7 @@ use dm_proto::{
     UnitKind,
     error::{Error, Scope, with_subtask},
     pb::LockWait,
-    worker::{
-        LoadProgress, MetaStage, ProcessError, ShardReport, Stage, StopPoint, SubtaskReport, ValidationReport,
-    },
+    worker::{LoadProgress, MetaStage, ProcessError, ShardReport, Stage, StopPoint, ValidationReport},
 };
 use dm_target::TargetActivity;
 use dm_worker_db::failure::{Failure, RetryPolicy};
@@ -18,8 +17,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 use super::{
-    BackgroundState, BinlogGoal, ChangeSignal, GuardState, HostNames, Lookalikes, NeededBinlog, SyncStats,
-    Unsynced, VerificationState, unsynced::CatchUp,
+    BackgroundState, ChangeSignal, GuardState, HostNames, Lookalikes, NeededBinlog, SyncStats,
+    VerificationState, unsynced::CatchUp,
 };
 use crate::desired::DesiredSubtask;
 
@@ -60,8 +59,7 @@ struct State {
     shards: Option<ShardReport>,
     /// The digest of the shard report that the leader has.
     shards_held: u64,
-    /// The shard DDL statement at which the running unit waits, with its error if only the operator can end the wait.
-    shard_wait: Option<(Option<ProcessError>, Option<StopPoint>)>,
+    shard_wait: Option<shards::ShardWait>,
     /// The tracked definitions while the running unit is at a shard DDL statement.
     waiting_definitions: Option<shards::DefinitionLookup>,
     /// A position within the event at which the subtask had stopped when it was last resumed.
@@ -166,14 +164,16 @@ impl SubtaskStatus {
             if s.resume_serial != desired.resume_serial {
                 // The stop position belongs to the previous attempt, and would be mistaken for the current
                 // one's.
-                let waited_at = s.shard_wait.take().and_then(|(_, stop)| stop);
+                let waited_at = s.shard_wait.take().and_then(|wait| wait.stop_point);
                 if let Some(stop) = s.stopped_at.take().or(waited_at) {
                     s.resumed_at = Some(BinlogPosition::new(stop.file, stop.pos + 1));
                 }
             }
+
             s.operators = desired.operators.iter().map(|o| o.id).collect();
             let known = &s.operators;
             s.operators_done.retain(|id| known.contains(id));
+
             s.shards_held = desired.shards.as_ref().map_or(0, |order| order.digest);
             s.task_revision = desired.task_revision;
             s.resume_serial = desired.resume_serial;
@@ -201,6 +201,7 @@ impl SubtaskStatus {
     pub fn set_findings(&self, check: &'static str, findings: &[Failure]) {
         let shown: Vec<ProcessError> =
             findings.iter().map(|finding| self.to_process_error(&finding.error)).collect();
+
         let previous = self.lock().findings.insert(check, shown.clone()).unwrap_or_default();
         if previous != shown {
             for finding in shown.iter().filter(|finding| !previous.contains(finding)) {
@@ -244,7 +245,8 @@ impl SubtaskStatus {
     pub fn set_idle(&self, stage: Stage) {
         self.update_and_notify(|s| {
             s.stage = stage;
-            (s.source_unreachable, s.waits_for_server) = (false, false);
+            s.source_unreachable = false;
+            s.waits_for_server = false;
             s.meta_wanted = MetaStage::MetaNone;
             s.released = true;
         });
@@ -253,7 +255,7 @@ impl SubtaskStatus {
     /// Returns the connection error while an unreachable source blocks the subtask.
     pub fn source_unreachable(&self) -> Option<ProcessError> {
         let state = self.lock();
-        state.errors.first().filter(|_| state.source_unreachable).cloned()
+        if state.source_unreachable { state.errors.first().cloned() } else { None }
     }
 
     /// Reports that the event of binlog operator `id` is applied, so that the leader can delete the operator.
@@ -357,98 +359,6 @@ impl SubtaskStatus {
     /// Triggers a report to the leader.
     pub fn notify_change(&self) {
         self.changes.notify();
-    }
-
-    pub fn report(&self) -> SubtaskReport {
-        let s = self.lock();
-        let summary = self.verification.summary(&self.task);
-        let unverified = summary.findings.iter().map(|finding| self.to_process_error(finding));
-        let mut report = SubtaskReport {
-            task: self.task.clone(),
-            task_revision: s.task_revision,
-            drained: s.drained,
-            lock_wait: s.lock_wait.clone().filter(|_| !s.released || s.waits_for_server),
-            resume_serial: s.resume_serial,
-            stage: s.stage.into(),
-            unit: s.unit.map(String::from).unwrap_or_default(),
-            errors: s.errors.clone(),
-            findings: s.findings.values().flatten().cloned().chain(unverified).collect(),
-            waits_for_server: s.waits_for_server,
-            meta_wanted: s.meta_wanted.into(),
-            meta_owner: s.meta_owner.clone(),
-            target_profile: s.target_profile.clone(),
-            epoch_found: s.epoch_found,
-            load: s.load.clone().map(|load| {
-                let BinlogLocation { position, gtids } = &s.load_start;
-                let start_binlog = if position.is_none() { String::new() } else { position.text() };
-                LoadProgress { start_binlog, start_binlog_gtid: gtids.clone(), ..load }
-            }),
-            sync: (s.unit == Some(UnitKind::Sync)).then(|| self.sync.progress()),
-            verification: summary.verification,
-            released: s.released,
-            stopped_at: s.stopped_at.clone(),
-            retries_stop_point: s.stage != Stage::Paused
-                && s.resumed_at.as_ref().is_some_and(|at| !self.sync.has_applied(at)),
-            // The unit may report an operator again before it learns that the leader has deleted it.
-            operators_done: s.operators_done.intersection(&s.operators).copied().collect(),
-            shards: s.shards.as_ref().map(|shards| match shards.digest == s.shards_held {
-                // Omit the tables that the leader already has.
-                true => {
-                    ShardReport { digest: shards.digest, ddl: shards.ddl.clone(), ..ShardReport::default() }
-                }
-                false => shards.clone(),
-            }),
-            validation: s.validation.clone(),
-            diff: self.diff.progress(),
-            verifies_on: self.verification.servers_to_share(),
-        };
-        s.add_shard_wait(&mut report);
-        // A lock on the target and a wait for other shards have their own reports.
-        if s.stage == Stage::Running
-            && s.lock_wait.is_none()
-            && s.shard_wait.is_none()
-            && let Some(stall) = self.stall.finding(s.unit.is_some_and(UnitKind::copies_tables))
-        {
-            report.findings.push(self.to_process_error(&stall));
-        }
-        if let Some(sync) = &mut report.sync {
-            let reason = self.unsynced_reasons_in(&s, None).into_iter().min();
-            sync.reached_end = reason.is_none();
-            // After a failover of the source, the positions are not comparable.
-            report.retries_stop_point &= !sync.reached_end;
-            // Without a request, the polled end may be older than a transaction that the stream is stuck at.
-            sync.synced = sync.reached_end && self.sync.is_idle();
-            sync.unsynced_reason = reason.map(|reason| reason.to_string()).unwrap_or_default();
-            if let Some(latest) = self.sync.last_poll().filter(|_| s.stage == Stage::Running) {
-                sync.last_poll = latest.0;
-                sync.caught_up_poll =
-                    self.catch_up.lock().advance(latest, |goal| self.unsynced_reasons_in(&s, Some(goal)));
-            }
-        }
-        report
-    }
-
-    /// Returns every reason why the subtask is not synced up to `goal`.
-    pub fn unsynced_reasons(&self, goal: &BinlogGoal<'_>) -> Vec<Unsynced> {
-        self.unsynced_reasons_in(&self.lock(), Some(goal))
-    }
-
-    fn unsynced_reasons_in(&self, s: &State, goal: Option<&BinlogGoal<'_>>) -> Vec<Unsynced> {
-        let mut reasons = self.sync.unsynced_reasons(goal);
-        let own = [
-            (s.stage == Stage::Finished, Unsynced::Switched),
-            (!s.errors.is_empty(), Unsynced::Failed),
-            (s.shards.as_ref().is_some_and(|shards| shards.ddl.is_some()), Unsynced::ShardDdl),
-            (
-                s.findings.get(STAGING_COLUMNS).is_some_and(|findings| !findings.is_empty()),
-                Unsynced::StagingColumns,
-            ),
-            (s.stage == Stage::Running && !self.guards.objects.is_current(), Unsynced::Objects),
-        ];
-        reasons.extend(own.into_iter().filter_map(|(applies, reason)| applies.then_some(reason)));
-        // A suspicion is recorded before its statement counts as applied, so the ledger must be read last.
-        reasons.extend(self.verification.read(Unsynced::of_healing));
-        reasons
     }
 
     fn update_and_notify(&self, update: impl FnOnce(&mut State)) {

@@ -1,5 +1,8 @@
-//! Progress of one sync unit.
+//! Progress of one sync unit. This file records what the unit has read, submitted and applied, and its submodules
+//! draw the conclusions.
+mod binlog_end;
 mod lag;
+mod progress;
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -10,27 +13,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_binlog::{BinlogPosition, GtidSet};
-use dm_proto::worker::SyncProgress;
+use dm_binlog::BinlogPosition;
 use dm_target::{ExecutedSet, TableCost, TxnId};
 use dm_worker_db::source::SourceEnd;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use self::lag::seconds_since;
-use super::{ReplicaLag, Unsynced, rate::Rate, slow_tables::SlowTables};
+use super::{ReplicaLag, rate::Rate, slow_tables::SlowTables};
 
 /// Further entries are merged into the last one, which bounds memory but makes the lag coarser.
 const MAX_IN_FLIGHT_ENTRIES: usize = 4096;
-/// The lag from which the status names the tables that take the most time.
-const SLOW_TABLES_LAG_SECONDS: u64 = 10;
-
-/// A position on `server`, with the equivalent `gtids`.
-pub struct BinlogGoal<'a> {
-    pub server: &'a str,
-    pub position: &'a BinlogPosition,
-    pub gtids: Option<&'a GtidSet>,
-}
 
 /// A submitted batch or concurrent DDL that is not acknowledged yet.
 #[derive(Debug)]
@@ -128,11 +120,13 @@ impl SyncStats {
         s.server = server;
         s.low = None;
         s.in_flight.clear();
-        (s.batch_timestamp, s.batch_rows) = (None, 0);
+        s.batch_timestamp = None;
+        s.batch_rows = 0;
         s.transactions = 0;
         s.current_timestamp = None;
         s.drained = false;
-        (s.applied_is_current, s.source_is_current) = (false, false);
+        s.applied_is_current = false;
+        s.source_is_current = false;
         s.blocking_ddl.clear();
         s.prepared_xa.clear();
         s.started.get_or_insert_with(Instant::now);
@@ -168,8 +162,9 @@ impl SyncStats {
     /// Records that the batch that contains `txn` was submitted to the target.
     pub fn record_batch_submitted(&self, txn: &TxnId) {
         let mut s = self.lock();
-        let (batch, rows) = (s.batch_timestamp.take(), std::mem::take(&mut s.batch_rows));
-        s.push_in_flight(txn, batch, rows);
+        let timestamp = s.batch_timestamp.take();
+        let rows = std::mem::take(&mut s.batch_rows);
+        s.push_in_flight(txn, timestamp, rows);
     }
 
     /// Records that the current transaction, `txn`, has started as a concurrent DDL.
@@ -190,11 +185,14 @@ impl SyncStats {
     pub fn record_acknowledged(&self, executed: &ExecutedSet, transactions: u64, rows_missed: u64) {
         let mut s = self.lock();
         let mut rows = 0;
-        s.in_flight.retain(|mark| {
-            let applied = executed.contains(&mark.txn);
-            rows += if applied { mark.rows } else { 0 };
+        s.in_flight.retain(|entry| {
+            let applied = executed.contains(&entry.txn);
+            if applied {
+                rows += entry.rows;
+            }
             !applied
         });
+
         s.rows_applied += rows;
         s.transactions = transactions;
         s.rows_missed = rows_missed;
@@ -214,7 +212,8 @@ impl SyncStats {
     pub fn set_applied_position(&self, position: BinlogPosition) {
         if !position.file.is_empty() {
             let mut s = self.lock();
-            (s.applied, s.applied_is_current) = (position, true);
+            s.applied = position;
+            s.applied_is_current = true;
         }
     }
 
@@ -242,48 +241,6 @@ impl SyncStats {
         }
     }
 
-    /// Records the polled end of the source's binlog.
-    pub fn set_end(&self, end: Arc<SourceEnd>) {
-        let mut s = self.lock();
-        // A busy source is always a little ahead, so the subtask only ever reaches the end of the previous poll.
-        if s.has_reached_end() {
-            s.caught_up_at = s.caught_up_at.max(s.end.as_ref().map(|previous| previous.read_at));
-        }
-        s.end = Some(end);
-        s.polls += 1;
-        if s.has_reached_end() {
-            s.caught_up_at = Some(Instant::now());
-        }
-    }
-
-    /// Returns the number and the result of the last poll.
-    pub(super) fn last_poll(&self) -> Option<(u64, Arc<SourceEnd>)> {
-        let s = self.lock();
-        Some((s.polls, s.end.clone()?))
-    }
-
-    /// Returns whether everything up to the last polled end of the binlog is applied.
-    pub fn has_reached_end(&self) -> bool {
-        self.lock().has_reached_end()
-    }
-
-    /// Returns the stream's part of the reasons why the subtask is not synced up to `goal`, or up to the last polled end
-    /// of the binlog.
-    pub(super) fn unsynced_reasons(&self, goal: Option<&BinlogGoal<'_>>) -> Vec<Unsynced> {
-        let s = self.lock();
-        let has_arrived = match goal {
-            Some(goal) => s.has_reached(goal.server, goal.position, goal.gtids),
-            None => s.has_reached_end(),
-        };
-        let reasons = [
-            (s.synced_withheld, Unsynced::DamagedRows),
-            (!has_arrived, Unsynced::Behind),
-            (s.replica_lag.is_behind(), Unsynced::SourceLags),
-            (!s.is_end_guarded(), Unsynced::GuardCheck),
-        ];
-        reasons.into_iter().filter_map(|(applies, reason)| applies.then_some(reason)).collect()
-    }
-
     /// Asks the sync unit to record its progress now.
     pub fn request_progress(&self) {
         self.progress_requested.notify_one();
@@ -292,43 +249,6 @@ impl SyncStats {
     /// Waits for a call of [`Self::request_progress`].
     pub async fn progress_requested(&self) {
         self.progress_requested.notified().await;
-    }
-
-    /// Returns whether the guards have found no hazard after the last row of a unit that has ended.
-    pub fn has_passed_final_check(&self) -> bool {
-        let s = self.lock();
-        !s.needs_guard_check && !s.synced_withheld
-    }
-
-    /// Returns the source's last known end of the binlog if everything up to it is applied.
-    pub fn reached_end(&self) -> Option<Arc<SourceEnd>> {
-        let s = self.lock();
-        s.end.clone().filter(|_| s.has_reached_end())
-    }
-
-    /// Sets whether `synced` requires a guard check after the end of the binlog is applied.
-    pub fn require_guard_checks(&self, required: bool) {
-        self.lock().needs_guard_check = required;
-    }
-
-    /// Records that the guards found no hazard after the binlog was applied up to `end`, which permits
-    /// `synced` at that position. `None` changes nothing.
-    pub fn set_guarded_end(&self, end: Option<Arc<SourceEnd>>) {
-        if end.is_some() {
-            self.lock().guarded_end = end;
-        }
-    }
-
-    /// Returns whether the last polled end of the binlog is applied but still lacks the guard check that
-    /// `synced` requires.
-    pub fn awaits_guard_check(&self) -> bool {
-        let s = self.lock();
-        s.has_reached_end() && !s.is_end_guarded()
-    }
-
-    /// Sets whether the task must not report `synced` because the target may have wrong rows.
-    pub fn set_synced_withheld(&self, withheld: bool) {
-        self.lock().synced_withheld = withheld;
     }
 
     pub fn set_replica_lag(&self, lag: ReplicaLag) {
@@ -343,8 +263,7 @@ impl SyncStats {
     /// Returns the number of row changes read, or `None` while some are not applied.
     pub fn rows_read_if_idle(&self) -> Option<u64> {
         let s = self.lock();
-        (s.in_flight.is_empty() && s.batch_timestamp.is_none() && s.current_timestamp.is_none())
-            .then_some(s.rows)
+        if s.has_pending_transactions() { None } else { Some(s.rows) }
     }
 
     /// Returns whether the stream has applied all that it has received.
@@ -371,74 +290,6 @@ impl SyncStats {
         self.lock().seconds_behind()
     }
 
-    /// Returns whether everything up to `position` in the source's binlog is applied. While the unit is idle,
-    /// the read position counts too, because events outside transactions do not move the applied position.
-    pub fn has_applied(&self, position: &BinlogPosition) -> bool {
-        self.lock().has_applied(position)
-    }
-
-    /// Returns the source's latest known position and the applied position.
-    pub fn positions(&self) -> (BinlogPosition, BinlogPosition) {
-        let s = self.lock();
-        (s.source_end().clone(), s.applied.clone())
-    }
-
-    /// Builds the sync progress for a report. The subtask adds whether it is `synced`.
-    pub fn progress(&self) -> SyncProgress {
-        let mut s = self.lock();
-        let (now, transactions, rows) = (Instant::now(), s.transactions, s.rows_applied);
-        let recent_tps = s.transaction_rate.per_second(now, transactions);
-        let recent_rps = s.row_rate.per_second(now, rows);
-        let reached_end = s.has_reached_end();
-        let is_idle = s.is_idle() && (s.end.is_none() || reached_end);
-        let uptime = s.started.map_or(1, |at| at.elapsed().as_secs().max(1));
-        let applied_gtids = s.low.as_ref().map(format_gtids).unwrap_or_default();
-        let source = s.source_end();
-        SyncProgress {
-            source_binlog: source.text(),
-            source_binlog_gtid: match &s.end {
-                // In position mode, the applied GTIDs are unknown.
-                _ if is_idle && !applied_gtids.is_empty() => applied_gtids.clone(),
-                Some(end) => end.gtids.to_string(),
-                None => String::new(),
-            },
-            // Events that need no action may follow the last transaction.
-            applied_binlog: match &s.end {
-                Some(end) if reached_end && end.server == s.server && s.applied < end.position => {
-                    end.position.text()
-                }
-                _ => s.applied.text(),
-            },
-            applied_binlog_gtid: applied_gtids,
-            total_events: s.events,
-            total_rows: s.rows,
-            total_tps: s.transactions / uptime,
-            recent_tps,
-            total_rps: Some(rows / uptime),
-            recent_rps: Some(recent_rps),
-            rows_missed_by_table: s.rows_missed_by_table.clone(),
-            seconds_behind: s.seconds_behind(),
-            receive_lag_seconds: if is_idle || s.received_timestamp == 0 {
-                0
-            } else {
-                seconds_since(s.received_timestamp)
-            },
-            rows_missed: s.rows_missed,
-            slow_tables: if s.apply_lag() >= SLOW_TABLES_LAG_SECONDS {
-                s.slow_tables.describe()
-            } else {
-                Vec::new()
-            },
-            rows_filtered: s.rows_filtered,
-            transactions: s.transactions,
-            blocking_ddl: s.blocking_ddl.clone(),
-            undecided_xa: s.prepared_xa.clone(),
-            spool_bytes: self.spool_bytes(),
-            from_relay: self.is_relayed(),
-            ..SyncProgress::default()
-        }
-    }
-
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
@@ -461,69 +312,12 @@ impl State {
 
     /// Returns whether every received event is applied.
     fn is_idle(&self) -> bool {
-        self.drained
-            && self.in_flight.is_empty()
-            && self.batch_timestamp.is_none()
-            && self.current_timestamp.is_none()
+        self.drained && !self.has_pending_transactions()
     }
 
-    fn has_applied(&self, position: &BinlogPosition) -> bool {
-        (self.applied_is_current && self.applied.has_reached(position))
-            || (self.source_is_current && self.is_idle() && self.source.has_reached(position))
-    }
-
-    fn has_reached_end(&self) -> bool {
-        self.end.as_ref().is_some_and(|end| self.has_reached(&end.server, &end.position, Some(&end.gtids)))
-    }
-
-    fn has_reached(&self, server: &str, position: &BinlogPosition, gtids: Option<&GtidSet>) -> bool {
-        (server == self.server && self.has_applied(position))
-            || gtids.is_some_and(|gtids| self.has_executed(server, position, gtids))
-    }
-
-    /// Returns whether the polled end of the binlog has passed a guard check, or needs none.
-    fn is_end_guarded(&self) -> bool {
-        let Some(end) = self.end.as_ref().filter(|_| self.needs_guard_check) else { return true };
-        self.guarded_end
-            .as_ref()
-            .is_some_and(|guarded| guarded.server == end.server && guarded.position == end.position)
-    }
-
-    /// Returns whether the `gtids` that `server` has at `position` are non-empty and completely applied. Unlike a
-    /// position, this holds across servers.
-    fn has_executed(&self, server: &str, position: &BinlogPosition, gtids: &GtidSet) -> bool {
-        // Before its first event, the attempt has not verified that the source has the applied history.
-        self.source_is_current
-            && !gtids.is_empty()
-            && match (&self.low, gtids) {
-                // A change of `gtid_mode` starts a new file, which can have transactions without a GTID.
-                (Some(ExecutedSet::MySql(low)), _) => {
-                    gtids.is_subset_of(low) && (server != self.server || position.file == self.source.file)
-                }
-                // A new MariaDB transaction can have a lower sequence number, or repeat the last one.
-                (Some(ExecutedSet::MariaDb(low)), GtidSet::MariaDb(end)) => {
-                    server != self.server && end.iter().all(|gtid| low.low().iter().any(|last| last == gtid))
-                }
-                _ => false,
-            }
-    }
-
-    /// Returns the latest known position of the source's binlog.
-    fn source_end(&self) -> &BinlogPosition {
-        match &self.end {
-            Some(end) if end.server == self.server && end.position > self.source => &end.position,
-            _ => &self.source,
-        }
-    }
-}
-
-/// Formats the applied GTIDs as the server does. The result is empty in position mode.
-fn format_gtids(low: &ExecutedSet) -> String {
-    match low {
-        ExecutedSet::MySql(set) => set.to_string(),
-        // Exclude the transactions that follow an unapplied one.
-        ExecutedSet::MariaDb(set) => set.low().to_string(),
-        ExecutedSet::Position(_) => String::new(),
+    /// Returns whether a transaction has been read but is not applied.
+    fn has_pending_transactions(&self) -> bool {
+        !self.in_flight.is_empty() || self.batch_timestamp.is_some() || self.current_timestamp.is_some()
     }
 }
 

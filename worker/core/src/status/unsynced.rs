@@ -1,10 +1,23 @@
 //! The one definition of `synced`: a subtask is synced up to a position if no [`Unsynced`] reason applies.
+use std::{fmt, sync::Arc};
+
+use dm_binlog::{BinlogPosition, GtidSet};
 use dm_table_state::Ledger;
 use dm_worker_db::source::SourceEnd;
 
-use std::{fmt, sync::Arc};
+/// A position on `server`, with the equivalent `gtids`.
+pub struct BinlogGoal<'a> {
+    pub server: &'a str,
+    pub position: &'a BinlogPosition,
+    pub gtids: Option<&'a GtidSet>,
+}
 
-use super::BinlogGoal;
+/// One poll of the end of the source's binlog.
+#[derive(Debug)]
+pub(super) struct EndPoll {
+    pub number: u64,
+    pub end: Arc<SourceEnd>,
+}
 
 /// Why the target is not known to equal the source. The variants are in the order in which the status names them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,26 +80,25 @@ impl fmt::Display for Unsynced {
 /// which is then never synced, so an earlier end serves as the goal until it is reached.
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
-    goal: Option<(u64, Arc<SourceEnd>)>,
+    goal: Option<EndPoll>,
     reached_poll: u64,
 }
 
 impl CatchUp {
     /// Takes the `latest` poll, and returns the number of the last poll that is reached.
-    pub fn advance(
-        &mut self,
-        latest: (u64, Arc<SourceEnd>),
-        reasons: impl Fn(&BinlogGoal<'_>) -> Vec<Unsynced>,
-    ) -> u64 {
+    pub fn advance(&mut self, latest: EndPoll, reasons: impl Fn(&BinlogGoal<'_>) -> Vec<Unsynced>) -> u64 {
         // A failover may have lost the last transactions of the previous server.
-        let earlier = self.goal.take().filter(|(_, end)| end.server == latest.1.server);
-        for (poll, end) in [latest].into_iter().chain(earlier) {
+        let earlier = self.goal.take().filter(|earlier| earlier.end.server == latest.end.server);
+
+        // If neither poll is reached, the earlier one remains the goal.
+        for poll in [latest].into_iter().chain(earlier) {
+            let end = &poll.end;
             let goal = BinlogGoal { server: &end.server, position: &end.position, gtids: Some(&end.gtids) };
             if !reasons(&goal).into_iter().any(Unsynced::delays_verification) {
-                self.reached_poll = poll;
+                self.reached_poll = poll.number;
                 break;
             }
-            self.goal = Some((poll, end));
+            self.goal = Some(poll);
         }
         self.reached_poll
     }

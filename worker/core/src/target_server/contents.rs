@@ -67,6 +67,7 @@ async fn read_database_contents(
         Err(mysql_async::Error::Server(e)) if e.code == ER_BAD_DB_ERROR => return Ok(None),
         result => result?.map(|(_, create)| create).unwrap_or_default(),
     };
+
     conn.query_drop(format!("USE {}", quote_identifier(schema))).await?;
     let session: Option<(String, String, bool)> = conn
         .query_first("SELECT @@character_set_database, @@collation_database, @@lower_case_table_names > 0")
@@ -74,6 +75,7 @@ async fn read_database_contents(
     let (charset, collation, ignores_case) = session.unwrap_or_default();
     let mut contents =
         DatabaseContents { create, charset, collation, ignores_case, ..DatabaseContents::default() };
+
     let tables: Vec<(String, String)> = conn.query("SHOW FULL TABLES").await?;
     for (name, kind) in tables {
         if kind.ends_with("VIEW") {
@@ -82,6 +84,7 @@ async fn read_database_contents(
             contents.tables.push(name);
         }
     }
+
     contents.hides_objects = !sees_routines_and_events(conn).await?;
     let schema = quote_string(schema);
     let others = [
@@ -105,9 +108,16 @@ async fn read_database_contents(
 /// server checks the privilege before it looks for the routine.
 async fn sees_routines_and_events(conn: &mut Conn) -> mysql_async::Result<bool> {
     const ROUTINE: &str = "`raft-dm privilege probe 5f0c9a7e41d3`";
-    Ok(error_code(conn, "SHOW EVENTS".to_owned()).await?.is_none()
-        && (error_code(conn, format!("ALTER PROCEDURE {ROUTINE}")).await? == Some(ER_SP_DOES_NOT_EXIST)
-            || error_code(conn, format!("CALL {ROUTINE}()")).await? == Some(ER_SP_DOES_NOT_EXIST)))
+    if error_code(conn, "SHOW EVENTS".to_owned()).await?.is_some() {
+        return Ok(false);
+    }
+
+    for probe in [format!("ALTER PROCEDURE {ROUTINE}"), format!("CALL {ROUTINE}()")] {
+        if error_code(conn, probe).await? == Some(ER_SP_DOES_NOT_EXIST) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Runs a statement, and returns the server's error number, or `None` on success.

@@ -51,6 +51,7 @@ pub fn classify_target_error(error: &TargetError) -> Failure {
     if let TargetError::Foreign { found, .. } = error {
         failure.owner_cluster = Some(found.clone());
     }
+
     match specific_workaround(error) {
         Some(text) => failure.workaround(text),
         None if failure.is_unclassified && !error.is_ddl_error() => failure.workaround(
@@ -75,6 +76,7 @@ fn mark_repair(failure: Failure, error: &TargetError) -> Failure {
         TargetError::Warned { context, .. } => (context, TableDefect::Narrow(None)),
         _ => return failure,
     };
+
     match context.written_table() {
         Some(table) => failure.table_defect(table.to_owned(), defect),
         None => failure,

@@ -23,6 +23,7 @@ impl TargetCatalog {
                 }
             };
             let zone = zone.unwrap_or_else(|| "SYSTEM".to_owned());
+
             let sql = format!(
                 "SELECT CONVERT_TZ('2020-01-01 00:00:00', '+00:00', {}) IS NOT NULL",
                 quote_string(&zone)

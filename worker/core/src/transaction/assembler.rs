@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dm_binlog::{
-    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Flavor, Fragment, FragmentAssembler,
-    Gtid, QueryEvent, RotateEvent, RowsEvent, TableMap,
+    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Fragment, FragmentAssembler, Gtid,
+    QueryEvent, RotateEvent, RowsEvent, TableMap,
     maria_flags::{EXTRA_ROLLBACK_ALTER, EXTRA_START_ALTER},
     position_after,
 };
@@ -85,11 +85,7 @@ impl Assembler {
 
     /// Sets the server that wrote the binlog, which determines how statements are parsed.
     pub fn set_source(&mut self, identity: &ServerInfo) {
-        self.author = SourceSyntax {
-            mariadb: identity.flavor == Flavor::MariaDb,
-            lower_case: identity.stores_lower_case_names(),
-            collations: Arc::default(),
-        };
+        self.author = SourceSyntax::of_server(identity);
     }
 
     /// Sets the tables whose rows are only counted instead of buffered.

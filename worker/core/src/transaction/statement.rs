@@ -1,7 +1,7 @@
 //! Parses the statements in the binlog, together with the session state that determines their meaning.
 use std::sync::Arc;
 
-use dm_binlog::{EventHeader, QueryEvent, StatusVars};
+use dm_binlog::{EventHeader, Flavor, QueryEvent, StatusVars};
 use dm_proto::error::Code;
 use dm_schema::{
     DefaultCollations, SqlMode,
@@ -9,7 +9,7 @@ use dm_schema::{
     lex::resolve_executable_comments,
     reset_early_collation, with_portable_types,
 };
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, server::ServerInfo};
 
 use super::{
     memory_tables::truncate_after_restart,
@@ -31,6 +31,17 @@ pub struct SourceSyntax {
     pub lower_case: bool,
     /// The server's collations, which resolve the defaults of statements that name none.
     pub collations: Arc<Collations>,
+}
+
+impl SourceSyntax {
+    /// Returns the syntax of a server, without its collations.
+    pub(crate) fn of_server(server: &ServerInfo) -> Self {
+        Self {
+            mariadb: server.flavor == Flavor::MariaDb,
+            lower_case: server.stores_lower_case_names(),
+            collations: Arc::default(),
+        }
+    }
 }
 
 /// Session variables that an event carries and that the statement's text cannot express. The default is a session

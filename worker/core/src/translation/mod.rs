@@ -33,12 +33,14 @@ pub fn binlog_dialect(context: &SubtaskContext) -> Dialect {
 pub fn definition_dialect(source: Flavor, target: &Profile) -> Dialect {
     let flavor = if target.mariadb { Flavor::MariaDb } else { Flavor::MySql };
     let mut dialect = Dialect::between(source, flavor, KnownCollations::new(target.collations.clone()));
+
     // All versions of MySQL and MariaDB have the same default collation for latin1.
     dialect.different_default_collations = target
         .default_collations
         .get("latin1")
         .is_some_and(|own| Some(own.as_str()) != default_collation("latin1"));
     dialect.different_alter_algorithms = target.lacks.contains(&Feature::AlterAlgorithms);
+
     dialect.servers.target = match target.ddl {
         DdlTracking::Jobs => ServerVersion::TiDb,
         DdlTracking::UserLock => ServerVersion::parse(flavor, &target.version),
@@ -57,6 +59,7 @@ pub fn translate(dialect: &Dialect, sql: &str) -> String {
     };
     let adapted = dialect.adapt(sql, |what| log_omission(what, sql));
     let sql = dialect.translate(&adapted, warned);
+
     let first_line = sql.lines().next().unwrap_or_default();
     let replaced = |what: &str| warn!(what, statement = %abbreviate_sql(first_line), "using InnoDB on the target for a non-transactional source table");
     convert_to_innodb(&sql, replaced).into_owned()
@@ -129,6 +132,8 @@ pub fn unsupported_table_reason(model: &TableModel) -> Option<String> {
         return Some("the table is system-versioned, and its history cannot be replicated".to_owned());
     }
     let engine = model.engine.as_deref()?;
-    let own = is_transactional(engine) || becomes_innodb(engine);
-    (!own).then(|| format!("the table's engine {engine} does not store its own rows"))
+    if is_transactional(engine) || becomes_innodb(engine) {
+        return None;
+    }
+    Some(format!("the table's engine {engine} does not store its own rows"))
 }

@@ -34,11 +34,13 @@ pub fn rename_definition(
     let [statement] = statements.as_slice() else {
         return Err(broken(format!("expected one statement, but found {}", statements.len())));
     };
-    match source.is_schema() {
+
+    if source.is_schema() {
         // Use `target` directly, because a table route may lead to another database than the database's own
         // route.
-        true => Ok(statement.rewrite(|_| target.clone())),
-        false => rules.rewrite_for_target(statement),
+        Ok(statement.rewrite(|_| target.clone()))
+    } else {
+        rules.rewrite_for_target(statement)
     }
 }
 

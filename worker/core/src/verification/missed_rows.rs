@@ -5,9 +5,10 @@ use std::{
 };
 
 use dm_schema::{
-    SqlMode, TableModel,
+    SqlMode, TableModel, TableName,
     lex::{Cursor, Token, TokenKind, tokenize},
 };
+use dm_table_state::Ledger;
 use dm_target::MissObserver;
 use parking_lot::Mutex;
 
@@ -27,45 +28,74 @@ pub fn miss_observer(
     target: &TableModel,
     may_heal: bool,
 ) -> MissObserver {
-    let (status, table) = (Arc::clone(status), target.name.clone());
+    let status = Arc::clone(status);
+    let table = target.name.clone();
     let keys = [source, target].into_iter().filter_map(TableModel::identity_key);
     let columns: Vec<String> = keys
         .flat_map(|(key, _)| &key.parts)
         .filter_map(|part| part.column.as_deref().map(str::to_lowercase))
         .collect();
-    let budget = Mutex::new((Instant::now(), MAX_LOGGED_STATEMENTS));
+    let budget = Mutex::new(LogBudget::new());
+
     MissObserver::new(move |sql| {
-        update(&status, |ledger| {
-            if may_heal && ledger.facts(&table).may_heal() {
-                // A DELETE that compares the whole row misses it if DDL has given it other values, so the row stays.
-                let follows_ddl = ledger.suspicion(&table).is_some_and(|found| found.rows >= RowEffect::Keys);
-                let keeps_row = follows_ddl && sql.trim_ascii_start().starts_with(b"DELETE");
-                let rows = Suspicion::of_rows(
-                    REASON,
-                    if keeps_row { RowEffect::Removal } else { RowEffect::Values },
-                );
-                ledger.suspect(&table, &Suspicion { concerns_cascades: true, ..rows });
-            } else {
-                ledger.add_risk(&table, REASON);
-            }
-        });
-        let (renewed, remaining) = &mut *budget.lock();
-        if renewed.elapsed() >= LOG_INTERVAL {
-            (*renewed, *remaining) = (Instant::now(), MAX_LOGGED_STATEMENTS);
+        update(&status, |ledger| record_miss(ledger, &table, sql, may_heal));
+
+        let mut budget = budget.lock();
+        if !budget.take() {
+            return None;
         }
-        *remaining = remaining.checked_sub(1)?;
         key_conditions(&String::from_utf8_lossy(sql), &columns)
     })
+}
+
+/// Has `table` verified if the task may heal it, and puts it at risk otherwise.
+fn record_miss(ledger: &mut Ledger, table: &TableName, sql: &[u8], may_heal: bool) {
+    if !may_heal || !ledger.facts(table).may_heal() {
+        ledger.add_risk(table, REASON);
+        return;
+    }
+
+    // A DELETE that compares the whole row misses it if DDL has given it other values, so the row stays.
+    let follows_ddl = ledger.suspicion(table).is_some_and(|found| found.rows >= RowEffect::Keys);
+    let keeps_row = follows_ddl && sql.trim_ascii_start().starts_with(b"DELETE");
+    let effect = if keeps_row { RowEffect::Removal } else { RowEffect::Values };
+    ledger.suspect(table, &Suspicion { concerns_cascades: true, ..Suspicion::of_rows(REASON, effect) });
+}
+
+/// The number of a table's statements that may still be logged in the current [`LOG_INTERVAL`].
+struct LogBudget {
+    renewed_at: Instant,
+    remaining: u32,
+}
+
+impl LogBudget {
+    fn new() -> Self {
+        Self { renewed_at: Instant::now(), remaining: MAX_LOGGED_STATEMENTS }
+    }
+
+    /// Counts a statement, and returns whether it may be logged.
+    fn take(&mut self) -> bool {
+        if self.renewed_at.elapsed() >= LOG_INTERVAL {
+            *self = Self::new();
+        }
+        if self.remaining == 0 {
+            return false;
+        }
+        self.remaining -= 1;
+        true
+    }
 }
 
 /// Returns the WHERE clause of a row statement, reduced to the conditions on `key_columns`. The clause can compare the
 /// complete row, whose other values must not reach the log. Reading the keys back saves storing them with every statement.
 fn key_conditions(sql: &str, key_columns: &[String]) -> Option<String> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
-    let clause = &tokens[tokens.iter().position(|token| token.is_word("WHERE"))? + 1..];
+    let where_at = tokens.iter().position(|token| token.is_word("WHERE"))?;
+    let clause = &tokens[where_at + 1..];
     // In a statement for many rows, the keys precede these functions.
     let clause = clause.split(|token| token.is_word("ELT") || token.is_word("CRC32")).next()?;
     let clause = if clause.last()?.is_word("AND") { &clause[..clause.len() - 1] } else { clause };
+
     let is_on_key = |condition: &&[Token<'_>]| {
         let column = condition.iter().find(|token| token.kind == TokenKind::QuotedIdent);
         column.and_then(Token::identifier).is_some_and(|name| key_columns.contains(&name.to_lowercase()))
@@ -77,6 +107,7 @@ fn key_conditions(sql: &str, key_columns: &[String]) -> Option<String> {
         conditions.map(format_condition).collect::<Vec<_>>().join(" AND ")
     });
     let mut text = rows.filter(|row| !row.is_empty()).collect::<Vec<_>>().join(" OR ");
+
     if let Some((end, _)) = text.char_indices().nth(MAX_LOGGED_CHARACTERS) {
         text.replace_range(end.., "...");
     }
@@ -86,8 +117,12 @@ fn key_conditions(sql: &str, key_columns: &[String]) -> Option<String> {
 /// Formats a condition without the parentheses of the enclosing expression.
 fn format_condition(tokens: &[Token<'_>]) -> String {
     let count = |parenthesis| tokens.iter().filter(|token| token.is_punct(parenthesis)).count();
-    let (opening, closing) = (count('('), count(')'));
-    Cursor::new(tokens).text(opening.saturating_sub(closing), tokens.len() - closing.saturating_sub(opening))
+    let opening = count('(');
+    let closing = count(')');
+
+    let start = opening.saturating_sub(closing);
+    let end = tokens.len() - closing.saturating_sub(opening);
+    Cursor::new(tokens).text(start, end)
 }
 
 #[cfg(test)]

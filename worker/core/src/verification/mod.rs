@@ -106,7 +106,13 @@ pub async fn record_results(context: &SubtaskContext, results: &[TableResult]) -
         // No stream reports the tables that the source has created or dropped.
         request_table_list(&context.status);
     }
-    update_and_save(context, |ledger| results.iter().for_each(|result| ledger.add_result(result))).await
+
+    let add_results = |ledger: &mut Ledger| {
+        for result in results {
+            ledger.add_result(result);
+        }
+    };
+    update_and_save(context, add_results).await
 }
 
 /// Accepts the known differences of the target tables that `entries` select, or of all tables if there are no entries.
@@ -126,6 +132,7 @@ pub async fn acknowledge(context: &SubtaskContext, entries: &[String]) -> Result
         names
     })
     .await?;
+
     context.status.notify_change();
     Ok(names)
 }
@@ -171,12 +178,9 @@ pub fn refresh_table_list(status: &SubtaskStatus, rules: &Rules, statements: &[D
         DdlKind::CreateIndex | DdlKind::DropIndex | DdlKind::TruncateTable => false,
         _ => true,
     };
-    if statements
-        .iter()
-        .filter(|part| changes_list(part))
-        .flat_map(|part| &part.tables)
-        .any(|name| rules.migrates(name))
-    {
+
+    let mut named = statements.iter().filter(|part| changes_list(part)).flat_map(|part| &part.tables);
+    if named.any(|name| rules.migrates(name)) {
         request_table_list(status);
     }
 }

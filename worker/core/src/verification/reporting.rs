@@ -51,12 +51,14 @@ pub fn start_reporting(context: &SubtaskContext) {
     if crate::simulation::simulated_source().is_some() {
         return;
     }
+
     let servers =
         [&context.identity.server(), &context.profile.server].map(ServerIdentity::instance).join(" ");
     context.status.verification.update(|ledger| {
         ledger.set_servers(servers);
         ledger.set_task_rules(hash_task_rules(&context.subtask));
     });
+
     // The nodes of a TiDB cluster restart independently, and store no rows.
     let has_target_uptime = context.profile.ddl != DdlTracking::Jobs;
     let run = run(
@@ -83,6 +85,7 @@ async fn run(
         store.load(&target).await?;
         store.save(&target).await
     };
+
     // Any restart of the target ends the attempt, so one reading is enough.
     let needs_start_time = AtomicBool::new(has_target_uptime);
     let list = || async {
@@ -90,15 +93,18 @@ async fn run(
             Box::pin(record_target_start(&store, &subtask)).await?;
             needs_start_time.store(false, Ordering::Relaxed);
         }
+
         let tables =
             Box::pin(list_target_tables(&source, &subtask, &store.status.lookalikes, source_lacks_select))
                 .await?;
         state.update(|ledger| ledger.set_tables(tables));
+
         // The remaining tables may all be verified, which clears a risk to all tables.
         state.save_requests.notify_one();
         store.status.notify_change();
         Ok(())
     };
+
     tokio::select! {
         () = repeat_on_request(&state.save_requests, save) => {}
         () = repeat_on_request(&state.listing_requests, list) => {}
@@ -108,6 +114,7 @@ async fn run(
 async fn record_target_start(store: &LedgerStore, subtask: &SubtaskConfig) -> Result<(), Failure> {
     let mut target = SharedConnection::new(subtask.target.clone());
     store.load(&target).await?;
+
     let reading = read_start_time(&mut target);
     if let Some(started_at) =
         START_TIME_TIMEOUT.query("cannot read the uptime of the target", reading).await?
@@ -130,9 +137,10 @@ async fn repeat_on_request<F: Future<Output = Result<(), Failure>>>(requests: &N
             }
             Err(failure) if matches!(failure.retry_policy, RetryPolicy::Fenced(_)) => return,
             Err(failure) => {
-                if !std::mem::replace(&mut is_failing, true) {
+                if !is_failing {
                     warn!(%failure, "cannot update which tables are verified; retrying");
                 }
+                is_failing = true;
                 sleep(RETRY_DELAY).await;
             }
         }
@@ -149,6 +157,7 @@ async fn list_target_tables(
     let mut server = SharedConnection::new(source.from.clone());
     let listing = catalog::list_user_tables(&mut server);
     let tables = LIST_TABLES_TIMEOUT.query("cannot list the source's tables", listing).await?;
+
     let rules = Rules::new(subtask)?.with_lookalikes(lookalikes);
     let route = if subtask.task_mode.syncs() { Rules::target_of } else { Rules::load_target_of };
     if tables.is_empty() && source_lacks_select {

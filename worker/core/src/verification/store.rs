@@ -69,17 +69,22 @@ impl LedgerStore {
         if state.read(|ledger| ledger.loaded_epoch == Some(self.epoch)) {
             return Ok(());
         }
+
         let rows: Vec<(String, String, u64, String)> =
             self.convert(self.read_after_takeover(target).await?)?;
-        let serial = rows.iter().map(|row| row.2).max();
-        let (mut records, mut unreadable) = (BTreeMap::new(), Vec::new());
+        let serial = rows.iter().map(|(_, _, serial, _)| *serial).max();
+        let mut records = BTreeMap::new();
+        let mut unreadable = Vec::new();
         for (schema, table, _, json) in rows {
             let table = TableName::new(schema, table);
             match serde_json::from_str(&json) {
-                Ok(record) => records.extend([(table, record)]),
+                Ok(record) => {
+                    records.insert(table, record);
+                }
                 Err(_) => unreadable.push(table),
             }
         }
+
         state.update(|ledger| {
             ledger.restore(self.epoch, serial, records);
             for table in &unreadable {
@@ -97,12 +102,14 @@ impl LedgerStore {
             "SELECT `schema_name`, `table_name`, `serial`, `record` FROM {table} WHERE `source_id` = {source}"
         );
         let statements = [self.owner.epoch_query.clone(), select];
+
         let deadline = Instant::now() + TIMEOUT.duration();
         loop {
             let mut results = self.query(target, &statements).await?.into_iter();
             let found = self.convert::<u64>(results.next().flatten())?.pop();
             if found.is_none_or(|epoch| epoch >= self.epoch) || Instant::now() >= deadline {
-                return self.check_epoch(found).map(|()| results.next().flatten());
+                self.check_epoch(found)?;
+                return Ok(results.next().flatten());
             }
             tokio::time::sleep(TAKEOVER_POLL_INTERVAL).await;
         }
@@ -124,6 +131,7 @@ impl LedgerStore {
             literal(&name.table)
         );
         let records: Vec<String> = self.convert(self.query(target, &[select]).await?.pop().flatten())?;
+
         let parse = |json: &String| {
             serde_json::from_str(json).unwrap_or_else(|_| {
                 let mut record = TableRecord::default();
@@ -139,6 +147,7 @@ impl LedgerStore {
         let state = &self.status.verification;
         let _storage = state.storage_lock.lock().await;
         self.check_epoch(state.read(|ledger| ledger.loaded_epoch))?;
+
         if self.status.has_findings(DAMAGE_FINDING) && !state.read(Ledger::has_general_risk) {
             // A release without the ledger has recorded the damage.
             state.update(|ledger| ledger.add_risk(&ALL_TABLES, DAMAGE_REASON));
@@ -146,12 +155,17 @@ impl LedgerStore {
         if state.read(Ledger::can_clear_general_risk) {
             self.clear_general_risk(target).await?;
         }
+
         let (serial, unsaved) = state.read(|ledger| (ledger.serial(), ledger.unsaved()));
         for records in unsaved.chunks(ROWS_PER_REQUEST) {
-            let create = state.read(Ledger::stored_serial).is_none().then(|| self.create_sql());
-            let writes =
-                records.chunks(ROWS_PER_STATEMENT).flat_map(|records| self.write_sql(serial, records));
-            let statements = create.into_iter().chain(writes).collect();
+            let mut statements = Vec::new();
+            if state.read(Ledger::stored_serial).is_none() {
+                statements.push(self.create_sql());
+            }
+            for records in records.chunks(ROWS_PER_STATEMENT) {
+                statements.extend(self.write_sql(serial, records));
+            }
+
             self.write(target, statements).await?;
             state.update(|ledger| ledger.mark_saved(serial, records));
         }
@@ -164,10 +178,16 @@ impl LedgerStore {
         if is_damaged {
             self.write(target, vec![self.owner.clear_damage.clone()]).await?;
         }
+
         // A guard may have found another hazard during the write.
-        let clear =
-            |ledger: &mut Ledger| ledger.can_clear_general_risk().then(|| ledger.clear_general_risk());
-        if self.status.verification.update(clear).is_some() && is_damaged {
+        let is_cleared = self.status.verification.update(|ledger| {
+            let can_clear = ledger.can_clear_general_risk();
+            if can_clear {
+                ledger.clear_general_risk();
+            }
+            can_clear
+        });
+        if is_cleared && is_damaged {
             info!("a diff has found all tables equal; the task can report `synced` again");
             self.status.sync.set_synced_withheld(false);
             self.status.set_findings(DAMAGE_FINDING, &[]);
@@ -179,9 +199,15 @@ impl LedgerStore {
     async fn write(&self, target: &SharedConnection, mut statements: Vec<String>) -> Result<(), Failure> {
         statements.push(self.owner.epoch_query.clone());
         let mut results = self.query(target, &statements).await?;
+
+        // A statement on a missing table has no result.
         let is_complete = results.iter().all(Option::is_some);
-        let found = self.convert::<u64>(results.pop().flatten())?.pop().filter(|_| is_complete);
-        self.check_epoch(found).inspect_err(|_| self.status.verification.update(|l| l.loaded_epoch = None))
+        let epoch = self.convert::<u64>(results.pop().flatten())?.pop();
+        let checked = self.check_epoch(if is_complete { epoch } else { None });
+        if checked.is_err() {
+            self.status.verification.update(|ledger| ledger.loaded_epoch = None);
+        }
+        checked
     }
 
     fn check_epoch(&self, found: Option<u64>) -> Result<(), Failure> {
@@ -230,15 +256,21 @@ impl LedgerStore {
     /// Returns the statements that store or delete `records`. They skip rows with a later serial, because a request
     /// that has timed out can still arrive after its successors.
     fn write_sql(&self, serial: u64, records: &[(TableName, Option<TableRecord>)]) -> Vec<String> {
-        let (table, source, is_owner) = (&self.table, &self.source, &self.owner.condition);
-        let (mut stored, mut deleted, mut statements) = (Vec::new(), Vec::new(), Vec::new());
+        let Self { table, source, .. } = self;
+        let is_owner = &self.owner.condition;
+
+        let mut stored = Vec::new();
+        let mut deleted = Vec::new();
         for (name, record) in records {
-            let (schema, name) = (literal(&name.schema), literal(&name.table));
+            let schema = literal(&name.schema);
+            let name = literal(&name.table);
             match record.as_ref().map(|record| literal(&serde_json::json!(record).to_string())) {
                 Some(json) => stored.push(format!("SELECT {schema} AS `s`, {name} AS `t`, {json} AS `r`")),
                 None => deleted.push(format!("(`schema_name` = {schema} AND `table_name` = {name})")),
             }
         }
+
+        let mut statements = Vec::new();
         if !stored.is_empty() {
             statements.push(format!(
                 "INSERT INTO {table} (`source_id`, `schema_name`, `table_name`, `serial`, `record`) \

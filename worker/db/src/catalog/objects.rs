@@ -27,6 +27,7 @@ pub async fn list_barrier_triggers(
     let query = |schema: &str| format!("{select} WHERE EVENT_OBJECT_SCHEMA = {schema}");
     let mut rows: Vec<(String, String, String, String)> =
         query_each_database(server, &schemas, query).await?;
+
     rows.retain(|(_, _, name, _)| name.starts_with(OWN_OBJECT_PREFIX));
     Ok(rows
         .into_iter()
@@ -62,6 +63,7 @@ pub async fn list_stored_objects(
         StoredObjectKind::Routine => select("ROUTINE_SCHEMA, ROUTINE_NAME, ''", "ROUTINES"),
         StoredObjectKind::Event => select("EVENT_SCHEMA, EVENT_NAME, ''", "EVENTS"),
     };
+
     let mut rows: Vec<(String, String, String)> = server.query_rows(sql).await?;
     rows.retain(|(_, name, _)| !name.starts_with(OWN_OBJECT_PREFIX));
     Ok(rows)
@@ -69,7 +71,8 @@ pub async fn list_stored_objects(
 
 /// Builds a query that returns `trigger db.name` if the table has a trigger, or `view db.name` if it is a view.
 pub fn trigger_or_view_sql(name: &TableName) -> String {
-    let (schema, table) = (quote_string(&name.schema), quote_string(&name.table));
+    let schema = quote_string(&name.schema);
+    let table = quote_string(&name.table);
     format!(
         "SELECT CONCAT('trigger ', TRIGGER_SCHEMA, '.', TRIGGER_NAME) FROM information_schema.TRIGGERS \
          WHERE EVENT_OBJECT_SCHEMA = {schema} AND EVENT_OBJECT_TABLE = {table} AND LOCATE('{OWN_OBJECT_PREFIX}', TRIGGER_NAME) <> 1 \

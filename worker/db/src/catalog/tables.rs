@@ -32,7 +32,8 @@ fn tables_sql(columns: &str, condition: &str) -> String {
 
 /// Builds a query for one table's row of `information_schema.TABLES`.
 fn single_table_sql(columns: &str, table: &TableName) -> String {
-    let (schema, table) = (quote_string(&table.schema), quote_string(&table.table));
+    let schema = quote_string(&table.schema);
+    let table = quote_string(&table.table);
     tables_sql(columns, &format!("TABLE_SCHEMA = {schema} AND TABLE_NAME = {table}"))
 }
 
@@ -164,14 +165,13 @@ pub async fn existing_tables(
     if tables.is_empty() {
         return Ok(HashSet::new());
     }
+
     let schemas: BTreeSet<String> =
         tables.iter().map(|t| format!("LOWER({})", quote_string(&t.schema))).collect();
     let sql = tables_sql(NAMES, &format!("LOWER(TABLE_SCHEMA) IN ({})", Vec::from_iter(schemas).join(", ")));
     let listed = to_table_names(server.query_rows(sql).await?);
-    let key = |name: &TableName| match ignore_case {
-        true => name.folded(),
-        false => name.clone(),
-    };
+
+    let key = |name: &TableName| if ignore_case { name.folded() } else { name.clone() };
     let listed: HashSet<TableName> = listed.iter().map(key).collect();
     Ok(tables.iter().copied().filter(|table| listed.contains(&key(table))).cloned().collect())
 }
@@ -188,11 +188,13 @@ pub async fn query_each_table(
     if tables.is_empty() {
         return Ok(Vec::new());
     }
+
     let schemas: BTreeSet<String> =
         tables.iter().map(|t| quote_string(&t.schema.to_ascii_lowercase())).collect();
     let condition = format!("LOWER(TABLE_SCHEMA) IN ({})", Vec::from_iter(schemas).join(", "));
     let sql = tables_sql("LOWER(TABLE_SCHEMA), LOWER(TABLE_NAME)", &condition);
     let listed: HashSet<(String, String)> = server.query_rows(sql).await?.into_iter().collect();
+
     // Only the server knows whether names are case-sensitive, and which non-ASCII letters are equal.
     let may_exist = |t: &TableName| {
         !(t.schema.is_ascii() && t.table.is_ascii())
@@ -273,6 +275,7 @@ pub async fn list_tables_with_key(conn: &mut Conn) -> Result<BTreeSet<TableName>
          WHERE NON_UNIQUE = 0 AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}"
     );
     let parts: Vec<(String, String, String, bool)> = conn.query(sql).await?;
+
     let mut indexes: BTreeMap<(TableName, String), bool> = BTreeMap::new();
     for (schema, table, index, may_be_null) in parts {
         *indexes.entry((TableName::new(schema, table), index)).or_default() |= may_be_null;

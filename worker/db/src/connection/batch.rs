@@ -41,6 +41,7 @@ pub trait BatchQuery: Send {
 impl BatchQuery for Conn {
     async fn query_batch(&mut self, statements: &[String]) -> Result<Vec<StatementRows>> {
         let mut results = Vec::with_capacity(statements.len());
+        // A request ends at its first error, so the next one starts with the first statement that has no result.
         while let Some(batch) = statements[results.len()..].chunks(MAX_STATEMENTS_PER_REQUEST).next() {
             for reply in dm_dial::query_until_error(self, batch).await? {
                 results.push(match reply {

@@ -71,6 +71,7 @@ impl SharedConnection {
         activity.begin_request();
         let results = conn.query_batch(statements).await;
         activity.end_request(results.as_ref().err());
+
         let results = results?;
         self.replace_idle(Some(conn));
         Ok(results)
@@ -83,6 +84,7 @@ impl BatchQuery for SharedConnection {
     async fn query_batch(&mut self, statements: &[String]) -> Result<Vec<StatementRows>> {
         let connect_time = *self.connect_time.lock();
         let _turn = timeout(connect_time, self.turn.lock()).await;
+
         // The server may have closed the idle connection, so only an error on a new connection is reported.
         if let Some(conn) = self.replace_idle(None)
             && let Ok(results) = self.query_and_keep(conn, statements).await

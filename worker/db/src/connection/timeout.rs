@@ -79,18 +79,21 @@ impl QueryTimeout {
         let limit = Instant::now() + MAX_CHECK_TIME;
         let (progress, last_progress) = tokio::sync::watch::channel(Instant::now());
         let mut work = Box::pin(work);
+
         // The set polls the work only when one of the work's own sockets, channels or timers is ready.
         let mut running = FuturesUnordered::from_iter([std::future::poll_fn(|context| {
             let state = work.as_mut().poll(context);
             progress.send_replace(Instant::now());
             state
         })]);
+
         loop {
             let deadline = limit.min(*last_progress.borrow() + self.duration);
             if deadline <= Instant::now() {
                 let duration = if deadline == limit { MAX_CHECK_TIME } else { self.duration };
                 return Err(Self { duration, ..self }.expired(message));
             }
+
             if let Ok(Some(outcome)) = tokio::time::timeout_at(deadline, running.next()).await {
                 return outcome;
             }

@@ -9,7 +9,7 @@ use super::BatchQuery as _;
 pub async fn read_connection_usage(conn: &mut Conn) -> mysql_async::Result<(u64, u64)> {
     let queries = ["SELECT 'max', @@GLOBAL.max_connections", "SHOW GLOBAL STATUS LIKE 'Threads_connected'"];
     let results = conn.query_each::<(String, u64)>(&queries.map(str::to_owned)).await?;
-    let value = |query: usize| Some(results.get(query)?.first()?.1);
+    let value = |query: usize| results.get(query)?.first().map(|(_, value)| *value);
     Ok((effective_limit(value(0)), value(1).unwrap_or(0)))
 }
 
@@ -28,8 +28,11 @@ pub async fn read_spare_connections(server: &Endpoint) -> mysql_async::Result<u6
         "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = SUBSTRING_INDEX(USER(), '@', 1)";
     let account_used: Option<u64> = conn.query_first(sql).await?;
     conn.disconnect().await?;
+
     let account_limit = effective_limit(account_limit.map(|(_, limit)| limit.unsigned_abs()));
-    Ok(limit.saturating_sub(used).min(account_limit.saturating_sub(account_used.unwrap_or(0))) / 4)
+    let free_on_server = limit.saturating_sub(used);
+    let free_for_account = account_limit.saturating_sub(account_used.unwrap_or(0));
+    Ok(free_on_server.min(free_for_account) / 4)
 }
 
 #[cfg(test)]

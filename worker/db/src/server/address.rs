@@ -31,7 +31,8 @@ impl ServerInfo {
             let mut conn = connection::connect(address, scope, &name).await?;
             let reading = async {
                 let server = Self::read(&mut conn).await?;
-                conn.disconnect().await.map(|()| server)
+                conn.disconnect().await?;
+                Ok(server)
             };
             QueryTimeout::new(scope, TIMEOUT)
                 .query(&format!("cannot read the settings of {name}"), reading)

@@ -60,6 +60,7 @@ impl ServerInfo {
         use Capability::*;
         let mysql_8 = self.is_mysql_since([8, 0]);
         let mariadb_10_5 = self.is_mariadb() && self.version_at_least([10, 5]);
+
         match capability {
             ReadBinlog => &["REPLICATION SLAVE", "REPLICATION CLIENT"],
             ReadReplicaStatus if mariadb_10_5 => &["SLAVE MONITOR"],
@@ -149,6 +150,7 @@ impl ServerInfo {
             "SHOW_ROUTINE" => "SELECT",
             name => name,
         };
+
         let split_off_since = if name == "READ_ONLY ADMIN" { [10, 11] } else { [11, 0] };
         let is_split_off = self.is_mariadb() && self.version_at_least(split_off_since);
         self.grants.has_global(&[name, alternative])
@@ -189,6 +191,7 @@ impl<'a> MissingPrivileges<'a> {
                 self.require(capability);
             }
         }
+
         let is_adjustable = self.server.can_obtain(Capability::LogPrograms)
             || self.server.withholder(Capability::LogPrograms).is_some();
         if is_adjustable && !self.global.contains("SUPER") {
@@ -214,13 +217,15 @@ impl<'a> MissingPrivileges<'a> {
     /// withholds is omitted.
     pub fn into_statements(self) -> Vec<String> {
         let grants = &self.server.grants;
-        let global = (!self.global.is_empty()).then(|| grants.grant_globally(&Vec::from_iter(self.global)));
-        let schemas = self.by_schema.into_iter();
-        global
-            .into_iter()
-            .chain(schemas.map(|(schema, names)| grants.grant_on_schema(&Vec::from_iter(names), &schema)))
-            .chain(self.setting)
-            .collect()
+        let mut statements = Vec::new();
+        if !self.global.is_empty() {
+            statements.push(grants.grant_globally(&Vec::from_iter(self.global)));
+        }
+        for (schema, privileges) in self.by_schema {
+            statements.push(grants.grant_on_schema(&Vec::from_iter(privileges), &schema));
+        }
+        statements.extend(self.setting);
+        statements
     }
 }
 

@@ -70,8 +70,9 @@ impl ServerInfo {
                 ServerIdentity::VARIABLES
             );
             let mut replies = query_until_error(conn, &[show, "SHOW GRANTS".to_owned()]).await?.into_iter();
-            let mut server =
-                Self::from_variables(convert_rows(replies.next().transpose()?.unwrap_or_default())?);
+            let variables = replies.next().transpose()?.unwrap_or_default();
+            let mut server = Self::from_variables(convert_rows(variables)?);
+
             // A line may contain a password hash, which is not always valid UTF-8.
             let lines: Vec<Vec<u8>> = match replies.next().transpose() {
                 // SHOW GRANTS fails under `skip-grant-tables`.
@@ -79,6 +80,7 @@ impl ServerInfo {
                 rows => convert_rows(rows?.unwrap_or_default())?,
             };
             server.set_grants(lines.iter().map(|line| String::from_utf8_lossy(line).into_owned()).collect());
+
             server.read_replication(conn).await?;
             server.read_provider(conn).await?;
             Ok(server)
@@ -114,6 +116,7 @@ impl ServerInfo {
             variables.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
         let value = |name: &str| variables.get(name).map_or("", String::as_str);
         let product = Product::from_variables(value);
+
         Self {
             product,
             flavor: if product == Product::MariaDb { Flavor::MariaDb } else { Flavor::MySql },
@@ -193,7 +196,10 @@ impl ServerInfo {
     /// Returns the value of a durability variable such as `sync_binlog`, unless the variable is absent or has
     /// the safe value 1.
     pub fn non_durable_value(&self, name: &str) -> Option<u64> {
-        self.variable(name).parse().ok().filter(|value| *value != 1 && !self.is_tidb())
+        if self.is_tidb() {
+            return None;
+        }
+        self.variable(name).parse().ok().filter(|value| *value != 1)
     }
 
     /// Returns the value of a numeric variable, or 0 if the server does not have the variable.
@@ -283,7 +289,7 @@ impl ServerInfo {
     /// not configurable on this server.
     pub fn utf8_is_utf8mb4(&self) -> Option<bool> {
         let is_configurable = self.flavor == Flavor::MariaDb && self.version_at_least([10, 6]);
-        is_configurable.then(|| !self.variable("old_mode").contains("UTF8_IS_UTF8MB3"))
+        if is_configurable { Some(!self.variable("old_mode").contains("UTF8_IS_UTF8MB3")) } else { None }
     }
 
     /// Returns whether the server's version is at least `version`.

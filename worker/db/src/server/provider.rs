@@ -84,6 +84,7 @@ impl ServerInfo {
         let provider_of_accounts =
             if may_be_aiven { Some(Provider::Aiven) } else { self.provider_of_accounts };
         let suspected = Self { provider_of_accounts, ..self.clone() };
+
         let missing = self.missing_globally(capability);
         !missing.is_empty() && !missing.iter().any(|name| suspected.withholds_privilege(name))
     }
@@ -98,6 +99,7 @@ impl ServerInfo {
         if !sees_users || self.provider().is_some() || self.grants.has_global(&["SUPER"]) {
             return Ok(());
         }
+
         let names = TELLTALE_USERS.map(|(user, _)| quote_string(user)).join(", ");
         let users = conn.query(format!("SELECT User FROM mysql.user WHERE User IN ({names})")).await;
         let users: Vec<String> = none_if_denied(none_if_missing(users))?.flatten().unwrap_or_default();
@@ -112,6 +114,7 @@ impl ServerInfo {
         let Some(provider) = self.provider() else { return false };
         let has_superuser_role =
             provider == Google || self.is_aurora() || (provider == Amazon && self.is_mysql_since([8, 0, 36]));
+
         match name {
             "SET_USER_ID" | "SET_ANY_DEFINER" => !has_superuser_role,
             "XA_RECOVER_ADMIN" => !has_superuser_role && provider != Azure,
@@ -125,8 +128,9 @@ impl ServerInfo {
 
     /// Returns the provider if the account lacks `capability`, and nobody can grant it.
     pub fn withholder(&self, capability: Capability) -> Option<Provider> {
-        self.provider()
-            .filter(|_| self.missing_globally(capability).iter().any(|name| self.withholds_privilege(name)))
+        let provider = self.provider()?;
+        let is_withheld = self.missing_globally(capability).iter().any(|name| self.withholds_privilege(name));
+        is_withheld.then_some(provider)
     }
 
     /// Returns the line of a script that changes a global variable. For a managed service, that is a comment.

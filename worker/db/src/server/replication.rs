@@ -87,10 +87,12 @@ impl ServerInfo {
         if self.is_mariadb() || has_group || self.is_on("wsrep_on") {
             self.add_variables(conn.query(STATUS_SQL).await?);
         }
+
         let members = TableName::new("performance_schema", "replication_group_members");
         if has_group && self.is_mysql_since([8, 3]) && self.grants.has_on_table(&members, &["SELECT"]) {
             self.add_variables(none_if_denied(conn.query(GROUP_PRIMARY_SQL).await)?.unwrap_or_default());
         }
+
         let sql = match self.product {
             Product::TiDb => return Ok(()),
             Product::MariaDb => "SHOW ALL SLAVES STATUS",
@@ -140,12 +142,14 @@ impl ServerInfo {
 
     /// Returns whether the server shows signs of being a replica, which the account may not check.
     pub fn may_hide_upstream(&self) -> bool {
-        self.upstreams.is_none()
-            && match self.product {
-                Product::MariaDb => !self.variable("gtid_slave_pos").is_empty(),
-                Product::MySql => self.is_read_only(),
-                Product::TiDb => false,
-            }
+        if self.upstreams.is_some() {
+            return false;
+        }
+        match self.product {
+            Product::MariaDb => !self.variable("gtid_slave_pos").is_empty(),
+            Product::MySql => self.is_read_only(),
+            Product::TiDb => false,
+        }
     }
 
     /// Returns whether `read_only` or `innodb_read_only` is in effect. TiDB shows both variables, but ignores them.
@@ -187,7 +191,7 @@ impl ServerInfo {
         } else if self.variable("group_replication_group_name").is_empty() {
             None
         } else if self.is_on("group_replication_single_primary_mode") {
-            (!has_left_group).then_some(Cluster::SinglePrimaryGroup)
+            if has_left_group { None } else { Some(Cluster::SinglePrimaryGroup) }
         } else {
             Some(Cluster::MultiPrimaryGroup)
         }
@@ -219,8 +223,10 @@ impl ServerInfo {
     }
 
     fn is_secondary(&self) -> bool {
+        if self.has_read_only_storage() {
+            return true;
+        }
         match (self.cluster(), self.group_primary()) {
-            _ if self.has_read_only_storage() => true,
             (None, _) => false,
             (Some(Cluster::Galera), _) => self.variable("wsrep_cluster_status") != "Primary",
             (Some(Cluster::SinglePrimaryGroup), Some(primary)) => primary != self.variable("server_uuid"),

@@ -118,7 +118,7 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
     // position-based task continue until none are left.
     let anonymous = error.code == Some(ER_SOURCE_FATAL_ERROR_READING_BINLOG)
         && error.message.contains("anonymous transaction");
-    let (code, next) = match error.kind {
+    let (code, policy) = match error.kind {
         ReplicationErrorKind::DuplicateServerId => (Code::BinlogRead, RetryPolicy::Displaced),
         _ if error.recovery_action() == RecoveryAction::Retry => (Code::BinlogRead, RetryPolicy::Unreachable),
         ReplicationErrorKind::Diverged | ReplicationErrorKind::Purged => {
@@ -136,7 +136,8 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
     let failure = Failure::new(code, "cannot get binlog events from the source")
         .scope(Scope::Upstream)
         .cause(error)
-        .retry_policy(next);
+        .retry_policy(policy);
+
     if anonymous {
         failure.workaround(
             "Set gtid_mode=ON_PERMISSIVE on the source and run `resume-task`. Keep that mode until the \

@@ -34,6 +34,7 @@ impl BinlogScan {
         else {
             return self.decoder.decode(&self.event).map_err(corrupt);
         };
+
         parts.push(&self.event).map_err(corrupt)?;
         while !parts.is_complete() {
             parts.push(&next_event_part(&mut self.client).await?).map_err(corrupt)?;

@@ -27,20 +27,25 @@ pub async fn read_binlog_status(conn: &mut Conn) -> Result<Option<BinlogStatus>,
     // server's, so the greeting only decides which name is tried first.
     #[expect(clippy::disallowed_methods)]
     let renamed = ((8, 2, 0)..(10, 0, 0)).contains(&conn.server_version());
-    let names = ["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"];
-    let row: Option<Row> = match conn.query_first(names[usize::from(!renamed)]).await {
-        Err(mysql_async::Error::Server(e)) if e.code == ER_PARSE_ERROR => {
-            conn.query_first(names[usize::from(renamed)]).await
-        }
+    let mut names = ["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS"];
+    if renamed {
+        names.reverse();
+    }
+    let [likely_name, other_name] = names;
+
+    let row: Option<Row> = match conn.query_first(likely_name).await {
+        Err(mysql_async::Error::Server(e)) if e.code == ER_PARSE_ERROR => conn.query_first(other_name).await,
         other => other,
     }
     .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the current binlog position of the source"))?;
     let Some(row) = row else { return Ok(None) };
+
     let position = (row.get_opt::<String, _>(0), row.get_opt::<u64, _>(1));
     let (Some(Ok(file)), Some(Ok(pos))) = position else {
         let message = "the source's response to SHOW MASTER STATUS contains no binlog position";
         return Err(Failure::new(Code::MasterStatusEmpty, message));
     };
+
     // Some proxies omit these columns.
     let text = |n: usize| row.get_opt::<String, _>(n).and_then(Result::ok).unwrap_or_default();
     let location = BinlogLocation { position: BinlogPosition { file, pos }, gtids: text(4) };

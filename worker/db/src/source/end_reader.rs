@@ -49,6 +49,7 @@ impl BinlogEndReader {
             self.conn = Some((conn, identity));
             return Ok(end);
         }
+
         // The address may lead to another server by now.
         self.connected_at = Instant::now();
         let mut conn = connect(&self.source).await?;
@@ -68,6 +69,7 @@ pub async fn read_source_end(conn: &mut Conn, identity: &ServerInfo) -> Result<S
             "cannot read the binlog position: binary logging is disabled on the source",
         )
     })?;
+
     let gtids = match identity.flavor {
         Flavor::MySql => end.location.gtids,
         Flavor::MariaDb => {
@@ -86,6 +88,7 @@ pub async fn read_source_end(conn: &mut Conn, identity: &ServerInfo) -> Result<S
         .workaround(UNPARSEABLE_GTIDS_WORKAROUND)
         .cause(e)
     })?;
+
     Ok(SourceEnd {
         server: identity.unique_id(),
         position: end.location.position,

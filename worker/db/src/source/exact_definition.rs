@@ -58,28 +58,33 @@ fn find_suspect_literals(table: &TableName, create: &str) -> Vec<(Column, Vec<Su
     if !create.contains('?') && !create.contains("` float") {
         return Vec::new();
     }
+
     let model =
         TableModel::parse_create(create, SqlMode::default(), &table.schema, &TableDefaults::default());
     let (Ok(model), Ok(tokens)) = (model, tokenize(create, SqlMode::default())) else { return Vec::new() };
+
     let body = tokens.iter().position(|token| token.is_punct('(')).map_or(tokens.len(), |at| at + 1);
     let mut depth = 0;
     let items = tokens[body..].split(|token| {
         depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
         depth == 0 && token.is_punct(',')
     });
+
     // The columns are the first items of the list.
-    let columns = model.columns.into_iter().zip(items);
-    columns
-        .filter(|(column, _)| {
-            is_float(column)
-                || column.charset.as_deref().is_some_and(|charset| LOSSY_CHARSETS.contains(&charset))
-        })
-        .map(|(column, item)| {
-            let found = column_suspect_literals(&column, item);
-            (column, found)
-        })
-        .filter(|(_, found)| !found.is_empty())
-        .collect()
+    let mut by_column = Vec::new();
+    for (column, item) in model.columns.into_iter().zip(items) {
+        let has_lossy_charset =
+            column.charset.as_deref().is_some_and(|charset| LOSSY_CHARSETS.contains(&charset));
+        if !is_float(&column) && !has_lossy_charset {
+            continue;
+        }
+
+        let suspects = column_suspect_literals(&column, item);
+        if !suspects.is_empty() {
+            by_column.push((column, suspects));
+        }
+    }
+    by_column
 }
 
 /// Returns whether a column is a FLOAT whose default the server rounds for printing. FLOAT(M,D) is printed
@@ -91,23 +96,22 @@ fn is_float(column: &Column) -> bool {
 /// Finds the members and the default that may be inexact in `item`, the tokens of one column definition.
 fn column_suspect_literals(column: &Column, item: &[Token<'_>]) -> Vec<SuspectLiteral> {
     // The item begins with the name, the type and a parenthesis. Commas separate the members.
-    let members = item.iter().skip(3).step_by(2).take(column.ty.labels.len()).zip((1..).map(Some));
+    let members = item.iter().skip(3).step_by(2).take(column.ty.labels.len());
+    let mut suspects = Vec::new();
+    for (token, number) in members.zip(1..) {
+        suspects.extend(SuspectLiteral::of_token(column, token, Some(number)));
+    }
+
     // The defaults of TEXT columns are expressions, which servers print exactly.
     let is_converted = matches!(
         column.ty.kind,
         TypeKind::Char | TypeKind::VarChar | TypeKind::Enum | TypeKind::Set | TypeKind::Float
     );
-    let mut from_default = item.iter().skip_while(|token| !token.is_word("DEFAULT")).skip(1);
-    let default =
-        from_default.find(|token| !token.is_punct('-')).filter(|_| is_converted).map(|token| (token, None));
-    let suspect = |(token, member): (&Token<'_>, Option<u32>)| {
-        // MariaDB prints numbers without quotes.
-        let number = (is_float(column) && token.kind == TokenKind::Number).then_some(token.text.into());
-        let printed = token.string_value().or(number)?.into_owned();
-        let is_suspect = if is_float(column) { printed != "0" } else { printed.contains('?') };
-        is_suspect.then_some(SuspectLiteral { span: token.start..token.end, printed, member })
-    };
-    members.chain(default).filter_map(suspect).collect()
+    let mut after_keyword = item.iter().skip_while(|token| !token.is_word("DEFAULT")).skip(1);
+    if is_converted && let Some(default) = after_keyword.find(|token| !token.is_punct('-')) {
+        suspects.extend(SuspectLiteral::of_token(column, default, None));
+    }
+    suspects
 }
 
 /// Queries the exact value of each suspect literal, and returns the values as SQL literals. Returns `None` if
@@ -127,6 +131,7 @@ async fn read_exact_literals(
             .and_then(|text| String::from_utf8(text).ok()?.parse::<f64>().ok());
         return Ok(Some(suspects.iter().filter_map(|suspect| suspect.float_literal(value?)).collect()));
     }
+
     let numbers: Vec<u32> = suspects.iter().filter_map(|suspect| suspect.member).collect();
     let mut members = BTreeMap::new();
     if !numbers.is_empty() {
@@ -140,6 +145,7 @@ async fn read_exact_literals(
             members = reader.members_in_rows(conn).await?;
         }
     }
+
     let mut literals = Vec::new();
     for suspect in suspects {
         let value = match suspect.member {
@@ -158,6 +164,19 @@ async fn read_exact_literals(
 }
 
 impl SuspectLiteral {
+    /// Returns the literal `token` of `column` if the server may have printed it inexactly.
+    fn of_token(column: &Column, token: &Token<'_>, member: Option<u32>) -> Option<Self> {
+        let printed = match token.string_value() {
+            Some(text) => text.into_owned(),
+            // MariaDB prints numbers without quotes.
+            None if is_float(column) && token.kind == TokenKind::Number => token.text.to_owned(),
+            None => return None,
+        };
+
+        let is_suspect = if is_float(column) { printed != "0" } else { printed.contains('?') };
+        is_suspect.then_some(Self { span: token.start..token.end, printed, member })
+    }
+
     /// Returns the literal of a FLOAT default, or `None` if the printed one is exact.
     fn float_literal(&self, value: f64) -> Option<String> {
         let printed = f64::from(self.printed.parse::<f32>().ok()?);
@@ -214,6 +233,7 @@ impl ColumnReader {
              UNION ALL SELECT wanted.n, {stored} FROM members, ({numbers}) wanted WHERE members.n = 0) \
              SELECT n, {value} FROM members WHERE v IS NOT NULL"
         );
+
         match conn.query::<(u32, Vec<u8>), _>(sql).await {
             Err(Error::Server(error)) if error.code == ER_PARSE_ERROR => Ok(BTreeMap::new()),
             rows => Ok(rows?.into_iter().collect()),

@@ -73,6 +73,7 @@ pub async fn scan_gtids_up_to(
         Gtid::MariaDb { domain, .. } => Some((*domain, gtid.clone())),
         Gtid::MySql { .. } => None,
     };
+
     let mut at = BinlogPosition::new(&position.file, 4);
     while at < *position {
         let (header, event) = scan.next(|| at.text()).await?;
@@ -91,6 +92,7 @@ pub async fn scan_gtids_up_to(
         at.pos = header.next_position().map_or(at.pos, u64::from);
     }
     scan.close().await;
+
     if at != *position {
         let message = format!(
             "position {} is not an event boundary in the binlog of the source; the next boundary is at \
@@ -100,6 +102,9 @@ pub async fn scan_gtids_up_to(
         );
         return Err(Failure::new(Code::PositionBeyondEnd, message));
     }
-    last_gtids.values().for_each(|gtid| set.add(gtid));
+
+    for gtid in last_gtids.values() {
+        set.add(gtid);
+    }
     Ok(set.to_string())
 }

@@ -178,14 +178,18 @@ impl SourceCatalog {
         /// Time zone offsets change only at multiples of a quarter of an hour.
         const STEP: u32 = 900;
         let step = timestamp / STEP;
-        if let Some((_, offset)) = self.cached_utc_offset.filter(|(known, _)| *known == step) {
+        if let Some((cached_step, offset)) = self.cached_utc_offset
+            && cached_step == step
+        {
             return Ok(offset);
         }
+
         let text = self.zone_offset(zone.unwrap_or_default(), step * STEP).await?;
         let (sign, rest) = text.split_at(text.len().min(1));
         let (hours, minutes) = rest.split_once(':').unwrap_or((rest, "0"));
         let seconds = hours.parse::<i64>().unwrap_or(0) * 3600 + minutes.parse::<i64>().unwrap_or(0) * 60;
         let offset = if sign == "-" { -seconds } else { seconds };
+
         self.cached_utc_offset = Some((step, offset));
         Ok(offset)
     }
@@ -206,6 +210,7 @@ impl SourceCatalog {
             let minutes: Option<i64> = conn.query_first(sql).await.map_err(failed)?;
             conn.query_drop("SET time_zone = '+00:00'").await.map_err(failed)?;
             self.conn = Some(conn);
+
             let minutes = minutes.unwrap_or(0);
             let sign = if minutes < 0 { '-' } else { '+' };
             Ok(format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60))
@@ -219,6 +224,7 @@ impl SourceCatalog {
         let (time, fraction) = local.split_at(local.find('.').unwrap_or(local.len()));
         let sql = format!("SELECT LEFT(CONVERT_TZ({}, {zone}, '+00:00'), 19)", quote_string(time));
         let message = format!("the source cannot convert a time from time zone {zone}");
+
         let utc: Option<Option<String>> =
             self.run_query(&message, |conn| Box::pin(conn.query_first(sql))).await?;
         let utc = utc.flatten().ok_or_else(|| {

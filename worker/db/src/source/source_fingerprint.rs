@@ -104,6 +104,7 @@ impl SourceFingerprint {
         });
         let mut text =
             json!({"server": self.server, "file": self.file, "created": self.created, "applied": applied});
+
         if let Some(reached) = &self.reached {
             text["reached"] = json!(reached);
         }
@@ -135,6 +136,7 @@ impl SourceFingerprint {
         {
             return Ok(false);
         }
+
         let event = read(StartAt::at_or_before(BinlogPosition::new(&self.file, applied.begin)), true).await?;
         Ok(event.is_some_and(|found| self.matches(&found)))
     }
@@ -154,12 +156,14 @@ impl SourceFingerprint {
                 format!("cannot parse the source fingerprint in the checkpoint: {text:?}"),
             )
         };
+
         if text.is_empty() {
             return Ok(None);
         }
         if text.starts_with('{') {
             return serde_json::from_str(text).map(Some).map_err(|e| broken().cause(e));
         }
+
         let (file, created) = text.rsplit_once(' ').ok_or_else(broken)?;
         let created = created.parse().map_err(|_| broken())?;
         Ok(Some(Self { file: file.to_owned(), created, ..Self::default() }))
@@ -198,8 +202,9 @@ async fn read_leading_events(
         Ok(client) => client,
         Err(error) => return Ok(Err(error)),
     };
+
     let mut decoder = Decoder::new(identity.flavor);
-    let mut found = None;
+    let mut found: Option<BinlogStart> = None;
     for _ in 0..MAX_LEADING_EVENTS {
         let bytes = match client.next_part().await {
             Ok(bytes) => bytes,
@@ -211,7 +216,8 @@ async fn read_leading_events(
             // The server has nothing more to send, so there is no event at this position.
             break;
         }
-        if found.is_some()
+
+        if let Some(found) = &mut found
             && let Some(end) = header.next_position()
         {
             // Do not decode the event: a rows event would lack its table map.
@@ -223,10 +229,10 @@ async fn read_leading_events(
                     Err(error) => return Ok(Err(error)),
                 }
             }
-            let hash = hasher.finish();
-            found = found.map(|f: BinlogStart| BinlogStart { event: Some((u64::from(end), hash)), ..f });
+            found.event = Some((u64::from(end), hasher.finish()));
             break;
         }
+
         let (header, event) = decoder
             .decode(&bytes)
             .map_err(|e| corrupt_event_failure("at the position of the last applied transaction", e))?;
@@ -241,6 +247,7 @@ async fn read_leading_events(
             }
         }
     }
+
     client.close().await;
     match found {
         Some(found) => Ok(Ok(found)),

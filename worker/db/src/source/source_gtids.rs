@@ -56,6 +56,7 @@ impl SourceGtids {
             conn.query_first(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, READ_ERROR_MESSAGE))?;
         // Nothing was written, so an error while disconnecting does not matter.
         let _ = conn.disconnect().await;
+
         let (first, second, third) = row.ok_or_else(|| {
             Failure::internal("the source returned no row for the query of its GTID variables")
         })?;
@@ -132,6 +133,7 @@ impl SourceGtids {
                 if all.iter().any(|gtid| known(&gtid)) {
                     return None;
                 }
+
                 all.union(replicated);
                 Some(format!("SET GLOBAL gtid_slave_pos = '{all}';"))
             }

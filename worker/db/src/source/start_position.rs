@@ -61,6 +61,7 @@ pub async fn check_binlog_available(
         })?),
         None => StartAt::at_or_before(BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(4))),
     };
+
     let mut scan = BinlogScan::open(source, identity, at).await?;
     loop {
         let (_, event) = scan.next(|| "at the start position").await?;

@@ -47,9 +47,11 @@ pub async fn position_at_start_time(
     text: &str,
 ) -> Result<BinlogPosition, Failure> {
     let (moment, files) = resolve_start_time(source, identity, text).await?;
+
     // Search for the last file that was created before the start time. `files[..low]` are older than that
     // time, which is known for the first file, and `files[high..]` are not.
-    let (mut low, mut high) = (1, files.len());
+    let mut low = 1;
+    let mut high = files.len();
     while low < high {
         let middle = low + (high - low) / 2;
         match files.get(middle) {
@@ -57,6 +59,7 @@ pub async fn position_at_start_time(
             _ => high = middle,
         }
     }
+
     let file = files.get(low - 1).ok_or_else(|| {
         Failure::internal("the search for the start time ended outside the list of binlog files")
     })?;
@@ -89,6 +92,7 @@ pub async fn resolve_start_time(
     if moment > now {
         return Err(Failure::new(Code::StartTimeTooLate, format!("`--start-time {text}` is in the future")));
     }
+
     let Some(first) = files.first() else {
         return Err(Failure::new(
             Code::StartTimeTooLate,
@@ -96,10 +100,12 @@ pub async fn resolve_start_time(
         )
         .workaround("Enable binary logging on the source (`log_bin`)."));
     };
+
     let begins = binlog_file_create_time(source, identity, first).await?;
     if begins < moment {
         return Ok((moment, files));
     }
+
     let oldest = format_start_time(begins + 1);
     let message = format!(
         "`--start-time {text}` is earlier than the oldest binlog file of the source, {first}, which \
@@ -123,6 +129,7 @@ async fn query_start_time(source: &SourceConfig, text: &str) -> Result<StartTime
         Failure::new(Code::StartTimeInvalid, format!("`--start-time {text}` is not a valid date and time"))
     };
     let (local, offset) = parse_start_time(text).ok_or_else(invalid)?;
+
     let mut conn = connect(source).await?;
     let failed = |e: mysql_async::Error| {
         from_mysql(&e, Scope::Upstream, "cannot look up the start time on the source")
@@ -137,9 +144,11 @@ async fn query_start_time(source: &SourceConfig, text: &str) -> Result<StartTime
         .map_err(failed)?;
     let (seconds, now) = times.ok_or_else(invalid)?;
     let seconds = seconds.filter(|s| *s > 0.0).ok_or_else(invalid)?;
+
     let files = super::list_binlog_files(&mut conn).await.map_err(failed)?;
     // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
+
     let files = files.into_iter().map(|(name, _)| name).collect();
     let moment = seconds as i64 - offset.unwrap_or(0);
     Ok(StartTime { moment: u64::try_from(moment).map_err(|_| invalid())?, now, files })
@@ -205,7 +214,8 @@ async fn scan_to_time(
 /// `T` as the separator, and the offsets `Z`, `+hh:mm` and `+hhmm`. Returns `None` for any other form.
 fn parse_start_time(text: &str) -> Option<(String, Option<i64>)> {
     let text = text.trim();
-    let (local, zone) = (text.get(..19)?, text.get(19..)?);
+    let local = text.get(..19)?;
+    let zone = text.get(19..)?;
     let form = "dddd-dd-dd?dd:dd:dd";
     let fits = local.chars().zip(form.chars()).all(|(c, f)| match f {
         'd' => c.is_ascii_digit(),
@@ -215,6 +225,7 @@ fn parse_start_time(text: &str) -> Option<(String, Option<i64>)> {
     if !fits {
         return None;
     }
+
     let offset = match zone {
         "" => None,
         "Z" => Some(0),
@@ -228,8 +239,8 @@ fn parse_start_time(text: &str) -> Option<(String, Option<i64>)> {
             if digits.len() != 4 || !digits.bytes().all(|b| b.is_ascii_digit()) {
                 return None;
             }
-            let (hours, minutes): (i64, i64) =
-                (digits.get(..2)?.parse().ok()?, digits.get(2..)?.parse().ok()?);
+            let hours: i64 = digits.get(..2)?.parse().ok()?;
+            let minutes: i64 = digits.get(2..)?.parse().ok()?;
             Some(sign * (hours * 3600 + minutes * 60))
         }
     };

@@ -1,7 +1,7 @@
 //! The state of a subtask's merged tables, and its wait at a shard's DDL.
 use std::sync::Arc;
 
-use dm_proto::worker::{ShardDdl, ShardReport, Stage, SubtaskReport};
+use dm_proto::worker::{ProcessError, ShardDdl, ShardReport, Stage, StopPoint, SubtaskReport};
 use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 
@@ -10,16 +10,26 @@ use super::{STAGING_COLUMNS, State, SubtaskStatus};
 /// Returns the tracked definition of a table as a CREATE TABLE statement.
 pub type DefinitionLookup = Arc<dyn Fn(&TableName) -> Result<String, Failure> + Send + Sync>;
 
+/// The shard DDL statement at which the running unit waits.
+#[derive(PartialEq)]
+pub(super) struct ShardWait {
+    /// The error to show if only the operator can end the wait.
+    conflict: Option<ProcessError>,
+    pub stop_point: Option<StopPoint>,
+}
+
 impl State {
     /// Reports where the unit waits for other shards. A conflict is shown as the error of a paused subtask.
     pub(super) fn add_shard_wait(&self, report: &mut SubtaskReport) {
-        let Some((conflict, stop)) = self.shard_wait.clone().filter(|_| self.stage == Stage::Running) else {
+        let Some(wait) = &self.shard_wait else { return };
+        if self.stage != Stage::Running {
             return;
-        };
-        report.stopped_at = stop;
-        if let Some(error) = conflict {
+        }
+
+        report.stopped_at.clone_from(&wait.stop_point);
+        if let Some(error) = &wait.conflict {
             report.set_stage(Stage::Paused);
-            report.errors = vec![error];
+            report.errors = vec![error.clone()];
         }
     }
 }
@@ -34,11 +44,9 @@ impl SubtaskStatus {
 
     /// Sets or clears the wait at a shard DDL statement. The subtask is reported as paused while the wait `is_conflict`.
     pub fn set_shard_wait(&self, failure: Option<&Failure>, is_conflict: bool) {
-        let wait = failure.map(|failure| {
-            (
-                is_conflict.then(|| self.to_process_error(&failure.error)),
-                failure.stop_point.as_deref().cloned(),
-            )
+        let wait = failure.map(|failure| ShardWait {
+            conflict: if is_conflict { Some(self.to_process_error(&failure.error)) } else { None },
+            stop_point: failure.stop_point.as_deref().cloned(),
         });
         if self.lock().shard_wait != wait {
             self.update_and_notify(|s| s.shard_wait = wait);
@@ -47,7 +55,7 @@ impl SubtaskStatus {
 
     /// Returns whether the subtask is reported as paused although its unit is running.
     pub fn has_shard_conflict(&self) -> bool {
-        self.lock().shard_wait.as_ref().is_some_and(|(conflict, _)| conflict.is_some())
+        self.lock().shard_wait.as_ref().is_some_and(|wait| wait.conflict.is_some())
     }
 
     /// Sets or clears the tracked definitions of a unit that is at a shard DDL statement.
@@ -77,7 +85,8 @@ impl SubtaskStatus {
             let Some(ddl) = s.shards.as_mut().and_then(|shards| shards.ddl.as_mut()) else { return };
             ddl.pause_round = 0;
             if !ddl.waits {
-                (ddl.waits, ddl.reason) = (true, reason.to_owned());
+                ddl.waits = true;
+                ddl.reason = reason.to_owned();
             }
         });
     }

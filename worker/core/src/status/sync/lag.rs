@@ -6,12 +6,9 @@ use super::State;
 impl State {
     /// Returns the age in seconds of the oldest transaction that is read but not applied.
     pub(super) fn apply_lag(&self) -> u64 {
-        self.in_flight
-            .front()
-            .map(|m| m.timestamp)
-            .or(self.batch_timestamp)
-            .or(self.current_timestamp)
-            .map_or(0, seconds_since)
+        let oldest_in_flight = self.in_flight.front().map(|entry| entry.timestamp);
+        let oldest = oldest_in_flight.or(self.batch_timestamp).or(self.current_timestamp);
+        oldest.map_or(0, seconds_since)
     }
 
     /// Returns the apply lag or, if only unread transactions remain, an upper bound of their age.
@@ -24,6 +21,7 @@ impl State {
             }
             (lag, _) => lag,
         };
+
         // Events keep the time of the primary, so the two lags overlap.
         let last_event_age =
             if self.received_timestamp == 0 { 0 } else { seconds_since(self.received_timestamp) };
@@ -39,5 +37,6 @@ pub(super) fn seconds_since(timestamp: u32) -> u64 {
 /// Like [`seconds_since`], but returns `None` if the source's clock is more than a second ahead.
 fn plausible_age(timestamp: u32) -> Option<u64> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
-    (u64::from(timestamp) <= now + 1).then(|| now.saturating_sub(timestamp.into()))
+    let timestamp = u64::from(timestamp);
+    if timestamp > now + 1 { None } else { Some(now.saturating_sub(timestamp)) }
 }

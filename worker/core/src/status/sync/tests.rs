@@ -1,6 +1,9 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use dm_binlog::GtidSet;
+
 use super::*;
+use crate::status::Unsynced;
 
 fn txn(pos: u64) -> TxnId {
     TxnId::Position { generation: 1, end: BinlogPosition::new("b.000001", pos) }

@@ -9,11 +9,17 @@ use tokio::{sync::Notify, task::AbortHandle};
 pub use self::background::BackgroundState;
 use self::summary::Summary;
 
+#[derive(Default)]
+struct SummarisedLedger {
+    ledger: Ledger,
+    /// The summary visits every table, so it is built only for a report.
+    summary: Option<Summary>,
+}
+
 /// Shared by a subtask's units, its diff, its reports and the task that stores the ledger.
 #[derive(Default)]
 pub struct VerificationState {
-    /// The ledger and its summary. The summary visits every table, so it is built only for a report.
-    ledger: Mutex<(Ledger, Option<Summary>)>,
+    ledger: Mutex<SummarisedLedger>,
     /// Held while the ledger is read from the target or written to it.
     pub storage_lock: tokio::sync::Mutex<()>,
     pub save_requests: Notify,
@@ -28,11 +34,11 @@ pub struct VerificationState {
 
 impl VerificationState {
     pub fn read<T>(&self, read: impl FnOnce(&Ledger) -> T) -> T {
-        read(&self.ledger.lock().0)
+        read(&self.ledger.lock().ledger)
     }
 
     pub fn update<T>(&self, update: impl FnOnce(&mut Ledger) -> T) -> T {
-        let (ledger, summary) = &mut *self.ledger.lock();
+        let SummarisedLedger { ledger, summary } = &mut *self.ledger.lock();
         *summary = None;
         // A waiter cannot read the ledger before the lock is released.
         self.changed.notify_waiters();
@@ -50,7 +56,7 @@ impl VerificationState {
     }
 
     pub(super) fn summary(&self, task: &str) -> Summary {
-        let (ledger, summary) = &mut *self.ledger.lock();
+        let SummarisedLedger { ledger, summary } = &mut *self.ledger.lock();
         let mut summary = summary.get_or_insert_with(|| Summary::new(ledger, task)).clone();
         if let (Some(tables), Some(background)) = (&mut summary.verification, &*self.background.lock()) {
             tables.background = Some(background.report(summary.pass_seconds));

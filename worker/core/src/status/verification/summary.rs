@@ -26,7 +26,11 @@ pub struct Summary {
 
 impl Summary {
     pub fn new(ledger: &Ledger, task: &str) -> Self {
-        let Some(tables) = ledger.loaded_epoch.and(ledger.tables.as_ref()) else { return Self::default() };
+        if ledger.loaded_epoch.is_none() {
+            return Self::default();
+        }
+        let Some(tables) = &ledger.tables else { return Self::default() };
+
         let mut different = Vec::new();
         let mut outdated = Vec::new();
         let mut never = Vec::new();
@@ -75,6 +79,7 @@ impl Summary {
             all_equal_at_ms: equal_times.into_iter().min().unwrap_or(0),
             background: None,
         };
+
         let passes = ledger.passes();
         Self {
             verification: Some(verification),
@@ -129,6 +134,7 @@ fn findings(ledger: &Ledger, task: &str, different: &Tables<'_>, outdated: &Tabl
         let advice = format!("{remedy} If you want the difference, add --acknowledge instead.");
         findings.push(Code::TablesDiffer.error(message).with_workaround(advice));
     }
+
     if !outdated.is_empty() {
         let message = format!("the target may differ from the source in {}", describe(outdated));
         let command = diff_command(task, outdated);
@@ -136,6 +142,7 @@ fn findings(ledger: &Ledger, task: &str, different: &Tables<'_>, outdated: &Tabl
             "Run `{command}` to compare the rows, or `{command} --repair` to also make them equal."
         )));
     }
+
     let rebuilt = Vec::from_iter(ledger.uncounted_rebuilds());
     if let Some(first) = rebuilt.first() {
         let others =
@@ -171,12 +178,14 @@ fn diff_command(task: &str, tables: &Tables<'_>) -> String {
     let is_plain = |name: &str| {
         !name.starts_with(['-', ' ']) && !name.contains(|c: char| c.is_control() || ",.`*".contains(c))
     };
+
     let command = format!("dmctl diff {}", shell_word(task));
     if tables.len() > MAX_TABLES_IN_COMMAND
         || !tables.iter().all(|(t, _)| is_plain(&t.schema) && is_plain(&t.table))
     {
         return command;
     }
+
     let names: Vec<String> = tables.iter().map(|(table, _)| unquoted(table)).collect();
     format!("{command} --tables {}", shell_word(&names.join(",")))
 }
