@@ -86,7 +86,7 @@ impl DiffClient {
         details: bool,
         wait_ms: u32,
     ) -> Result<GetDiffResponse, Failure> {
-        let (task, sources) = (scope.task.clone(), scope.sources.clone());
+        let DiffScope { task, sources, .. } = scope.clone();
         let request = GetDiffRequest { task, sources, tables: details, samples: details, wait_ms };
         let call = self
             .masters
@@ -97,7 +97,8 @@ impl DiffClient {
     /// Shows the progress of diff `id` until it ends, and returns its result. Fails if another diff replaces
     /// it, because that one may compare other tables.
     pub async fn wait(&mut self, scope: &DiffScope, id: u64) -> Result<DiffReport, Failure> {
-        let (progress, visible) = (Progress::new("starting the diff"), self.shows_progress);
+        let progress = Progress::new("starting the diff");
+        let visible = self.shows_progress;
         let mut meter = DiffMeter::new(progress.clone(), visible);
         let work = async {
             loop {
@@ -110,6 +111,7 @@ impl DiffClient {
                         continue;
                     }
                 };
+
                 self.failing_since = None;
                 match response.stage() {
                     _ if response.id != id => return Err(replaced_error(scope, id)),
@@ -154,6 +156,7 @@ impl DiffClient {
             if !response.result {
                 return Err(Failure::message(response.msg));
             }
+
             rows.extend(response.rows);
             page = response.next_page;
             if page == 0 {
@@ -169,7 +172,8 @@ impl DiffClient {
         source: &str,
         page: u64,
     ) -> Result<GetDiffSqlResponse, Failure> {
-        let (scope, id) = (&report.scope, report.response.id);
+        let scope = &report.scope;
+        let id = report.response.id;
         let request = GetDiffSqlRequest { task: scope.task.clone(), source: source.to_owned(), id, page };
         self.failing_since = None;
         loop {
@@ -180,6 +184,7 @@ impl DiffClient {
                 Ok(response) => Failure::message(response.msg),
                 Err(failure) => failure,
             };
+
             if self.get_diff(scope, false, 0).await.is_ok_and(|current| current.id != id) {
                 return Err(replaced_error(scope, id));
             }

@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 
 /// Formats `report`. `result` is false if the command has failed, and `message` then holds the error.
 pub fn format_report(report: &DiffReport, result: bool, message: &str) -> Result<String, Failure> {
-    let (response, totals, objects) = (&report.response, report.totals(), report.object_totals());
+    let response = &report.response;
+    let totals = report.totals();
+    let objects = report.object_totals();
     let mode = match response.mode() {
         DiffMode::DiffCompare => "compare",
         DiffMode::DiffRepair => "repair",
@@ -22,6 +24,7 @@ pub fn format_report(report: &DiffReport, result: bool, message: &str) -> Result
         DiffStage::DiffStopped => "stopped",
         DiffStage::DiffFailed => "failed",
     };
+
     let mut document = json!({
         "result": result,
         "msg": message,

@@ -50,7 +50,8 @@ impl DiffMeter {
         let is_long = self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= LONG_WAIT;
         if is_long && self.prints_waits && self.printed_reason != reason {
             self.progress.suspend(|| write_stderr(&format!("{}\n", escape_controls(reason))));
-            (self.printed_reason, self.waiting_since) = (reason.to_owned(), None);
+            self.printed_reason = reason.to_owned();
+            self.waiting_since = None;
         }
     }
 }
@@ -63,13 +64,17 @@ impl DiffRate {
     /// Adds a reading, and returns the percentage and a text with the rate and the time left.
     pub fn describe(&mut self, sources: &[DiffProgress], mode: DiffMode) -> (u64, String) {
         let sum = |count: fn(&DiffProgress) -> u64| sources.iter().map(count).sum::<u64>();
-        let (rows, estimated) = (sum(|s| s.rows), sum(|s| s.estimated_rows));
+        let rows = sum(|s| s.rows);
+        let estimated = sum(|s| s.estimated_rows);
         let rate = self.record(Instant::now(), rows);
+
         let mut parts = Vec::new();
         if let Some(rate) = rate {
             parts.push(format!("{} rows/s", format_count(rate)));
             let seconds = estimated.checked_sub(rows).and_then(|left| left.checked_div(rate));
-            parts.extend(seconds.filter(|s| *s > 0).map(|s| format!("{} left", format_duration(s))));
+            if let Some(seconds @ 1..) = seconds {
+                parts.push(format!("{} left", format_duration(seconds)));
+            }
         }
         parts.push(match mode {
             DiffMode::DiffRepair => format!("{} repaired", format_count(sum(|s| s.repaired))),
@@ -87,10 +92,16 @@ impl DiffRate {
         if self.0.back().is_some_and(|(_, last)| *last > rows || *last == 0) {
             self.0.clear();
         }
+
         self.0.retain(|(at, _)| now - *at <= RATE_WINDOW);
         self.0.push_back((now, rows));
+
         let (start, first) = *self.0.front()?;
-        (now - start >= MIN_RATE_SPAN).then(|| ((rows - first) as f64 / (now - start).as_secs_f64()) as u64)
+        let span = now - start;
+        if span < MIN_RATE_SPAN {
+            return None;
+        }
+        Some(((rows - first) as f64 / span.as_secs_f64()) as u64)
     }
 }
 

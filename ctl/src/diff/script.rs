@@ -25,18 +25,24 @@ impl<'a> ScriptFile<'a> {
         let failed = |error: io::Error| self.write_error(&error);
         let mut file = self.create_temporary().map_err(failed)?;
         for progress in &report.response.sources {
-            let (mut next_page, mut last_char) = (Some(0), None);
-            while let Some(page) = next_page {
+            let mut page = 0;
+            let mut last_char = None;
+            loop {
                 let response = client.fetch_sql_page(report, &progress.source, page).await?;
                 file.write_all(response.sql.as_bytes()).map_err(failed)?;
                 last_char = response.sql.chars().next_back().or(last_char);
-                next_page = Some(response.next_page).filter(|page| *page != 0);
+                page = response.next_page;
+                if page == 0 {
+                    break;
+                }
             }
+
             // A final comment would otherwise hide the first statement of the next source.
             if last_char.is_some_and(|c| c != '\n') {
                 file.write_all(b"\n").map_err(failed)?;
             }
         }
+
         file.as_file().sync_all().map_err(failed)?;
         file.persist(self.0).map(drop).map_err(|error| failed(error.error))
     }

@@ -45,25 +45,31 @@ pub(super) async fn run_diff(
     if args.show_repairs {
         return Box::pin(repaired_rows::show_repaired_rows(context, &args, scope)).await;
     }
+
     let outcome = Box::pin(run_action(context, &args, scope.clone())).await;
     let (code, error) = match &outcome {
         Ok(Outcome::Compared(report, _)) => (report.exit_code(), report.error().map(|e| e.to_string())),
         Ok(Outcome::Done(..)) => (0, None),
         Err(failure) => (2, Some(failure.text())),
     };
-    let stdout = match (outcome, context.output_or_auto().is_table()) {
-        (Ok(Outcome::Compared(report, message)), true) => {
-            view::render_diff(&report, &message, &Screen::detect())
+
+    let text = if context.output_or_auto().is_table() {
+        match outcome? {
+            Outcome::Compared(report, message) => view::render_diff(&report, &message, &Screen::detect()),
+            Outcome::Done(_, message) => escape_controls(&message),
         }
-        (Ok(Outcome::Done(_, message)), true) => escape_controls(&message),
-        (Err(failure), true) => return Err(failure),
-        (Ok(Outcome::Compared(report, message) | Outcome::Done(report, message)), false) => {
-            format_report(&report, error.is_none(), error.as_ref().unwrap_or(&message))?
+    } else {
+        match outcome {
+            Ok(Outcome::Compared(report, message) | Outcome::Done(report, message)) => {
+                format_report(&report, error.is_none(), error.as_ref().unwrap_or(&message))?
+            }
+            Err(failure) => {
+                format_report(&DiffReport { scope, ..Default::default() }, false, &failure.text())?
+            }
         }
-        (Err(failure), false) => {
-            format_report(&DiffReport { scope, ..Default::default() }, false, &failure.text())?
-        }
-    } + "\n";
+    };
+    let stdout = text + "\n";
+
     if code == 0 { Ok(stdout) } else { Err(Failure::Report { code, stdout, error }) }
 }
 
@@ -73,6 +79,7 @@ async fn run_action(context: &mut Context, args: &DiffArgs, scope: DiffScope) ->
         let advice = format!("Omit --detach, or run `{}`.", scope.command("--repair --yes --detach"));
         return Err(error.with_workaround(advice).into());
     }
+
     let mut command = DiffCommand::new(context, args, scope).await?;
     match &args.fix_sql {
         Some(path) => command.write_script(path).await,
@@ -94,6 +101,7 @@ impl DiffCommand {
         // The only master that the user has specified may fail during a long diff.
         context.masters.add_addresses(overview.masters.into_iter().map(|master| master.address));
         let sources = overview.subtasks.into_iter().map(|subtask| subtask.source).collect();
+
         let attach_flags = match &args.fix_sql {
             Some(path) => format!("--fix-sql {}", shell_word(&path.to_string_lossy())),
             None if args.repair => "--repair".to_owned(),
@@ -122,8 +130,12 @@ impl DiffCommand {
         let started = self.client.start(&self.scope, mode).await?;
         let verb = if started.attached { "is already running" } else { "has started" };
         let message = format!("The diff of task {} {verb}.\n{}", self.scope.task, self.follow_up_commands());
-        let (mode, stage) = (mode.into(), DiffStage::DiffRunning.into());
-        let response = GetDiffResponse { id: started.id, mode, stage, ..Default::default() };
+        let response = GetDiffResponse {
+            id: started.id,
+            mode: mode.into(),
+            stage: DiffStage::DiffRunning.into(),
+            ..Default::default()
+        };
         Ok(Outcome::Done(DiffReport { scope: self.scope.clone(), response }, message))
     }
 
@@ -167,6 +179,7 @@ impl DiffCommand {
         if !report.is_finished() || report.error().is_some() {
             return Ok(Outcome::Compared(report, not_written));
         }
+
         with_interrupt_notice(&not_written, Box::pin(script.write(&mut self.client, &report))).await?;
         let advice = match report.repairable_tables().next() {
             Some(_) => {

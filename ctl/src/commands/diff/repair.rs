@@ -33,6 +33,7 @@ impl DiffCommand {
                 return Ok(Outcome::Compared(earlier, String::new()));
             }
         }
+
         let mut report = self.compare(DiffMode::DiffCompare).await?;
         let mut refusal = None;
         if report.is_finished() && report.error().is_none() && report.repairable_tables().next().is_some() {
@@ -41,6 +42,7 @@ impl DiffCommand {
                 report = self.repair_tables(report).await?;
             }
         }
+
         report.add_repaired(&earlier);
         Ok(Outcome::Compared(report, refusal.unwrap_or_default().to_owned()))
     }
@@ -57,7 +59,8 @@ impl DiffCommand {
 
     /// Returns true if `diff` includes all the requested tables.
     fn covers_tables(&self, diff: &GetDiffResponse) -> bool {
-        let (requested, selected) = (&self.scope.tables, &diff.selected_tables);
+        let requested = &self.scope.tables;
+        let selected = &diff.selected_tables;
         let is_subset = !requested.is_empty() && requested.iter().all(|table| selected.contains(table));
         selected.is_empty() || is_subset
     }
@@ -70,6 +73,7 @@ impl DiffCommand {
         if report.exit_code() <= stored_exit_code || report.unequal_tables().is_empty() {
             return Ok(report);
         }
+
         // The masters keep only the last diff, so `--status` would hide the tables that are still not equal.
         let mut remaining = self.run_on_tables(report.unequal_tables(), DiffMode::DiffCompare).await?;
         remaining.add_repaired(&report);
@@ -98,6 +102,7 @@ async fn confirm_repair(
         let screen = if is_terminal { Screen::detect() } else { Screen::PIPE };
         write_stderr(&format!("{}\n\n", view::render_repair_plan(comparison, &screen)));
     }
+
     if confirmed {
         return Ok(None);
     }
