@@ -1,4 +1,5 @@
-//! The sync unit reads the source's binlog and applies each transaction to the target exactly once.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
+
 mod apply_state;
 mod checkpoint;
 mod ddl;

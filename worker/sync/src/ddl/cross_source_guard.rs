@@ -16,7 +16,7 @@ use dm_worker_db::failure::{Failure, RetryPolicy};
 
 use super::{
     facts::{Facts, RuleError},
-    planning::other_writers::{find_other_sources, is_within},
+    planning::other_writers::{OtherWriter, find_other_sources, is_within},
     rule_runner::RuleRunner,
 };
 use crate::apply_state::ApplyState;
@@ -45,19 +45,21 @@ pub async fn check_other_sources(
     if state.catalog().others.is_empty() {
         return Ok(());
     }
-    let removed: Vec<TableName> = pending.removes.iter().map(|(s, t)| TableName::new(s, t)).collect();
-    let found = runner.run(state, |facts| {
-        removed.iter().map(|target| find_other_sources(facts, target)).find_map(Result::transpose).transpose()
-    });
-    if let Some(other) = found.await? {
+
+    let removed: Vec<TableName> =
+        pending.removes.iter().map(|(schema, table)| TableName::new(schema, table)).collect();
+    if let Some(other) = runner.run(state, |facts| find_user_of(facts, &removed)).await? {
         let message = format!("cannot remove a table on the target yet: it is now also used by {other}");
         return Err(cross_source_conflict(message, NO_ACTION_ADVICE));
     }
+
     let created = shared_targets_of_new_tables(state.catalog(), pending)?;
     if created.is_empty() {
         return Ok(());
     }
-    let (deadline, mut waited) = (tokio::time::Instant::now() + REMOVAL_TIMEOUT, false);
+
+    let deadline = tokio::time::Instant::now() + REMOVAL_TIMEOUT;
+    let mut waited = false;
     while let Some((source, target)) =
         runner.run(state, |facts| find_conflicting_removal(facts, &created)).await?
     {
@@ -73,6 +75,7 @@ pub async fn check_other_sources(
         waited = true;
         tokio::time::sleep(REMOVAL_POLL_INTERVAL).await;
     }
+
     if waited {
         // The plan is out of date, because it was made while the removed table still existed.
         let message = "the DDL statement must be planned again: another source has just removed the target table that \
@@ -80,6 +83,16 @@ pub async fn check_other_sources(
         return Err(cross_source_conflict(message, NO_ACTION_ADVICE));
     }
     Ok(())
+}
+
+/// Returns the other sources that may have rows in one of the `removed` target tables or databases.
+fn find_user_of(facts: &Facts<'_>, removed: &[TableName]) -> Result<Option<OtherWriter>, RuleError> {
+    for target in removed {
+        if let Some(other) = find_other_sources(facts, target)? {
+            return Ok(Some(other));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the id of another source that is removing one of the `created` target tables or its database, and

@@ -226,9 +226,10 @@ impl<'a> Facts<'a> {
     ) -> Result<Option<&'a str>, RuleError> {
         let key = (name.clone(), zone.map(str::to_owned));
         let known = self.cache.target_create_tables.get(&key);
+        let (table, zone) = key;
         known
             .map(Option::as_deref)
-            .ok_or(RuleError::MissingFact(FactRequest::TargetCreateTable { table: key.0, zone: key.1 }))
+            .ok_or(RuleError::MissingFact(FactRequest::TargetCreateTable { table, zone }))
     }
 
     /// Returns the options and objects of a target database, or `None` if it does not exist.

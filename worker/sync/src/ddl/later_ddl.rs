@@ -23,6 +23,7 @@ pub async fn read_later_ddl(
     let scan = scan_unapplied_ddl(&context.source, &context.identity, executed, until, |parts, _| {
         unapplied.extend(parts.iter().filter(|part| objects_changed_by(part).contains(&name)).cloned());
     });
+
     let Ok(scanned) = tokio::time::timeout(READ_AHEAD_TIMEOUT, scan).await else {
         warn!(%name, "the backlog is too long to search for later DDL");
         return Ok(None);

@@ -41,9 +41,11 @@ impl DdlOrigins {
             }
             self.announced = transaction.marker.clone();
         }
+
         let Some(statement) = &transaction.ddl else { return Ok(()) };
         let mut origins = BTreeSet::<Origin>::new();
         let mut ddl = Vec::new();
+
         // Two tasks can move different tables of one database in opposite directions. Creating or altering that
         // database twice does no harm.
         let parts = statement.statements.iter().filter(|part| {
@@ -53,16 +55,19 @@ impl DdlOrigins {
             // The planner reports an ambiguous route, unless a filter skips the statement.
             let Ok(Some(target)) = rules.target_of(source) else { continue };
             origins.insert(loops.check(source, &target, &OriginMarker::default())?);
-            if self
+
+            let is_announced = self
                 .announced
                 .ddl
                 .iter()
-                .any(|(schema, table)| *schema == source.schema && *table == source.table)
-            {
-                origins.append(&mut std::mem::take(&mut self.announced).origins);
+                .any(|(schema, table)| *schema == source.schema && *table == source.table);
+            if is_announced {
+                let mut announced = std::mem::take(&mut self.announced);
+                origins.append(&mut announced.origins);
             }
             ddl.push((target.schema, target.table));
         }
+
         state.target().set_ddl_origins(txn, OriginMarker { origins, ddl }.encode());
         Ok(())
     }

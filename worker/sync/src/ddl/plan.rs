@@ -22,6 +22,13 @@ pub struct DdlEvent<'a> {
     pub statement: &'a Statement,
 }
 
+impl DdlEvent<'_> {
+    /// Returns whether the transaction also has row events, as that of CREATE TABLE ... SELECT does.
+    pub fn has_rows(&self) -> bool {
+        !self.transaction.events.is_empty()
+    }
+}
+
 /// The statements to execute on the target for one DDL event, and the resulting changes to the source's
 /// definitions.
 #[derive(Debug, Clone)]
@@ -163,15 +170,15 @@ pub fn step_table(step: &DdlStep) -> Option<TableName> {
 /// Returns the target tables and databases that a statement changes. These exclude the parent of a foreign
 /// key and the template of CREATE TABLE ... LIKE.
 pub fn changed_objects(part: &DdlStatement, catalog: &SchemaTracker) -> Result<Vec<DdlObject>, Failure> {
-    part.subject()
-        .into_iter()
-        .chain(part.new_name.as_ref().map(|new| &new.name))
-        .map(|name| {
-            let target = catalog.rules.target_of(name)?.unwrap_or_else(|| name.clone());
-            let table = (!target.is_schema()).then(|| target.table.clone());
-            Ok(DdlObject { schema: target.schema, table })
-        })
-        .collect()
+    let new_name = part.new_name.as_ref().map(|new| &new.name);
+
+    let mut objects = Vec::new();
+    for name in part.subject().into_iter().chain(new_name) {
+        let target = catalog.rules.target_of(name)?.unwrap_or_else(|| name.clone());
+        let table = if target.is_schema() { None } else { Some(target.table) };
+        objects.push(DdlObject { schema: target.schema, table });
+    }
+    Ok(objects)
 }
 
 /// Returns whether a statement affects only one existing table, so that other tables need not wait for it.

@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dm_dial::Query as _;
 use dm_proto::error::Code;
-use dm_schema::{Dialect, quote_string};
+use dm_schema::{Dialect, TableName, quote_string};
 use dm_worker_core::{
     context::SubtaskContext, tables::provenance::read_facts_for_ddl, target_server, translation,
 };
@@ -16,7 +16,7 @@ use dm_worker_db::{
 use mysql_async::Conn;
 
 use super::{
-    facts::{FactCache, FactRequest, Facts, RuleError, Side},
+    facts::{FactCache, FactRequest, Facts, RuleError, Side, TargetScan},
     later_ddl::read_later_ddl,
     zone_rules::{ZoneRules, read_zone_rules},
 };
@@ -102,37 +102,20 @@ impl<'a> RuleRunner<'a> {
                 cache.later_ddl.insert(name, later);
             }
             FactRequest::SourceGlobal(variable) => {
-                let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name = {}", quote_string(variable));
-                let message = format!("cannot read the global variable {variable} on the source");
-                let mut conn = connect(self.context, Side::Source).await?;
-                let mut rows: Vec<(String, String)> =
-                    query_timeout(Side::Source).query(&message, conn.query(sql)).await?;
-                close(conn).await;
-                cache.source_globals.insert(variable, rows.pop().map(|(_, value)| value));
+                let value = read_source_global(self.context, variable).await?;
+                cache.source_globals.insert(variable, value);
             }
             FactRequest::TimeZone(side, name) => {
                 let key = (side, name);
                 if !self.time_zones.contains_key(&key) {
-                    let message = format!("cannot read the rules of time zone {}", key.1);
-                    let mut conn = connect(self.context, side).await?;
-                    let rules =
-                        query_timeout(side).query(&message, read_zone_rules(&mut conn, &key.1)).await?;
-                    close(conn).await;
+                    let rules = read_time_zone(self.context, side, &key.1).await?;
                     self.time_zones.insert(key, rules);
                 }
                 cache.time_zones.clone_from(&self.time_zones);
             }
             FactRequest::TargetScan(scan) => {
-                let sql = &scan.query;
                 state.drain().await?;
-                let message =
-                    format!("cannot check the rows that a DDL statement converts on the target: [{sql}]");
-                let mut conn = connect(self.context, Side::Target).await?;
-                if let Some(setup) = &scan.setup {
-                    query_timeout(Side::Target).query(&message, conn.query_drop(setup.as_str())).await?;
-                }
-                let rows = SCAN_TIMEOUT.query(&message, conn.query(sql.as_str())).await?;
-                close(conn).await;
+                let rows = scan_target(self.context, &scan).await?;
                 cache.target_scans.insert(scan, rows);
             }
             FactRequest::TargetTable(name) => {
@@ -150,12 +133,8 @@ impl<'a> RuleRunner<'a> {
             FactRequest::TargetHasRows(name) => {
                 // Rows from before the statement may still be in flight.
                 state.drain().await?;
-                let mut conn = target_server::connect(&self.context.subtask).await?;
-                let message = format!("cannot check whether table {name} on the target is empty");
-                let timeout = query_timeout(Side::Target).with_code(Code::LoadFailed);
-                let occupancy = timeout.query(&message, table_occupancy(&mut conn, &name.quoted())).await?;
-                close(conn).await;
-                cache.target_has_rows.insert(name, occupancy == Occupancy::HasRows);
+                let has_rows = has_rows_on_target(self.context, &name).await?;
+                cache.target_has_rows.insert(name, has_rows);
             }
             FactRequest::OtherSources => cache.other_sources = Some(servers.others.read_snapshot().await?),
             FactRequest::TargetOnlyRows(tables) => {
@@ -165,6 +144,53 @@ impl<'a> RuleRunner<'a> {
         }
         Ok(())
     }
+}
+
+async fn read_source_global(context: &SubtaskContext, variable: &str) -> Result<Option<String>, Failure> {
+    let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name = {}", quote_string(variable));
+    let message = format!("cannot read the global variable {variable} on the source");
+
+    let mut conn = connect(context, Side::Source).await?;
+    let mut rows: Vec<(String, String)> =
+        query_timeout(Side::Source).query(&message, conn.query(sql)).await?;
+    close(conn).await;
+    Ok(rows.pop().map(|(_, value)| value))
+}
+
+async fn read_time_zone(
+    context: &SubtaskContext,
+    side: Side,
+    name: &str,
+) -> Result<Option<ZoneRules>, Failure> {
+    let message = format!("cannot read the rules of time zone {name}");
+
+    let mut conn = connect(context, side).await?;
+    let rules = query_timeout(side).query(&message, read_zone_rules(&mut conn, name)).await?;
+    close(conn).await;
+    Ok(rules)
+}
+
+async fn scan_target(context: &SubtaskContext, scan: &TargetScan) -> Result<Vec<(i64, i64)>, Failure> {
+    let sql = &scan.query;
+    let message = format!("cannot check the rows that a DDL statement converts on the target: [{sql}]");
+
+    let mut conn = connect(context, Side::Target).await?;
+    if let Some(setup) = &scan.setup {
+        query_timeout(Side::Target).query(&message, conn.query_drop(setup.as_str())).await?;
+    }
+    let rows = SCAN_TIMEOUT.query(&message, conn.query(sql.as_str())).await?;
+    close(conn).await;
+    Ok(rows)
+}
+
+async fn has_rows_on_target(context: &SubtaskContext, name: &TableName) -> Result<bool, Failure> {
+    let message = format!("cannot check whether table {name} on the target is empty");
+    let timeout = query_timeout(Side::Target).with_code(Code::LoadFailed);
+
+    let mut conn = connect(context, Side::Target).await?;
+    let occupancy = timeout.query(&message, table_occupancy(&mut conn, &name.quoted())).await?;
+    close(conn).await;
+    Ok(occupancy == Occupancy::HasRows)
 }
 
 /// Opens a new connection to the source or the target.

@@ -46,8 +46,12 @@ impl ZoneRules {
     pub fn instants_of(&self, local: &Period) -> Period {
         const DAY: i64 = 86_400;
         let nearby = |local: i64| [self.offset_at(local - DAY), self.offset_at(local + DAY)];
-        let ([a, b], [c, d]) = (nearby(*local.start()), nearby(*local.end()));
-        local.start() - a.max(b)..=local.end() - c.min(d)
+        let [before_start, after_start] = nearby(*local.start());
+        let [before_end, after_end] = nearby(*local.end());
+
+        let earliest = local.start() - before_start.max(after_start);
+        let latest = local.end() - before_end.min(after_end);
+        earliest..=latest
     }
 }
 
@@ -67,10 +71,13 @@ pub async fn read_zone_rules(conn: &mut Conn, name: &str) -> Result<Option<ZoneR
         Err(Error::Server(e)) if e.code == ER_UNKNOWN_TIME_ZONE => return Ok(None),
         set => set?,
     }
+
     let initial: Vec<i64> = conn.query(format!("SELECT {}", offset_expression("0"))).await?;
     let Some(initial_offset) = initial.first().copied() else { return Ok(None) };
+
     // The start of each interval that holds a transition, and the offset at its end.
-    let (mut intervals, mut length) = (vec![(0, initial_offset)], *ALL_TIME.end());
+    let mut intervals = vec![(0, initial_offset)];
+    let mut length = *ALL_TIME.end();
     for step in SEARCH_STEPS {
         if !intervals.is_empty() {
             let query = transition_search_query(&intervals, length / step, step);
@@ -78,6 +85,7 @@ pub async fn read_zone_rules(conn: &mut Conn, name: &str) -> Result<Option<ZoneR
             length = step;
         }
     }
+
     let transitions = intervals.into_iter().map(|(start, offset)| (start + length, offset)).collect();
     Ok(Some(ZoneRules { initial_offset, transitions }))
 }
@@ -94,7 +102,8 @@ fn transition_search_query(intervals: &[(i64, i64)], count: i64, step: i64) -> S
     let hundreds = numbers_query((0..=count / 100).map(|n| n * 100));
     let units = numbers_query(0..count.min(100));
     let start = format!("s.n + (h.n + u.n) * {step}");
-    let (before, after) = (offset_expression(&start), offset_expression(&format!("{start} + {step}")));
+    let before = offset_expression(&start);
+    let after = offset_expression(&format!("{start} + {step}"));
     format!(
         "SELECT {start}, {after} FROM ({starts}) s, ({hundreds}) h, ({units}) u \
          WHERE h.n + u.n < {count} AND {before} <> {after} ORDER BY 1"

@@ -55,7 +55,7 @@ pub fn set_ddl_statement(transaction: &Transaction, failed: &mut FailedTransacti
 
 /// Returns the DDL statement and its default database. Viewers can read the statement, so it is omitted if it has
 /// row values or a password.
-pub fn ddl_statement(transaction: &Transaction) -> Option<(String, String)> {
+fn ddl_statement(transaction: &Transaction) -> Option<(String, String)> {
     let is_unparseable =
         transaction.deferred_failure.as_ref().is_some_and(|f| f.error.is(Code::DdlUnparseable));
     let is_ddl = |kind: DdlKind| kind.is_ddl() || matches!(kind, DdlKind::Unknown | DdlKind::Unsupported(_));

@@ -38,6 +38,7 @@ pub async fn describe_failed_transaction(
         statement_rejected,
         ..transaction_at(context, stop)
     };
+
     let describe = async {
         if failure.error.is(Code::SpoolFull) {
             // Reading the transaction would fill the disk again.
@@ -48,16 +49,20 @@ pub async fn describe_failed_transaction(
             failure.tables =
                 Some(Box::new(faulty_tables(&Rules::for_attempt(context)?, &transaction, error.as_ref())));
         }
+
         contents::describe_contents(context, &transaction, &mut failed).await?;
         failed.can_overwrite &= transaction.ddl.is_none();
-        match tables.filter(|_| failed.can_overwrite) {
-            Some(tables) => duplicates::add_duplicates(context, tables, &transaction, &mut failed).await,
-            None => Ok(()),
+        if failed.can_overwrite
+            && let Some(tables) = tables
+        {
+            duplicates::add_duplicates(context, tables, &transaction, &mut failed).await?;
         }
+        Ok::<_, Failure>(())
     };
     if let Some(Err(error)) = context.drain.run_until_cancelled(Box::pin(describe)).await {
         warn!(%error, "cannot describe the failed transaction completely");
     }
+
     let failure = with_failed_transaction(failure, context, failed);
     if is_duplicate { Box::pin(explain_duplicate_key(context, failure)).await } else { failure }
 }
@@ -71,6 +76,7 @@ fn faulty_tables(
     if let Some(ddl) = &transaction.ddl {
         return (TableFault::Statement, changed_tables(rules, &ddl.statements));
     }
+
     let written = match error {
         Some(
             TargetError::Sql { context, .. }
@@ -79,7 +85,10 @@ fn faulty_tables(
         ) => context.written_table(),
         _ => None,
     };
-    let is_written = |source: &TableName| matches!(rules.target_of(source), Ok(Some(target)) if written.is_none_or(|name| name == target.quoted()));
+    let is_written = |source: &TableName| match rules.target_of(source) {
+        Ok(Some(target)) => written.is_none_or(|name| name == target.quoted()),
+        _ => false,
+    };
     let tables = transaction
         .events
         .table_maps()
@@ -96,7 +105,7 @@ pub fn describe_blocked_ddl(
 ) -> Failure {
     let Some(stop) = &failure.stop_point else { return failure };
     let mut failed = transaction_at(context, stop);
-    (failed.statement, failed.statement_schema) = contents::ddl_statement(transaction).unwrap_or_default();
+    contents::set_ddl_statement(transaction, &mut failed);
     failed.counts_complete = transaction.events.is_empty() && !failed.statement.is_empty();
     with_failed_transaction(failure, context, failed)
 }

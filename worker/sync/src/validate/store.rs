@@ -116,6 +116,7 @@ impl ValidationStore {
                 "cannot create the validation tables in the target's meta schema",
             ))?;
         }
+
         self.add_key_column(conn)
             .await
             .map_err(map_target_error("cannot add a column to the validation's error table on the target"))
@@ -128,6 +129,7 @@ impl ValidationStore {
         if column.is_some() {
             return Ok(());
         }
+
         match conn.query_drop(format!("ALTER TABLE {} ADD COLUMN `row_key` BLOB", self.errors)).await {
             // The worker of another source was faster.
             Err(mysql_async::Error::Server(error)) if error.code == ER_DUP_FIELDNAME => Ok(()),
@@ -151,8 +153,8 @@ impl ValidationStore {
         first: u64,
         last: u64,
     ) -> Result<Vec<UnresolvedError>, Failure> {
-        let (ignored, resolved) =
-            (RowErrorState::RowErrorIgnored as i32, RowErrorState::RowErrorResolved as i32);
+        let ignored = RowErrorState::RowErrorIgnored as i32;
+        let resolved = RowErrorState::RowErrorResolved as i32;
         let sql = format!(
             "SELECT `id`, `state` = {ignored}, {} FROM {} WHERE `source_id` = {} AND `state` <> {resolved} \
              AND `id` BETWEEN {first} AND {last} ORDER BY `id` LIMIT {ERRORS_PER_PAGE}",
@@ -160,6 +162,7 @@ impl ValidationStore {
             self.errors,
             self.source
         );
+
         let rows: Vec<(u64, bool, Option<Vec<u8>>)> = conn
             .query(sql)
             .await
@@ -169,12 +172,12 @@ impl ValidationStore {
 
     /// Returns the SQL that marks these errors as resolved, unless there are none.
     pub fn resolve_sql(&self, ids: &[u64]) -> Option<String> {
-        let (list, resolved) = (
-            ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", "),
-            RowErrorState::RowErrorResolved as i32,
-        );
-        (!ids.is_empty())
-            .then(|| format!("UPDATE {} SET `state` = {resolved} WHERE `id` IN ({list})", self.errors))
+        if ids.is_empty() {
+            return None;
+        }
+        let list = ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+        let resolved = RowErrorState::RowErrorResolved as i32;
+        Some(format!("UPDATE {} SET `state` = {resolved} WHERE `id` IN ({list})", self.errors))
     }
 
     /// Returns the progress that an earlier attempt has stored, if any.
@@ -184,11 +187,13 @@ impl ValidationStore {
              FROM {} WHERE `source_id` = {}",
             self.progress, self.source
         );
+
         let row: Option<Row> = conn
             .query_first(sql)
             .await
             .map_err(map_target_error("cannot read the validation's progress from the target"))?;
         let Some(row) = row else { return Ok(None) };
+
         let number = |n: usize| row.get_opt::<u64, _>(n).and_then(Result::ok).unwrap_or_default();
         let word = |n: usize| row.get_opt::<String, _>(n).and_then(Result::ok);
         let gtids = word(4).and_then(|text| GtidSet::parse(self.flavor, &text).ok());
@@ -221,6 +226,7 @@ impl ValidationStore {
             errors.counts[index] += count;
             errors.last_id = errors.last_id.max(last);
         }
+
         let sql = format!(
             "SELECT `id`, `source_table`, `target_table`, `source_data`, `target_data`, `kind`, `state`, `found_at_ms`, \
              {} IS NOT NULL FROM {} WHERE `source_id` = {} ORDER BY `id` DESC LIMIT {MAX_REPORTED_ERRORS}",
@@ -260,7 +266,9 @@ impl ValidationStore {
     /// ignored one stays ignored.
     pub fn row_error_sql(&self, hash: u128, key: &RowKey, error: &RowError) -> String {
         let cut = |value: &str| utf8_literal(&value.chars().take(MAX_STORED_ROW_CHARS).collect::<String>());
-        let (new, resolved) = (RowErrorState::RowErrorNew as i32, RowErrorState::RowErrorResolved as i32);
+        let new = RowErrorState::RowErrorNew as i32;
+        let resolved = RowErrorState::RowErrorResolved as i32;
+
         let mut values = format!(
             "`source_data` = {}, `target_data` = {}, `kind` = {}, `found_at_ms` = {}",
             cut(&error.source_data),
@@ -272,6 +280,7 @@ impl ValidationStore {
             let hex: Vec<String> = key.encode().iter().map(|byte| format!("{byte:02x}")).collect();
             values.push_str(&format!(", `row_key` = X'{}'", hex.concat()));
         }
+
         format!(
             "INSERT INTO {} SET `source_id` = {}, `row_hash` = '{hash:032x}', `source_table` = {}, `target_table` = {}, \
              `state` = {new}, {values} ON DUPLICATE KEY UPDATE `state` = IF(`state` = {resolved}, {new}, `state`), {values}",
@@ -284,18 +293,17 @@ impl ValidationStore {
 
     /// Returns the SQL that ignores or clears a range of row errors, as the user has requested.
     pub fn verdict_sql(&self, verdict: &RowVerdict) -> Option<String> {
-        let state = match verdict.kind() {
-            RowVerdictKind::VerdictNone | RowVerdictKind::VerdictResolve => return None,
-            RowVerdictKind::VerdictIgnore => Some(RowErrorState::RowErrorIgnored as i32),
-            RowVerdictKind::VerdictClear => None,
-        };
         let which = format!(
             "WHERE `source_id` = {} AND `id` BETWEEN {} AND {}",
             self.source, verdict.first, verdict.last
         );
-        Some(match state {
-            Some(state) => format!("UPDATE {} SET `state` = {state} {which}", self.errors),
-            None => format!("DELETE FROM {} {which}", self.errors),
-        })
+        let ignored = RowErrorState::RowErrorIgnored as i32;
+        match verdict.kind() {
+            RowVerdictKind::VerdictNone | RowVerdictKind::VerdictResolve => None,
+            RowVerdictKind::VerdictIgnore => {
+                Some(format!("UPDATE {} SET `state` = {ignored} {which}", self.errors))
+            }
+            RowVerdictKind::VerdictClear => Some(format!("DELETE FROM {} {which}", self.errors)),
+        }
     }
 }

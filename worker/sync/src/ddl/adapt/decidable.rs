@@ -16,6 +16,7 @@ pub fn mark_decidable_steps(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<
     if steps.iter().all(|step| step.class != DdlClass::Neither) {
         return Ok(());
     }
+
     let mut models: HashMap<TableName, TableModel> = HashMap::new();
     for step in steps {
         // Stop at a step that cannot be modelled, because the definitions before the later steps are then
@@ -23,11 +24,13 @@ pub fn mark_decidable_steps(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<
         let [object] = step.objects.as_slice() else { return Ok(()) };
         let Some(table) = &object.table else { return Ok(()) };
         let name = TableName::new(&object.schema, table);
+
         let model = match models.remove(&name) {
             Some(model) => Some(model),
             None => facts.target_table(&name)?.cloned(),
         };
         let Some(before) = model else { return Ok(()) };
+
         let mut after = before.clone();
         if after.apply_alter(&String::from_utf8_lossy(&step.sql), SqlMode::default()).is_err() {
             return Ok(());

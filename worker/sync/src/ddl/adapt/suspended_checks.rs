@@ -19,9 +19,12 @@ pub fn suspend_checks_for_rename(
     if facts.dialect.is_same_family() || !facts.target_is_mysql_8() || step.objects.len() != 1 {
         return Ok(None);
     }
+
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
-    let (Some(name), Some(clauses)) = (step_table(step), AlterClauses::parse(&sql)) else { return Ok(None) };
+    let Some(name) = step_table(step) else { return Ok(None) };
+    let Some(clauses) = AlterClauses::parse(&sql) else { return Ok(None) };
     let Some(table) = facts.target_table(&name)? else { return Ok(None) };
+
     let is_indexed = |name: &str| {
         let mut parts =
             table.keys.iter().flat_map(|key| &key.parts).filter_map(|part| part.column.as_deref());
@@ -31,11 +34,13 @@ pub fn suspend_checks_for_rename(
     if !clauses.renamed_columns().any(|(old, new)| is_indexed(old) || is_indexed(new)) {
         return Ok(None);
     }
+
     let may_have_run = clauses.renamed_columns().all(|(_, new)| table.column(new).is_some());
     let Some(create) = facts.target_create_table(&name, None)? else { return Ok(None) };
     let Some((suspending, checks)) = Dialect::suspend_checks(&sql, create, may_have_run) else {
         return Ok(None);
     };
+
     step.sql = suspending.into_bytes();
     let enforce: Vec<String> =
         checks.iter().map(|check| format!("ALTER CHECK {} ENFORCED", quote_identifier(check))).collect();

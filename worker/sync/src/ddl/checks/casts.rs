@@ -95,13 +95,15 @@ impl Cast<'_> {
     /// Returns how the servers differ when they convert a JSON column to a number, if they do.
     fn json_hazard(&self) -> Option<ConversionHazard> {
         let to_number = is_number(self.to.kind) || self.to.kind == TypeKind::Bit;
-        let same = if self.to.kind.is_integer() { "^-?[0-9]+$" } else { "^-?[0-9][-+.0-9e]*$" };
-        (to_number && self.servers.one_is_mariadb && !self.strict).then(|| {
-            ConversionHazard::new(
-                format!("NOT ({})", self.regexp_condition(same)),
-                "MariaDB converts the text of a JSON value",
-            )
-        })
+        if !to_number || !self.servers.one_is_mariadb || self.strict {
+            return None;
+        }
+
+        let plain_number = if self.to.kind.is_integer() { "^-?[0-9]+$" } else { "^-?[0-9][-+.0-9e]*$" };
+        Some(ConversionHazard::new(
+            format!("NOT ({})", self.regexp_condition(plain_number)),
+            "MariaDB converts the text of a JSON value",
+        ))
     }
 
     /// Returns how the servers differ when they convert a DATE, DATETIME or TIMESTAMP column, if they do.
@@ -130,20 +132,21 @@ impl Cast<'_> {
 
     /// Returns the differences between the servers that are specific to converting a FLOAT column.
     fn float_hazard(&self) -> Option<ConversionHazard> {
-        let (column, to) = (self.column, self.to.kind);
+        let column = self.column;
+        let to = self.to.kind;
         if to.is_integer() && self.servers.one_is_mariadb {
             return Some(ConversionHazard::without_update(format!("{column} > 9.2e18"), OUT_OF_RANGE));
         }
+
         // A temporal type is parsed from the printed number.
         let is_printed = to.is_text() || to.is_binary() || has_date(to);
-        (is_printed && self.from.decimals.is_none() && self.servers.one_is_mysql_8).then(|| {
-            ConversionHazard::without_update(
-                format!(
-                    "ABS({column}) BETWEEN 1e-16 AND 9.9999e-5 OR ABS({column}) BETWEEN 9.9999e10 AND 1e15"
-                ),
-                "only MySQL 8 prints a FLOAT of more than 12 characters with an exponent",
-            )
-        })
+        if !is_printed || self.from.decimals.is_some() || !self.servers.one_is_mysql_8 {
+            return None;
+        }
+        Some(ConversionHazard::without_update(
+            format!("ABS({column}) BETWEEN 1e-16 AND 9.9999e-5 OR ABS({column}) BETWEEN 9.9999e10 AND 1e15"),
+            "only MySQL 8 prints a FLOAT of more than 12 characters with an exponent",
+        ))
     }
 
     /// Returns how MySQL and MariaDB differ when they convert a numeric or YEAR column, if they do.

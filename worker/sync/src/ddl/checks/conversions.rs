@@ -32,6 +32,7 @@ pub fn check_type_conversions(
                 if facts.target_scan(query)?.is_empty() {
                     continue;
                 }
+
                 let reason = format!(
                     "the statement converts column {} of {table}, and {difference}",
                     quote_identifier(previous)
@@ -69,31 +70,28 @@ fn conversion_hazards(
     previous: &str,
     new: &Column,
 ) -> Result<Vec<ConversionHazard>, RuleError> {
-    let versions = [&facts.source.version, &facts.target.version].map(|version| version.split('.').next());
-    let versions_differ = versions[0] != versions[1] || facts.target_is_tidb();
+    let source_major = facts.source.version.split('.').next();
+    let target_major = facts.target.version.split('.').next();
+    let versions_differ = source_major != target_major || facts.target_is_tidb();
     let is_string = new.ty.kind.is_text() || new.ty.kind.is_binary();
     // In strict mode the source would have rejected the statement instead of changing a value.
     let is_lossy = versions_differ && !statement.sql_mode.is_strict();
     if !has_date(new.ty.kind) && !versions_differ {
         return Ok(Vec::new());
     }
+
     let Some(model) = facts.target_table(table)? else { return Ok(Vec::new()) };
     let Some(old) = model.column(previous).filter(|old| !old.is_generated()) else { return Ok(Vec::new()) };
+
     let mut found = Vec::new();
     if has_date(new.ty.kind) {
         found.extend(current_date_hazard(facts, statement, old));
     }
     if is_lossy {
         let charset = new.charset.as_deref().or(model.charset.as_deref());
-        found.extend(
-            [
-                truncation_hazard(old, new),
-                invalid_character_hazard(old, new, charset),
-                null_replacement_hazard(facts, old, new),
-            ]
-            .into_iter()
-            .flatten(),
-        );
+        found.extend(truncation_hazard(old, new));
+        found.extend(invalid_character_hazard(old, new, charset));
+        found.extend(null_replacement_hazard(facts, old, new));
     }
     if is_string {
         found.extend(json_number_hazard(facts, old));
@@ -113,6 +111,7 @@ fn cast_hazard(
         one_is_mariadb: (facts.source.flavor == Flavor::MariaDb) != facts.target.mariadb,
         one_is_mysql_8: facts.source_is_mysql_8() != facts.target_is_mysql_8(),
     };
+
     // MariaDB shows a JSON column as LONGTEXT.
     let subject = statement.statements.last().and_then(|part| part.subject());
     let source = subject.map(|table| facts.table_before(table)).transpose()?.flatten();
@@ -120,13 +119,19 @@ fn cast_hazard(
         .as_ref()
         .and_then(|table| table.column(&old.name))
         .filter(|column| column.ty.kind == TypeKind::Json && facts.target.mariadb);
-    let (column, from) = (&quote_identifier(&old.name), &json.unwrap_or(old).ty);
+
+    let column = &quote_identifier(&old.name);
+    let from = &json.unwrap_or(old).ty;
     Ok(Cast { column, from, to: &new.ty, strict: statement.sql_mode.is_strict(), servers }.hazard())
 }
 
 /// Returns a hazard if the target cannot reproduce the date that TIME values get when they become a date
 /// type. That date is normally the session's current date.
 fn current_date_hazard(facts: &Facts<'_>, statement: &Statement, old: &Column) -> Option<ConversionHazard> {
+    if old.ty.kind != TypeKind::Time {
+        return None;
+    }
+
     let difference = if casts_time_to_zero_date(facts) && !facts.target.mariadb {
         "the source's old_mode gives a TIME value the zero date, which the target cannot do"
     } else if facts.source.flavor == Flavor::MySql && statement.time_zone.is_none() {
@@ -135,7 +140,7 @@ fn current_date_hazard(facts: &Facts<'_>, statement: &Statement, old: &Column) -
         return None;
     };
     let condition = format!("{} IS NOT NULL", quote_identifier(&old.name));
-    (old.ty.kind == TypeKind::Time).then_some(ConversionHazard::without_update(condition, difference))
+    Some(ConversionHazard::without_update(condition, difference))
 }
 
 /// Returns a hazard for a column that becomes NOT NULL. MySQL replaces NULL with the type's zero value, while
@@ -149,12 +154,14 @@ fn null_replacement_hazard(facts: &Facts<'_>, old: &Column, new: &Column) -> Opt
         || (new.ty.kind == TypeKind::Timestamp && has_nonzero_default(new));
     // The zero value of JSON is `null` in MySQL, and the empty string in MariaDB.
     let may_differ = !facts.dialect.is_same_family() && (may_get_default || new.ty.kind == TypeKind::Json);
-    (may_differ && old.nullable && !new.nullable).then(|| {
-        ConversionHazard::new(
-            format!("{} IS NULL", quote_identifier(&old.name)),
-            "MySQL and MariaDB replace NULL with different values",
-        )
-    })
+    if !may_differ || !old.nullable || new.nullable {
+        return None;
+    }
+
+    Some(ConversionHazard::new(
+        format!("{} IS NULL", quote_identifier(&old.name)),
+        "MySQL and MariaDB replace NULL with different values",
+    ))
 }
 
 /// Returns whether a column has a default other than NULL, the number 0 or the empty string.
@@ -171,21 +178,28 @@ fn has_nonzero_default(column: &Column) -> bool {
 /// Returns a hazard for a TEXT or BLOB column that shrinks. Of 400 bytes, MySQL 5.7 keeps 144 in a TINYTEXT,
 /// and MariaDB 255.
 fn truncation_hazard(old: &Column, new: &Column) -> Option<ConversionHazard> {
-    let (old_limit, limit) = (capacity_bytes(old.ty.kind)?, capacity_bytes(new.ty.kind)?);
-    (old_limit > limit).then(|| {
-        ConversionHazard::new(
-            format!("LENGTH({}) > {limit}", quote_identifier(&old.name)),
-            "the target may truncate long values to another length than the source",
-        )
-    })
+    let old_limit = capacity_bytes(old.ty.kind)?;
+    let limit = capacity_bytes(new.ty.kind)?;
+    if old_limit <= limit {
+        return None;
+    }
+
+    Some(ConversionHazard::new(
+        format!("LENGTH({}) > {limit}", quote_identifier(&old.name)),
+        "the target may truncate long values to another length than the source",
+    ))
 }
 
 /// Returns a hazard for a binary column that becomes text. MySQL truncates a value at the first invalid byte,
 /// while MariaDB replaces each such byte with `?`.
 fn invalid_character_hazard(old: &Column, new: &Column, charset: Option<&str>) -> Option<ConversionHazard> {
     let has_bytes = old.ty.kind.is_binary() || matches!(old.ty.kind, TypeKind::Geometry | TypeKind::Bit);
+    if !has_bytes || !new.ty.kind.is_text() {
+        return None;
+    }
+
+    let charset = charset?;
     let bytes = format!("CAST({} AS BINARY)", quote_identifier(&old.name));
-    let charset = charset.filter(|_| has_bytes && new.ty.kind.is_text())?;
     Some(ConversionHazard::new(
         format!("NOT (CAST(CONVERT({bytes} USING {charset}) AS BINARY) <=> {bytes})"),
         "the target may treat bytes that are not characters differently than the source",
@@ -199,6 +213,7 @@ fn json_number_hazard(facts: &Facts<'_>, old: &Column) -> Option<ConversionHazar
     if old.ty.kind != TypeKind::Json || source_is_57 == facts.target_is_mysql_57() {
         return None;
     }
+
     // MySQL 5.7 does not show which of its whole numbers are DOUBLE values.
     let number = if source_is_57 { "[0-9][.]0" } else { r"(^|\\[| )-?[0-9]+" };
     Some(ConversionHazard::new(

@@ -19,6 +19,7 @@ pub fn mark_effective_creates(facts: &Facts<'_>, statement: &mut Statement) -> R
             continue;
         };
         let Some(target) = facts.catalog.rules.target_of(subject)? else { continue };
+
         part.known_to_create |= match part.kind {
             DdlKind::CreateDatabase | DdlKind::CreateTable | DdlKind::CreateTableLike if effective => true,
             DdlKind::CreateDatabase => facts.target_database(&target.schema)?.is_none(),

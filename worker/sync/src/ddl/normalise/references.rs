@@ -13,23 +13,25 @@ use crate::ddl::facts::{Facts, RuleError};
 
 /// Rewrites each REFERENCES clause as an explicit foreign key, or removes it if the source has ignored it.
 pub fn expand_references(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
-    let (flavor, obeys) = (facts.source.flavor, facts.source.supports_inline_references());
+    let flavor = facts.source.flavor;
+    let obeys_inline = facts.source.supports_inline_references();
     for part in &mut statement.statements {
         let defines = matches!(part.kind, DdlKind::CreateTable | DdlKind::AlterTable);
         if !defines || !part.canonical().to_ascii_uppercase().contains("REFERENCES") {
             continue;
         }
+
         let original = part.clone();
         // Edit the last clause first, so that the positions of the others stay valid.
         for reference in references_clauses(original.canonical()).iter().rev() {
-            if reference.is_inline && !obeys {
+            if reference.is_inline && !obeys_inline {
                 part.remove_text(reference.start..reference.end);
                 continue;
             }
-            let parent = match (reference.has_parent_columns, flavor) {
-                (true, _) => None,
-                (false, Flavor::MariaDb) => Some(reference.columns.clone()),
-                (false, Flavor::MySql) => parent_primary_key(facts, &original, reference)?,
+            let parent = match flavor {
+                _ if reference.has_parent_columns => None,
+                Flavor::MariaDb => Some(reference.columns.clone()),
+                Flavor::MySql => parent_primary_key(facts, &original, reference)?,
             };
             part.insert_text(&foreign_key_insertions(reference, parent));
         }
@@ -47,11 +49,13 @@ fn parent_primary_key(
     let Some(parent) = part.tables.iter().find(|name| clause.ends_with(&name.quoted())) else {
         return Ok(None);
     };
+
     if part.subject() == Some(parent) && part.kind == DdlKind::CreateTable {
         let defaults = TableDefaults::default();
         let own = TableModel::parse_create(part.canonical(), SqlMode::default(), &parent.schema, &defaults);
         return Ok(own.ok().as_ref().and_then(primary_key_columns));
     }
+
     let rules = &facts.catalog.rules;
     let is_replicated =
         |table: &TableName| rules.migrates(table) || rules.online_ddl_role(table) != OnlineDdlRole::Ordinary;

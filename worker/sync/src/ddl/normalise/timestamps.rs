@@ -1,7 +1,7 @@
 //! The implicit attributes of TIMESTAMP columns. They depend on the session's
 //! `explicit_defaults_for_timestamp`, which only a privileged user can set on the target, so they are written
 //! into the statement instead.
-use dm_schema::{ddl::DdlKind, implicit_timestamp_attributes};
+use dm_schema::{TableName, ddl::DdlKind, implicit_timestamp_attributes};
 use dm_worker_core::{checkpoint::stored::StoredTable, transaction::assembler::Statement};
 
 use crate::ddl::facts::{Facts, RuleError};
@@ -12,31 +12,42 @@ pub fn add_timestamp_defaults(facts: &Facts<'_>, statement: &mut Statement) -> R
     if statement.garbled {
         return Ok(());
     }
+
     for part in &mut statement.statements {
         let text = part.canonical();
         let defines = matches!(part.kind, DdlKind::CreateTable | DdlKind::AlterTable);
         if !defines || !text.to_ascii_uppercase().contains("TIMESTAMP") {
             continue;
         }
-        let insertions = match part.subject().filter(|_| part.kind == DdlKind::AlterTable) {
-            None => implicit_timestamp_attributes(text, None, explicit),
-            Some(table) => {
-                let known = facts.catalog.get(table).map(StoredTable::model).transpose()?;
-                match known.and_then(|known| implicit_timestamp_attributes(text, Some(&known), explicit)) {
-                    Some(insertions) => Some(insertions),
-                    // The stored definition is missing or newer than the statement.
-                    None => match facts.catalog.rules.target_of(table)? {
-                        Some(target) => facts.target_table(&target)?.and_then(|on_target| {
-                            implicit_timestamp_attributes(text, Some(on_target), explicit)
-                        }),
-                        None => None,
-                    },
-                }
+
+        let insertions = match part.subject() {
+            Some(table) if part.kind == DdlKind::AlterTable => {
+                attributes_for_alter(facts, table, text, explicit)?
             }
+            _ => implicit_timestamp_attributes(text, None, explicit),
         };
         if let Some(insertions) = insertions.filter(|insertions| !insertions.is_empty()) {
             part.insert_text(&insertions);
         }
     }
     Ok(())
+}
+
+/// Returns the texts to insert into an ALTER TABLE, with their offsets. They depend on the table's other columns.
+fn attributes_for_alter(
+    facts: &Facts<'_>,
+    table: &TableName,
+    text: &str,
+    explicit: bool,
+) -> Result<Option<Vec<(usize, String)>>, RuleError> {
+    if let Some(known) = facts.catalog.get(table).map(StoredTable::model).transpose()?
+        && let Some(insertions) = implicit_timestamp_attributes(text, Some(&known), explicit)
+    {
+        return Ok(Some(insertions));
+    }
+
+    // The stored definition is missing or newer than the statement.
+    let Some(target) = facts.catalog.rules.target_of(table)? else { return Ok(None) };
+    let Some(on_target) = facts.target_table(&target)? else { return Ok(None) };
+    Ok(implicit_timestamp_attributes(text, Some(on_target), explicit))
 }

@@ -34,6 +34,7 @@ fn is_view(facts: &Facts<'_>, old: &TableName, new: &TableName) -> Result<bool, 
     {
         return Ok(false);
     }
+
     let has_table = |name: &TableName| -> Result<bool, RuleError> {
         let database = facts.target_database(&name.schema)?;
         Ok(database.is_some_and(|db| {

@@ -75,8 +75,12 @@ impl<'a> CatalogChanges<'a> {
             DdlKind::DropDatabase => Some(String::new()),
             _ => None,
         };
-        let wanted = !known.is_empty() || self.catalog.rules.allow.allows_schema(schema);
-        if let Some(charset) = charset.filter(|c| wanted && *c != known) {
+
+        let is_tracked = !known.is_empty() || self.catalog.rules.allow.allows_schema(schema);
+        if is_tracked
+            && let Some(charset) = charset
+            && charset != known
+        {
             self.charsets.insert(schema.clone(), charset);
         }
     }
@@ -135,26 +139,7 @@ impl<'a> CatalogChanges<'a> {
             OnlineAction::Begin => {
                 self.forget_online_change(subject);
                 self.apply_statement(part, mode, included)?;
-                if let OnlineDdlRole::Shadow(first) = self.catalog.rules.online_ddl_role(subject) {
-                    // `__t_new` belongs to `_t` if that table exists, and otherwise to `t`.
-                    let originals = self.catalog.rules.possible_originals(subject);
-                    let known =
-                        originals.iter().find(|real| self.catalog.known_names().any(|name| name == *real));
-                    let real = known.or(originals.last()).cloned().unwrap_or(first);
-                    let mut online = self.online_changes().to_vec();
-                    online.push(StoredOnlineDdl {
-                        schema: subject.schema.clone(),
-                        table: subject.table.clone(),
-                        real: real.table,
-                        statements: Vec::new(),
-                        shadow: ShadowState {
-                            initial: self.definition(subject).map(Box::new),
-                            is_created_like: part.kind == DdlKind::CreateTableLike,
-                            awaits_rename: false,
-                        },
-                    });
-                    self.online = Some(online);
-                }
+                self.begin_online_change(part, subject);
                 Ok(())
             }
             OnlineAction::Record => {
@@ -167,6 +152,7 @@ impl<'a> CatalogChanges<'a> {
                     });
                     self.online = Some(online);
                 }
+
                 // The statement may not fit: the shadow's template can be a definition that the load has
                 // copied after the cutover.
                 self.apply_or_invalidate(part, mode, included);
@@ -200,6 +186,30 @@ impl<'a> CatalogChanges<'a> {
             }
             OnlineAction::Ordinary | OnlineAction::Ignore | OnlineAction::Reject(..) => Ok(()),
         }
+    }
+
+    /// Starts tracking the online schema change of the table `shadow`, which `part` has just created.
+    fn begin_online_change(&mut self, part: &DdlStatement, shadow: &TableName) {
+        let OnlineDdlRole::Shadow(first) = self.catalog.rules.online_ddl_role(shadow) else { return };
+
+        // `__t_new` belongs to `_t` if that table exists, and otherwise to `t`.
+        let originals = self.catalog.rules.possible_originals(shadow);
+        let known = originals.iter().find(|real| self.catalog.known_names().any(|name| name == *real));
+        let real = known.or(originals.last()).cloned().unwrap_or(first);
+
+        let mut online = self.online_changes().to_vec();
+        online.push(StoredOnlineDdl {
+            schema: shadow.schema.clone(),
+            table: shadow.table.clone(),
+            real: real.table,
+            statements: Vec::new(),
+            shadow: ShadowState {
+                initial: self.definition(shadow).map(Box::new),
+                is_created_like: part.kind == DdlKind::CreateTableLike,
+                awaits_rename: false,
+            },
+        });
+        self.online = Some(online);
     }
 
     /// Returns a table's definition including the changes so far, or `None` if it is unknown or removed.
@@ -258,15 +268,17 @@ impl<'a> CatalogChanges<'a> {
         while let Some(change) = self.online_changes().iter().find(|change| change.is_abandoned_by(part)) {
             self.forget_online_change(&change.shadow_table());
         }
+
         if part.sequences == SequenceUse::Subject {
             // All sequences have the same definition, which is read when the first value arrives.
             self.remove_definition(subject);
             return Ok(());
         }
+
         // The canonical text does not depend on the quoting modes, but it still depends on REAL_AS_FLOAT.
         let mode = mode.for_canonical_sql().bits();
         match part.kind {
-            DdlKind::CreateTable
+            DdlKind::CreateTable | DdlKind::CreateTableLike
                 if part.if_not_exists && !part.known_to_create && !self.is_new_shard(subject)? =>
             {
                 // The table may have existed before, so its definition is read when its first row arrives.
@@ -279,36 +291,22 @@ impl<'a> CatalogChanges<'a> {
                 charset: self.database_charset(&subject.schema),
                 ..StoredTable::default()
             }),
-            DdlKind::CreateTableLike => {
-                let model = part.tables.get(1).and_then(|like| self.definition(like));
-                match model {
-                    _ if part.if_not_exists && !part.known_to_create && !self.is_new_shard(subject)? => {}
-                    Some(mut model) => {
-                        model.schema.clone_from(&subject.schema);
-                        model.table.clone_from(&subject.table);
-                        remove_foreign_keys(&mut model)?;
-                        self.set_definition(model);
-                    }
-                    None => self.remove_definition(subject),
+            DdlKind::CreateTableLike => match part.tables.get(1).and_then(|like| self.definition(like)) {
+                Some(mut model) => {
+                    model.schema.clone_from(&subject.schema);
+                    model.table.clone_from(&subject.table);
+                    remove_foreign_keys(&mut model)?;
+                    self.set_definition(model);
                 }
-            }
+                None => self.remove_definition(subject),
+            },
             DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => {
                 if let Some(table) = self.definition(subject).filter(|t| !included(t)) {
                     self.alter_table(table, part, mode)?;
                 }
             }
             DdlKind::DropTable => self.remove_definition(subject),
-            DdlKind::DropDatabase => {
-                if self.online_changes().iter().any(|c| c.schema == subject.schema) {
-                    let left = self.online_changes().iter().filter(|c| c.schema != subject.schema);
-                    self.online = Some(left.cloned().collect());
-                }
-                let inside: Vec<TableName> =
-                    self.catalog.names().filter(|n| n.schema == subject.schema).cloned().collect();
-                for name in inside {
-                    self.remove_definition(&name);
-                }
-            }
+            DdlKind::DropDatabase => self.drop_database(&subject.schema),
             DdlKind::RenameTable => {
                 if let (Some(table), Some(to)) = (self.definition(subject), part.tables.get(1)) {
                     self.rename_table(table, to);
@@ -317,6 +315,19 @@ impl<'a> CatalogChanges<'a> {
             _ => {}
         }
         Ok(())
+    }
+
+    fn drop_database(&mut self, schema: &str) {
+        if self.online_changes().iter().any(|change| change.schema == schema) {
+            let left = self.online_changes().iter().filter(|change| change.schema != schema);
+            self.online = Some(left.cloned().collect());
+        }
+
+        let inside: Vec<TableName> =
+            self.catalog.names().filter(|name| name.schema == schema).cloned().collect();
+        for name in inside {
+            self.remove_definition(&name);
+        }
     }
 
     /// Records the lookalike that a statement creates, and forgets the one that it drops or renames.
@@ -330,6 +341,7 @@ impl<'a> CatalogChanges<'a> {
             online.retain(|entry| entry.shadow_table() != *name);
             online.push(StoredOnlineDdl::lookalike(name.clone()));
         }
+
         if online != self.online_changes() {
             self.online = Some(online);
         }
@@ -355,6 +367,7 @@ impl<'a> CatalogChanges<'a> {
                 return Ok(());
             }
         };
+
         model.apply_alter(&sql, SqlMode::from_bits(mode)).map_err(|e| {
             Failure::new(
                 Code::DdlUnparseable,
@@ -370,6 +383,7 @@ impl<'a> CatalogChanges<'a> {
             ))
             .cause(e)
         })?;
+
         table.altered.push(StoredDdl { sql, mode });
         if model.name == before {
             self.set_definition(table);

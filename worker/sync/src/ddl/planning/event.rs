@@ -22,7 +22,7 @@ use crate::ddl::{
     plan::{Plan, PlanNote, ResultMismatch, ddl_rejection},
     planning::{
         databases,
-        event_filter::{is_skipped_by_filter, substitute_definition},
+        event_filter::{is_skipped_by_filter, substitute_definition, text_of_single_part},
         excluded_tables::check_partition_move,
         excluded_templates::expand_excluded_template,
         extracted_columns::check_extract_target_exists,
@@ -45,70 +45,37 @@ pub fn plan_event(
     transaction: &Transaction,
     heals: bool,
 ) -> Result<Plan, RuleError> {
-    let (catalog, end) = (facts.catalog, &transaction.end);
-    let mut named = statement.clone();
-    utf8::resolve_utf8_alias(facts, &mut named)?;
-    printed_definitions::complete_printed_definition(facts, &mut named)?;
-    let mut statement = normalise_statement(facts, &named)?;
+    let catalog = facts.catalog;
+
+    // Normalise.
+    let mut completed = statement.clone();
+    utf8::resolve_utf8_alias(facts, &mut completed)?;
+    printed_definitions::complete_printed_definition(facts, &mut completed)?;
+    let mut statement = normalise_statement(facts, &completed)?;
     if_not_exists::mark_effective_creates(facts, &mut statement)?;
-    let mut notes = Vec::from_iter(databases::remove_read_only(&mut statement));
-    let original = (statement.statements.len() == 1).then_some(statement.sql.as_str());
+    let read_only_note = databases::remove_read_only(&mut statement);
+
+    // Check each part, then route the parts.
     let actions = online_actions(&statement.statements, &catalog.rules, catalog.online_ddls())?;
-    let included = |table: &StoredTable| table.includes_transaction(transaction.gtid.as_ref(), end);
+    let included =
+        |table: &StoredTable| table.includes_transaction(transaction.gtid.as_ref(), &transaction.end);
     let substitute = substitute_definition(facts, &statement.statements, included)?;
-    let (mut skipped_ordinals, mut removes) = (Vec::new(), Vec::new());
-    for (ordinal, (part, action)) in statement.statements.iter().zip(&actions).enumerate() {
-        check_two_step_swap(facts, part, action)?;
-        match action {
-            OnlineAction::CutOver(real) => check_cutover_is_tracked(facts, part, real)?,
-            OnlineAction::Ignore if part.kind == DdlKind::CreateTable => {
-                let text =
-                    "the table is not replicated: its name marks it as part of an online schema change";
-                notes.push(PlanNote::warning(part.canonical(), text));
-            }
-            _ => {}
-        }
-        if *action != OnlineAction::Ordinary {
-            check_partition_move(part, &catalog.rules)?;
-            continue;
-        }
-        let is_database_ddl = part.subject().is_some_and(TableName::is_schema);
-        let before = substitute.as_ref().or_else(|| catalog.get(part.subject()?));
-        if is_skipped_by_filter(part, original, &catalog.rules, before)? {
-            if is_database_ddl {
-                let text = "an event filter skips the statement, so the database on the target is unchanged";
-                notes.push(PlanNote::info(part.canonical(), text));
-            }
-            continue;
-        }
-        check_partition_move(part, &catalog.rules)?;
-        check_extract_target_exists(facts, part, &mut notes)?;
-        if is_database_ddl {
-            // Statements on databases are checked below, once they are routed.
-            continue;
-        }
-        if let Some(other) = find_affected_writer(facts, part)? {
-            if !skips_shard_removal(catalog, part, &other, &mut notes) {
-                return Err(shared_rows_rejection(&other).into());
-            }
-            skipped_ordinals.push(u32::try_from(ordinal).unwrap_or(u32::MAX));
-        } else if let Some(target) =
-            removed_target_table(facts, part)?.filter(|target| catalog.others_write_to(target))
-        {
-            removes.push((target.schema, target.table));
-        }
-    }
+    let findings = check_parts(facts, &statement, &actions, substitute.as_ref())?;
     let mut plan =
         routing::route_event(&statement, catalog, txn, included, substitute.as_ref(), facts.dialect)?;
-    plan.notes = notes;
+    plan.notes = read_only_note.into_iter().chain(findings.notes).collect();
     if let Some(OnlineAction::CutOver(real)) = actions.last() {
         plan.swapped = catalog.rules.target_of(real)?;
     }
-    plan.pending.removes = removes;
-    plan.steps.retain(|step| !skipped_ordinals.contains(&step.ordinal));
+    plan.pending.removes = findings.shared_removals;
+    plan.steps.retain(|step| !findings.skipped_ordinals.contains(&step.ordinal));
+
+    // Protect what only the target has.
     databases::restrict_database_steps(facts, &mut plan, &statement)?;
     check_tablespace_steps(&mut plan, heals)?;
     protect_target_only_rows(facts, &mut plan, &statement.statements)?;
+
+    // Check that the target's rows will have the source's values.
     if !plan.steps.is_empty() {
         reject_if_failed_on_source(&statement)?;
     }
@@ -122,11 +89,17 @@ pub fn plan_event(
         Err(RuleError::Rejected(failure)) if heals => plan.doubt = Some(failure.error.message.clone()),
         checked => checked?,
     }
+
+    // Recreate the source's session on the target.
     let (mut plan, mut mismatch) = adapt_steps_to_target(facts, plan, &statement)?;
-    if let ([step], None, false) = (plan.steps.as_mut_slice(), &mismatch, plan.is_cutover) {
+    if mismatch.is_none()
+        && !plan.is_cutover
+        && let [step] = plan.steps.as_mut_slice()
+    {
         mismatch = recomputed_columns::adapt_column_recomputation(facts, step, &statement)?;
     }
     expand_excluded_template(facts, &mut plan, &statement.statements)?;
+
     match mismatch {
         None => Ok(plan),
         Some(ResultMismatch { reason, .. }) if heals => Ok(Plan { doubt: Some(reason), ..plan }),
@@ -134,6 +107,75 @@ pub fn plan_event(
             Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
         }
     }
+}
+
+/// What the checks of an event's parts add to its plan.
+#[derive(Default)]
+struct PartFindings {
+    notes: Vec<PlanNote>,
+    /// The ordinals of the parts that drop or truncate a shard, which the target does not execute.
+    skipped_ordinals: Vec<u32>,
+    /// The schemas and names of the removed target tables to which the rules of other sources allow writes.
+    shared_removals: Vec<(String, String)>,
+}
+
+/// Rejects an event with a part that cannot be replicated, or that would remove the rows of another writer. The event
+/// filters use `substitute`, if any, as the definition before the statement.
+fn check_parts(
+    facts: &Facts<'_>,
+    statement: &Statement,
+    actions: &[OnlineAction],
+    substitute: Option<&StoredTable>,
+) -> Result<PartFindings, RuleError> {
+    let catalog = facts.catalog;
+    let original = text_of_single_part(statement);
+
+    let mut findings = PartFindings::default();
+    for (ordinal, (part, action)) in statement.statements.iter().zip(actions).enumerate() {
+        check_two_step_swap(facts, part, action)?;
+        match action {
+            OnlineAction::CutOver(real) => check_cutover_is_tracked(facts, part, real)?,
+            OnlineAction::Ignore if part.kind == DdlKind::CreateTable => {
+                let text =
+                    "the table is not replicated: its name marks it as part of an online schema change";
+                findings.notes.push(PlanNote::warning(part.canonical(), text));
+            }
+            _ => {}
+        }
+        if *action != OnlineAction::Ordinary {
+            check_partition_move(part, &catalog.rules)?;
+            continue;
+        }
+
+        let is_database_ddl = part.subject().is_some_and(TableName::is_schema);
+        let before = substitute.or_else(|| catalog.get(part.subject()?));
+        if is_skipped_by_filter(part, original, &catalog.rules, before)? {
+            if is_database_ddl {
+                let text = "an event filter skips the statement, so the database on the target is unchanged";
+                findings.notes.push(PlanNote::info(part.canonical(), text));
+            }
+            continue;
+        }
+
+        check_partition_move(part, &catalog.rules)?;
+        check_extract_target_exists(facts, part, &mut findings.notes)?;
+        if is_database_ddl {
+            // Statements on databases are checked once they are routed.
+            continue;
+        }
+
+        if let Some(other) = find_affected_writer(facts, part)? {
+            if !skips_shard_removal(catalog, part, &other, &mut findings.notes) {
+                return Err(shared_rows_rejection(&other).into());
+            }
+            findings.skipped_ordinals.push(u32::try_from(ordinal).unwrap_or(u32::MAX));
+        } else if let Some(target) = removed_target_table(facts, part)?
+            && catalog.others_write_to(&target)
+        {
+            findings.shared_removals.push((target.schema, target.table));
+        }
+    }
+    Ok(findings)
 }
 
 /// Returns the statement with the implicit defaults of the source's server and session made explicit, because
@@ -181,6 +223,7 @@ fn check_cutover_is_tracked(
     {
         return Ok(());
     }
+
     let reason = format!(
         "cannot complete the online schema change: the task has not seen the statements that created and \
          altered {shadow}, and the columns or keys of {target} on the target differ from those of {real} \

@@ -6,7 +6,11 @@ use dm_schema::{
     EventTypes, FilterDecision, SqlMode, TableModel,
     ddl::{DdlKind, DdlStatement},
 };
-use dm_worker_core::{checkpoint::stored::StoredTable, rules::Rules, transaction::assembler::abbreviate_sql};
+use dm_worker_core::{
+    checkpoint::stored::StoredTable,
+    rules::Rules,
+    transaction::assembler::{Statement, abbreviate_sql},
+};
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::facts::{Facts, RuleError};
@@ -21,15 +25,21 @@ pub fn substitute_definition(
     let rules = &facts.catalog.rules;
     let altered = parts.first().filter(|part| matches!(part.kind, DdlKind::AlterTable | DdlKind::DropIndex));
     let Some(table) = altered.and_then(DdlStatement::subject) else { return Ok(None) };
+
     if !rules.events.can_filter_table(&table.schema, &table.table)
         || !facts.catalog.get(table).is_none_or(included)
     {
         return Ok(None);
     }
+
     let Some(target) = rules.target_of(table)? else { return Ok(None) };
-    Ok(facts
-        .target_create_table(&target, None)?
-        .map(|create| StoredTable::from_create(table, create.to_owned())))
+    let create = facts.target_create_table(&target, None)?;
+    Ok(create.map(|create| StoredTable::from_create(table, create.to_owned())))
+}
+
+/// Returns the text of an event as the source has logged it, if the event has only one part.
+pub fn text_of_single_part(statement: &Statement) -> Option<&str> {
+    if statement.statements.len() == 1 { Some(&statement.sql) } else { None }
 }
 
 /// Returns whether the binlog event filters skip a statement, and fails if a filter stops the task.
@@ -42,25 +52,35 @@ pub fn is_skipped_by_filter(
     rules: &Rules,
     table: Option<&StoredTable>,
 ) -> Result<bool, Failure> {
-    let Some(subject) = part.subject().filter(|_| !rules.events.is_empty()) else { return Ok(false) };
+    let Some(subject) = part.subject() else { return Ok(false) };
+    if rules.events.is_empty() {
+        return Ok(false);
+    }
+
     let models = match part.kind {
         DdlKind::AlterTable | DdlKind::DropIndex => table.and_then(|t| models_before_and_after(t, part)),
         _ => None,
     };
-    let types = EventTypes::for_statement(part, models.as_ref().map(|(b, a)| (b, a)));
+    let types = EventTypes::for_statement(part, models.as_ref().map(|(before, after)| (before, after)));
     let mut texts = vec![part.canonical()];
     texts.extend(original);
+
+    // The filters decide each kind of change that the statement makes.
     let mut verdicts: Vec<FilterDecision<'_>> = Vec::new();
-    let database = subject.is_schema() && part.kind.is_ddl();
-    if database {
-        let replaced = part.is_create_or_replace().then_some(DdlKind::DropDatabase);
-        let kinds = [Some(part.kind), replaced].into_iter().flatten();
-        verdicts.extend(kinds.map(|kind| rules.events.decide_schema(&subject.schema, kind, &texts)));
+    if subject.is_schema() && part.kind.is_ddl() {
+        verdicts.push(rules.events.decide_schema(&subject.schema, part.kind, &texts));
+        if part.is_create_or_replace() {
+            verdicts.push(rules.events.decide_schema(&subject.schema, DdlKind::DropDatabase, &texts));
+        }
+    } else {
+        for event in types.iter() {
+            verdicts.push(rules.events.decide(&subject.schema, &subject.table, Some(event), &texts));
+        }
+        if types.is_empty() {
+            verdicts.push(rules.events.decide(&subject.schema, &subject.table, None, &texts));
+        }
     }
-    let of_table = types.iter().map(Some).chain(types.is_empty().then_some(None));
-    for event in of_table.filter(|_| !database) {
-        verdicts.push(rules.events.decide(&subject.schema, &subject.table, event, &texts));
-    }
+
     let stop = |name: &str, reason: &str| {
         Err(Failure::new(
             Code::FilterStops,
@@ -70,10 +90,6 @@ pub fn is_skipped_by_filter(
             ),
         ))
     };
-    let skip = verdicts.iter().find_map(|v| match v {
-        FilterDecision::Skip(name) => Some(*name),
-        _ => None,
-    });
     for verdict in &verdicts {
         match verdict {
             FilterDecision::Reject(name) => {
@@ -97,6 +113,11 @@ pub fn is_skipped_by_filter(
             _ => {}
         }
     }
+
+    let skip = verdicts.iter().find_map(|verdict| match verdict {
+        FilterDecision::Skip(name) => Some(*name),
+        _ => None,
+    });
     match skip {
         Some(name) if verdicts.contains(&FilterDecision::Keep) => stop(
             name,

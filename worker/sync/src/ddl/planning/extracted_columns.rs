@@ -1,6 +1,9 @@
 //! DDL of tables to which a route adds columns (`extract-table`, `extract-schema`, `extract-source`).
 use dm_proto::error::Code;
-use dm_schema::ddl::{DdlKind, DdlStatement};
+use dm_schema::{
+    ExtractedColumn,
+    ddl::{DdlKind, DdlStatement},
+};
 use dm_worker_core::{tables::schema_tracker::SchemaTracker, translation::missing_extract_table_error};
 use dm_worker_db::failure::Failure;
 
@@ -18,7 +21,8 @@ pub fn creates_table_with_extracted_columns(
     if !matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike) {
         return Ok(false);
     }
-    part.subject().map_or(Ok(false), |name| catalog.rules.extracted_columns(name).map(|e| !e.is_empty()))
+    let Some(name) = part.subject() else { return Ok(false) };
+    Ok(!catalog.rules.extracted_columns(name)?.is_empty())
 }
 
 /// Returns a failure if a rename would change the values that a route extracts from the table's name. The
@@ -28,15 +32,16 @@ pub fn extracted_values_conflict(
     catalog: &SchemaTracker,
 ) -> Result<Option<Failure>, Failure> {
     let (Some(old), Some(new)) = (part.subject(), &part.new_name) else { return Ok(None) };
-    let (before, after) =
-        (catalog.rules.extracted_columns(old)?, catalog.rules.extracted_columns(&new.name)?);
-    let values = |of: &[dm_schema::ExtractedColumn]| {
+    let before = catalog.rules.extracted_columns(old)?;
+    let after = catalog.rules.extracted_columns(&new.name)?;
+    let values = |of: &[ExtractedColumn]| {
         of.iter().map(|e| (e.column.to_lowercase(), e.value.clone())).collect::<Vec<_>>()
     };
     if values(&before) == values(&after) {
         return Ok(None);
     }
-    let text = |of: &[dm_schema::ExtractedColumn]| match of {
+
+    let text = |of: &[ExtractedColumn]| match of {
         [] => "none".to_owned(),
         all => all.iter().map(|e| format!("{} = '{}'", e.column, e.value)).collect::<Vec<_>>().join(", "),
     };
@@ -64,10 +69,12 @@ pub fn check_extract_target_exists(
     if !creates_table_with_extracted_columns(part, facts.catalog)? {
         return Ok(());
     }
+
     let Some(target) = rules.target_of(source)? else { return Ok(()) };
     if facts.target_create_table(&target, None)?.is_none() {
         return Err(missing_extract_table_error(source, &target, &rules.extracted_columns(source)?).into());
     }
+
     let text = format!(
         "skipping CREATE TABLE: a route adds columns to {target}, which already exists on the target"
     );

@@ -17,15 +17,18 @@ pub fn introduced_name(part: &DdlStatement) -> Option<&TableName> {
 
 /// Returns the lookalikes that the parts of a DDL event introduce.
 pub fn new_lookalikes(facts: &Facts<'_>, parts: &[DdlStatement]) -> Result<Vec<TableName>, RuleError> {
-    let (rules, mut found) = (&facts.catalog.rules, Vec::new());
+    let rules = &facts.catalog.rules;
     if cutover_table(parts, rules)?.is_some()
         || two_step_action(parts, rules, facts.catalog.online_ddls()).is_some()
     {
-        return Ok(found);
+        return Ok(Vec::new());
     }
+
     // A swap with a lookalike runs on the target as it is written, so the target needs all of its tables.
     let moves_lookalike =
         parts.iter().filter_map(DdlStatement::subject).any(|name| rules.lookalikes.contains(name));
+
+    let mut found = Vec::new();
     for part in parts {
         let Some(name) = introduced_name(part).filter(|name| rules.may_be_lookalike(name)) else { continue };
         let is_complete = part.new_name.is_none()

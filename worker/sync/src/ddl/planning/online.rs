@@ -5,31 +5,26 @@
 //! on the original table at the cutover. Only the tools' exact statements count as a cutover. Any
 //! other rename between their tables and a replicated table stops the task.
 //!
-//! [`swap`] covers what the replay alone would miss: the shadow table's constraints, and the rows that the tool
+//! [`preparation`] covers what the [`replay`] alone would miss: the shadow table's constraints, and the rows that the tool
 //! has changed or skipped.
 mod checks;
 mod copied_rows;
 mod differences;
 mod foreign_keys;
+pub mod preparation;
+pub mod replay;
 pub mod swap;
 pub mod two_step;
 
-use dm_proto::error::Code;
 use dm_schema::{
-    Dialect, SqlMode, TableName,
-    ddl::{DdlKind, DdlStatement, parse},
+    TableName,
+    ddl::{DdlKind, DdlStatement},
 };
-use dm_target::{DdlStep, TxnId};
 use dm_worker_core::{
-    checkpoint::stored::{StoredOnlineDdl, StoredTable},
+    checkpoint::stored::StoredOnlineDdl,
     rules::{OnlineDdlRole, Rules},
-    tables::schema_tracker::SchemaTracker,
-    translation::translate,
 };
 use dm_worker_db::failure::Failure;
-
-use super::{catalog_changes::CatalogChanges, event_filter::is_skipped_by_filter};
-use crate::ddl::plan::{changed_objects, ddl_rejection, new_step};
 
 /// The meaning of one statement for online schema changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,9 +73,11 @@ pub fn two_step_action(
     if in_progress.iter().any(|change| change.is_drop_swap(parts)) {
         return Some(OnlineAction::AwaitRename);
     }
+
     let [part] = parts else { return None };
     let old = part.subject()?;
     let new = &part.new_name.as_ref().filter(|new| new.is_only_change)?.name;
+
     // gh-ost renames with ALTER TABLE.
     let retires = part.kind == DdlKind::AlterTable && rules.online_ddl_role(new) == OnlineDdlRole::Trash;
     for change in in_progress.iter().filter(|change| !change.statements.is_empty()) {
@@ -103,12 +100,13 @@ pub fn cutover_table(parts: &[DdlStatement], rules: &Rules) -> Result<Option<Tab
     let ([real, trash], [shadow, to]) = (aside.tables.as_slice(), into.tables.as_slice()) else {
         return Ok(None);
     };
-    let swap = real == to
+
+    let is_swap = real == to
         && rules.online_ddl_role(trash) == OnlineDdlRole::Trash
         && matches!(rules.online_ddl_role(shadow), OnlineDdlRole::Shadow(_))
         && rules.possible_originals(shadow).contains(real)
         && rules.target_of(real)?.is_some();
-    Ok(swap.then(|| real.clone()))
+    if is_swap { Ok(Some(real.clone())) } else { Ok(None) }
 }
 
 /// Returns the role in an online schema change of a statement that is not a cutover.
@@ -129,6 +127,7 @@ fn classify_part(
             OnlineDdlRole::Shadow(_) => classify_shadow_ddl(part),
         });
     };
+
     let into = rules.online_ddl_role(&new.name);
     let is_excluded = |name: &TableName| rules.target_of(name).map(|target| target.is_none());
     Ok(match (&role, &into) {
@@ -195,92 +194,6 @@ fn describe_recorded_statements(in_progress: &[StoredOnlineDdl], shadow: &TableN
     let Some(change) = in_progress.iter().find(|c| c.shadow_table() == *shadow) else { return String::new() };
     let statements: Vec<&str> = change.statements.iter().map(|s| s.sql.as_str()).collect();
     format!("The statements recorded for {} are [{}]. ", change.real_table(), statements.join("; "))
-}
-
-/// Returns the recorded statements of an online schema change, rewritten for the original table, each with
-/// its `sql_mode`.
-pub fn statements_for_original(change: &StoredOnlineDdl) -> Result<Vec<(DdlStatement, u64)>, Failure> {
-    let (shadow, real) = (change.shadow_table(), change.real_table());
-    let mut statements = Vec::new();
-    for stored in &change.statements {
-        let broken = |cause: &dyn std::fmt::Display| {
-            let message = format!(
-                "cannot parse a statement in the checkpoint for the online schema change of table {real}: [{}]",
-                stored.sql
-            );
-            Failure::new(Code::CheckpointBroken, message).cause(cause)
-        };
-        let parse_one = |sql: &str| match parse(sql, SqlMode::default(), &real.schema) {
-            Ok(parts) => parts.into_iter().next().ok_or_else(|| broken(&"no statement")),
-            Err(error) => Err(broken(&error)),
-        };
-        let sql =
-            parse_one(&stored.sql)?.rewrite(|name| if *name == shadow { real.clone() } else { name.clone() });
-        statements.push((parse_one(&sql)?, stored.mode));
-    }
-    Ok(statements)
-}
-
-/// Returns the steps that replay an online schema change on the original table `real`. Fails if the recorded
-/// statements do not explain the shadow table's definition.
-pub fn cutover_steps(
-    change: &StoredOnlineDdl,
-    real: &TableName,
-    effects: &CatalogChanges<'_>,
-    catalog: &SchemaTracker,
-    txn: &TxnId,
-    dialect: &Dialect,
-) -> Result<Vec<DdlStep>, Failure> {
-    if change.statements.is_empty() {
-        return Err(ddl_rejection(&format!(
-            "cannot replicate the table swap: shadow table {} was never altered, so this is not a schema \
-             change and the rows may differ",
-            change.shadow_table()
-        ))
-        .workaround("If both tables have the same rows, skip the statement with `binlog skip`."));
-    }
-    let statements = statements_for_original(change)?;
-    // Compare only definitions built from the binlog. One that was read from the source may date from after
-    // the cutover.
-    let is_from_binlog = |t: &StoredTable| t.known_gtids.is_empty() && t.known_file.is_empty();
-    let before = catalog.get(real).filter(|t| is_from_binlog(t));
-    if let (Some(before), Some(after)) =
-        (before, effects.definition(&change.shadow_table()).filter(is_from_binlog))
-    {
-        let mut expected = before.model()?;
-        let mut fits = true;
-        for (part, mode) in &statements {
-            fits &= expected.apply_alter(part.canonical(), SqlMode::from_bits(*mode)).is_ok();
-        }
-        if !fits || !expected.has_same_column_layout(&after.model()?) {
-            return Err(ddl_rejection(&format!(
-                "cannot complete the online schema change: the statements recorded for shadow table {} \
-                 would not give {real} the same columns; the tables differed initially, or one was \
-                 altered separately",
-                change.shadow_table()
-            ))
-            .workaround(
-                "Use binlog replace to replace the statement with an ALTER TABLE that gives the table its \
-             new columns.",
-            ));
-        }
-    }
-    let mut steps = Vec::new();
-    for (ordinal, ((part, _), stored)) in statements.iter().zip(&change.statements).enumerate() {
-        if is_skipped_by_filter(part, None, &catalog.rules, catalog.get(real))? {
-            continue;
-        }
-        let sql = translate(dialect, &catalog.rules.rewrite_for_target(part)?);
-        steps.push(new_step(
-            txn,
-            ordinal,
-            part,
-            sql,
-            changed_objects(part, catalog)?,
-            stored.session.clone(),
-        ));
-    }
-    Ok(steps)
 }
 
 #[cfg(test)]

@@ -47,8 +47,12 @@ pub fn removed_target_table(facts: &Facts<'_>, part: &DdlStatement) -> Result<Op
     let removes = [DdlKind::DropTable, DdlKind::TruncateTable];
     // For merged shards, the coordinator compares CREATE OR REPLACE with the existing table instead.
     let replaces = part.is_create_or_replace() && !facts.catalog.merges_shards;
-    let takes = removes.contains(&part.kind) || part.new_name.is_some() || replaces;
-    let Some(subject) = part.subject().filter(|_| takes) else { return Ok(None) };
+    let removes_or_moves = removes.contains(&part.kind) || part.new_name.is_some() || replaces;
+    if !removes_or_moves {
+        return Ok(None);
+    }
+
+    let Some(subject) = part.subject() else { return Ok(None) };
     let Some(target) = rules.target_of(subject)? else { return Ok(None) };
     if let Some(new) = &part.new_name
         && rules.target_of(&new.name)?.as_ref() == Some(&target)
@@ -71,6 +75,7 @@ pub fn find_other_writer(
     if let Some(others) = find_other_sources(facts, target)? {
         return Ok(Some(others));
     }
+
     let rules = &facts.catalog.rules;
     if subject == target && !rules.routes_to(target) {
         return Ok(None);
@@ -82,6 +87,7 @@ pub fn find_other_writer(
             "any other table that the source account cannot see".to_owned(),
         ])));
     }
+
     // Include the tables that the source has dropped since, which the catalog still knows.
     let names = facts.source_table_names()?.iter().chain(facts.catalog.names());
     Ok(find_table_routed_to(names, subject, target, rules)?.map(|name| OtherWriter::Table(name.clone())))
@@ -94,13 +100,16 @@ pub fn find_other_sources(facts: &Facts<'_>, target: &TableName) -> Result<Optio
     if others.is_empty() {
         return Ok(None);
     }
+
     if *merges_shards && others.iter().copied().chain([rules]).any(|rules| rules.routes_to(target)) {
         // The current tables do not matter, because the rows of dropped shards stay in a merged table.
         let ids = others.iter().map(|rules| format!("source {}", rules.source_id));
         return Ok(Some(OtherWriter::Sources(ids.collect())));
     }
+
     let known = facts.other_sources()?;
-    let (mut writers, mut not_started) = (Vec::new(), Vec::new());
+    let mut writers = Vec::new();
+    let mut not_started = Vec::new();
     for rules in others {
         let id = &rules.source_id;
         let Some(source) = known.get(id).and_then(Option::as_ref) else {
@@ -114,11 +123,14 @@ pub fn find_other_sources(facts: &Facts<'_>, target: &TableName) -> Result<Optio
             }
         }
     }
-    Ok(match (writers.is_empty(), not_started.is_empty()) {
-        (false, _) => Some(OtherWriter::Sources(writers)),
-        (true, false) => Some(OtherWriter::NotStarted(not_started)),
-        (true, true) => None,
-    })
+
+    if !writers.is_empty() {
+        Ok(Some(OtherWriter::Sources(writers)))
+    } else if !not_started.is_empty() {
+        Ok(Some(OtherWriter::NotStarted(not_started)))
+    } else {
+        Ok(None)
+    }
 }
 
 /// Returns whether `table` is the table `target` or belongs to the database `target`. Letter case is ignored,
@@ -137,9 +149,12 @@ fn find_table_routed_to<'n>(
     rules: &Rules,
 ) -> Result<Option<&'n TableName>, Failure> {
     for name in names {
-        let own = name == subject || (subject.is_schema() && name.schema == subject.schema);
-        let ends_in = if own { None } else { rules.possible_target_of(name)? };
-        if ends_in.is_some_and(|t| t == *target || (target.is_schema() && t.schema == target.schema)) {
+        let is_own = name == subject || (subject.is_schema() && name.schema == subject.schema);
+        if is_own {
+            continue;
+        }
+        let Some(routed) = rules.possible_target_of(name)? else { continue };
+        if routed == *target || (target.is_schema() && routed.schema == target.schema) {
             return Ok(Some(name));
         }
     }
@@ -158,6 +173,7 @@ pub fn skips_shard_removal(
     if !catalog.merges_shards || !removes {
         return false;
     }
+
     let text = format!(
         "skipping the DROP or TRUNCATE of a shard: its rows stay in the table that it shares with {other}"
     );
@@ -200,6 +216,7 @@ pub fn shared_rows_rejection(other: &OtherWriter) -> Failure {
                 .to_owned(),
         ),
     };
+
     let reason = format!("the statement would remove or move a target table that also {other_rows}");
     let failure = ddl_rejection(&reason).workaround(workaround);
     // Retry, because those sources may be about to start.

@@ -4,7 +4,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement, SequenceUse, UnknownDecision},
     quote_identifier,
 };
-use dm_target::TxnId;
+use dm_target::{DdlStep, TxnId};
 use dm_worker_core::{
     checkpoint::stored::{PendingDdl, StoredTable},
     tables::schema_tracker::SchemaTracker,
@@ -18,10 +18,10 @@ use crate::ddl::{
     planning::{
         catalog_changes::CatalogChanges,
         databases::route_database_ddl,
-        event_filter::is_skipped_by_filter,
+        event_filter::{is_skipped_by_filter, text_of_single_part},
         excluded_tables::check_rename,
         extracted_columns::{creates_table_with_extracted_columns, extracted_values_conflict},
-        online::{OnlineAction, cutover_steps, online_actions},
+        online::{OnlineAction, online_actions, replay::cutover_steps},
     },
     session::source::source_session,
 };
@@ -42,108 +42,168 @@ pub fn route_event(
     substitute: Option<&StoredTable>,
     dialect: &Dialect,
 ) -> Result<Plan, Failure> {
-    let mut effects = CatalogChanges::new(catalog);
-    let mut steps = Vec::new();
-    let (mut is_cutover, mut updates_online_change) = (false, false);
-    let handlings = online_actions(&statement.statements, &catalog.rules, catalog.online_ddls())?;
-    for (ordinal, (part, action)) in statement.statements.iter().zip(handlings).enumerate() {
-        let original = (statement.statements.len() == 1).then_some(statement.sql.as_str());
-        effects.track_database_charset(part);
+    let mut router = EventRouter {
+        statement,
+        catalog,
+        txn,
+        included,
+        substitute,
+        dialect,
+        effects: CatalogChanges::new(catalog),
+        steps: Vec::new(),
+        is_cutover: false,
+        updates_online_change: false,
+    };
+    let actions = online_actions(&statement.statements, &catalog.rules, catalog.online_ddls())?;
+    for (ordinal, (part, action)) in statement.statements.iter().zip(actions).enumerate() {
+        router.route_part(ordinal, part, action)?;
+    }
+
+    let pending = router.effects.into_pending(txn);
+    Ok(Plan {
+        updates_online_change: router.updates_online_change || pending.online.is_some(),
+        is_cutover: router.is_cutover,
+        ..Plan::new(router.steps, pending)
+    })
+}
+
+/// The arguments of [`route_event`], and the plan so far.
+struct EventRouter<'a, F> {
+    statement: &'a Statement,
+    catalog: &'a SchemaTracker,
+    txn: &'a TxnId,
+    included: F,
+    substitute: Option<&'a StoredTable>,
+    dialect: &'a Dialect,
+    effects: CatalogChanges<'a>,
+    steps: Vec<DdlStep>,
+    is_cutover: bool,
+    updates_online_change: bool,
+}
+
+impl<F: Fn(&StoredTable) -> bool> EventRouter<'_, F> {
+    fn route_part(
+        &mut self,
+        ordinal: usize,
+        part: &DdlStatement,
+        action: OnlineAction,
+    ) -> Result<(), Failure> {
+        self.effects.track_database_charset(part);
         if !part.kind.is_ddl() {
-            if is_subject_replicated(part, catalog)?
-                && is_skipped_by_filter(part, original, &catalog.rules, None)?
-            {
-                continue;
-            }
-            match part.kind {
-                DdlKind::Skip(_) => continue,
-                DdlKind::Unknown => match pass_through_obstacle(part, statement, catalog, dialect)? {
-                    Some(obstacle) => {
-                        return Err(ddl_rejection(&format!(
-                            "cannot replicate a statement of an unknown kind: {obstacle}"
-                        )));
-                    }
-                    None => {
-                        let mut session = source_session(statement);
-                        if !statement.schema.is_empty() {
-                            session.push(format!("USE {}", quote_identifier(&statement.schema)));
-                        }
-                        let sql = part.canonical().to_owned();
-                        steps.push(new_step(txn, ordinal, part, sql, Vec::new(), session));
-                        continue;
-                    }
-                },
-                _ if !part.tables.is_empty() && is_blocked(part, statement, catalog)? => {
-                    if action == OnlineAction::Forget {
-                        effects.apply_online_action(
-                            part,
-                            &action,
-                            Vec::new(),
-                            statement.sql_mode,
-                            &included,
-                        )?;
-                    }
-                    continue;
-                }
-                DdlKind::CreateTableSelect => {
-                    return Err(ddl_rejection(
-                        "cannot replicate CREATE TABLE ... SELECT that was logged in statement format",
-                    )
-                    .workaround(
-                        "Set `binlog_format=ROW` on the source. Create the table on the target with the \
-                         rows that the statement selected, which are not in the binlog, then skip the \
-                         statement with `binlog skip`.",
-                    ));
-                }
-                DdlKind::Unsupported(feature) => return Err(ddl_rejection(&feature.to_string())),
-                _ => return Err(ddl_rejection("cannot replicate this kind of statement")),
-            }
+            return self.route_unsupported_part(ordinal, part, &action);
         }
-        if statement.garbled
-            && part.tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER))
-        {
+
+        let is_garbled = |name: &TableName| name.to_string().contains(char::REPLACEMENT_CHARACTER);
+        if self.statement.garbled && part.tables.iter().any(is_garbled) {
             return Err(ddl_rejection(
                 "cannot decode the table names in the statement: the client character set is not supported",
             ));
         }
+
         match action {
-            OnlineAction::Ordinary => {}
+            OnlineAction::Ordinary => self.route_ordinary_part(ordinal, part),
             OnlineAction::Reject(obstacle, workaround) => {
-                return Err(ddl_rejection(&obstacle).workaround(workaround));
+                Err(ddl_rejection(&obstacle).workaround(workaround))
             }
-            action => {
-                if let OnlineAction::CutOver(real) = &action
-                    && let Some(change) = effects.online_change(&part.tables[0])
-                {
-                    steps = cutover_steps(change, real, &effects, catalog, txn, dialect)?;
-                    is_cutover = true;
+            action => self.route_online_part(part, action),
+        }
+    }
+
+    /// Handles a part that is not DDL of a supported kind. It is skipped, sent unchanged, or rejected.
+    fn route_unsupported_part(
+        &mut self,
+        ordinal: usize,
+        part: &DdlStatement,
+        action: &OnlineAction,
+    ) -> Result<(), Failure> {
+        let Self { statement, catalog, txn, dialect, .. } = *self;
+        if is_subject_replicated(part, catalog)?
+            && is_skipped_by_filter(part, text_of_single_part(statement), &catalog.rules, None)?
+        {
+            return Ok(());
+        }
+
+        match part.kind {
+            DdlKind::Skip(_) => Ok(()),
+            DdlKind::Unknown => {
+                if let Some(obstacle) = pass_through_obstacle(part, statement, catalog, dialect)? {
+                    return Err(ddl_rejection(&format!(
+                        "cannot replicate a statement of an unknown kind: {obstacle}"
+                    )));
                 }
-                updates_online_change |= matches!(action, OnlineAction::CutOver(_));
-                // The text was not decoded reliably. Stop tracking the change, so that the cutover compares
-                // definitions instead.
-                let action = match action {
-                    OnlineAction::Begin | OnlineAction::Record if statement.garbled => OnlineAction::Forget,
-                    action => action,
-                };
-                effects.apply_online_action(
-                    part,
-                    &action,
-                    source_session(statement),
-                    statement.sql_mode,
-                    &included,
-                )?;
-                continue;
+                let mut session = source_session(statement);
+                if !statement.schema.is_empty() {
+                    session.push(format!("USE {}", quote_identifier(&statement.schema)));
+                }
+                let sql = part.canonical().to_owned();
+                self.steps.push(new_step(txn, ordinal, part, sql, Vec::new(), session));
+                Ok(())
             }
+            _ if !part.tables.is_empty() && is_blocked(part, statement, catalog)? => {
+                if *action == OnlineAction::Forget {
+                    self.effects.apply_online_action(
+                        part,
+                        action,
+                        Vec::new(),
+                        statement.sql_mode,
+                        &self.included,
+                    )?;
+                }
+                Ok(())
+            }
+            DdlKind::CreateTableSelect => Err(ddl_rejection(
+                "cannot replicate CREATE TABLE ... SELECT that was logged in statement format",
+            )
+            .workaround(
+                "Set `binlog_format=ROW` on the source. Create the table on the target with the \
+                 rows that the statement selected, which are not in the binlog, then skip the \
+                 statement with `binlog skip`.",
+            )),
+            DdlKind::Unsupported(feature) => Err(ddl_rejection(&feature.to_string())),
+            _ => Err(ddl_rejection("cannot replicate this kind of statement")),
         }
+    }
+
+    /// Handles a part of an online schema change. Only its cutover has steps.
+    fn route_online_part(&mut self, part: &DdlStatement, action: OnlineAction) -> Result<(), Failure> {
+        let Self { statement, catalog, txn, dialect, .. } = *self;
+        if let OnlineAction::CutOver(real) = &action {
+            if let Some(change) = self.effects.online_change(&part.tables[0]) {
+                self.steps = cutover_steps(change, real, &self.effects, catalog, txn, dialect)?;
+                self.is_cutover = true;
+            }
+            self.updates_online_change = true;
+        }
+
+        let action = match action {
+            // The text was not decoded reliably. Stop tracking the change, so that the cutover compares
+            // definitions instead.
+            OnlineAction::Begin | OnlineAction::Record if statement.garbled => OnlineAction::Forget,
+            action => action,
+        };
+        self.effects.apply_online_action(
+            part,
+            &action,
+            source_session(statement),
+            statement.sql_mode,
+            &self.included,
+        )
+    }
+
+    fn route_ordinary_part(&mut self, ordinal: usize, part: &DdlStatement) -> Result<(), Failure> {
+        let Self { statement, catalog, dialect, .. } = *self;
         if is_blocked(part, statement, catalog)? {
-            continue;
+            return Ok(());
         }
-        let before = part.subject().and_then(|s| effects.definition(s));
-        if is_skipped_by_filter(part, original, &catalog.rules, substitute.or(before.as_ref()))? {
+
+        let tracked = part.subject().and_then(|subject| self.effects.definition(subject));
+        let before = self.substitute.or(tracked.as_ref());
+        if is_skipped_by_filter(part, text_of_single_part(statement), &catalog.rules, before)? {
             // The target stays unchanged, but later rows must be decoded with the source's new definition.
-            effects.apply_or_invalidate(part, statement.sql_mode, &included);
-            continue;
+            self.effects.apply_or_invalidate(part, statement.sql_mode, &self.included);
+            return Ok(());
         }
+
         if part.sequences != SequenceUse::None && !dialect.is_same_family() {
             return Err(ddl_rejection(
                 "cannot replicate a statement that uses a sequence: only a MariaDB target supports sequences",
@@ -158,39 +218,45 @@ pub fn route_event(
         if let Some(failure) = extracted_values_conflict(part, catalog)? {
             return Err(failure);
         }
+
+        self.add_steps(ordinal, part)?;
+        self.effects.apply_statement(part, statement.sql_mode, &self.included)
+    }
+
+    /// Adds the steps that the target executes for a replicated part. There may be none.
+    fn add_steps(&mut self, ordinal: usize, part: &DdlStatement) -> Result<(), Failure> {
+        let Self { statement, catalog, txn, dialect, .. } = *self;
         if creates_table_with_extracted_columns(part, catalog)? {
-            effects.apply_statement(part, statement.sql_mode, &included)?;
-            continue;
+            return Ok(());
         }
-        if let Some(database) = part.subject().filter(|s| s.is_schema()) {
+        if let Some(database) = part.subject().filter(|subject| subject.is_schema()) {
             let session = source_session(statement);
-            steps.extend(route_database_ddl(part, database, catalog, txn, dialect, &session)?);
-            effects.apply_statement(part, statement.sql_mode, &included)?;
-            continue;
+            self.steps.extend(route_database_ddl(part, database, catalog, txn, dialect, &session)?);
+            return Ok(());
         }
-        let subject_target = part.subject().map_or(Ok(None), |s| catalog.rules.target_of(s))?;
+
+        let subject_target = match part.subject() {
+            Some(subject) => catalog.rules.target_of(subject)?,
+            None => None,
+        };
         if let Some(new) = &part.new_name
             && catalog.rules.target_of(&new.name)? == subject_target
         {
             // Both names are routed to the same target table, so the target has nothing to rename.
-            if !new.is_only_change {
-                return Err(ddl_rejection(
-                    "cannot replicate a statement that both alters and renames a table whose old and new \
-                 names are routed to the same target table",
-                ));
+            if new.is_only_change {
+                return Ok(());
             }
-            effects.apply_statement(part, statement.sql_mode, &included)?;
-            continue;
+            return Err(ddl_rejection(
+                "cannot replicate a statement that both alters and renames a table whose old and new \
+                 names are routed to the same target table",
+            ));
         }
-        let sql = catalog.rules.rewrite_for_target(part)?;
-        let sql = translate(dialect, &sql);
+
+        let sql = translate(dialect, &catalog.rules.rewrite_for_target(part)?);
         let session = source_session(statement);
-        steps.push(new_step(txn, ordinal, part, sql, changed_objects(part, catalog)?, session));
-        effects.apply_statement(part, statement.sql_mode, &included)?;
+        self.steps.push(new_step(txn, ordinal, part, sql, changed_objects(part, catalog)?, session));
+        Ok(())
     }
-    let pending = effects.into_pending(txn);
-    updates_online_change |= pending.online.is_some();
-    Ok(Plan { updates_online_change, is_cutover, ..Plan::new(steps, pending) })
 }
 
 /// Returns the changes that a skipped or replaced event has made to the source's definitions. A definition
@@ -213,11 +279,12 @@ pub fn catalog_changes_of_skipped_event(
         }
         return effects.into_pending(txn);
     };
-    let handlings =
+
+    let actions =
         online_actions(&statement.statements, &catalog.rules, catalog.online_ddls()).unwrap_or_default();
     for (number, part) in statement.statements.iter().enumerate().filter(|(_, p)| p.kind.is_ddl()) {
         effects.track_database_charset(part);
-        match handlings.get(number) {
+        match actions.get(number) {
             // The statement is not recorded for the cutover, but it has changed the shadow table.
             None | Some(OnlineAction::Ordinary | OnlineAction::Record) => {}
             Some(OnlineAction::Reject(..)) => {
@@ -225,11 +292,10 @@ pub fn catalog_changes_of_skipped_event(
                     effects.forget_online_change(subject);
                 }
             }
-            Some(handling) => {
-                if effects
-                    .apply_online_action(part, handling, Vec::new(), statement.sql_mode, &included)
-                    .is_ok()
-                {
+            Some(action) => {
+                let applied =
+                    effects.apply_online_action(part, action, Vec::new(), statement.sql_mode, &included);
+                if applied.is_ok() {
                     continue;
                 }
             }
@@ -241,7 +307,8 @@ pub fn catalog_changes_of_skipped_event(
 
 /// Returns whether the table or database that a statement changes passes the block-allow-list.
 fn is_subject_replicated(part: &DdlStatement, catalog: &SchemaTracker) -> Result<bool, Failure> {
-    part.subject().map_or(Ok(false), |s| catalog.rules.target_of(s).map(|t| t.is_some()))
+    let Some(subject) = part.subject() else { return Ok(false) };
+    Ok(catalog.rules.target_of(subject)?.is_some())
 }
 
 /// Returns whether the block-allow-list excludes a statement. Fails for a rename between an included and an
@@ -262,19 +329,24 @@ fn pass_through_obstacle(
     if statement.garbled {
         return Ok(Some("its client character set is not supported".to_owned()));
     }
+
     let mut failure = None;
-    let targets = |name: &TableName| match name.is_schema() {
-        true => catalog.rules.target_databases(name),
-        false => catalog.rules.target_of(name).map(|target| target.into_iter().collect()),
+    let targets = |name: &TableName| {
+        if name.is_schema() {
+            catalog.rules.target_databases(name)
+        } else {
+            catalog.rules.target_of(name).map(|target| target.into_iter().collect())
+        }
     };
-    let kept = |name: &TableName| match targets(name) {
+    let keeps_name = |name: &TableName| match targets(name) {
         Ok(targets) => targets == std::slice::from_ref(name),
         Err(error) => {
             failure = Some(error);
             false
         }
     };
-    let decision = part.decide_unknown(&statement.schema, dialect.is_same_family(), kept);
+    let decision = part.decide_unknown(&statement.schema, dialect.is_same_family(), keeps_name);
+
     match (failure, decision) {
         (Some(failure), _) => Err(failure),
         (None, UnknownDecision::PassThrough) => Ok(None),

@@ -12,6 +12,14 @@ use crate::ddl::{
 
 const MAX_DIGITS: u32 = 6;
 
+/// What decides whether a server rounds or truncates fractional seconds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct FractionHandling {
+    is_mariadb: bool,
+    /// Whether the session's `sql_mode` truncates the fractions of temporal types.
+    truncates: bool,
+}
+
 /// Keeps the `sql_mode` flag that makes the target round or truncate fractional seconds like the source.
 /// Returns a mismatch if a value would still differ.
 pub fn adapt_fraction_rounding(
@@ -26,15 +34,23 @@ pub fn adapt_fraction_rounding(
         ROUND_FRACTIONS => target_is_mariadb,
         _ => true,
     });
-    let source = (facts.source.flavor == Flavor::MariaDb, source_truncates);
-    let target = (target_is_mariadb, source_truncates && can_truncate);
-    let Some(table) = step_table(step).filter(|_| source != target) else { return Ok(None) };
+
+    let source =
+        FractionHandling { is_mariadb: facts.source.flavor == Flavor::MariaDb, truncates: source_truncates };
+    let target =
+        FractionHandling { is_mariadb: target_is_mariadb, truncates: source_truncates && can_truncate };
+    if source == target {
+        return Ok(None);
+    }
+
+    let Some(table) = step_table(step) else { return Ok(None) };
     for defined in defined_columns(&String::from_utf8_lossy(&step.sql)) {
         let new = &defined.column;
         let source_rounds = rounds_fractions(source, new.ty.kind);
         if source_rounds == rounds_fractions(target, new.ty.kind) {
             continue;
         }
+
         let (on_source, on_target) =
             if source_rounds { ("rounded", "truncate") } else { ("truncated", "round") };
         let reason = format!(
@@ -47,6 +63,7 @@ pub fn adapt_fraction_rounding(
                 .to_owned();
             return Ok(Some(ResultMismatch { reason, advice }));
         }
+
         let Some(previous) = &defined.previous else { continue };
         let Some(old) = facts.target_table(&table)?.and_then(|model| model.column(previous)) else {
             continue;
@@ -66,11 +83,11 @@ pub fn adapt_fraction_rounding(
 }
 
 /// Returns whether a server in this mode rounds fractional seconds when it converts a value to type `to`.
-fn rounds_fractions((mariadb, truncating_mode): (bool, bool), to: TypeKind) -> bool {
+fn rounds_fractions(server: FractionHandling, to: TypeKind) -> bool {
     match to {
-        TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Time => !truncating_mode,
-        TypeKind::Date => !mariadb && !truncating_mode,
-        _ => !mariadb && to.is_integer(),
+        TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Time => !server.truncates,
+        TypeKind::Date => !server.is_mariadb && !server.truncates,
+        _ => !server.is_mariadb && to.is_integer(),
     }
 }
 
@@ -81,7 +98,7 @@ fn has_time(kind: TypeKind) -> bool {
 
 /// Returns the number of fractional digits that a temporal or integer column stores.
 fn fractional_digits(column: &Column) -> u32 {
-    column.ty.length.filter(|_| has_time(column.ty.kind)).unwrap_or(0)
+    if has_time(column.ty.kind) { column.ty.length.unwrap_or(0) } else { 0 }
 }
 
 /// Returns the condition for rows in which rounding and truncation differ; `None` if there can be no such row.
@@ -93,6 +110,7 @@ fn rounds_up_condition(old: &Column, new: &Column) -> Option<String> {
     if old_digits <= fractional_digits(new) || old.is_generated() {
         return None;
     }
+
     let name = quote_identifier(&old.name);
     let unit = 10_u32.pow(MAX_DIGITS.saturating_sub(fractional_digits(new)));
     let condition = format!("MICROSECOND({name}) % {unit} >= {}", unit / 2);

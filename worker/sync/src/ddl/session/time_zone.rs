@@ -45,20 +45,28 @@ pub fn adapt_time_zone(
         None if zone_dependences(facts, step, is_online)?.is_empty() => return Ok(None),
         None => facts.source_global(SessionVariable::TimeZone.name())?.unwrap_or("SYSTEM"),
     };
+
     if name.starts_with(['+', '-']) {
         step.session.push(SessionVariable::TimeZone.set_string(name));
         return Ok(None);
     }
+
     let Some(source) = facts.time_zone(Side::Source, name)? else {
         return Ok(Some(ResultMismatch {
             reason: format!("the statement ran in time zone {name}, which the source no longer knows"),
             advice: "Load the time zone tables on the source, then run `resume-task`.".to_owned(),
         }));
     };
+
     let now = i64::from(timestamp);
-    let chosen = choose_target_zone(facts, step, (name, source), now, logged.is_some() || is_online)?;
-    let mismatch = chosen.is_none().then(|| missing_zone_mismatch(name, step_table(step).as_ref()));
-    let zone = chosen.unwrap_or_else(|| format_offset(source.offset_at(now)));
+    let with_rows = logged.is_some() || is_online;
+    let (zone, mismatch) = match choose_target_zone(facts, step, name, source, now, with_rows)? {
+        Some(zone) => (zone, None),
+        None => {
+            let mismatch = missing_zone_mismatch(name, step_table(step).as_ref());
+            (format_offset(source.offset_at(now)), Some(mismatch))
+        }
+    };
     step.session.push(SessionVariable::TimeZone.set_string(&zone));
     Ok(mismatch)
 }
@@ -69,9 +77,8 @@ pub fn target_zone_for_source_default(facts: &Facts<'_>) -> Result<Option<String
     if name.starts_with(['+', '-']) {
         return Ok(Some(name.to_owned()));
     }
-    facts
-        .time_zone(Side::Source, name)?
-        .map_or(Ok(None), |source| equivalent_target_zone(facts, name, source))
+    let Some(source) = facts.time_zone(Side::Source, name)? else { return Ok(None) };
+    equivalent_target_zone(facts, name, source)
 }
 
 /// Returns a time zone name or fixed offset that has exactly the rules `source` on the target.
@@ -101,22 +108,28 @@ fn candidate_names<'n>(facts: &Facts<'n>, name: &'n str) -> impl Iterator<Item =
 fn choose_target_zone(
     facts: &Facts<'_>,
     step: &mut DdlStep,
-    (name, source): (&str, &ZoneRules),
+    name: &str,
+    source: &ZoneRules,
     now: i64,
     with_rows: bool,
 ) -> Result<Option<String>, RuleError> {
     if let Some(zone) = equivalent_target_zone(facts, name, source)? {
         return Ok(Some(zone));
     }
+
     let mut candidates = Vec::new();
     for candidate in candidate_names(facts, name) {
         candidates.extend(facts.time_zone(Side::Target, candidate)?.map(|rules| (candidate, rules)));
     }
+
     let ConvertedTimes { periods, literals } = converted_times(facts, step, source, now, with_rows)?;
     let instants = |local: i64| source.instants_of(&(local..=local));
     let of_literals: Vec<Period> = literals.iter().map(|(_, local)| instants(*local)).collect();
     let fits = |zone: &ZoneRules, periods: &[Period]| periods.iter().all(|p| source.agrees_with(zone, p));
-    let offset = source.offset_at(periods.iter().chain(&of_literals).next().map_or(now, |p| *p.start()));
+
+    // Prefer the fixed offset of the first converted time, then a named zone that agrees at all such times.
+    let first_period = periods.iter().chain(&of_literals).next();
+    let offset = source.offset_at(first_period.map_or(now, |period| *period.start()));
     let fixed = ZoneRules::fixed(offset);
     if fits(&fixed, &periods) && fits(&fixed, &of_literals) {
         return Ok(Some(format_offset(offset)));
@@ -125,18 +138,22 @@ fn choose_target_zone(
     {
         return Ok(Some((*candidate).to_owned()));
     }
+
     if !fits(&fixed, &periods) {
         return Ok(None);
     }
+
+    // Only the literals need other offsets, so they are rewritten for the fixed one.
     let mut sql = String::from_utf8_lossy(&step.sql).into_owned();
     for (span, local) in literals.into_iter().rev() {
         let period = instants(local);
         let own = source.offset_at(*period.start());
         // Only the source knows how it has interpreted a local time that a transition repeats or skips.
         let is_unambiguous = source.agrees_with(&ZoneRules::fixed(own), &period);
-        let Some(shifted) = format_local_time(local - own + offset).filter(|_| is_unambiguous) else {
+        if !is_unambiguous {
             return Ok(None);
-        };
+        }
+        let Some(shifted) = format_local_time(local - own + offset) else { return Ok(None) };
         sql.replace_range(span, &shifted);
     }
     step.sql = sql.into_bytes();
@@ -154,16 +171,23 @@ fn zone_dependences(
     let alters = sql.get(..5).is_some_and(|verb| verb.eq_ignore_ascii_case("ALTER"));
     // MySQL 5.7 does not log the zone in which it gave TIME values the current date.
     let to_dates = if alters { columns_changed_to_dates(&sql) } else { Vec::new() };
-    let before = match step_table(step).filter(|_| alters && (with_rows || !to_dates.is_empty())) {
-        Some(table) => facts.target_table(&table)?,
-        None => None,
+    let before = match step_table(step) {
+        Some(table) if alters && (with_rows || !to_dates.is_empty()) => facts.target_table(&table)?,
+        _ => None,
     };
+
     let was_time =
         |name: &String| before.and_then(|t| t.column(name)).is_some_and(|c| c.ty.kind == TypeKind::Time);
-    let mut found = Vec::from_iter(to_dates.iter().any(was_time).then_some(ZoneDependence::Now));
-    let before = before.filter(|_| with_rows);
+    let mut found = Vec::new();
+    if to_dates.iter().any(was_time) {
+        found.push(ZoneDependence::Now);
+    }
+
+    let before = if with_rows { before } else { None };
     found.extend(literal_dependences(&sql, before));
-    found.extend(before.map(|before| row_dependences(&sql, before)).unwrap_or_default());
+    if let Some(before) = before {
+        found.extend(row_dependences(&sql, before));
+    }
     Ok(found)
 }
 
@@ -182,7 +206,11 @@ fn converted_times(
             ZoneDependence::Literal { span, local } => found.literals.push((span, local)),
             ZoneDependence::Constant => found.periods.push(ALL_TIME),
             ZoneDependence::Now => found.periods.push(now..=now),
-            ZoneDependence::Rows => found.periods.extend(facts.target_has_rows(&table)?.then_some(ALL_TIME)),
+            ZoneDependence::Rows => {
+                if facts.target_has_rows(&table)? {
+                    found.periods.push(ALL_TIME);
+                }
+            }
             ZoneDependence::Column { name, is_timestamp } => {
                 for (first, last) in facts.target_scan(daily_range_query(&table, &name))? {
                     // Rounding may add a second.

@@ -43,13 +43,14 @@ pub async fn reset_columns(
     state: &mut ApplyState<'_>,
     request: &ShardDdlRequest,
     resets: &[PlannedReset],
-    (plan, transaction): (&Plan, &Transaction),
+    plan: &Plan,
+    transaction: &Transaction,
 ) -> Result<bool, Failure> {
     for PlannedReset { column, may_be_first_shard } in resets {
         let target = state.tables_mut().servers.target.read_existing_model(&request.target).await?;
-        let Some((reset, first)) = ColumnReset::new(&target, column).zip(plan.steps.first()) else {
-            return Ok(false);
-        };
+        let Some(reset) = ColumnReset::new(&target, column) else { return Ok(false) };
+        let Some(first) = plan.steps.first() else { return Ok(false) };
+
         let mut keys = OwnKeys::open(context, request, &reset).await?;
         let max_rows = if *may_be_first_shard { MAX_ROWS_OF_FIRST_SHARD } else { MAX_ROWS };
         if keys.has_more_candidates_than(max_rows).await? {

@@ -100,9 +100,8 @@ impl<'a> WaitReport<'a> {
         }
 
         let failure = with_stop_point(failure, context, transaction.position(), transaction.gtid.as_ref());
-        context
-            .status
-            .set_shard_wait(Some(&describe_blocked_ddl(context, transaction, failure)), is_conflict);
+        let failure = describe_blocked_ddl(context, transaction, failure);
+        context.status.set_shard_wait(Some(&failure), is_conflict);
     }
 }
 

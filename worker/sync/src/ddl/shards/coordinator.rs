@@ -89,9 +89,11 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         if !self.state.catalog().merges_shards {
             return Ok(Coordination::Ready);
         }
+
         for step in plan.steps.iter_mut().filter(|s| s.objects.iter().all(|o| o.table.is_none())) {
             step.sql = create_database_if_not_exists(&step.sql);
         }
+
         let Some(tables) = altered_shard(self.state.catalog(), &plan.steps, &statement.statements)? else {
             return Ok(Coordination::Ready);
         };
@@ -103,7 +105,8 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         if injected.iter().all(alters_table) {
             plan.steps.splice(..0, std::mem::take(injected));
         }
-        let request = build_request(self.context, self.state, tables, (plan, ddl), txn).await?;
+
+        let request = build_request(self.context, self.state, tables, plan, ddl, txn).await?;
         self.coordinate(request, plan, txn, transaction).await
     }
 
@@ -117,6 +120,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         transaction: &Transaction,
     ) -> Result<Coordination, Failure> {
         let open = self.context.status.shard_ddl().filter(|ddl| ddl.transaction == txn.to_string());
+
         // One command gives all sources the same statements, which may therefore name another source's shard.
         let own = transaction.ddl.as_ref().map_or(&[][..], |ddl| &ddl.statements);
         let altered = |parts| altered_shard(self.state.catalog(), &plan.steps, parts);
@@ -124,20 +128,24 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             Some(named) => Some(altered(own)?.unwrap_or(named)),
             None => None,
         };
+
         let (tables, ddl) = match (tables, open) {
             (Some(tables), _) => (tables, plan.joined_sql()),
             (None, Some(open)) if plan.steps.is_empty() => {
+                let shard = TableName::new(open.schema, open.table);
                 let target = TableName::new(open.target_schema, open.target_table);
-                ((TableName::new(open.schema, open.table), target), open.ddl)
+                ((shard, target), open.ddl)
             }
             (None, _) => return Ok(Coordination::Ready),
         };
-        let mut request = build_request(self.context, self.state, tables, (plan, ddl), txn).await?;
-        if !plan.steps.is_empty() {
+
+        let mut request = build_request(self.context, self.state, tables, plan, ddl, txn).await?;
+        if plan.steps.is_empty() {
+            request.verdict = Some(ShardVerdict::ShardSkip);
+        } else {
             request.replaced_sql = Some(Vec::from_iter(own.iter().map(DdlStatement::canonical)).join("; "));
+            request.verdict = Some(ShardVerdict::ShardExec);
         }
-        request.verdict =
-            Some(if plan.steps.is_empty() { ShardVerdict::ShardSkip } else { ShardVerdict::ShardExec });
         self.coordinate(request, plan, txn, transaction).await
     }
 
@@ -150,10 +158,12 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         transaction: &Transaction,
     ) -> Result<Coordination, Failure> {
         self.state.drain_table(table_number(&request.target)).await?;
+
         let outcome = self.wait_for_turn(&mut request, plan, transaction).await;
         // Discard the cached row writers, because other shards may have altered the target table during the
         // wait.
         self.state.tables_mut().apply_ddl_to_tables(&[request.target.folded()], no_catalog_changes(txn));
+
         if !matches!(outcome, Ok(Coordination::Ready)) {
             // Release the turn, so that other shards can continue.
             request.report.waits = true;
@@ -174,19 +184,22 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
     ) -> Result<Coordination, Failure> {
         let mut desired = self.context.desired.clone();
         let wait = WaitReport::new(self.context, transaction, self.state.catalog().to_stored(None));
-        let (mut blocked, mut resume_serial): (Option<Blocked>, _) = (None, None);
+        let mut blocked: Option<Blocked> = None;
+        let mut resume_serial = None;
         self.state.publish_shards(Some(request.report.clone()))?;
+
         loop {
             let (turn, serial) = {
                 let desired = desired.borrow_and_update();
-                (
-                    desired.as_ref().and_then(|d| d.shards.as_ref()?.turn.clone()),
-                    desired.as_ref().map(|d| d.resume_serial),
-                )
+                let turn = desired.as_ref().and_then(|subtask| subtask.shards.as_ref()?.turn.clone());
+                (turn, desired.as_ref().map(|subtask| subtask.resume_serial))
             };
-            let is_resumed = std::mem::replace(&mut resume_serial, serial) != serial;
+            let is_resumed = serial != resume_serial;
+            resume_serial = serial;
+
             self.check_for_new_operator(transaction)?;
             self.state.follow_pauses().await?;
+
             let turn =
                 turn.filter(|t| t.ddl.as_ref().is_some_and(|d| d.transaction == request.report.transaction));
             if let Some(turn) = &turn {
@@ -209,6 +222,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                     }
                 }
             }
+
             tokio::select! {
                 changed = desired.changed() => if changed.is_err() { return Ok(Coordination::Interrupted) },
                 () = self.context.drain.cancelled() => return Ok(Coordination::Interrupted),
@@ -237,13 +251,11 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                 .find_map(|at| find_operator(list, at, transaction.gtid.as_ref()))
                 .map(|operator| operator.id)
         };
-        if self
-            .operators
-            .peek_changed()
-            .is_none_or(|list| operator_in(&list) == operator_in(self.operators.list()))
-        {
+        let changed_list = self.operators.peek_changed();
+        if changed_list.is_none_or(|list| operator_in(&list) == operator_in(self.operators.list())) {
             return Ok(());
         }
+
         let message = "restarting the subtask to apply the binlog operator that was set for a DDL statement waiting for \
                        other shards";
         Err(Failure::new(Code::ShardOperator, message).retry_policy(RetryPolicy::Retry))
@@ -252,20 +264,17 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
     /// Asks the leader again for permission to run a shard's blocked DDL statement.
     fn request_new_turn(&mut self, request: &mut ShardDdlRequest) -> Result<(), Failure> {
         let report = &mut request.report;
-        (report.round, report.waits) = (report.round + 1, false);
+        report.round += 1;
+        report.waits = false;
         report.reason.clear();
         self.state.publish_shards(Some(report.clone()))
     }
 
     /// Returns the merged table's `SHOW CREATE TABLE` without its AUTO_INCREMENT counter.
     async fn read_target_definition(&mut self, request: &ShardDdlRequest) -> Result<Option<String>, Failure> {
-        let create = self
-            .state
-            .tables_mut()
-            .servers
-            .target
-            .read_definition_in_zone(&request.target, request.set_time_zone.as_deref())
-            .await?;
+        let target = &mut self.state.tables_mut().servers.target;
+        let create =
+            target.read_definition_in_zone(&request.target, request.set_time_zone.as_deref()).await?;
         Ok(create.map(|create| strip_auto_increment(&create)))
     }
 
@@ -283,10 +292,13 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                 .run(self.state, |facts| decide_shard_ddl(facts, request, &plan.steps, turn))
                 .await?;
             let TurnOutcome::Execute(decision) = &outcome else { return Ok(outcome) };
-            if reset_columns(self.context, self.state, request, &decision.resets, (plan, transaction)).await?
-            {
+            let is_reset =
+                reset_columns(self.context, self.state, request, &decision.resets, plan, transaction).await?;
+            if is_reset {
                 return Ok(outcome);
             }
+
+            // The next decision must do without a reset.
             request.allows_resets = false;
         }
     }
@@ -301,7 +313,8 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         turn: &ShardTurn,
         transaction: &Transaction,
     ) -> Result<Option<Blocked>, Failure> {
-        let (ddl, verdict) = (request.report.ddl.clone(), turn.verdict());
+        let ddl = request.report.ddl.clone();
+        let verdict = turn.verdict();
         if verdict != ShardVerdict::ShardOpen && request.verdict.is_none() {
             warn!(shard = %request.shard, %ddl, verdict = verdict.as_str_name(), "applying the operator's decision on a shard DDL");
             let action = if verdict == ShardVerdict::ShardSkip { "skipped" } else { "forced" };
@@ -309,6 +322,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             verification::begin_events(self.context, &[TableEvent::Risk(request.target.clone(), reason)])
                 .await?;
         }
+
         let outcome = Box::pin(self.decide(request, plan, turn, transaction)).await?;
         let (is_conflict, advice) = match outcome {
             TurnOutcome::Execute(decision) => {
@@ -317,6 +331,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                         TableEvent::ColumnRisk(request.target.clone(), decision.doubtful_columns.clone());
                     verification::begin_events(self.context, &[risk]).await?;
                 }
+
                 decision.apply_to_plan(plan, request, self.state.catalog())?;
                 let now = plan.joined_sql();
                 info!(shard = %request.shard, %ddl, %now, "shard DDL is ready to execute");

@@ -89,7 +89,7 @@ pub fn decide_shard_ddl(
     let verdict = request.verdict.unwrap_or(turn.verdict());
     let Some(create) = facts.target_create_table(&request.target, request.set_time_zone.as_deref())? else {
         // The first shard creates the target table.
-        let step_sql = (verdict == ShardVerdict::ShardSkip).then(Vec::new);
+        let step_sql = if verdict == ShardVerdict::ShardSkip { Some(Vec::new()) } else { None };
         let notes = stored_merge_state(request.after.as_ref());
         return Ok(TurnOutcome::Execute(Box::new(ShardDecision {
             step_sql,
@@ -97,6 +97,7 @@ pub fn decide_shard_ddl(
             ..ShardDecision::default()
         })));
     };
+
     // An ADD COLUMN replaces a column that the shard has dropped, if the target has kept that column.
     let has_dropped_columns = !stored_merge_state(facts.catalog.get(&request.shard)).drop_counts.is_empty();
     let may_destroy =
@@ -111,7 +112,8 @@ pub fn decide_shard_ddl(
         request,
         steps,
         &strip_auto_increment(create),
-        (turn, verdict),
+        turn,
+        verdict,
         obstacle.map(|obstacle| obstacle.to_string()),
     )?)
 }
@@ -123,15 +125,19 @@ fn merge_with_other_shards(
     request: &ShardDdlRequest,
     steps: &[DdlStep],
     create: &str,
-    (turn, verdict): (&ShardTurn, ShardVerdict),
+    turn: &ShardTurn,
+    verdict: ShardVerdict,
     kept_rows: Option<String>,
 ) -> Result<TurnOutcome, Failure> {
     let target = StoredTable::from_create(&request.target, create.to_owned()).model()?;
     let extracted = catalog.rules.extracted_columns(&request.shard)?;
     let extracted: Vec<String> = extracted.into_iter().map(|e| e.column).collect();
+
     let mut notes = stored_merge_state(catalog.get(&request.shard));
     let mut after = request.after.clone();
-    if let Some(new_shard) = after.as_mut().filter(|_| catalog.get(&request.shard).is_none()) {
+    if catalog.get(&request.shard).is_none()
+        && let Some(new_shard) = &mut after
+    {
         // A new shard may still use the old names of columns that were renamed on the target.
         for (from, to) in columns_renamed_on_target(catalog, &request.target)? {
             if target.column(from).is_none() {
@@ -140,6 +146,7 @@ fn merge_with_other_shards(
         }
         notes.renamed.clone_from(&new_shard.merge.renamed);
     }
+
     let own_after = after.as_ref().map(StoredTable::model).transpose()?;
     let after = after.as_ref().map(StoredTable::model_with_target_names).transpose()?;
     let before = request.before.as_ref().map(StoredTable::model).transpose()?;
@@ -153,18 +160,22 @@ fn merge_with_other_shards(
             .with_kept_rows(kept_rows.clone())
             .with_definition(before.clone())
     };
+
     let try_merge = |others: Vec<OtherShard>| -> Result<ShardDecision, String> {
         let mut merge = start_merge(others);
         if steps.is_empty() {
             merge.skip_alter(&request.report.ddl);
         }
-        let run = steps.iter().map(|step| merge_step(&mut merge, step, verdict, after.as_ref()));
-        let step_sql = Some(run.collect::<Result<_, _>>()?);
-        if let Some((sql, after)) = request.replaced_sql.as_ref().zip(own_after.as_ref()) {
+        let mut step_sql = Vec::new();
+        for step in steps {
+            step_sql.push(merge_step(&mut merge, step, verdict, after.as_ref())?);
+        }
+        if let (Some(sql), Some(after)) = (&request.replaced_sql, &own_after) {
             merge.record_replaced(sql, after);
         }
+
         Ok(ShardDecision {
-            step_sql,
+            step_sql: Some(step_sql),
             disturbs_writers: request.has_user_steps && merge.disturbs_writers(&target),
             renames: merge.renames().to_vec(),
             doubtful_columns: merge.doubtful_columns().clone(),
@@ -176,15 +187,12 @@ fn merge_with_other_shards(
     let own = &catalog.rules.source_id;
     let others = |paused: &BTreeSet<String>| {
         let convert = |group: &ShardGroup| {
-            other_shard_from_group(
-                group,
-                &turn.others,
-                own,
-                group.paused || paused.contains(&group.source_id),
-            )
+            let is_paused = group.paused || paused.contains(&group.source_id);
+            other_shard_from_group(group, &turn.others, own, is_paused)
         };
         Vec::from_iter(turn.others.iter().map(convert))
     };
+
     let writing = writing_sources(turn, own);
     let mut pausable = writing.clone();
     if !request.has_user_steps {
@@ -192,6 +200,7 @@ fn merge_with_other_shards(
         pausable.retain(|id| !awaited.contains(id));
     }
 
+    // Merge as things are, and as if the pausable sources had paused, to learn whether a pause changes anything.
     let reason = match (try_merge(others(&BTreeSet::new())), try_merge(others(&pausable))) {
         (Ok(now), Ok(paused))
             if now.step_sql != paused.step_sql || now.disturbs_writers != paused.disturbs_writers =>
@@ -208,6 +217,7 @@ fn merge_with_other_shards(
         Some(after) => start_merge(others(&writing)).find_remedy(&statements, &request.shard, after),
         None => ConflictRemedy::Skip,
     };
+
     let mut remaining = others(&pausable);
     remaining.retain(|other| !may_catch_up(other, &request.report, &notes));
     Ok(TurnOutcome::Blocked(match try_merge(remaining) {
@@ -228,18 +238,18 @@ fn writing_sources(turn: &ShardTurn, own: &str) -> BTreeSet<String> {
 fn sources_behind(turn: &ShardTurn, request: &ShardDdlRequest) -> Result<BTreeSet<String>, Failure> {
     let before = request.before.as_ref().map(StoredTable::model_with_target_names).transpose()?;
     let after = parse_shape(&request.report.shape);
-    let is_behind = |group: &&ShardGroup| match parse_shape(&group.shape) {
-        Some(shape) => {
-            [&before, &after].map(|own| own.as_ref().is_some_and(|own| shape.has_same_shape(own)))
-                == [true, false]
-        }
-        None => true,
+    let is_behind = |group: &&ShardGroup| {
+        let Some(shape) = parse_shape(&group.shape) else { return true };
+        let equals = |own: &Option<TableModel>| own.as_ref().is_some_and(|own| shape.has_same_shape(own));
+        equals(&before) && !equals(&after)
     };
     Ok(turn.others.iter().filter(is_behind).map(|group| group.source_id.clone()).collect())
 }
 
 fn parse_shape(shape: &str) -> Option<TableModel> {
-    let shape = Some(shape).filter(|shape| !shape.is_empty())?;
+    if shape.is_empty() {
+        return None;
+    }
     TableModel::parse_create(shape, SqlMode::default(), "", &TableDefaults::default()).ok()
 }
 
@@ -254,9 +264,14 @@ fn merge_step(
     let sql = String::from_utf8_lossy(&step.sql);
     let verdict = if is_operator_step(step.ordinal) { ShardVerdict::ShardExec } else { verdict };
     if creates_table(&sql) {
-        let checked = after.filter(|_| verdict == ShardVerdict::ShardOpen);
-        return checked.map_or(Ok(()), |shard| merge.check_new_shard(shard)).map(|()| None);
+        if verdict == ShardVerdict::ShardOpen
+            && let Some(shard) = after
+        {
+            merge.check_new_shard(shard)?;
+        }
+        return Ok(None);
     }
+
     match verdict {
         ShardVerdict::ShardOpen => merge.merge_alter(&sql),
         ShardVerdict::ShardExec => Ok(merge.force_alter(&sql)),
@@ -273,7 +288,8 @@ fn may_catch_up(other: &OtherShard, ddl: &ShardDdl, own: &ShardMergeState) -> bo
     let added = added_columns(&ddl.ddl);
     let has_added = match recreated_column(&ddl.shape, &ddl.ddl) {
         Some(column) => {
-            other.has_added_again(&column, own.drop_counts.get(&column.to_lowercase()).copied().unwrap_or(0))
+            let own_drops = own.drop_counts.get(&column.to_lowercase()).copied().unwrap_or(0);
+            other.has_added_again(&column, own_drops)
         }
         None => {
             !added.is_empty()
@@ -307,7 +323,7 @@ fn other_shard_from_group(
             tables => format!("{} of source {}", tables.join(", "), group.source_id),
         },
         shape: parse_shape(&group.shape),
-        added_columns: (!group.ddl.is_empty()).then(|| added_columns(&group.ddl)),
+        added_columns: if group.ddl.is_empty() { None } else { Some(added_columns(&group.ddl)) },
         drop_counts: group.drops.clone(),
         is_waiting: group.at_ddl,
         writer_is_informed: ours || group.stopped || is_paused,
@@ -339,10 +355,12 @@ impl ShardDecision {
                 None => false,
             });
         }
+
         for shard in shards_with_old_column_names(catalog, request, &self.renames)? {
             plan.pending.after.retain(|t| t.name() != shard.name());
             plan.pending.after.push(shard);
         }
+
         let Some(mut table) = request.after.clone() else { return Ok(()) };
         store_merge_state(&mut table, self.notes);
         table.merge.ddl.clone_from(&request.report.ddl);
@@ -381,6 +399,7 @@ fn shards_with_old_column_names(
     // A binlog operator may rename a column only on the target, to free its name.
     let is_own =
         |to: &str| !request.has_user_steps || after.as_ref().is_none_or(|after| after.column(to).is_some());
+
     let mut behind = Vec::new();
     for name in catalog.names().filter(|name| !renames.is_empty() && **name != request.shard) {
         if catalog.rules.target_of(name)?.as_ref() != Some(&request.target) {

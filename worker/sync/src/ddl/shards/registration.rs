@@ -12,6 +12,7 @@ pub async fn register_shards(context: &SubtaskContext, state: &mut ApplyState<'_
     if !state.catalog().merges_shards {
         return Ok(());
     }
+
     for name in state.tables_mut().source_catalog().list_tables().await? {
         if context.drain.is_cancelled() {
             return Ok(());
@@ -25,6 +26,7 @@ pub async fn register_shards(context: &SubtaskContext, state: &mut ApplyState<'_
             state.tables_mut().tracker.insert(stored);
         }
     }
+
     let executed = state.target().executed();
     let previous_ddl =
         context.desired.borrow().as_ref().and_then(|d| d.shards.as_ref()?.turn.as_ref()?.ddl.clone());
@@ -32,6 +34,7 @@ pub async fn register_shards(context: &SubtaskContext, state: &mut ApplyState<'_
     let open = previous_ddl.filter(|ddl| {
         TxnId::parse(executed.mode(), &ddl.transaction).is_some() && !executed.contains_text(&ddl.transaction)
     });
+
     state.follow_removed_staging_columns(open.as_ref()).await?;
     state.stage_changed_definitions().await;
     state.publish_shards(open.map(|ddl| ShardDdl { waits: true, ..ddl }))

@@ -26,14 +26,17 @@ pub fn altered_shard(
 ) -> Result<Option<(TableName, TableName)>, Failure> {
     use DdlKind::{AlterTable, CreateIndex, CreateTable, CreateTableLike, DropIndex, RenameTable};
     let kinds = [AlterTable, CreateIndex, DropIndex, CreateTable, CreateTableLike, RenameTable];
+
     let Some(object) = steps.first().and_then(|step| step.objects.first()) else { return Ok(None) };
     let Some(table) = &object.table else { return Ok(None) };
     let target = TableName::new(&object.schema, table);
+
     let has_one_table = steps.iter().all(|step| matches!(step.objects.as_slice(), [one] if one == object));
     let is_supported = parts.iter().all(|part| kinds.contains(&part.kind));
     if !has_one_table || !is_supported || !catalog.is_merged(&target) {
         return Ok(None);
     }
+
     for name in parts.iter().filter_map(|part| part.subject()) {
         if catalog.rules.target_of(name)?.as_ref() == Some(&target) {
             return Ok(Some((name.clone(), target)));
@@ -47,7 +50,8 @@ pub async fn build_request(
     context: &SubtaskContext,
     state: &mut ApplyState<'_>,
     (shard, target): (TableName, TableName),
-    (plan, ddl): (&Plan, String),
+    plan: &Plan,
+    ddl: String,
     txn: &TxnId,
 ) -> Result<ShardDdlRequest, Failure> {
     let has_user_steps = plan.steps.iter().any(|step| is_operator_step(step.ordinal));
@@ -55,7 +59,8 @@ pub async fn build_request(
     let is_gone = has_user_steps
         && plan.pending.gone.contains(&(shard.schema.clone(), shard.table.clone()))
         && !plan.pending.after.iter().any(|t| t.name() == shard);
-    let before = state.catalog().get(&shard).filter(|_| !is_gone).cloned();
+    let before = if is_gone { None } else { state.catalog().get(&shard).cloned() };
+
     let mut after = plan.pending.after.iter().find(|t| t.name() == shard).cloned().or_else(|| before.clone());
     if after.is_none()
         && !is_gone
@@ -67,10 +72,12 @@ pub async fn build_request(
             after.merge.unchecked = true;
         }
     }
+
     if let (Some(after), Some(before)) = (&mut after, &before) {
         // Keep the merge state even if an online schema change has recreated the table.
         after.merge.clone_from(&before.merge);
     }
+
     let (_, applied) = context.status.sync.positions();
     let executed = state.target().executed();
     let shape = match after.as_ref().filter(|after| !is_ahead_of_stream(after, &applied, &executed)) {
@@ -81,6 +88,7 @@ pub async fn build_request(
         }
         None => String::new(),
     };
+
     let previous = context.status.shard_ddl().filter(|ddl| ddl.transaction == txn.to_string());
     let report = ShardDdl {
         transaction: txn.to_string(),
@@ -93,6 +101,7 @@ pub async fn build_request(
         shape,
         ..ShardDdl::default()
     };
+
     let zone = plan.steps.iter().find_map(|step| SessionVariable::TimeZone.find_statement(&step.session));
     Ok(ShardDdlRequest {
         shard,

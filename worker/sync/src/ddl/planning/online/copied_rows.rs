@@ -31,9 +31,11 @@ pub fn allow_null_replacement(
         .filter_map(|defined| table.column(&defined.previous?).filter(|old| old.nullable))
         .map(|old| format!("{} IS NULL", quote_identifier(&old.name)))
         .collect();
+
     if conditions.is_empty() || !has_rows(facts, target, &format!("WHERE {}", conditions.join(" OR ")))? {
         return Ok(());
     }
+
     // With foreign key checks, a server refuses to change the values of a foreign key's column.
     step.session.extend([DISABLE_STRICT_MODE, DISABLE_FOREIGN_KEY_CHECKS].map(str::to_owned));
     // In place, MariaDB would store the column's previous default.
@@ -76,11 +78,13 @@ pub fn delete_duplicates(
             None => unchecked_keys += 1,
         }
     }
+
     let Some((key, values)) = violated.first() else { return Ok(None) };
     let permit = swap
         .deletion
         .as_ref()
         .map_err(|obstacle| duplicates_failure(&swap.target, key, values, &obstacle.to_string()))?;
+
     let obstacle = if violated.len() + unchecked_keys > 1 {
         Some("several new unique keys decide which rows the source has kept")
     } else {
@@ -89,6 +93,7 @@ pub fn delete_duplicates(
     if let Some(obstacle) = obstacle {
         return Err(duplicates_failure(&swap.target, key, values, obstacle).into());
     }
+
     let order = table.primary_key().into_iter().flat_map(|key| key_columns(table, key));
     let order: Vec<String> = order.map(|column| quote_identifier(&column.name)).collect();
     Ok(Some(delete_statement(permit.table(), values, &order)))
@@ -133,6 +138,7 @@ fn deletion_obstacle(
     if facts.target_is_tidb() {
         return Ok(Some("TiDB's DDL jobs cannot track a DELETE"));
     }
+
     let on_source = match swap.original_model()? {
         None => facts.source_table(&swap.real)?.cloned(),
         tracked => tracked,
@@ -141,6 +147,7 @@ fn deletion_obstacle(
     let Some((primary, source_key)) = table.primary_key().zip(source_key) else {
         return Ok(Some(UNKNOWN_ORDER));
     };
+
     // MIN() does not follow the index order of these types.
     let is_unordered =
         |column: &Column| matches!(column.ty.kind, TypeKind::Enum | TypeKind::Set | TypeKind::Bit);
@@ -150,6 +157,7 @@ fn deletion_obstacle(
     {
         return Ok(Some(UNKNOWN_ORDER));
     }
+
     for column in key_columns(table, primary).chain(key_columns(table, key)) {
         if column.ty.kind.is_text() && !sorts_alike(facts, &swap.real, &swap.target, column)? {
             return Ok(Some("the servers compare the key's values with different collations"));
@@ -184,6 +192,7 @@ fn delete_statement(table: &TableName, values: &[String], order: &[String]) -> S
         Vec::from_iter(values.iter().enumerate().map(|(n, value)| format!("{value} = kept.v{n}")))
             .join(" AND ")
     };
+
     let mut known = values.to_vec();
     let mut kept = format!("SELECT {} FROM {table} AS t {}", aliased(values), duplicate_groups(values));
     for column in order {

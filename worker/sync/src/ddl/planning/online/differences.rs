@@ -32,6 +32,7 @@ pub fn check_initial_definition(swap: &Swap, target: &TableModel) -> Result<(), 
     if differences.is_empty() {
         return Ok(());
     }
+
     let reason = format!(
         "cannot complete the online schema change: unlike {}, its shadow table was created with {}",
         swap.real,
@@ -50,6 +51,7 @@ fn find_differences(shadow: &TableModel, others: [&TableModel; 2]) -> Vec<String
     if !others.iter().any(|other| other.has_same_column_layout(shadow)) {
         found.push(format!("the columns of [{}]", shadow.to_create()));
     }
+
     for column in &shadow.columns {
         for describe in COLUMN_ATTRIBUTES {
             let Some(value) = describe(column) else { continue };
@@ -61,12 +63,15 @@ fn find_differences(shadow: &TableModel, others: [&TableModel; 2]) -> Vec<String
             }
         }
     }
+
     // Each server names the implicit index of a foreign key in its own way.
     let with_names = others.iter().all(|table| table.foreign_keys.is_empty());
     let indexes = describe_indexes(shadow, with_names);
     let [original, target] = others.map(|table| describe_indexes(table, with_names));
-    found.extend(&indexes - &(&original | &target));
-    found.extend((&original & &target).difference(&indexes).map(|index| flag(false, index)));
+    let in_either = &original | &target;
+    let in_both = &original & &target;
+    found.extend(indexes.difference(&in_either).cloned());
+    found.extend(in_both.difference(&indexes).map(|index| flag(false, index)));
     found
 }
 
@@ -78,22 +83,24 @@ fn flag(is_set: bool, name: &str) -> String {
 fn describe_binary_collation(column: &Column) -> Option<String> {
     let is_binary = column.collation.as_ref().is_some_and(|name| name.ends_with("_bin"));
     let is_known = column.charset.is_some() && !matches!(column.ty.kind, TypeKind::Json | TypeKind::LongText);
-    is_known.then(|| flag(is_binary, "binary collation"))
+    if is_known { Some(flag(is_binary, "binary collation")) } else { None }
 }
 
 fn describe_default(column: &Column) -> Option<String> {
     let Some(default) = column.default.as_deref().filter(|text| !text.eq_ignore_ascii_case("NULL")) else {
         return Some(flag(false, "DEFAULT"));
     };
+
     let kind = column.ty.kind;
     let value = default.trim_matches('\'');
     let is_number =
         kind.is_integer() || matches!(kind, TypeKind::Decimal | TypeKind::Float | TypeKind::Double);
     let is_plain_string = default.starts_with('\'') && value.is_ascii() && !value.contains(['\'', '\\']);
+
     if is_number {
         Some(format!("DEFAULT {}", value.parse::<f64>().ok()?))
     } else if kind.is_text() || kind == TypeKind::Enum {
-        is_plain_string.then(|| format!("DEFAULT {default}"))
+        if is_plain_string { Some(format!("DEFAULT {default}")) } else { None }
     } else {
         Some("a DEFAULT".to_owned())
     }
@@ -107,6 +114,7 @@ fn describe_indexes(table: &TableModel, with_names: bool) -> BTreeSet<String> {
         {
             continue;
         }
+
         let parts = key.parts.iter().map(|part| match (&part.column, part.prefix) {
             (Some(column), Some(prefix)) if !key.special => format!("{column}({prefix})"),
             (Some(column), _) => column.clone(),

@@ -19,8 +19,10 @@ pub fn replace_foreign_keys(
         Some(initial) => initial.foreign_keys,
         None => return Ok(None),
     };
+
     // Without the original's definition, assume that the shadow table is a copy of it.
     let original = swap.original_model()?.map_or_else(|| wanted.clone(), |model| model.foreign_keys);
+
     let mut added: Vec<&ForeignKey> = wanted.iter().collect();
     let mut only_on_target: Vec<&ForeignKey> = table.foreign_keys.iter().collect();
     let mut clauses = Vec::new();
@@ -37,16 +39,19 @@ pub fn replace_foreign_keys(
         clauses.push(drop_clause(existing));
         clauses.extend(successor.map(add_clause));
     }
+
     let is_missing = |new: &&ForeignKey| only_on_target.iter().all(|existing| existing.name != new.name);
     clauses.extend(added.into_iter().filter(is_missing).map(add_clause));
+
     if swap.original.is_none() {
         for key in only_on_target {
-            let mut verb = "keeping";
             // A cascade that only the target keeps would delete rows that the source has.
-            if swap.shadow.is_created_like {
+            let verb = if swap.shadow.is_created_like {
                 clauses.push(drop_clause(key));
-                verb = "dropping";
-            }
+                "dropping"
+            } else {
+                "keeping"
+            };
             let text = format!(
                 "{verb} a foreign key of {} that the shadow table lacks; whether the source had it is unknown",
                 swap.target
@@ -86,17 +91,18 @@ fn take_counterpart<'k>(
     parent: &TableName,
 ) -> Option<&'k ForeignKey> {
     let columns = |key: &ForeignKey| Vec::from_iter(key.columns.iter().map(|name| name.to_lowercase()));
-    let (_, index) = keys
-        .iter()
-        .enumerate()
-        .filter(|(_, other)| columns(other) == columns(key))
-        .filter_map(|(index, other)| {
-            let has_name = other.name.as_deref().map(base_name) == key.name.as_deref().map(base_name);
-            let has_parent = parent_table(other, child).quoted().eq_ignore_ascii_case(&parent.quoted());
-            // A tracked definition does not follow the renames of its parent tables, so either match suffices.
-            (has_name || has_parent).then_some(((has_name, has_parent), index))
-        })
-        .max()?;
+
+    let mut candidates = Vec::new();
+    for (index, other) in keys.iter().enumerate().filter(|(_, other)| columns(other) == columns(key)) {
+        let has_name = other.name.as_deref().map(base_name) == key.name.as_deref().map(base_name);
+        let has_parent = parent_table(other, child).quoted().eq_ignore_ascii_case(&parent.quoted());
+        // A tracked definition does not follow the renames of its parent tables, so either match suffices.
+        if has_name || has_parent {
+            candidates.push((has_name, has_parent, index));
+        }
+    }
+
+    let (_, _, index) = candidates.into_iter().max()?;
     Some(keys.remove(index))
 }
 

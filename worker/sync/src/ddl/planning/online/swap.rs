@@ -1,57 +1,21 @@
-//! Prepares the target table for the statements that a swap replays.
-//!
-//! Those statements ran on an empty shadow table, which may have had other constraints than the original table. Each
-//! [`Preparation`] is planned from the target's current table and executed before the next, so the replayed statements
-//! are adapted to a table that resembles the shadow table.
+//! The tables that an online schema change swaps, as the preparations of the target table see them.
 use dm_schema::{SqlMode, TableModel, TableName, ddl::parse};
 use dm_table_state::{Obstacle, Permit, action::Repair};
-use dm_target::{DdlClass, DdlStep};
+use dm_target::DdlStep;
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, ShadowState, StoredTable},
+    checkpoint::stored::{ShadowState, StoredTable},
     tables::schema_tracker::SchemaTracker,
     translation::translate,
 };
 use dm_worker_db::failure::Failure;
 
-use super::{checks, copied_rows, differences, foreign_keys};
-use crate::{
-    ddl::{
-        facts::{Facts, RuleError},
-        plan::{DdlEvent, Plan, PlanNote, ddl_rejection, step_table},
-        planning::other_writers::find_other_writer,
-    },
-    pending_operators::is_operator_step,
+use crate::ddl::{
+    facts::{Facts, RuleError},
+    plan::{DdlEvent, Plan, ddl_rejection, step_table},
+    planning::other_writers::find_other_writer,
 };
 
 pub(super) const DISABLE_FOREIGN_KEY_CHECKS: &str = "SET foreign_key_checks = 0";
-/// Keeps the ordinals of the preparations apart from those of the replayed statements.
-const PREPARATION_ORDINAL: u32 = 1 << 24;
-
-/// A change of the target table before the replay. The values are stored in the ordinals of executed steps.
-#[derive(Debug, Clone, Copy)]
-pub enum Preparation {
-    DeleteDuplicates = 0,
-    ForeignKeys = 1,
-    ForeignKeyIndexes = 2,
-    Checks = 3,
-}
-
-impl Preparation {
-    const ALL: [Self; 4] = [Self::DeleteDuplicates, Self::ForeignKeys, Self::ForeignKeyIndexes, Self::Checks];
-
-    /// Returns the preparations that follow the `executed` steps of a swap. None is left once the replay has begun.
-    pub fn remaining(executed: &[u32]) -> Vec<Self> {
-        let is_pending = |preparation: &Self| {
-            let earlier = PREPARATION_ORDINAL..preparation.ordinal();
-            executed.iter().all(|ordinal| earlier.contains(ordinal) || is_operator_step(*ordinal))
-        };
-        Self::ALL.into_iter().filter(is_pending).collect()
-    }
-
-    fn ordinal(self) -> u32 {
-        PREPARATION_ORDINAL | self as u32
-    }
-}
 
 /// The tables that an online schema change swaps.
 pub struct Swap {
@@ -74,10 +38,12 @@ impl Swap {
         if !plan.is_cutover {
             return None;
         }
+
         let target = step_table(plan.steps.first()?).filter(|target| !catalog.is_merged(target))?;
         let shadow = event.statement.statements.last()?.subject()?;
         let change = catalog.online_ddls().iter().find(|change| change.shadow_table() == *shadow)?;
         let real = change.real_table();
+
         let transaction = event.transaction;
         let precedes_swap =
             |table: &&StoredTable| !table.includes_transaction(transaction.gtid.as_ref(), &transaction.end);
@@ -89,53 +55,6 @@ impl Swap {
             replay: plan.steps.clone(),
             deletion: Err(Obstacle::NoConsent),
         })
-    }
-
-    /// Plans one preparation. The plan has no step if the target table needs no change.
-    pub fn plan_preparation(&self, facts: &Facts<'_>, preparation: Preparation) -> Result<Plan, RuleError> {
-        let mut plan = Plan::new(Vec::new(), PendingDdl::default());
-        let Some(table) = facts.target_table(&self.target)? else { return Ok(plan) };
-        let is_shared = self.is_shared(facts)?;
-        let mut class = DdlClass::Decidable;
-        let sql = match preparation {
-            Preparation::DeleteDuplicates => {
-                if !is_shared {
-                    // This is the first preparation, so a rejected swap leaves the target unchanged.
-                    differences::check_initial_definition(self, table)?;
-                }
-                class = DdlClass::Repeatable;
-                copied_rows::delete_duplicates(facts, self, table)?
-            }
-            _ if is_shared => None,
-            Preparation::ForeignKeys => {
-                foreign_keys::replace_foreign_keys(facts, self, table, &mut plan.notes)?
-            }
-            Preparation::ForeignKeyIndexes => foreign_keys::restore_index_names(self, table)?,
-            Preparation::Checks => checks::replace_checks(facts, self, table)?,
-        };
-        let (Some(sql), Some(first)) = (sql, self.replay.first()) else { return Ok(plan) };
-        if matches!(preparation, Preparation::DeleteDuplicates) {
-            let text = "deleting the duplicates that the online schema change has not copied";
-            plan.notes.push(PlanNote::warning(&sql, text));
-        }
-        let mut step =
-            DdlStep { ordinal: preparation.ordinal(), sql: sql.into_bytes(), class, ..first.clone() };
-        // Otherwise a DELETE would cascade, and a new foreign key would copy the table.
-        step.session.push(DISABLE_FOREIGN_KEY_CHECKS.to_owned());
-        step.session.extend(facts.dialect.session_setting().map(str::to_owned));
-        plan.steps.push(step);
-        Ok(plan)
-    }
-
-    /// Returns the replayed statements, adapted to the rows of the target table.
-    pub fn replay_steps(&self, facts: &Facts<'_>) -> Result<Vec<DdlStep>, RuleError> {
-        let mut steps = self.replay.clone();
-        if !self.is_shared(facts)? {
-            for step in &mut steps {
-                copied_rows::allow_null_replacement(facts, &self.target, step)?;
-            }
-        }
-        Ok(steps)
     }
 
     /// Returns whether the target table may also hold the rows of another table.
@@ -155,7 +74,10 @@ impl Swap {
 
     /// Returns an ALTER TABLE with clauses that are written for the target, or `None` without clauses.
     pub(super) fn alter_table(&self, clauses: &[String]) -> Option<String> {
-        (!clauses.is_empty()).then(|| format!("ALTER TABLE {} {}", self.target.quoted(), clauses.join(", ")))
+        if clauses.is_empty() {
+            return None;
+        }
+        Some(format!("ALTER TABLE {} {}", self.target.quoted(), clauses.join(", ")))
     }
 
     /// Works like [`Self::alter_table`] for clauses with the source's table names and syntax.
@@ -167,6 +89,7 @@ impl Swap {
         if clauses.is_empty() {
             return Ok(None);
         }
+
         let sql = format!("ALTER TABLE {} {}", self.real.quoted(), clauses.join(", "));
         let parts = parse(&sql, SqlMode::default(), &self.real.schema).map_err(|error| {
             ddl_rejection(&format!("cannot parse the constraints of the shadow table: [{sql}]")).cause(error)

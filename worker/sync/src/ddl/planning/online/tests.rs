@@ -1,7 +1,8 @@
 use dm_proto::config::TaskConfig;
+use dm_schema::{SqlMode, ddl::parse};
 use dm_worker_core::checkpoint::stored::StoredStatement;
 
-use super::*;
+use super::{replay::statements_for_original, *};
 
 fn task_rules(lists: &str) -> Rules {
     let task = TaskConfig::parse(&format!(

@@ -25,11 +25,13 @@ pub fn check_two_step_swap(
         if !begins && !change.shadow.awaits_rename {
             continue;
         }
+
         let Some(target) = facts.catalog.rules.target_of(&real)? else { continue };
         let completes = *action == OnlineAction::CutOver(real.clone());
         if (begins || completes) && facts.catalog.is_merged(&target) {
             return Err(merged_table_failure(change).into());
         }
+
         if begins {
             // Otherwise the binlog has a later statement that completes or abandons the swap.
             let is_undecided =
