@@ -2,7 +2,6 @@
 
 mod advice;
 mod binding;
-mod healing;
 mod locks;
 mod relay;
 mod runtime;

@@ -13,7 +13,7 @@ use dm_schema::{TableModel, TableName, quote_identifier, quote_string};
 use dm_worker_core::{
     guards::{format_name_list, is_ignored},
     rules::Rules,
-    scan::parse_definition,
+    tables::parse_definition,
 };
 use dm_worker_db::{
     catalog,

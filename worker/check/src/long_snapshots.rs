@@ -2,15 +2,13 @@
 use dm_proto::{config::TaskMode, error::Scope};
 use dm_schema::{TableModel, TableName};
 use dm_worker_core::{
-    context::foreign_key_checks,
-    guards::format_name_list,
-    rules::Rules,
-    scan::{SHORT_SNAPSHOT_BYTES, TableGraph, parse_definition, single_snapshot_reason},
+    context::foreign_key_checks, guards::format_name_list, rules::Rules, tables::parse_definition,
 };
 use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, from_mysql},
 };
+use dm_worker_scan::{SHORT_SNAPSHOT_BYTES, TableGraph, single_snapshot_reason};
 
 use crate::{context::CheckContext, items::CheckItems};
 

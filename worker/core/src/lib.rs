@@ -5,10 +5,10 @@ pub mod checkpoint;
 pub mod context;
 pub mod desired;
 pub mod guards;
+pub mod key_bound;
 pub mod metrics;
 pub mod online_load;
 pub mod rules;
-pub mod scan;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod status;

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     context::SubtaskContext,
-    scan::KeyBound,
+    key_bound::KeyBound,
     tables::{registry::TableRegistry, schema_tracker::SchemaTracker, table::ReplicatedTable},
     transaction::assembler::{Statement, Transaction},
     unit::UnitEnd,

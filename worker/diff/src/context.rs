@@ -3,8 +3,8 @@ use std::{convert::Infallible, sync::Arc};
 
 use dm_proto::worker::DesiredDiff;
 use dm_target::DiffWriter;
-use dm_worker_core::scan::{ReaderCount, TRIAL_TIME};
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{ReaderCount, TRIAL_TIME};
 use tokio::sync::{Mutex, MutexGuard, OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::{

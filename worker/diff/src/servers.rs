@@ -9,9 +9,9 @@ use dm_target::TargetSpec;
 use dm_worker_core::{
     context::{SubtaskContext, target_spec},
     rules::Rules,
-    scan::Throttle,
 };
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::Throttle;
 use futures::future::try_join_all;
 
 use super::{

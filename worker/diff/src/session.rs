@@ -7,12 +7,12 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::TableName;
-use dm_worker_core::scan::Throttle;
 use dm_worker_db::{
     connection::{self, QueryTimeout},
     failure::{Failure, RetryPolicy, from_mysql, server_role},
     server::ServerInfo,
 };
+use dm_worker_scan::Throttle;
 use futures::FutureExt;
 use mysql_async::{Conn, QueryResult, Row, TextProtocol, Value};
 use parking_lot::Mutex;

@@ -6,14 +6,12 @@ use dm_proto::config::OnDuplicate;
 use dm_schema::TableName;
 use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
-    checkpoint::rule_history::BaseStream,
-    context::SubtaskContext,
-    rules::Rules,
-    scan::{KeyComparer, ReadLock, Snapshot, Throttle},
+    checkpoint::rule_history::BaseStream, context::SubtaskContext, rules::Rules,
     tables::suspect_unchecked_tables,
 };
 use dm_worker_db::{connection::SharedConnection, failure::Failure};
 use dm_worker_objects::{copy_objects, refresh_statistics};
+use dm_worker_scan::{KeyComparer, ReadLock, Snapshot, Throttle};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

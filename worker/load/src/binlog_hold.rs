@@ -3,11 +3,12 @@ use std::{convert::Infallible, time::Duration};
 
 use dm_proto::error::Scope;
 use dm_replication::{BinlogClient, StartAt};
-use dm_worker_core::{context::SubtaskContext, scan::QUERY_TIMEOUT, status::NeededBinlog};
+use dm_worker_core::{context::SubtaskContext, status::NeededBinlog};
 use dm_worker_db::{
     failure::{Failure, from_mysql},
     source::{self, ServerLocation, list_binlog_files, pin_binlog_file},
 };
+use dm_worker_scan::QUERY_TIMEOUT;
 use tracing::warn;
 
 /// How far before the needed file the hold starts. The source sends ahead of a reader by the size of the

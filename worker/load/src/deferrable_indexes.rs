@@ -41,7 +41,7 @@ pub fn has_deferrable_indexes(model: &TableModel) -> bool {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use dm_schema::TableName;
-    use dm_worker_core::scan::parse_definition;
+    use dm_worker_core::tables::parse_definition;
 
     use super::*;
 

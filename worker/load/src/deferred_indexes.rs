@@ -10,12 +10,12 @@ use dm_worker_core::{
     checkpoint::stored::StoredTable,
     context::{IndexMethod, SubtaskContext},
     rules::Rules,
-    scan::{Throttle, parse_definition},
-    tables::{names::table_number, target_definitions::Alteration},
+    tables::{names::table_number, parse_definition, target_definitions::Alteration},
     target_server::{OnlineLog, TargetCatalog},
     translation::{self, rename_definition},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
+use dm_worker_scan::Throttle;
 use futures::future::try_join_all;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -4,10 +4,11 @@ use dm_schema::TableName;
 use dm_table_state::Obstacle;
 use dm_target::TargetError;
 use dm_worker_core::{
-    checkpoint::reload_advice::reload_instructions, context::SubtaskContext, scan::CONCURRENT_DDL_WORKAROUND,
+    checkpoint::reload_advice::reload_instructions, context::SubtaskContext,
     target_server::errors::target_failure,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
+use dm_worker_scan::CONCURRENT_DDL_WORKAROUND;
 
 use crate::manifest::ManifestTable;
 

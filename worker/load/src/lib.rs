@@ -36,11 +36,11 @@ use dm_worker_core::{
     context::SubtaskContext,
     online_load::StreamRunner,
     rules::{Rules, stored::parse_rules_text},
-    scan::{Progress, Throttle, apply_rate_limit},
     unit::{Unit, UnitEnd},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use dm_worker_objects::refresh_statistics;
+use dm_worker_scan::{Progress, Throttle, apply_rate_limit};
 use tracing::{info, warn};
 
 use self::{

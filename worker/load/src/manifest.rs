@@ -17,9 +17,9 @@ use dm_worker_core::{
         rule_history::BaseStream,
     },
     context::SubtaskContext,
-    scan::DatabaseList,
 };
 use dm_worker_db::{catalog::TableSize, failure::Failure, source::ServerLocation};
+use dm_worker_scan::DatabaseList;
 use serde::{Deserialize, Serialize};
 
 /// The snapshots and tables of a load. The serialised field names are part of the stored format.

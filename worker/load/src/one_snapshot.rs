@@ -12,17 +12,17 @@ use dm_worker_core::{
     context::SubtaskContext,
     guards::{loops::LoopGuard, replica::unlogged_changes},
     rules::stored::{load_rules_text, load_selection},
-    scan::{
-        QUERY_TIMEOUT, ReadLock, SHORT_SNAPSHOT_BYTES, Snapshot, SnapshotGuard, end_of_binlog,
-        list_nontransactional_tables, list_tables, may_flush_behind_hidden_statement, parse_definition,
-        show_create,
-    },
+    tables::parse_definition,
 };
 use dm_worker_db::{
     catalog,
     failure::Failure,
     server::Capability,
     source::{connect_for_scan, read_binlog_status},
+};
+use dm_worker_scan::{
+    QUERY_TIMEOUT, ReadLock, SHORT_SNAPSHOT_BYTES, Snapshot, SnapshotGuard, end_of_binlog,
+    list_nontransactional_tables, list_tables, may_flush_behind_hidden_statement, show_create,
 };
 use mysql_async::Conn;
 use tokio::sync::watch;

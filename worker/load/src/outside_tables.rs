@@ -9,7 +9,6 @@ use dm_table_state::{Consent, action::DropTable};
 use dm_target::TargetError;
 use dm_worker_core::{
     checkpoint::stored::StoredTables,
-    scan::list_tables,
     tables::{provenance::read_provenance, registry::TableRegistry},
     verification,
 };
@@ -17,6 +16,7 @@ use dm_worker_db::{
     failure::{Failure, RetryPolicy, TableFault},
     source::connect_for_scan,
 };
+use dm_worker_scan::list_tables;
 use tracing::warn;
 
 use crate::attempt::Load;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use dm_schema::{Dialect, Difference, Key, KeyPart, TableModel, TableName};
 use dm_table_state::{Consent, Obstacle, Permit, TableFacts, action::Replace};
 use dm_worker_core::{
-    context::SubtaskContext, rules::Rules, scan::parse_definition, target_server::TargetCatalog,
+    context::SubtaskContext, rules::Rules, tables::parse_definition, target_server::TargetCatalog,
     translation::target_definition,
 };
 use dm_worker_db::failure::Failure;

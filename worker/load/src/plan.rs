@@ -5,16 +5,14 @@ use dm_proto::{config::OnDuplicate, error::Code};
 use dm_schema::{ExtractedColumn, TableModel, TableName, WriteError};
 use dm_table_state::{Consent, Permit, TableFacts, action::Replace};
 use dm_target::LoadChunk;
-use dm_worker_core::{
-    rules::Rules,
-    scan::{
-        CHUNK_BYTES, ChunkPlan, DatabaseList, KeyBound, MIN_CHUNK_ROWS, Snapshot, SplitKey, TableDefinition,
-        TableFingerprints, join_readers, lock_and_probe_size,
-    },
-};
+use dm_worker_core::rules::Rules;
 use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, TableDefect},
+};
+use dm_worker_scan::{
+    CHUNK_BYTES, ChunkPlan, DatabaseList, KeyBound, MIN_CHUNK_ROWS, Snapshot, SplitKey, TableDefinition,
+    TableFingerprints, join_readers, lock_and_probe_size,
 };
 use mysql_async::Conn;
 use parking_lot::Mutex;

@@ -8,7 +8,6 @@ use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
     context::{SubtaskContext, foreign_key_checks},
     rules::Rules,
-    scan::{Progress, list_tables, single_snapshot_reason},
     tables::provenance::{Provenance, read_history},
     target_server::TargetCatalog,
     verification,
@@ -19,6 +18,7 @@ use dm_worker_db::{
     server::Capability,
     source::connect_for_scan,
 };
+use dm_worker_scan::{Progress, list_tables, single_snapshot_reason};
 use futures::future::BoxFuture;
 use tracing::info;
 

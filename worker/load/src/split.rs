@@ -2,8 +2,8 @@
 use std::collections::BTreeSet;
 
 use dm_schema::TableName;
-use dm_worker_core::scan::{ChunkPlan, ChunkSize, Snapshot};
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{ChunkPlan, ChunkSize, Snapshot};
 use futures::future::try_join_all;
 use mysql_async::Conn;
 use parking_lot::Mutex;

@@ -5,11 +5,9 @@
 use std::collections::{HashMap, HashSet};
 
 use dm_target::Batch;
-use dm_worker_core::{
-    online_load::WindowRow,
-    scan::{KeyBound, KeyComparer, SplitKey},
-};
+use dm_worker_core::online_load::WindowRow;
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{KeyBound, KeyComparer, SplitKey};
 use parking_lot::Mutex;
 
 /// The memory that a key needs in addition to its literals.

@@ -27,6 +27,7 @@ use dm_worker_db::{
     source::{self, check_start_time_allowed},
 };
 use dm_worker_diff::{LoadedSubtask, initial_background_state};
+use dm_worker_healing as healing;
 use dm_worker_load::{LoadUnit, Reload, dump, has_unfinished_load, read_other_origins, read_target_history};
 use dm_worker_sync::{SyncUnit, edit_definition, run_stream};
 use tokio::sync::watch;
@@ -37,7 +38,7 @@ use super::{
     guarded_run::{run_with_guards, start_watch},
     takeovers::TakeoverHistory,
 };
-use crate::{advice, healing};
+use crate::advice;
 
 /// The inputs of one attempt.
 pub struct Attempt {

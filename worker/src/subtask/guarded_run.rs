@@ -9,11 +9,11 @@ use dm_worker_core::{
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use dm_worker_diff::verify_in_background;
+use dm_worker_healing::verify_suspected_tables;
 use dm_worker_objects::keep_objects_current;
 use tracing::warn;
 
 use super::server_settings::report_server_settings;
-use crate::healing::verify_suspected_tables;
 
 /// A pause waits at most this long for the last check of the guards.
 const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_proto::config::SourceConfig;
 use dm_schema::TableName;
 use dm_target::{Batch, ChunkMark};
-use dm_worker_core::scan::{KeyBound, KeyComparer, SplitKey, TableGraph, parse_definition};
+use dm_worker_core::tables::parse_definition;
 use dm_worker_db::connection::SharedConnection;
 use dm_worker_load::protocol::{Candidate, ChangedKeys, Ranges, ReadMethod, TableWindow, ready_groups};
+use dm_worker_scan::{KeyBound, KeyComparer, SplitKey, TableGraph};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const SEEDS: u64 = 2000;

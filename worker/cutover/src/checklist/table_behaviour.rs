@@ -7,7 +7,7 @@ use dm_schema::{
 use dm_target::strip_auto_increment;
 use dm_worker_check::{deep_cascades, json_types};
 use dm_worker_core::{
-    guards::is_ignored, scan::parse_definition, target_server, translation::rename_definition,
+    guards::is_ignored, tables::parse_definition, target_server, translation::rename_definition,
 };
 use dm_worker_db::{
     catalog::{definition_from_result, show_create_table_sql},

@@ -2,11 +2,12 @@
 use dm_proto::config::{BackgroundShare, SubtaskConfig};
 use dm_schema::{diff::Side, quote_string};
 use dm_target::{MetaTable, VERIFYING_TASK_COMMENT};
-use dm_worker_core::{context::SubtaskContext, scan::CHUNK_BYTES, status::BackgroundState};
+use dm_worker_core::{context::SubtaskContext, status::BackgroundState};
 use dm_worker_db::{
     connection::{BatchQuery, QueryTimeout},
     failure::Failure,
 };
+use dm_worker_scan::CHUNK_BYTES;
 
 use crate::{
     context::DiffContext,

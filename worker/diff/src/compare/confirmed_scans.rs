@@ -1,5 +1,6 @@
 //! Reads rows from a server that can truncate scans, and confirms that each result is complete.
-use dm_worker_core::scan::{MAX_SCAN_ATTEMPTS, Throttle, TruncationRisk, further_row_sql};
+
+use dm_worker_scan::{MAX_SCAN_ATTEMPTS, Throttle, TruncationRisk, further_row_sql};
 
 use crate::{
     error::{Interruption, TableResult},

@@ -2,7 +2,7 @@
 use std::{collections::HashSet, time::Duration};
 
 use dm_schema::diff::{RowHash, RowValues, Side};
-use dm_worker_core::scan::{MAX_SCAN_ATTEMPTS, TruncationRisk};
+use dm_worker_scan::{MAX_SCAN_ATTEMPTS, TruncationRisk};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 

@@ -1,5 +1,5 @@
 //! Splits the next chunk off a key range.
-use dm_worker_core::scan::{CHUNK_BYTES, KeyBound, KeyRange};
+use dm_worker_scan::{CHUNK_BYTES, KeyBound, KeyRange};
 use mysql_async::Value;
 
 use super::Comparison;

@@ -8,7 +8,7 @@ use std::time::Instant;
 use dm_binlog::Flavor;
 use dm_schema::diff::{RowHash, Side};
 use dm_target::DdlTracking;
-use dm_worker_core::scan::{CHUNK_BYTES, TruncationRisk};
+use dm_worker_scan::{CHUNK_BYTES, TruncationRisk};
 use futures::future::try_join_all;
 
 use super::{

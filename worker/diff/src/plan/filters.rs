@@ -8,8 +8,9 @@ use dm_schema::{
     FilterDecision,
     diff::{ShardDefinition, Side},
 };
-use dm_worker_core::{rules::expressions::RowImageKind, scan::hide_from_optimiser};
+use dm_worker_core::rules::expressions::RowImageKind;
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::hide_from_optimiser;
 
 use super::TableGroup;
 use crate::servers::Servers;

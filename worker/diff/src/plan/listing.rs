@@ -7,7 +7,6 @@ use dm_worker_core::{
     checkpoint::lookalikes::read_lookalikes,
     guards::{is_ignored, visibility},
     rules::Rules,
-    scan,
 };
 use dm_worker_db::{
     catalog::{self, TableSize},
@@ -167,7 +166,7 @@ async fn list_migrated_tables(
 ) -> Result<Vec<(TableSize, TableName)>, Failure> {
     let mut session = source.server.session().await?;
     let tables = if with_sizes {
-        scan::list_tables(session.begin_use()?).await?
+        dm_worker_scan::list_tables(session.begin_use()?).await?
     } else {
         let message = format!("cannot list the tables of source {}", source.config.source_id);
         let names =

@@ -15,7 +15,7 @@ use dm_schema::{
     diff::{DefinitionReport, RowRepair, ShardDefinition, Side, TableComparison},
     is_transactional,
 };
-use dm_worker_core::scan::TruncationRisk;
+use dm_worker_scan::TruncationRisk;
 
 use self::filters::RowFilters;
 pub use self::{definitions::Definitions, listing::TableGroup, walks::Chunk};

@@ -5,7 +5,7 @@ use dm_schema::{
     TableModel,
     diff::{ShardDefinition, Side, TableComparison},
 };
-use dm_worker_core::scan::{KeyRange, SplitKey};
+use dm_worker_scan::{KeyRange, SplitKey};
 
 /// One pass over a table's key, or one chunk of such a pass.
 #[derive(Debug, Clone)]

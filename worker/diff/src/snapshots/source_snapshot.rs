@@ -9,7 +9,7 @@ use crate::{
     servers::Source,
     session::Session,
 };
-pub use dm_worker_core::scan::SourceSnapshot;
+pub use dm_worker_scan::SourceSnapshot;
 
 /// On a MySQL source without GTIDs, a snapshot is opened up to this many times to find a moment at which nothing is
 /// committing.
@@ -43,7 +43,7 @@ pub async fn wait_for_commits(
     session: &mut Session<'_>,
 ) -> TableResult<BinlogPosition> {
     let identity = source.server.identity().await?;
-    let visible = dm_worker_core::scan::wait_for_commits(session.begin_use()?, &identity, |at, end| {
+    let visible = dm_worker_scan::wait_for_commits(session.begin_use()?, &identity, |at, end| {
         open_range(process, source, at, end)
     })
     .await?;

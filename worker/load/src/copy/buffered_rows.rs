@@ -1,6 +1,6 @@
 //! Holds the rows of a non-transactional table that were read before their chunk is copied.
-use dm_worker_core::scan::{RowQuery, RowReader, row_bytes};
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{RowQuery, RowReader, row_bytes};
 use mysql_async::{Conn, Row};
 
 /// The maximum size of the rows that are buffered for a non-transactional table. A chunk is usually smaller.

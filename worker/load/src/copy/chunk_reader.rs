@@ -2,8 +2,8 @@
 use std::sync::Arc;
 
 use dm_binlog::Flavor;
-use dm_worker_core::scan::{RowReader, row_bytes, text_values};
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{RowReader, row_bytes, text_values};
 use mysql_async::{Conn, Row};
 use tokio::sync::mpsc::Sender;
 

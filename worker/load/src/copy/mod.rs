@@ -19,9 +19,9 @@ use dm_worker_core::{
     context::{SubtaskContext, foreign_key_checks},
     guards::loops::{LoopGuard, OriginMarker},
     rules::Rules,
-    scan::{ChunkPlan, KeyComparer, KeyRange, ReadLock, Throttle},
 };
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{ChunkPlan, KeyComparer, KeyRange, ReadLock, Throttle};
 use futures::future::try_join_all;
 use mysql_async::Conn;
 use tokio::sync::{Mutex, Semaphore, mpsc, watch};

@@ -1,7 +1,8 @@
 //! Under a rate limit, asks the source only for the rows that the limit has admitted.
 //!
 //! The source would otherwise fill the socket's buffers with rows that are discarded when the round ends.
-use dm_worker_core::scan::{CHUNK_BYTES, Throttle};
+
+use dm_worker_scan::{CHUNK_BYTES, Throttle};
 
 use crate::plan::LoadTable;
 

@@ -3,13 +3,10 @@ use dm_binlog::Flavor;
 use dm_proto::error::Code;
 use dm_schema::{LoadWriter, quote_identifier};
 use dm_worker_core::{
-    context::SubtaskContext,
-    rules::Rules,
-    scan::{KeyBound, RowQuery, SplitKey, TruncationRisk},
-    tables::check_replicable,
-    target_server::TargetCatalog,
+    context::SubtaskContext, rules::Rules, tables::check_replicable, target_server::TargetCatalog,
 };
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{KeyBound, RowQuery, SplitKey, TruncationRisk};
 use mysql_async::Row;
 
 use super::batches::RowWriters;

@@ -9,10 +9,10 @@ use dm_target::{DdlClass, DdlObject, DdlStep};
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
-    scan::{QUERY_TIMEOUT, show_create},
     translation::{DEFINITION_SESSION, rename_definition},
 };
 use dm_worker_db::{catalog, failure::Failure, source::connect};
+use dm_worker_scan::{QUERY_TIMEOUT, show_create};
 use mysql_async::{Conn, Row};
 
 /// Builds the DDL steps that create the task's sequences on the target and set their values. The steps are

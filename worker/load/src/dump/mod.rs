@@ -12,18 +12,14 @@ use dm_proto::{
     worker::Stage,
 };
 use dm_schema::TableName;
-use dm_worker_core::{
-    context::SubtaskContext,
-    rules::Rules,
-    scan::{
-        DatabaseList, Progress, Snapshot, TableDefinition, Throttle, apply_rate_limit, list_tables,
-        read_lock_for_dump,
-    },
-    unit::UnitEnd,
-};
+use dm_worker_core::{context::SubtaskContext, rules::Rules, unit::UnitEnd};
 use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, RetryPolicy},
+};
+use dm_worker_scan::{
+    DatabaseList, Progress, Snapshot, TableDefinition, Throttle, apply_rate_limit, list_tables,
+    read_lock_for_dump,
 };
 use futures::future::{BoxFuture, try_join_all};
 use mysql_async::Conn;

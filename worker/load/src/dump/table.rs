@@ -4,11 +4,9 @@ use std::sync::atomic::AtomicU64;
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{LoadWriter, TableName};
-use dm_worker_core::{
-    context::SubtaskContext,
-    scan::{Progress, RowQuery, RowReader, TableDefinition, Throttle, TruncationRisk, text_values},
-};
+use dm_worker_core::context::SubtaskContext;
 use dm_worker_db::failure::{Failure, RetryPolicy};
+use dm_worker_scan::{Progress, RowQuery, RowReader, TableDefinition, Throttle, TruncationRisk, text_values};
 use mysql_async::Conn;
 
 use super::directory::{DataFile, DumpWriter};

@@ -12,10 +12,10 @@ use dm_table_state::Permit;
 use dm_target::{Attachment, ChunkMark, ChunkState, LoadState};
 use dm_worker_core::{
     context::SubtaskContext,
-    scan::{KeyBound, Progress},
     verification::{self, TableEvent},
 };
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{KeyBound, Progress};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tracing::warn;

@@ -3,7 +3,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use dm_schema::{TableModel, TableName};
 use dm_target::{ChunkMark, ChunkState, LoadChunk};
-use dm_worker_core::scan::{KeyBound, KeyRange, SplitKey};
+use dm_worker_scan::{KeyBound, KeyRange, SplitKey};
 use serde::{Deserialize, Serialize};
 
 /// The key by which a table is divided. Another value invalidates the ranges, but an equal one does not prove them valid.

@@ -2,10 +2,8 @@
 use std::sync::Arc;
 
 use dm_schema::{TableModel, becomes_innodb};
-use dm_worker_core::{
-    rules::Rules,
-    scan::{Progress, single_snapshot_reason},
-};
+use dm_worker_core::rules::Rules;
+use dm_worker_scan::{Progress, single_snapshot_reason};
 
 use super::ranges::{RangeKey, Ranges};
 use crate::manifest::ManifestTable;

@@ -4,18 +4,16 @@ use std::collections::BTreeMap;
 use dm_binlog::BinlogLocation;
 use dm_schema::TableName;
 use dm_worker_core::{
-    context::SubtaskContext,
-    rules::Rules,
-    scan::{
-        connect_to_same_server, list_tables, read_binlog_end, table_changed_error, wait_for_commits,
-        with_executed_gtids,
-    },
-    tables::named_objects::NamedObjects,
+    context::SubtaskContext, rules::Rules, tables::named_objects::NamedObjects,
     transaction::binlog_range::BinlogRange,
 };
 use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, RetryPolicy},
+};
+use dm_worker_scan::{
+    connect_to_same_server, list_tables, read_binlog_end, table_changed_error, wait_for_commits,
+    with_executed_gtids,
 };
 use futures::future::try_join_all;
 use mysql_async::Conn;

@@ -11,12 +11,12 @@ use dm_worker_core::{
     checkpoint::{reload_advice::reload_instructions, verify_source::check_binlog_retained},
     context::SubtaskContext,
     rules::stored::{load_rules_text, load_selection},
-    scan::end_of_binlog,
 };
 use dm_worker_db::{
     catalog::Occupancy,
     failure::{Failure, RetryPolicy, UNPARSEABLE_GTIDS_WORKAROUND},
 };
+use dm_worker_scan::end_of_binlog;
 
 use crate::{
     errors::{rules_changed_error, shared_table_error},

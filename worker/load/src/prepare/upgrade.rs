@@ -8,12 +8,10 @@ use dm_schema::{TableName, quote_identifier};
 use dm_table_state::Consent;
 use dm_target::{ChunkMark, ChunkState};
 use dm_worker_core::{
-    context::foreign_key_checks,
-    rules::Rules,
-    scan::{KeyBound, KeyRange, SplitKey, list_tables, parse_definition},
-    target_server::TargetCatalog,
+    context::foreign_key_checks, rules::Rules, tables::parse_definition, target_server::TargetCatalog,
 };
 use dm_worker_db::{failure::Failure, source::connect_for_scan};
+use dm_worker_scan::{KeyBound, KeyRange, SplitKey, list_tables};
 
 use crate::{
     attempt::Load,

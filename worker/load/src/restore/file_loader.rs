@@ -4,13 +4,9 @@ use std::collections::BTreeMap;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{Column, ColumnFit, LoadWriter, TableModel, TypeKind, normalise_charset};
 use dm_target::{Attachment, Batch, ChunkMark};
-use dm_worker_core::{
-    context::SubtaskContext,
-    scan::{Progress, Throttle},
-    tables::check_replicable,
-    target_server::TargetCatalog,
-};
+use dm_worker_core::{context::SubtaskContext, tables::check_replicable, target_server::TargetCatalog};
 use dm_worker_db::failure::{Failure, RetryPolicy};
+use dm_worker_scan::{Progress, Throttle};
 use futures::{StreamExt, TryStreamExt, stream};
 use tracing::info;
 

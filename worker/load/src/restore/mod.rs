@@ -13,9 +13,9 @@ use dm_worker_core::{
     checkpoint::{build_start_point, verify_source::check_binlog_retained},
     context::SubtaskContext,
     rules::Rules,
-    scan::{Progress, Throttle},
 };
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{Progress, Throttle};
 use tracing::info;
 
 use self::{

@@ -9,7 +9,6 @@ use dm_worker_core::{
     checkpoint::verify_source::check_binlog_retained,
     context::SubtaskContext,
     rules::{Rules, stored::rules_text},
-    scan::TableDefinition,
     target_server::TargetCatalog,
     translation::{self, unsupported_table_reason},
 };
@@ -18,6 +17,7 @@ use dm_worker_db::{
     failure::Failure,
     source::{ServerLocation, SourceFingerprint, gtids_at},
 };
+use dm_worker_scan::TableDefinition;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{DataFile, DumpDirectory};

@@ -24,11 +24,11 @@ use dm_schema::TableName;
 use dm_target::TxnId;
 use dm_worker_core::{
     online_load::{EventRouting, LoadHalt, LoadStream, OnlineLoad, Until, WindowRow},
-    scan::{connect_to_same_server, read_binlog_end},
     tables::{registry::TableRegistry, schema_tracker::SchemaTracker, table::ReplicatedTable},
     transaction::assembler::{Statement, Transaction},
 };
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{connect_to_same_server, read_binlog_end};
 use mysql_async::Conn;
 use parking_lot::Mutex;
 use tokio::{

@@ -6,15 +6,15 @@ use dm_target::strip_auto_increment;
 use dm_worker_core::{
     checkpoint::stored::{PendingDdl, StoredTable},
     context::SnapshotBounds,
-    scan::{
-        ChunkPlan, GuardConnections, LockMethod, ReadLock, Snapshot, SnapshotGuard, SourceSnapshot,
-        WriteLock, connect_to_same_server, read_binlog_end, wait_for_commits,
-    },
     tables::{named_objects::NamedObjects, registry::TableRegistry, schema_tracker::SchemaTracker},
     target_server::TargetCatalog,
     transaction::binlog_range::BinlogRange,
 };
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::{
+    ChunkPlan, GuardConnections, LockMethod, ReadLock, Snapshot, SnapshotGuard, SourceSnapshot, WriteLock,
+    connect_to_same_server, read_binlog_end, wait_for_commits,
+};
 use futures::future::try_join_all;
 use mysql_async::Conn;
 use tokio::time::{Instant, sleep_until};

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
-use dm_worker_core::scan::{CHUNK_BYTES, SHORT_SNAPSHOT_BYTES, TableGraph};
+use dm_worker_scan::{CHUNK_BYTES, SHORT_SNAPSHOT_BYTES, TableGraph};
 
 use crate::ledger::table::ReadMethod;
 

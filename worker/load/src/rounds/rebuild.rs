@@ -8,10 +8,10 @@ use dm_target::strip_auto_increment;
 use dm_worker_core::{
     checkpoint::stored::{PendingDdl, StoredTable},
     online_load::LoadStream,
-    scan::read_binlog_end,
     tables::named_objects::NamedObjects,
 };
 use dm_worker_db::failure::Failure;
+use dm_worker_scan::read_binlog_end;
 use mysql_async::Conn;
 use tracing::{debug, info};
 

@@ -11,13 +11,13 @@ use dm_schema::TableName;
 use dm_worker_core::{
     guards::format_name_list,
     online_load::{LoadHalt, LoadStream, Until},
-    scan::{KeyBound, ReadLock, TRIAL_TIME},
     tables::schema_tracker::SchemaTracker,
 };
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
     source::ServerLocation,
 };
+use dm_worker_scan::{KeyBound, ReadLock, TRIAL_TIME};
 use mysql_async::Conn;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

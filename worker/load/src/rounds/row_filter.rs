@@ -5,11 +5,11 @@ use dm_binlog::{RowsEvent, RowsKind};
 use dm_schema::{RowChange, TableName};
 use dm_worker_core::{
     online_load::{EventRouting, RowRouting},
-    scan::{KeyBound, SplitKey},
     tables::table::ReplicatedTable,
     transaction::{assembler::Transaction, xid::XaStep},
 };
 use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
+use dm_worker_scan::{KeyBound, SplitKey};
 use tokio::time::Instant;
 
 use super::state::{AnnouncedKeys, Phase, Rounds};

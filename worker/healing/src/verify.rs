@@ -1,0 +1,497 @@
+//! Works through the ledger's suspicions while the sync unit runs.
+use std::{collections::BTreeMap, time::Duration};
+
+use dm_proto::{error::Code, pb::DiffTable};
+use dm_schema::{TableName, quote_identifier};
+use dm_table_state::{
+    Consent, Ledger, Obstacle, Permit, TableFacts,
+    action::{DropTable, Repair},
+};
+use dm_worker_core::{
+    checkpoint::stored::{StoredTable, StoredTables},
+    context::{Backoff, SubtaskContext},
+    guards::idle_side::has_no_foreign_write,
+    metrics::HealingAction,
+    tables::{
+        parse_definition,
+        provenance::read_provenance,
+        registry::TableRegistry,
+        target_definitions::{compare_definition, printed_definition},
+        unexplained::foreign_column,
+    },
+    target_server::TargetCatalog,
+    verification::{self, Outcome, RowEffect, Suspicion, TableResult},
+};
+use dm_worker_db::failure::{Failure, RetryPolicy, TableFault};
+use dm_worker_diff::{SettledTable, TableVerifier};
+use dm_worker_scan::TableGraph;
+use tokio::time::{Instant, sleep, sleep_until};
+use tracing::{info, warn};
+
+use super::{
+    decision::{MAX_ATTEMPTS, Remedy, remedy_for_rows},
+    definition::ExpectedTable,
+};
+
+/// Statements often come in bursts, which one pass can verify together.
+const GATHER_DELAY: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+const DDL_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The definitions of a pass are in memory together.
+const MAX_TABLES_PER_PASS: usize = 200;
+/// The name of the finding that a pass has failed.
+const PASS_FAILED: &str = "healing";
+
+/// Verifies and repairs tables until the unit must end, either for a rebuild or because healing has failed.
+pub async fn verify_suspected_tables(context: &SubtaskContext) -> Failure {
+    let status = &context.status;
+    let mut healer = Healer {
+        context,
+        incomplete_comparisons: BTreeMap::new(),
+        has_progressed: false,
+        next_pass: Instant::now(),
+        pass_began_at_ms: 0,
+    };
+    let mut backoff = Backoff::default();
+    let mut has_failed = false;
+    let end = loop {
+        status.verification.wait_until(|ledger| ledger.healing_tables().next().is_some()).await;
+        status.notify_change();
+        sleep_until(healer.next_pass.max(Instant::now() + GATHER_DELAY)).await;
+        let started = Instant::now();
+        match Box::pin(healer.run_pass()).await {
+            Ok(Some(end)) => break end,
+            Ok(None) => {
+                has_failed = false;
+                status.set_findings(PASS_FAILED, &[]);
+            }
+            Err(failure) => {
+                warn!(%failure, "cannot verify the changed tables; retrying");
+                if std::mem::replace(&mut has_failed, true) {
+                    status.set_findings(PASS_FAILED, &[failure.context("cannot verify the changed tables")]);
+                }
+            }
+        }
+        if std::mem::take(&mut healer.has_progressed) {
+            status.notify_change();
+            backoff = Backoff::default();
+        } else {
+            sleep(backoff.next_delay(started.elapsed())).await;
+        }
+    };
+    status.set_findings(PASS_FAILED, &[]);
+    // Ending the unit would restart a statement that may have run for hours.
+    while status.sync.is_running_ddl() {
+        sleep(DDL_POLL_INTERVAL).await;
+    }
+    end
+}
+
+struct Healer<'a> {
+    context: &'a SubtaskContext,
+    /// How often the rows of each table could not all be compared.
+    incomplete_comparisons: BTreeMap<TableName, u32>,
+    has_progressed: bool,
+    next_pass: Instant,
+    /// The Unix time at which the current pass began.
+    pass_began_at_ms: u64,
+}
+
+/// A table of one pass.
+struct Suspect<'a> {
+    /// The key of the table in the ledger.
+    name: &'a TableName,
+    table: &'a SettledTable,
+    /// The suspicion from before the definitions were read.
+    suspicion: &'a Suspicion,
+}
+
+impl Healer<'_> {
+    /// Handles the oldest suspicions once. Returns the failure with which the unit must end, if any.
+    async fn run_pass(&mut self) -> Result<Option<Failure>, Failure> {
+        let started = Instant::now();
+        self.pass_began_at_ms = verification::unix_time_ms();
+        self.suspect_children().await?;
+        let mut suspicions: Vec<(TableName, Suspicion)> = self.context.status.verification.read(|ledger| {
+            ledger.healing_tables().map(|(table, suspicion)| (table.clone(), suspicion.clone())).collect()
+        });
+        suspicions.retain(|(_, suspicion)| !suspicion.concerns_references && !suspicion.concerns_cascades);
+        suspicions.sort_by_key(|(_, suspicion)| suspicion.serial);
+        suspicions.truncate(MAX_TABLES_PER_PASS);
+
+        let verifier = TableVerifier::open(self.context).await?;
+        let names: Vec<TableName> = suspicions.iter().map(|(name, _)| name.clone()).collect();
+        let needs_rows = suspicions.iter().any(|(_, suspicion)| suspicion.rows > RowEffect::None);
+        let settled = verifier.settle(&names, needs_rows).await?;
+        // Listing many tables is slow, and constant DDL must not keep the servers busy with it.
+        self.next_pass = Instant::now() + started.elapsed().min(MAX_PAUSE);
+        let mut suspects = Vec::new();
+        for (name, suspicion) in &suspicions {
+            match settled.get(name) {
+                Some(Some(table)) => suspects.push(Suspect { name, table, suspicion }),
+                Some(None) => {
+                    verification::update(&self.context.status, |ledger| {
+                        ledger.forget_suspicion(name, suspicion.serial)
+                    });
+                    self.has_progressed = true;
+                }
+                None => {}
+            }
+        }
+        suspects.sort_by_key(|suspect| {
+            (suspect.suspicion.rows > RowEffect::None, suspect.table.estimated_rows())
+        });
+        let verifying = async {
+            // The error of one table must not keep the others from being verified.
+            let mut result = Ok(None);
+            for suspect in &suspects {
+                match Box::pin(self.verify(&verifier, suspect)).await {
+                    Ok(None) => {}
+                    Err(failure) if failure.retry_policy != RetryPolicy::Unreachable => result = Err(failure),
+                    end => return end,
+                }
+            }
+            result
+        };
+        tokio::select! {
+            end = verifying => end,
+            failure = verifier.throttle() => Err(failure),
+        }
+    }
+
+    /// Extends the suspicions to the tables whose foreign keys refer to a suspected table.
+    async fn suspect_children(&self) -> Result<(), Failure> {
+        let status = &self.context.status;
+        let concerns_children =
+            |suspicion: &Suspicion| suspicion.concerns_references || suspicion.concerns_cascades;
+        if !status
+            .verification
+            .read(|ledger| ledger.healing_tables().any(|(_, found)| concerns_children(found)))
+        {
+            return Ok(());
+        }
+        let keys = TargetCatalog::new(self.context).foreign_keys().await?;
+        let cascades =
+            TableGraph::new(keys.iter().filter(|key| key.2).map(|(child, parent, _)| (parent, child)));
+        verification::update(status, |ledger| {
+            let parents = ledger.healing_tables().filter(|(_, suspicion)| concerns_children(suspicion));
+            for (table, suspicion) in
+                Vec::from_iter(parents.map(|(table, found)| (table.clone(), found.clone())))
+            {
+                let descendants = cascades.reachable(&table);
+                for (child, parent, _) in &keys {
+                    if !ledger.facts(child).may_heal() {
+                        continue;
+                    }
+                    if suspicion.concerns_references && parent.folded() == table.folded() && *child != table {
+                        ledger.suspect(
+                            child,
+                            &Suspicion::of_definition(format!("its parent {table} has changed")),
+                        );
+                    }
+                    if suspicion.concerns_cascades && descendants.contains(&child.folded()) {
+                        let reason = format!("it may have missed cascades from {table}");
+                        ledger.suspect(child, &Suspicion::of_rows(reason, RowEffect::Keys));
+                    }
+                }
+                ledger.edit_suspicion(&table, |suspicion| {
+                    suspicion.concerns_references = false;
+                    suspicion.concerns_cascades = false;
+                });
+            }
+        });
+        Ok(())
+    }
+
+    async fn verify(
+        &mut self,
+        verifier: &TableVerifier,
+        suspect: &Suspect<'_>,
+    ) -> Result<Option<Failure>, Failure> {
+        let Suspect { name, table, suspicion } = *suspect;
+        if !self.check_ownership(suspect) {
+            return Ok(None);
+        }
+        let mut needs_rows = suspicion.rows > RowEffect::None;
+        if suspicion.concerns_definition {
+            match self.compare_definition(suspect).await? {
+                DefinitionState::Equal => {}
+                DefinitionState::Differs(deviation) if suspicion.attempts >= MAX_ATTEMPTS => {
+                    return Ok(Some(self.give_up(suspect, &deviation)));
+                }
+                DefinitionState::Differs(deviation) => return Ok(Some(rebuild_request(table, &deviation))),
+                DefinitionState::LeftToUser => needs_rows = true,
+            }
+        }
+        if !needs_rows {
+            self.clear(name, suspicion, None);
+            return Ok(None);
+        }
+        if suspicion.rows == RowEffect::None {
+            // The next pass reads the table's size, without which a comparison cannot plan its chunks.
+            self.edit(name, |suspicion| suspicion.rows = suspicion.rows.max(RowEffect::Values));
+            return Ok(None);
+        }
+        match verifier.compare(table).await? {
+            None => {}
+            Some((Outcome::Different, report)) => return self.correct_rows(verifier, suspect, &report).await,
+            Some((Outcome::NotCompared, report)) => self.count_incomplete_comparison(suspect, &report),
+            Some((outcome, _)) => self.clear(name, suspicion, Some((&table.target, outcome))),
+        }
+        Ok(None)
+    }
+
+    /// Decides whose definition a table has, if a crash has interrupted the record of a statement's result. Returns false
+    /// while the stream has yet to record a result.
+    fn check_ownership(&self, Suspect { name, table, suspicion }: &Suspect<'_>) -> bool {
+        let status = &self.context.status;
+        if status.verification.read(|ledger| ledger.has_interrupted_alteration(name)) {
+            let source = StoredTable::from_create(&table.source, table.source_create.clone());
+            let tracked = ((*name).clone(), Some(&source));
+            verification::update(status, |ledger| {
+                if is_current(ledger, name, suspicion) {
+                    compare_definition(self.context, ledger, &tracked, table.target_create.as_deref());
+                }
+            });
+        }
+        !status.verification.read(|ledger| ledger.is_being_altered(name))
+    }
+
+    /// Returns the facts of a table, as of the last [`read_provenance`].
+    fn facts(&self, suspect: &Suspect<'_>) -> Result<TableFacts, Failure> {
+        let catalog = TableRegistry::new(self.context, StoredTables::default())?.tracker;
+        let mut facts = catalog.table_facts(&self.context.status, &suspect.table.source, suspect.name)?;
+        facts.add_if(suspect.table.is_shared(), Obstacle::SeveralWriters);
+        Ok(facts)
+    }
+
+    fn may_rebuild(&self, suspect: &Suspect<'_>) -> Result<bool, Failure> {
+        Ok(self.facts(suspect)?.permit::<DropTable>(Consent::AutoRepair).is_ok())
+    }
+
+    async fn compare_definition(&self, suspect: &Suspect<'_>) -> Result<DefinitionState, Failure> {
+        let context = self.context;
+        let Suspect { name, table, suspicion } = *suspect;
+        let SettledTable { source, target, source_create, target_create, .. } = table;
+        let may_rebuild = self.may_rebuild(suspect)?;
+        let is_marked = context.status.verification.read(|ledger| ledger.foreign_definition(name).is_some());
+        if target_create.as_ref() == Some(source_create) && !is_marked {
+            return Ok(DefinitionState::Equal);
+        }
+        if may_rebuild || (is_marked && context.switch_position().is_none()) {
+            match (ExpectedTable::create(context, (source, target), source_create).await, target_create) {
+                (Ok(expected), Some(actual)) if may_rebuild => {
+                    let deviation = expected.deviation(context, actual)?;
+                    return Ok(deviation.map_or(DefinitionState::Equal, DefinitionState::Differs));
+                }
+                // The user has undone their change, or has only applied a statement of the source in advance.
+                (Ok(expected), Some(actual)) => {
+                    let actual = printed_definition(context, actual, target);
+                    verification::update(&context.status, |ledger| {
+                        if is_current(ledger, name, suspicion) && expected.is_identical(context, &actual) {
+                            ledger.record_own_definition(name, &actual);
+                        }
+                    });
+                }
+                (Ok(_), None) if may_rebuild => {
+                    return Ok(DefinitionState::Differs("The target lacks the table".to_owned()));
+                }
+                (Ok(_), None) => {}
+                // The user has created a substitute, or has not allowed scratch tables. The diff's comparison remains.
+                (Err(failure), _)
+                    if failure.error.is(Code::DefinitionRejected) || failure.lacks_privilege() => {}
+                (Err(failure), _) => return Err(failure),
+            }
+        }
+        let is_reported = self.context.status.verification.read(|ledger| ledger.has_equal_rows(suspect.name));
+        Ok(if suspect.table.lacks_part && !is_reported {
+            DefinitionState::LeftToUser
+        } else {
+            DefinitionState::Equal
+        })
+    }
+
+    async fn correct_rows(
+        &mut self,
+        verifier: &TableVerifier,
+        suspect: &Suspect<'_>,
+        report: &DiffTable,
+    ) -> Result<Option<Failure>, Failure> {
+        let context = self.context;
+        let Suspect { name, table, .. } = *suspect;
+        // DDL during the comparison may explain more than the suspicion with which the pass began.
+        let Some(current) = context.status.verification.read(|ledger| ledger.suspicion(name).cloned()) else {
+            return Ok(None);
+        };
+        let difference = describe_rows(report);
+        let permit = self.repair_permit(suspect, report).await?;
+        let obstacle = match (permit, remedy_for_rows(&current, report, self.may_rebuild(suspect)?)) {
+            (Err(obstacle), _) => obstacle.to_string(),
+            (Ok(_), Remedy::Leave) => "another client may have inserted the extra rows".to_owned(),
+            (Ok(_), Remedy::Stop) => return Ok(Some(self.give_up(suspect, &difference))),
+            (Ok(_), Remedy::Rebuild) => return Ok(Some(rebuild_request(table, &difference))),
+            (Ok(permit), Remedy::Repair) => {
+                warn!(table = %name, reason = current.reason, difference, "repairing rows");
+                // The next pass compares the children. After a crash, nothing else would show that they need it.
+                verification::update_and_save(context, |ledger| {
+                    ledger.edit_suspicion(name, |suspicion| suspicion.concerns_cascades = true)
+                })
+                .await?;
+                hold("healing_repair").await;
+                let repaired = verifier.repair(table, &permit).await?;
+                self.count(HealingAction::Repair);
+                self.suspect_children().await?;
+                match repaired {
+                    Some((outcome @ (Outcome::Equal | Outcome::OnlyDefinitionDiffers), _)) => {
+                        self.clear(name, suspect.suspicion, Some((&table.target, outcome)));
+                        self.has_progressed = true;
+                    }
+                    Some((Outcome::Different, report)) => {
+                        let difference = describe_rows(&report);
+                        if current.attempts + 1 >= MAX_ATTEMPTS {
+                            return Ok(Some(self.give_up(suspect, &difference)));
+                        }
+                        warn!(table = %name, difference, "the repair has left differences");
+                        self.edit(name, |suspicion| suspicion.attempts += 1);
+                    }
+                    Some((Outcome::NotCompared, _)) | None => {}
+                }
+                return Ok(None);
+            }
+        };
+        self.abandon(
+            suspect,
+            format!("{difference}, and the task does not repair the table, because {obstacle}"),
+        );
+        Ok(None)
+    }
+
+    /// Returns the permit to change the rows of a table, or why the task must not.
+    async fn repair_permit(
+        &self,
+        suspect: &Suspect<'_>,
+        report: &DiffTable,
+    ) -> Result<Result<Permit<Repair>, Obstacle>, Failure> {
+        let has_foreign_writes = !has_no_foreign_write(self.context).await?;
+        read_provenance(self.context).await?;
+        let mut facts = self.facts(suspect)?;
+        facts.add_if(has_foreign_writes, Obstacle::ForeignWrites);
+        let SettledTable { source, source_create, target, target_create, .. } = suspect.table;
+        if report.missing > 0
+            && report.extra > 0
+            && let Some(target_create) = target_create
+        {
+            let found = parse_definition(target_create, target)?;
+            let column = foreign_column(&parse_definition(source_create, source)?, &found);
+            facts.extend(column.map(|column| Obstacle::UnpairedRows(quote_identifier(&column.name))));
+        }
+        Ok(facts.permit(Consent::AutoRepair))
+    }
+
+    /// Leaves a table that no diff can compare as outdated. It would otherwise block the cutover for ever.
+    fn count_incomplete_comparison(&mut self, suspect: &Suspect<'_>, report: &DiffTable) {
+        let Suspect { name, suspicion, .. } = *suspect;
+        let count = self.incomplete_comparisons.entry(name.clone()).or_default();
+        *count += 1;
+        warn!(table = %name, reason = report.reason, "cannot compare all rows of a changed table");
+        if *count > MAX_ATTEMPTS {
+            verification::update(&self.context.status, |ledger| {
+                if ledger.clear_suspicion(name, suspicion.serial) {
+                    ledger.add_risk(name, &format!("{}, and {}", suspicion.reason, report.reason));
+                }
+            });
+        }
+    }
+
+    /// Ends a suspicion and records the `result` of comparing the rows, unless a later event has outdated both.
+    fn clear(&mut self, name: &TableName, suspicion: &Suspicion, result: Option<(&TableName, Outcome)>) {
+        let serial = suspicion.serial;
+        let is_cleared = verification::update(&self.context.status, |ledger| {
+            let is_cleared = ledger.clear_suspicion(name, serial);
+            if let (true, Some((table, outcome))) = (is_cleared, result) {
+                ledger.add_result(&TableResult::new(table.clone(), outcome, serial, self.pass_began_at_ms));
+            }
+            is_cleared
+        });
+        if is_cleared {
+            info!(table = %name, reason = suspicion.reason, compared_rows = result.is_some(), "verified a changed table");
+            self.incomplete_comparisons.remove(name);
+            self.count(HealingAction::Verify);
+            self.has_progressed = true;
+        }
+    }
+
+    /// Reports a table as different, and leaves it to the user.
+    fn abandon(&mut self, suspect: &Suspect<'_>, reason: String) {
+        warn!(table = %suspect.name, reason, "cannot heal a table");
+        self.count(HealingAction::GiveUp);
+        let table = suspect.table.target.clone();
+        let result =
+            TableResult::new(table, Outcome::Different, suspect.suspicion.serial, self.pass_began_at_ms);
+        verification::update(&self.context.status, |ledger| {
+            ledger.edit_suspicion(suspect.name, |suspicion| {
+                suspicion.reason = reason;
+                suspicion.is_abandoned = true;
+            });
+            ledger.add_result(&result);
+        });
+        self.has_progressed = true;
+    }
+
+    /// Abandons a table, and returns the failure that stops the task.
+    fn give_up(&mut self, suspect: &Suspect<'_>, difference: &str) -> Failure {
+        self.abandon(suspect, format!("healing has failed twice: {difference}"));
+        let message = format!("table {} still differs after two attempts to heal it", suspect.name);
+        Failure::new(Code::HealingFailed, message).cause(difference)
+    }
+
+    fn edit(&mut self, name: &TableName, edit: impl FnOnce(&mut Suspicion)) {
+        verification::update(&self.context.status, |ledger| ledger.edit_suspicion(name, edit));
+        self.has_progressed = true;
+    }
+
+    fn count(&self, action: HealingAction) {
+        let SubtaskContext { process, task, source_id, .. } = self.context;
+        process.metrics.count_healing(task, source_id, action);
+    }
+}
+
+/// Returns whether the stream has begun no statement on a table since its `suspicion` was read.
+fn is_current(ledger: &Ledger, name: &TableName, suspicion: &Suspicion) -> bool {
+    !ledger.is_being_altered(name) && ledger.suspicion(name).is_some_and(|now| now.serial == suspicion.serial)
+}
+
+enum DefinitionState {
+    /// The target has the expected definition, or a variant that the user has chosen.
+    Equal,
+    Differs(String),
+    /// The target lacks a part of the definition, and the table cannot be rebuilt. A comparison reports that.
+    LeftToUser,
+}
+
+/// Returns the failure that ends the unit, so that its attempt rebuilds the table.
+fn rebuild_request(table: &SettledTable, difference: &str) -> Failure {
+    Failure::new(Code::HealingFailed, format!("table {} differs from its source", table.target))
+        .cause(difference)
+        .concerning(TableFault::Difference, vec![table.source.clone()])
+}
+
+/// Counts the differing rows, and names their columns without any values.
+fn describe_rows(report: &DiffTable) -> String {
+    let DiffTable { missing, extra, different, reason, samples, .. } = report;
+    let differing = samples.iter().flat_map(|row| &row.columns).find(|column| column.differs);
+    if let (0, Some(sentence)) = (missing + extra + different, report.definition_differences.first()) {
+        return sentence.trim_end_matches('.').to_owned();
+    }
+    let column = differing
+        .map(|column| format!(", for example in column {}", quote_identifier(&column.name)))
+        .unwrap_or_default();
+    let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
+    format!("the rows differ ({missing} missing, {extra} extra, {different} different){column}{reason}")
+}
+
+/// A point at which a test can pause the healing.
+async fn hold(_point: &str) {
+    #[cfg(feature = "test-switches")]
+    dm_worker_core::test_switches::hold(_point).await;
+}
