@@ -48,25 +48,28 @@ impl PendingCascades {
         let mut cascades: Vec<Cascade> = Vec::new();
         let mut seen = BTreeSet::from([table.folded()]);
         let mut unread = vec![table.clone()];
+
         while let Some(child) = unread.pop() {
             let Some(model) = registry.servers.target.read_model(&child).await? else { continue };
+
             for key in &model.foreign_keys {
                 let Some(referenced) = key.columns_of_delete_cascade() else { continue };
                 let parent =
                     TableName::new(key.parent_schema.as_ref().unwrap_or(&child.schema), &key.parent_table);
+
                 if seen.insert(parent.folded()) {
                     unread.push(parent.clone());
                 }
-                let columns = key.columns.clone();
                 cascades.push(Cascade {
                     child: child.clone(),
-                    columns,
+                    columns: key.columns.clone(),
                     parent,
                     referenced,
                     deleted: BTreeSet::new(),
                 });
             }
         }
+
         Ok(Self {
             table: table.clone(),
             is_unknown: cascades.len() > MAX_FOREIGN_KEYS,
@@ -83,14 +86,18 @@ impl PendingCascades {
     pub async fn observe(
         &mut self,
         registry: &mut TableRegistry,
-        (source, target): (&TableName, &TableName),
+        source: &TableName,
+        target: &TableName,
         rows: &RowsEvent<'_>,
         is_counted: bool,
     ) -> Result<(), Failure> {
         let is_parent = self.cascades.iter().any(|key| is_same(&key.parent, target));
         let is_table = is_same(&self.table, target) && !self.cascades.is_empty();
+
         self.has_deletes |= is_parent && rows.kind == RowsKind::Delete;
-        if self.is_unknown || !(is_table || (is_parent && rows.kind != RowsKind::Write)) {
+        // A new row of a parent cannot cause a cascade.
+        let is_relevant = is_table || (is_parent && rows.kind != RowsKind::Write);
+        if self.is_unknown || !is_relevant {
             return Ok(());
         }
 
@@ -99,6 +106,7 @@ impl PendingCascades {
             let model = logged_model(registry, source, rows).await?;
             self.models.insert(layout.clone(), model.map(Arc::new));
         }
+
         let model = self.models.get(&layout).cloned().flatten();
         let recorded = model.and_then(|model| self.record_rows(&model, target, rows, is_counted));
         self.is_unknown = recorded.is_none() || self.key_bytes > MAX_KEY_BYTES;
@@ -117,7 +125,9 @@ impl PendingCascades {
         while let Some(row) = cursor.advance().ok()? {
             let before = row.before.as_deref();
             let after = row.after.as_deref();
-            let is_moved = before.zip(after).is_some_and(|images| self.changes_keys(model, target, images));
+            let is_moved = before
+                .zip(after)
+                .is_some_and(|(before, after)| self.changes_keys(model, target, before, after));
 
             if let Some(before) = before
                 && (after.is_none() || is_moved)
@@ -150,14 +160,18 @@ impl PendingCascades {
         &self,
         model: &TableModel,
         table: &TableName,
-        (before, after): (Image<'_>, Image<'_>),
+        before: Image<'_>,
+        after: Image<'_>,
     ) -> bool {
         let own = self.cascades.iter().filter(|key| is_same(&key.child, table)).flat_map(|key| &key.columns);
         let referenced =
             self.cascades.iter().filter(|key| is_same(&key.parent, table)).flat_map(|key| &key.referenced);
-        own.chain(referenced)
-            .filter_map(|name| model.column_index(name))
-            .any(|i| after.get(i).is_some_and(Option::is_some) && after.get(i) != before.get(i))
+
+        let is_changed = |index: usize| {
+            let is_logged = after.get(index).is_some_and(Option::is_some);
+            is_logged && after.get(index) != before.get(index)
+        };
+        own.chain(referenced).filter_map(|name| model.column_index(name)).any(is_changed)
     }
 
     /// Returns how many rows the cascades remove at most, or `None` if that is unknown.
@@ -168,11 +182,13 @@ impl PendingCascades {
         if self.is_unknown {
             return Ok(None);
         }
+
         let Some(condition) = self.removal_condition(&self.table, &[]) else { return Ok(None) };
 
         let sql = format!("SELECT COUNT(*) FROM {} WHERE {condition}", self.table.quoted());
         let message = format!("cannot count the rows of {} that pending cascades remove", self.table);
         let existing: Vec<u64> = TargetCatalog::new(context).query_all(&message, &[sql]).await?;
+
         Ok(Some(existing.iter().sum::<u64>() + self.count_removed_new_rows()))
     }
 
@@ -183,26 +199,28 @@ impl PendingCascades {
             return None;
         }
         let mut terms = vec!["FALSE".to_owned()];
+
         for key in self.cascades.iter().filter(|key| is_same(&key.child, table)) {
             let columns = column_list(&key.columns);
             if !key.deleted.is_empty() {
-                terms.push(format!(
-                    "({columns}) IN ({})",
-                    Vec::from_iter(key.deleted.iter().cloned()).join(",")
-                ));
+                let deleted = Vec::from_iter(key.deleted.iter().cloned()).join(",");
+                terms.push(format!("({columns}) IN ({deleted})"));
             }
+
             if self.has_deleted_ancestor(&key.parent) {
                 let inner = self.removal_condition(&key.parent, &[descendants, &[table]].concat())?;
                 let parents = format!("SELECT {} FROM {}", column_list(&key.referenced), key.parent.quoted());
                 terms.push(format!("({columns}) IN ({parents} WHERE {inner})"));
             }
         }
+
         Some(terms.join(" OR "))
     }
 
     /// Counts the rows that the backlog attaches to a parent which a delete may reach.
     fn count_removed_new_rows(&self) -> u64 {
         let own_keys = Vec::from_iter(self.cascades.iter().filter(|key| is_same(&key.child, &self.table)));
+
         // Values that are equal in a collation can have different bytes.
         let is_exact = |values: &str| !values.contains('X');
         let is_removed = |(key, values): (&&Cascade, &String)| {
@@ -210,14 +228,17 @@ impl PendingCascades {
                 || key.deleted.contains(values)
                 || (!key.deleted.is_empty() && !is_exact(values))
         };
-        self.attached_rows.iter().filter(|parents| own_keys.iter().zip(*parents).any(is_removed)).count()
-            as u64
+
+        let removed =
+            self.attached_rows.iter().filter(|parents| own_keys.iter().zip(*parents).any(is_removed));
+        removed.count() as u64
     }
 
     /// Returns whether a cascade may remove rows of `table`.
     fn has_deleted_ancestor(&self, table: &TableName) -> bool {
         let mut seen = BTreeSet::new();
         let mut children = vec![table];
+
         while let Some(child) = children.pop() {
             for key in self.cascades.iter().filter(|key| is_same(&key.child, child)) {
                 if !key.deleted.is_empty() {
@@ -228,6 +249,7 @@ impl PendingCascades {
                 }
             }
         }
+
         false
     }
 }
@@ -250,9 +272,11 @@ async fn logged_model(
 ) -> Result<Option<TableModel>, Failure> {
     let fits = |model: &TableModel| model.column_hints().len() == rows.table.columns.len();
     let stored = registry.tracker.get(source).map(|stored| stored.model()).transpose()?;
+
     if stored.as_ref().is_some_and(fits) {
         return Ok(stored);
     }
+
     Ok(registry.servers.source_model(source).await?.filter(fits))
 }
 
@@ -280,5 +304,6 @@ fn row_constructor(model: &TableModel, columns: &[String], image: Image<'_>) -> 
             _ => return None,
         });
     }
+
     Some(format!("({})", literals.join(",")))
 }

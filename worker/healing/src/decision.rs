@@ -38,6 +38,7 @@ pub enum Remedy {
 pub fn remedy_for_rows(suspicion: &Suspicion, report: &DiffTable, may_rebuild: bool) -> Remedy {
     let wrong = report.missing + report.extra + report.different;
     let is_extensive = wrong > MAX_REPAIRED_ROWS && wrong * 100 > report.rows * MAX_REPAIRED_PERCENT;
+
     if !suspicion.rows.explains(report.extra, report.missing) {
         Remedy::Leave
     } else if suspicion.attempts >= MAX_ATTEMPTS {
@@ -51,17 +52,18 @@ pub fn remedy_for_rows(suspicion: &Suspicion, report: &DiffTable, may_rebuild: b
 
 /// Returns whether rebuilding a table with this `suspicion` can get the task past a failure.
 pub fn rebuild_resolves(failure: &Failure, fault: TableFault, suspicion: Option<&Suspicion>) -> bool {
-    let is_any = |codes: &[Code]| codes.iter().any(|code| failure.error.is(*code));
+    if failure.retry_policy != RetryPolicy::Manual || failure.lacks_privilege() {
+        return false;
+    }
 
+    let is_any = |codes: &[Code]| codes.iter().any(|code| failure.error.is(*code));
     let follows_ddl =
         suspicion.is_some_and(|suspicion| suspicion.concerns_definition && suspicion.attempts == 0);
-    failure.retry_policy == RetryPolicy::Manual
-        && !failure.lacks_privilege()
-        && match fault {
-            TableFault::Difference | TableFault::IncompleteParent => true,
-            TableFault::Statement => is_any(&STATEMENT_ERRORS),
-            TableFault::Rows => is_any(&ROW_ERRORS) || (follows_ddl && is_any(&ROW_ERRORS_AFTER_DDL)),
-        }
+    match fault {
+        TableFault::Difference | TableFault::IncompleteParent => true,
+        TableFault::Statement => is_any(&STATEMENT_ERRORS),
+        TableFault::Rows => is_any(&ROW_ERRORS) || (follows_ddl && is_any(&ROW_ERRORS_AFTER_DDL)),
+    }
 }
 
 #[cfg(test)]

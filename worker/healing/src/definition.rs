@@ -33,12 +33,14 @@ impl ExpectedTable {
     /// Fails with [`Code::DefinitionRejected`] if the target cannot create the table.
     pub async fn create(
         context: &SubtaskContext,
-        (source, target): (&TableName, &TableName),
+        source: &TableName,
+        target: &TableName,
         source_create: &str,
     ) -> Result<Self, Failure> {
         let rejected = |cause: String| {
             Failure::new(Code::DefinitionRejected, format!("the target cannot create {target}")).cause(cause)
         };
+
         let dialect = definition_dialect(context.identity.flavor, &context.profile);
         let rules = Rules::for_attempt(context)?;
         let sql = preview_target_definition(source_create, (source, target), &rules, &dialect, |_| {})?;
@@ -47,6 +49,7 @@ impl ExpectedTable {
         {
             return Err(rejected(reason));
         }
+
         let trial = match print_on_target(context, &sql).await {
             // The account needs no REFERENCES privilege in the meta schema.
             Err(failure) if failure.lacks_privilege() => {
@@ -55,6 +58,7 @@ impl ExpectedTable {
             trial => trial,
         };
         let printed = trial?.map_err(|error| rejected(error.to_string()))?;
+
         // The scratch table refers to no real parent.
         let model = TableModel {
             name: target.clone(),
@@ -67,9 +71,8 @@ impl ExpectedTable {
 
     /// Returns whether a table that the target has printed has nothing that this one lacks, and lacks nothing.
     pub fn is_identical(&self, context: &SubtaskContext, actual: &PrintedDefinition) -> bool {
-        actual
-            .change_since(&printed_definition(context, &self.printed, &self.model.name).fingerprint)
-            .is_none()
+        let expected = printed_definition(context, &self.printed, &self.model.name);
+        actual.change_since(&expected.fingerprint).is_none()
     }
 
     /// Describes the first difference from a table that the target has printed.
@@ -84,11 +87,14 @@ impl ExpectedTable {
             extracted: &[],
             merged: false,
         };
+
         let lacking = compare_definitions(&pair).differences.into_iter().next();
         // TiDB discards parts of a definition, depending on the statement that has added them.
         if lacking.is_some() || actual.utf8_only {
             return Ok(lacking.map(|sentence| sentence.trim_end_matches('.').to_owned()));
         }
+
+        // The comparison reports only what the second table lacks, so the reverse finds what the target has in addition.
         let reversed = DefinitionPair {
             expected: actual,
             expected_sql: actual_sql,
@@ -97,10 +103,17 @@ impl ExpectedTable {
             ..pair
         };
         let has_more = !compare_definitions(&reversed).differences.is_empty();
+
         // The generated name of a foreign key contains the name of its table.
         let has_other_names = !self.is_renamed && foreign_key_names(expected) != foreign_key_names(actual);
-        let constraints = (has_more || has_other_names).then(|| "Its constraints differ".to_owned());
-        Ok(expected.diff(actual).into_iter().find_map(describe).or(constraints))
+
+        if let Some(difference) = expected.diff(actual).into_iter().find_map(describe) {
+            return Ok(Some(difference));
+        }
+        if has_more || has_other_names {
+            return Ok(Some("Its constraints differ".to_owned()));
+        }
+        Ok(None)
     }
 }
 
@@ -108,10 +121,16 @@ impl ExpectedTable {
 fn without_foreign_keys(sql: &str) -> String {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     let mut kept = sql.to_owned();
+
+    // Removing the last key first keeps the positions of the earlier tokens valid.
     for (at, head) in tokens.windows(4).enumerate().rev() {
-        if !(head[0].is_punct(',') && head[1].is_word("CONSTRAINT") && head[3].is_word("FOREIGN")) {
+        let starts_foreign_key =
+            head[0].is_punct(',') && head[1].is_word("CONSTRAINT") && head[3].is_word("FOREIGN");
+        if !starts_foreign_key {
             continue;
         }
+
+        // The key ends at the next comma of the list, or at the parenthesis that closes the list.
         let mut depth = 0;
         let next = tokens[at + 1..].iter().find(|token| {
             depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));

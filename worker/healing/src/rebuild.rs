@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use dm_proto::error::Code;
 use dm_schema::{Key, TableName, quote_identifier};
-use dm_table_state::{Consent, Obstacle, TableRecord, action::DropTable};
+use dm_table_state::{Consent, Obstacle, TableFacts, TableRecord, action::DropTable};
 use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
     context::SubtaskContext,
@@ -46,18 +46,17 @@ pub fn tables_to_rebuild(context: &SubtaskContext, failure: &Failure) -> Result<
     if !context.subtask.diff.auto_repair || (has_operator && fault.blocks_stream()) {
         return Ok(Vec::new());
     }
+
     let rules = Rules::for_attempt(context)?;
     let mut selected = Vec::new();
     for source in tables {
         let Some(target) = rules.target_of(source)? else { continue };
-        if context
-            .status
-            .verification
-            .read(|ledger| rebuild_resolves(failure, *fault, ledger.suspicion(&target)))
-        {
+        let verification = &context.status.verification;
+        if verification.read(|ledger| rebuild_resolves(failure, *fault, ledger.suspicion(&target))) {
             selected.push(source.clone());
         }
     }
+
     Ok(selected)
 }
 
@@ -74,57 +73,45 @@ pub async fn rebuild_tables(
     let Rebuild { reload, uncounted } = match Box::pin(plan(context, resume, tables, fault)).await {
         Ok(rebuild) => rebuild,
         Err(obstacle) if obstacle.retry_policy != RetryPolicy::Manual => return Err(obstacle),
-        Err(obstacle) => {
-            let reason = obstacle.message_with_cause();
-            warn!(reason, cause = %failure.message_with_cause(), "cannot rebuild a table");
-            if fault.blocks_stream() {
-                // The failure may advise a reload, which the same rows would prevent.
-                let precondition = if obstacle.error.is(Code::ReloadRejected) && obstacle.tables.is_some() {
-                    format!(" {}", obstacle.error.workaround)
-                } else {
-                    String::new()
-                };
-                return Err(failure.edit_workaround(|advice| {
-                    format!("Healing is not possible: {reason}.{precondition} {advice}")
-                }));
-            }
-            // The verification continues with what it can do without a rebuild.
-            let targets = Rules::for_attempt(context)?.routed_tables(tables.iter())?;
-            return verification::update_and_save(context, |ledger| {
-                for (_, target) in &targets {
-                    ledger.edit_suspicion(target, |suspicion| {
-                        suspicion.ownership = Ownership::User(reason.clone())
-                    });
-                }
-            })
-            .await;
-        }
+        Err(obstacle) => return leave_tables(context, tables, fault, failure, &obstacle).await,
     };
 
     // The suspicions are stored first, so that no crash lets a copied table go unverified.
     verification::update_and_save(context, |ledger| {
         for (source, target) in reload.tables() {
-            let mut event = Suspicion::of_rows("it is copied again with its parent", RowEffect::Keys);
-            if tables.contains(&source) {
-                let earlier = ledger.suspicion(&target).filter(|_| fault != TableFault::Statement);
-                event = Suspicion {
-                    attempts: earlier.map_or(0, |earlier| earlier.attempts) + 1,
-                    rows: RowEffect::Keys,
-                    concerns_references: true,
-                    ..Suspicion::of_definition("it is created and copied again")
-                };
+            if !tables.contains(&source) {
+                ledger.suspect(
+                    &target,
+                    &Suspicion::of_rows("it is copied again with its parent", RowEffect::Keys),
+                );
+                continue;
             }
-            ledger.suspect(&target, &event);
+
+            let earlier_attempts = match ledger.suspicion(&target) {
+                Some(earlier) if fault != TableFault::Statement => earlier.attempts,
+                _ => 0,
+            };
+            let suspicion = Suspicion {
+                attempts: earlier_attempts + 1,
+                rows: RowEffect::Keys,
+                concerns_references: true,
+                ..Suspicion::of_definition("it is created and copied again")
+            };
+            ledger.suspect(&target, &suspicion);
         }
         for table in &uncounted {
             ledger.record_uncounted_rebuild(table);
         }
     })
     .await?;
+
     reload.record(context, attachment, resume).await?;
-    if let Some(record) = resume.unfinished_ddl.as_ref().filter(|_| fault == TableFault::Statement) {
+    if fault == TableFault::Statement
+        && let Some(record) = &resume.unfinished_ddl
+    {
         attachment.forget_ddl(record).await.map_err(|error| classify_target_error(&error))?;
     }
+
     for table in tables {
         if fault == TableFault::Rows {
             context.retry_hints.record_rebuild(table);
@@ -133,6 +120,38 @@ pub async fn rebuild_tables(
         context.process.metrics.count_healing(&context.task, &context.source_id, HealingAction::Rebuild);
     }
     Ok(())
+}
+
+/// Leaves tables that `obstacle` keeps from being rebuilt to the user. Returns `failure` if the stream cannot pass it.
+async fn leave_tables(
+    context: &SubtaskContext,
+    tables: &[TableName],
+    fault: TableFault,
+    failure: Failure,
+    obstacle: &Failure,
+) -> Result<(), Failure> {
+    let reason = obstacle.message_with_cause();
+    warn!(reason, cause = %failure.message_with_cause(), "cannot rebuild a table");
+
+    if fault.blocks_stream() {
+        // The failure may advise a reload, which the same rows would prevent.
+        let precondition = if obstacle.error.is(Code::ReloadRejected) && obstacle.tables.is_some() {
+            format!(" {}", obstacle.error.workaround)
+        } else {
+            String::new()
+        };
+        return Err(failure
+            .edit_workaround(|advice| format!("Healing is not possible: {reason}.{precondition} {advice}")));
+    }
+
+    // The verification continues with what it can do without a rebuild.
+    let targets = Rules::for_attempt(context)?.routed_tables(tables.iter())?;
+    verification::update_and_save(context, |ledger| {
+        for (_, target) in &targets {
+            ledger.edit_suspicion(target, |suspicion| suspicion.ownership = Ownership::User(reason.clone()));
+        }
+    })
+    .await
 }
 
 /// Selects the tables to copy. Fails for good if the copy would lose anything, or could not succeed.
@@ -158,35 +177,34 @@ async fn plan(
     let stored = PersistedDefinitions::from_checkpoint(checkpoint)?.0;
     let mut registry = TableRegistry::new(context, resolve_pending_definitions(stored, &resume.executed).0)?;
     let mut reload = Reload::plan_rebuild(context, tables).await?;
+
     let mut uncounted = Vec::new();
     let deadline = Instant::now() + SURPLUS_TIMEOUT;
     for (source, target) in Vec::from_iter(reload.tables()) {
-        let names = (&source, &target);
-        let refuse = |reason: &str| obstacle(&format!("{target} cannot be copied again, because {reason}"));
+        // The other tables are children, which are only emptied.
         let is_dropped = tables.contains(&source);
-        let own_work = find_own_work(context, &mut registry, names).await?;
-        let mut facts = registry.tracker.table_facts(&context.status, &source, &target)?;
-        facts.extend(own_work);
-        facts.add_if(reload.is_shared(&target), Obstacle::SeveralWriters);
-        let has_extra_rows = context
-            .status
-            .verification
-            .read(|ledger| ledger.record(&target).is_some_and(TableRecord::has_extra_rows));
-        facts.add_if(has_extra_rows, Obstacle::ExtraRows);
-        let permit =
-            if is_dropped { facts.permit::<DropTable>(Consent::AutoRepair).map(drop) } else { Ok(()) }
-                .and_then(|()| facts.permit(Consent::AutoRepair));
-        reload.allow(permit.map_err(|obstacle| refusal(&source, &target, &obstacle))?);
-        if is_dropped && let Some(definition) = registry.source_catalog().read_definition(&source).await? {
-            ExpectedTable::create(context, names, &definition.create).await?;
+        let facts = collect_facts(context, &mut registry, &reload, &source, &target).await?;
+        let refuse_permit = |obstacle| refusal(&source, &target, &obstacle);
+        if is_dropped {
+            facts.permit::<DropTable>(Consent::AutoRepair).map_err(refuse_permit)?;
         }
-        let explained =
+        reload.allow(facts.permit(Consent::AutoRepair).map_err(refuse_permit)?);
+
+        // A table must not be dropped if the target would then refuse to create it.
+        if is_dropped && let Some(definition) = registry.source_catalog().read_definition(&source).await? {
+            ExpectedTable::create(context, &source, &target, &definition.create).await?;
+        }
+
+        // A statement that has removed rows on the source explains any surplus.
+        let row_effect =
             context.status.verification.read(|ledger| ledger.suspicion(&target).map(|found| found.rows));
-        if explained >= Some(RowEffect::Removal) {
+        if row_effect >= Some(RowEffect::Removal) {
             continue;
         }
 
-        let counting = Box::pin(count_surplus_rows(context, &mut registry, &resume.executed, names));
+        let refuse = |reason: &str| obstacle(&format!("{target} cannot be copied again, because {reason}"));
+        let counting =
+            Box::pin(count_surplus_rows(context, &mut registry, &resume.executed, &source, &target));
         match timeout_at(deadline, counting).await.unwrap_or(Ok(Surplus::Unknown))? {
             Surplus::Rows(0) => {}
             Surplus::Rows(rows) => return Err(refuse(&format!("the source never had {rows} of its rows"))),
@@ -203,7 +221,29 @@ async fn plan(
             }
         }
     }
+
     Ok(Rebuild { reload, uncounted })
+}
+
+/// Collects the facts that decide whether a target table may be emptied or dropped.
+async fn collect_facts(
+    context: &SubtaskContext,
+    registry: &mut TableRegistry,
+    reload: &Reload,
+    source: &TableName,
+    target: &TableName,
+) -> Result<TableFacts, Failure> {
+    // This marks foreign changes in the ledger, so it must precede the reading of the facts.
+    let own_work = find_own_work(context, registry, source, target).await?;
+    let verification = &context.status.verification;
+
+    let mut facts = registry.tracker.table_facts(&context.status, source, target)?;
+    facts.extend(own_work);
+    facts.add_if(reload.is_shared(target), Obstacle::SeveralWriters);
+    let has_extra_rows =
+        verification.read(|ledger| ledger.record(target).is_some_and(TableRecord::has_extra_rows));
+    facts.add_if(has_extra_rows, Obstacle::ExtraRows);
+    Ok(facts)
 }
 
 /// Returns whether a target table is known to have had only the source's rows at some time. A table in which the load has
@@ -218,19 +258,21 @@ fn was_exact_copy(context: &SubtaskContext, target: &TableName) -> bool {
 async fn find_own_work(
     context: &SubtaskContext,
     registry: &mut TableRegistry,
-    (source, target): (&TableName, &TableName),
+    source: &TableName,
+    target: &TableName,
 ) -> Result<Option<Obstacle>, Failure> {
     let tracked = registry.tracker.get(source);
     if !check_definitions(context, &[(target.clone(), tracked)]).await? {
         let has_rows = count_target_rows(context, target).await? > 0;
         return Ok(has_rows.then(|| Obstacle::ForeignRows("the task has not written its rows".to_owned())));
     }
+
     let is_marked = context.status.verification.read(|ledger| ledger.foreign_definition(target).is_some());
-    let marked = if is_marked { tracked } else { None };
-    let Some(tracked) = marked else {
-        return find_restored_index(context, registry, (source, target)).await;
+    let tracked = match tracked {
+        Some(tracked) if is_marked => tracked.model()?,
+        _ => return find_restored_index(context, registry, source, target).await,
     };
-    let tracked = tracked.model()?;
+
     let Some(create) = registry.servers.target.read_definition(target).await? else { return Ok(None) };
     let found = parse_definition(&create, target)?;
     Ok(foreign_column(&tracked, &found).map(|column| Obstacle::ForeignColumn(quote_identifier(&column.name))))
@@ -241,11 +283,13 @@ async fn find_own_work(
 async fn find_restored_index(
     context: &SubtaskContext,
     registry: &mut TableRegistry,
-    (source, target): (&TableName, &TableName),
+    source: &TableName,
+    target: &TableName,
 ) -> Result<Option<Obstacle>, Failure> {
     if context.status.verification.history.lock().has_load {
         return Ok(None);
     }
+
     let Some(on_source) = registry.source_catalog().read_definition(source).await? else { return Ok(None) };
     let Some(on_target) = registry.servers.target.read_definition(target).await? else { return Ok(None) };
     let on_source = parse_definition(&on_source.create, source)?;
@@ -261,6 +305,7 @@ async fn find_restored_index(
     let is_on_source = |key: &Key| {
         on_source.keys.iter().any(|own| own.parts == key.parts || own.name.eq_ignore_ascii_case(&key.name))
     };
+
     let added = on_target.keys.iter().find(|key| has_columns(key) && !is_on_source(key));
     Ok(added.map(|key| {
         Obstacle::ForeignDefinition(format!("only the target has index {}", quote_identifier(&key.name)))
@@ -273,6 +318,7 @@ fn refusal(source: &TableName, target: &TableName, found: &Obstacle) -> Failure 
     if !found.concerns_rows() || *found == Obstacle::SeveralWriters {
         return obstacle(&message);
     }
+
     Failure::new(Code::ReloadRejected, message)
         .concerning(TableFault::Difference, vec![source.clone()])
         .workaround(format!(
@@ -288,8 +334,10 @@ pub async fn confirm_rejected_statement(context: &SubtaskContext, failure: &Fail
     if !context.subtask.diff.auto_repair || failure.retry_policy != RetryPolicy::Manual {
         return Ok(());
     }
+
     let routed = Rules::for_attempt(context)?.routed_tables(tables.iter())?;
     let targets = Vec::from_iter(routed.into_iter().map(|(_, target)| (target, None)));
+
     check_definitions(context, &targets).await.map(drop)
 }
 

@@ -45,16 +45,23 @@ pub async fn count_surplus_rows(
     context: &SubtaskContext,
     registry: &mut TableRegistry,
     executed: &ExecutedSet,
-    (source, target): (&TableName, &TableName),
+    source: &TableName,
+    target: &TableName,
 ) -> Result<Surplus, Failure> {
     let on_target = count_target_rows(context, target).await?;
+    if on_target == 0 {
+        return Ok(Surplus::Rows(0));
+    }
+    if on_target == MAX_COUNTED_ROWS {
+        return Ok(Surplus::Unknown);
+    }
     let start = match executed.resume_point() {
-        _ if on_target == 0 => return Ok(Surplus::Rows(0)),
-        _ if on_target == MAX_COUNTED_ROWS => return Ok(Surplus::Unknown),
         ResumePoint::Gtid(set) => StartAt::Gtid(set),
         ResumePoint::Position(Some(at)) => StartAt::at_or_before(at),
         ResumePoint::Position(None) => return Ok(Surplus::Unknown),
     };
+
+    // The source's count includes at least the transactions up to `visible`.
     let mut conn = connect_to_same_server(context, "autocommit = 1").await?;
     let visible =
         wait_for_commits(&mut conn, &context.identity, |at, end| BinlogRange::of_subtask(context, at, end))
@@ -65,6 +72,7 @@ pub async fn count_surplus_rows(
         return Ok(Surplus::Unknown);
     }
 
+    // Add up what the transactions that the target still lacks do to the table.
     let mut cascades = PendingCascades::new(registry, target).await?;
     let mut range = BinlogRange::of_subtask(context, start, read_binlog_end(&mut conn).await?).await?;
     let mut inserted = 0;
@@ -73,6 +81,7 @@ pub async fn count_surplus_rows(
         if executed.contains(&transaction.txn_id(executed)?) {
             continue;
         }
+
         let mut parts = transaction.ddl.iter().flat_map(|ddl| &ddl.statements);
         if parts.any(|part| replaces_rows(part, source)) {
             return Ok(Surplus::Replaced);
@@ -80,6 +89,7 @@ pub async fn count_surplus_rows(
         if transaction.has_deferred_failure() {
             return Ok(Surplus::Unknown);
         }
+
         let is_counted =
             transaction.xa.is_none() && visible.as_ref().is_some_and(|visible| transaction.end <= *visible);
         let mut events = transaction.events.read()?;
@@ -88,7 +98,7 @@ pub async fn count_surplus_rows(
             let table = TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
             let rows = rows.decode().map_err(|error| corrupt_event_failure(transaction.end.text(), error))?;
             if let Some(written) = registry.tracker.rules.target_of(&table)? {
-                cascades.observe(registry, (&table, &written), &rows, is_counted).await?;
+                cascades.observe(registry, &table, &written, &rows, is_counted).await?;
             }
             match rows.kind {
                 RowsKind::Delete if table == *source => deleted += rows.count(),
@@ -97,10 +107,12 @@ pub async fn count_surplus_rows(
             }
         }
     }
+
     let surplus = (on_target + inserted).saturating_sub(on_source + deleted);
     if surplus == 0 {
         return Ok(Surplus::Rows(0));
     }
+
     let cascaded = cascades.count_removed_rows(context).await?;
     Ok(cascaded.map_or(Surplus::Unknown, |rows| Surplus::Rows(surplus.saturating_sub(rows))))
 }
@@ -114,6 +126,6 @@ pub async fn count_target_rows(context: &SubtaskContext, table: &TableName) -> R
 fn replaces_rows(part: &DdlStatement, table: &TableName) -> bool {
     let is_named = |name: &TableName| name == table || (name.is_schema() && name.schema == table.schema);
     let removes = matches!(part.kind, DdlKind::DropTable | DdlKind::DropDatabase | DdlKind::TruncateTable);
-    objects_changed_by(part).into_iter().any(is_named)
-        && (removes || removes_rows(part) || part.new_name.is_some() || part.is_create_or_replace())
+    let is_affected = objects_changed_by(part).into_iter().any(is_named);
+    is_affected && (removes || removes_rows(part) || part.new_name.is_some() || part.is_create_or_replace())
 }

@@ -53,26 +53,33 @@ pub async fn verify_suspected_tables(context: &SubtaskContext) -> Failure {
         pass_began_at_ms: 0,
     };
     let mut backoff = Backoff::default();
-    let mut has_failed = false;
+    let mut failures_in_a_row = 0;
+
     let end = loop {
         status.verification.wait_until(|ledger| ledger.healing_tables().next().is_some()).await;
         status.notify_change();
         sleep_until(healer.next_pass.max(Instant::now() + GATHER_DELAY)).await;
+
         let started = Instant::now();
+        healer.has_progressed = false;
         match Box::pin(healer.run_pass()).await {
-            Ok(Some(end)) => break end,
-            Ok(None) => {
-                has_failed = false;
+            Ok(Next::EndUnit(failure)) => break failure,
+            Ok(Next::Continue) => {
+                failures_in_a_row = 0;
                 status.set_findings(PASS_FAILED, &[]);
             }
             Err(failure) => {
                 warn!(%failure, "cannot verify the changed tables; retrying");
-                if std::mem::replace(&mut has_failed, true) {
+                // A single failure is usually a reconnect, which the user need not hear of.
+                failures_in_a_row += 1;
+                if failures_in_a_row > 1 {
                     status.set_findings(PASS_FAILED, &[failure.context("cannot verify the changed tables")]);
                 }
             }
         }
-        if std::mem::take(&mut healer.has_progressed) {
+
+        // Without progress, the next pass would only repeat the same queries.
+        if healer.has_progressed {
             status.notify_change();
             backoff = Backoff::default();
         } else {
@@ -80,6 +87,7 @@ pub async fn verify_suspected_tables(context: &SubtaskContext) -> Failure {
         }
     };
     status.set_findings(PASS_FAILED, &[]);
+
     // Ending the unit would restart a statement that may have run for hours.
     while status.sync.is_running_ddl() {
         sleep(DDL_POLL_INTERVAL).await;
@@ -87,10 +95,18 @@ pub async fn verify_suspected_tables(context: &SubtaskContext) -> Failure {
     end
 }
 
+/// What follows a step of the healing.
+enum Next {
+    Continue,
+    /// The unit must end with this failure, either for a rebuild or because healing has failed.
+    EndUnit(Failure),
+}
+
 struct Healer<'a> {
     context: &'a SubtaskContext,
     /// How often the rows of each table could not all be compared.
     incomplete_comparisons: BTreeMap<TableName, u32>,
+    /// Whether the current pass has changed the ledger.
     has_progressed: bool,
     next_pass: Instant,
     /// The Unix time at which the current pass began.
@@ -107,17 +123,12 @@ struct Suspect<'a> {
 }
 
 impl Healer<'_> {
-    /// Handles the oldest suspicions once. Returns the failure with which the unit must end, if any.
-    async fn run_pass(&mut self) -> Result<Option<Failure>, Failure> {
+    /// Handles the oldest suspicions once.
+    async fn run_pass(&mut self) -> Result<Next, Failure> {
         let started = Instant::now();
         self.pass_began_at_ms = verification::unix_time_ms();
         self.suspect_children().await?;
-        let mut suspicions: Vec<(TableName, Suspicion)> = self.context.status.verification.read(|ledger| {
-            ledger.healing_tables().map(|(table, suspicion)| (table.clone(), suspicion.clone())).collect()
-        });
-        suspicions.retain(|(_, suspicion)| !suspicion.concerns_references && !suspicion.concerns_cascades);
-        suspicions.sort_by_key(|(_, suspicion)| suspicion.serial);
-        suspicions.truncate(MAX_TABLES_PER_PASS);
+        let suspicions = self.oldest_suspicions();
 
         let verifier = TableVerifier::open(self.context).await?;
         let names: Vec<TableName> = suspicions.iter().map(|(name, _)| name.clone()).collect();
@@ -125,10 +136,12 @@ impl Healer<'_> {
         let settled = verifier.settle(&names, needs_rows).await?;
         // Listing many tables is slow, and constant DDL must not keep the servers busy with it.
         self.next_pass = Instant::now() + started.elapsed().min(MAX_PAUSE);
+
         let mut suspects = Vec::new();
         for (name, suspicion) in &suspicions {
             match settled.get(name) {
                 Some(Some(table)) => suspects.push(Suspect { name, table, suspicion }),
+                // The table no longer exists, or the task no longer migrates it.
                 Some(None) => {
                     verification::update(&self.context.status, |ledger| {
                         ledger.forget_suspicion(name, suspicion.serial)
@@ -138,25 +151,44 @@ impl Healer<'_> {
                 None => {}
             }
         }
+
+        // The tables that are quickest to verify come first.
         suspects.sort_by_key(|suspect| {
             (suspect.suspicion.rows > RowEffect::None, suspect.table.estimated_rows())
         });
-        let verifying = async {
-            // The error of one table must not keep the others from being verified.
-            let mut result = Ok(None);
-            for suspect in &suspects {
-                match Box::pin(self.verify(&verifier, suspect)).await {
-                    Ok(None) => {}
-                    Err(failure) if failure.retry_policy != RetryPolicy::Unreachable => result = Err(failure),
-                    end => return end,
-                }
-            }
-            result
-        };
         tokio::select! {
-            end = verifying => end,
-            failure = verifier.throttle() => Err(failure),
+        next = self.verify_all(&verifier, &suspects) => next,
+        failure = verifier.throttle() => Err(failure),
         }
+    }
+
+    /// Returns the suspicions of one pass. Those that have yet to be extended to a table's children must wait.
+    fn oldest_suspicions(&self) -> Vec<(TableName, Suspicion)> {
+        let mut suspicions: Vec<(TableName, Suspicion)> = self.context.status.verification.read(|ledger| {
+            ledger.healing_tables().map(|(table, suspicion)| (table.clone(), suspicion.clone())).collect()
+        });
+        suspicions.retain(|(_, suspicion)| !suspicion.concerns_references && !suspicion.concerns_cascades);
+        suspicions.sort_by_key(|(_, suspicion)| suspicion.serial);
+        suspicions.truncate(MAX_TABLES_PER_PASS);
+        suspicions
+    }
+
+    /// Verifies the tables of a pass. The error of one table does not keep the others from being verified.
+    async fn verify_all(
+        &mut self,
+        verifier: &TableVerifier,
+        suspects: &[Suspect<'_>],
+    ) -> Result<Next, Failure> {
+        let mut result = Ok(Next::Continue);
+        for suspect in suspects {
+            match Box::pin(self.verify(verifier, suspect)).await {
+                Ok(Next::Continue) => {}
+                Ok(Next::EndUnit(failure)) => return Ok(Next::EndUnit(failure)),
+                Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => return Err(failure),
+                Err(failure) => result = Err(failure),
+            }
+        }
+        result
     }
 
     /// Extends the suspicions to the tables whose foreign keys refer to a suspected table.
@@ -164,20 +196,21 @@ impl Healer<'_> {
         let status = &self.context.status;
         let concerns_children =
             |suspicion: &Suspicion| suspicion.concerns_references || suspicion.concerns_cascades;
-        if !status
+        let has_parents = status
             .verification
-            .read(|ledger| ledger.healing_tables().any(|(_, found)| concerns_children(found)))
-        {
+            .read(|ledger| ledger.healing_tables().any(|(_, found)| concerns_children(found)));
+        if !has_parents {
             return Ok(());
         }
+
         let keys = TargetCatalog::new(self.context).foreign_keys().await?;
         let cascades =
             TableGraph::new(keys.iter().filter(|key| key.2).map(|(child, parent, _)| (parent, child)));
+
         verification::update(status, |ledger| {
             let parents = ledger.healing_tables().filter(|(_, suspicion)| concerns_children(suspicion));
-            for (table, suspicion) in
-                Vec::from_iter(parents.map(|(table, found)| (table.clone(), found.clone())))
-            {
+            let parents = Vec::from_iter(parents.map(|(table, found)| (table.clone(), found.clone())));
+            for (table, suspicion) in parents {
                 let descendants = cascades.reachable(&table);
                 for (child, parent, _) in &keys {
                     if !ledger.facts(child).may_heal() {
@@ -194,6 +227,7 @@ impl Healer<'_> {
                         ledger.suspect(child, &Suspicion::of_rows(reason, RowEffect::Keys));
                     }
                 }
+
                 ledger.edit_suspicion(&table, |suspicion| {
                     suspicion.concerns_references = false;
                     suspicion.concerns_cascades = false;
@@ -203,42 +237,44 @@ impl Healer<'_> {
         Ok(())
     }
 
-    async fn verify(
-        &mut self,
-        verifier: &TableVerifier,
-        suspect: &Suspect<'_>,
-    ) -> Result<Option<Failure>, Failure> {
+    /// Compares a table's definition, and then its rows, as far as its suspicion concerns them.
+    async fn verify(&mut self, verifier: &TableVerifier, suspect: &Suspect<'_>) -> Result<Next, Failure> {
         let Suspect { name, table, suspicion } = *suspect;
         if !self.check_ownership(suspect) {
-            return Ok(None);
+            return Ok(Next::Continue);
         }
+
         let mut needs_rows = suspicion.rows > RowEffect::None;
         if suspicion.concerns_definition {
             match self.compare_definition(suspect).await? {
                 DefinitionState::Equal => {}
                 DefinitionState::Differs(deviation) if suspicion.attempts >= MAX_ATTEMPTS => {
-                    return Ok(Some(self.give_up(suspect, &deviation)));
+                    return Ok(Next::EndUnit(self.give_up(suspect, &deviation)));
                 }
-                DefinitionState::Differs(deviation) => return Ok(Some(rebuild_request(table, &deviation))),
+                DefinitionState::Differs(deviation) => {
+                    return Ok(Next::EndUnit(rebuild_request(table, &deviation)));
+                }
                 DefinitionState::LeftToUser => needs_rows = true,
             }
         }
+
         if !needs_rows {
             self.clear(name, suspicion, None);
-            return Ok(None);
+            return Ok(Next::Continue);
         }
         if suspicion.rows == RowEffect::None {
             // The next pass reads the table's size, without which a comparison cannot plan its chunks.
             self.edit(name, |suspicion| suspicion.rows = suspicion.rows.max(RowEffect::Values));
-            return Ok(None);
+            return Ok(Next::Continue);
         }
+
         match verifier.compare(table).await? {
             None => {}
             Some((Outcome::Different, report)) => return self.correct_rows(verifier, suspect, &report).await,
             Some((Outcome::NotCompared, report)) => self.count_incomplete_comparison(suspect, &report),
             Some((outcome, _)) => self.clear(name, suspicion, Some((&table.target, outcome))),
         }
-        Ok(None)
+        Ok(Next::Continue)
     }
 
     /// Decides whose definition a table has, if a crash has interrupted the record of a statement's result. Returns false
@@ -273,13 +309,15 @@ impl Healer<'_> {
         let context = self.context;
         let Suspect { name, table, suspicion } = *suspect;
         let SettledTable { source, target, source_create, target_create, .. } = table;
+
         let may_rebuild = self.may_rebuild(suspect)?;
         let is_marked = context.status.verification.read(|ledger| ledger.foreign_definition(name).is_some());
         if target_create.as_ref() == Some(source_create) && !is_marked {
             return Ok(DefinitionState::Equal);
         }
+
         if may_rebuild || (is_marked && context.switch_position().is_none()) {
-            match (ExpectedTable::create(context, (source, target), source_create).await, target_create) {
+            match (ExpectedTable::create(context, source, target, source_create).await, target_create) {
                 (Ok(expected), Some(actual)) if may_rebuild => {
                     let deviation = expected.deviation(context, actual)?;
                     return Ok(deviation.map_or(DefinitionState::Equal, DefinitionState::Differs));
@@ -303,67 +341,83 @@ impl Healer<'_> {
                 (Err(failure), _) => return Err(failure),
             }
         }
-        let is_reported = self.context.status.verification.read(|ledger| ledger.has_equal_rows(suspect.name));
-        Ok(if suspect.table.lacks_part && !is_reported {
-            DefinitionState::LeftToUser
-        } else {
-            DefinitionState::Equal
-        })
+
+        let is_reported = context.status.verification.read(|ledger| ledger.has_equal_rows(name));
+        if table.lacks_part && !is_reported {
+            return Ok(DefinitionState::LeftToUser);
+        }
+        Ok(DefinitionState::Equal)
     }
 
+    /// Responds to rows that differ.
     async fn correct_rows(
         &mut self,
         verifier: &TableVerifier,
         suspect: &Suspect<'_>,
         report: &DiffTable,
-    ) -> Result<Option<Failure>, Failure> {
+    ) -> Result<Next, Failure> {
         let context = self.context;
         let Suspect { name, table, .. } = *suspect;
         // DDL during the comparison may explain more than the suspicion with which the pass began.
         let Some(current) = context.status.verification.read(|ledger| ledger.suspicion(name).cloned()) else {
-            return Ok(None);
+            return Ok(Next::Continue);
         };
         let difference = describe_rows(report);
         let permit = self.repair_permit(suspect, report).await?;
+
         let obstacle = match (permit, remedy_for_rows(&current, report, self.may_rebuild(suspect)?)) {
             (Err(obstacle), _) => obstacle.to_string(),
             (Ok(_), Remedy::Leave) => "another client may have inserted the extra rows".to_owned(),
-            (Ok(_), Remedy::Stop) => return Ok(Some(self.give_up(suspect, &difference))),
-            (Ok(_), Remedy::Rebuild) => return Ok(Some(rebuild_request(table, &difference))),
+            (Ok(_), Remedy::Stop) => return Ok(Next::EndUnit(self.give_up(suspect, &difference))),
+            (Ok(_), Remedy::Rebuild) => return Ok(Next::EndUnit(rebuild_request(table, &difference))),
             (Ok(permit), Remedy::Repair) => {
                 warn!(table = %name, reason = current.reason, difference, "repairing rows");
-                // The next pass compares the children. After a crash, nothing else would show that they need it.
-                verification::update_and_save(context, |ledger| {
-                    ledger.edit_suspicion(name, |suspicion| suspicion.concerns_cascades = true)
-                })
-                .await?;
-                hold("healing_repair").await;
-                let repaired = verifier.repair(table, &permit).await?;
-                self.count(HealingAction::Repair);
-                self.suspect_children().await?;
-                match repaired {
-                    Some((outcome @ (Outcome::Equal | Outcome::OnlyDefinitionDiffers), _)) => {
-                        self.clear(name, suspect.suspicion, Some((&table.target, outcome)));
-                        self.has_progressed = true;
-                    }
-                    Some((Outcome::Different, report)) => {
-                        let difference = describe_rows(&report);
-                        if current.attempts + 1 >= MAX_ATTEMPTS {
-                            return Ok(Some(self.give_up(suspect, &difference)));
-                        }
-                        warn!(table = %name, difference, "the repair has left differences");
-                        self.edit(name, |suspicion| suspicion.attempts += 1);
-                    }
-                    Some((Outcome::NotCompared, _)) | None => {}
-                }
-                return Ok(None);
+                return self.repair_rows(verifier, suspect, &permit, current.attempts).await;
             }
         };
-        self.abandon(
-            suspect,
-            format!("{difference}, and the task does not repair the table, because {obstacle}"),
-        );
-        Ok(None)
+
+        let reason = format!("{difference}, and the task does not repair the table, because {obstacle}");
+        self.abandon(suspect, reason);
+        Ok(Next::Continue)
+    }
+
+    /// Repairs the rows of a table, and records what the comparison after the repair has found.
+    async fn repair_rows(
+        &mut self,
+        verifier: &TableVerifier,
+        suspect: &Suspect<'_>,
+        permit: &Permit<Repair>,
+        earlier_attempts: u32,
+    ) -> Result<Next, Failure> {
+        let Suspect { name, table, suspicion } = *suspect;
+
+        // The next pass compares the children. After a crash, nothing else would show that they need it.
+        verification::update_and_save(self.context, |ledger| {
+            ledger.edit_suspicion(name, |suspicion| suspicion.concerns_cascades = true)
+        })
+        .await?;
+
+        hold("healing_repair").await;
+        let repaired = verifier.repair(table, permit).await?;
+        self.count(HealingAction::Repair);
+        self.suspect_children().await?;
+
+        match repaired {
+            Some((outcome @ (Outcome::Equal | Outcome::OnlyDefinitionDiffers), _)) => {
+                self.clear(name, suspicion, Some((&table.target, outcome)));
+                self.has_progressed = true;
+            }
+            Some((Outcome::Different, report)) => {
+                let difference = describe_rows(&report);
+                if earlier_attempts + 1 >= MAX_ATTEMPTS {
+                    return Ok(Next::EndUnit(self.give_up(suspect, &difference)));
+                }
+                warn!(table = %name, difference, "the repair has left differences");
+                self.edit(name, |suspicion| suspicion.attempts += 1);
+            }
+            Some((Outcome::NotCompared, _)) | None => {}
+        }
+        Ok(Next::Continue)
     }
 
     /// Returns the permit to change the rows of a table, or why the task must not.
@@ -376,6 +430,7 @@ impl Healer<'_> {
         read_provenance(self.context).await?;
         let mut facts = self.facts(suspect)?;
         facts.add_if(has_foreign_writes, Obstacle::ForeignWrites);
+
         let SettledTable { source, source_create, target, target_create, .. } = suspect.table;
         if report.missing > 0
             && report.extra > 0
@@ -394,6 +449,7 @@ impl Healer<'_> {
         let count = self.incomplete_comparisons.entry(name.clone()).or_default();
         *count += 1;
         warn!(table = %name, reason = report.reason, "cannot compare all rows of a changed table");
+
         if *count > MAX_ATTEMPTS {
             verification::update(&self.context.status, |ledger| {
                 if ledger.clear_suspicion(name, suspicion.serial) {
@@ -408,11 +464,12 @@ impl Healer<'_> {
         let serial = suspicion.serial;
         let is_cleared = verification::update(&self.context.status, |ledger| {
             let is_cleared = ledger.clear_suspicion(name, serial);
-            if let (true, Some((table, outcome))) = (is_cleared, result) {
+            if is_cleared && let Some((table, outcome)) = result {
                 ledger.add_result(&TableResult::new(table.clone(), outcome, serial, self.pass_began_at_ms));
             }
             is_cleared
         });
+
         if is_cleared {
             info!(table = %name, reason = suspicion.reason, compared_rows = result.is_some(), "verified a changed table");
             self.incomplete_comparisons.remove(name);
@@ -428,6 +485,7 @@ impl Healer<'_> {
         let table = suspect.table.target.clone();
         let result =
             TableResult::new(table, Outcome::Different, suspect.suspicion.serial, self.pass_began_at_ms);
+
         verification::update(&self.context.status, |ledger| {
             ledger.edit_suspicion(suspect.name, |suspicion| {
                 suspicion.reason = reason;
@@ -479,10 +537,14 @@ fn rebuild_request(table: &SettledTable, difference: &str) -> Failure {
 /// Counts the differing rows, and names their columns without any values.
 fn describe_rows(report: &DiffTable) -> String {
     let DiffTable { missing, extra, different, reason, samples, .. } = report;
-    let differing = samples.iter().flat_map(|row| &row.columns).find(|column| column.differs);
-    if let (0, Some(sentence)) = (missing + extra + different, report.definition_differences.first()) {
+    if missing + extra + different == 0
+        && let Some(sentence) = report.definition_differences.first()
+    {
         return sentence.trim_end_matches('.').to_owned();
     }
+
+    let differing = samples.iter().flat_map(|row| &row.columns).find(|column| column.differs);
+
     let column = differing
         .map(|column| format!(", for example in column {}", quote_identifier(&column.name)))
         .unwrap_or_default();
