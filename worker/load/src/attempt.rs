@@ -56,6 +56,7 @@ impl<'a> Load<'a> {
     ) -> Self {
         let Ledger { context, attachment, .. } = *ledger;
         let replace_configured = context.subtask.loader.on_duplicate == OnDuplicate::Replace;
+
         Self {
             context,
             attachment,
@@ -83,7 +84,8 @@ impl<'a> Load<'a> {
     /// Returns a copier for tables that exist on the target.
     pub fn copier<'c>(&'c self, lock: &'c ReadLock, ending: &'c CancellationToken) -> Copier<'c> {
         let Self { context, attachment, rules, ledger, max_packet, is_resumed, .. } = *self;
-        let created_tables = watch::channel(usize::MAX).1;
+        // The tables exist, so no reader has to wait for one.
+        let (_, created_tables) = watch::channel(usize::MAX);
         Copier {
             context,
             attachment,
@@ -125,13 +127,11 @@ impl<'a> Load<'a> {
     /// Records the incomplete tables whose existing rows take precedence over the copied rows.
     pub async fn report_keeping_tables(&self) -> Result<(), Failure> {
         let keeps = |table: &TableState| keeps_target_rows(self.context) && !table.entry.may_empty;
-        let targets = self
-            .ledger
-            .lock()
-            .incomplete()
-            .filter(|(_, table)| keeps(table))
-            .map(|(_, table)| table.entry.target())
-            .collect();
+        let targets = {
+            let state = self.ledger.lock();
+            let keeping = state.incomplete().filter(|(_, table)| keeps(table));
+            keeping.map(|(_, table)| table.entry.target()).collect()
+        };
         report_keeping_tables(self.context, targets).await
     }
 
@@ -149,6 +149,7 @@ impl<'a> Load<'a> {
     pub async fn complete_target(&self) -> Result<(), Failure> {
         let tables = self.ledger.lock().tables.keys().cloned().collect();
         refresh_statistics(self.context, &Rules::for_attempt(self.context)?.loading_only(tables)).await;
+
         if !self.context.subtask.task_mode.syncs() {
             copy_objects(self.context).await?;
         } else if self.context.subtask.diff.auto_repair {

@@ -33,6 +33,7 @@ impl BinlogHold {
         if !context.identity.has_binlog_of(&since.server) || !context.subtask.task_mode.syncs() {
             return hold;
         }
+
         if let Err(failure) = hold.connect(context, since).await {
             warn!(file = %since.at.position.file, %failure, "cannot prevent the source from purging its binlog during the load");
         }
@@ -50,8 +51,10 @@ impl BinlogHold {
             found.map_err(|e| from_mysql(&e, Scope::Upstream, message))
         };
         let files = QUERY_TIMEOUT.run(message, query).await?;
+
         let file = choose_start_file(&files, &since.at.position.file);
         self.stream = Some(pin_binlog_file(&context.source, &context.identity, file).await?);
+
         // Replication after the load starts no earlier than this file.
         let at = StartAt::beginning_of_file(file);
         context.status.set_needed_binlog(NeededBinlog::From { server: since.server.clone(), at });
@@ -85,14 +88,18 @@ impl BinlogHold {
 /// Returns the latest file that starts at least [`SOCKET_BUFFER_BYTES`] before the file `since`, or else the
 /// oldest file. `files` holds names and sizes. Returns `since` if it is not listed.
 fn choose_start_file<'f>(files: &'f [(String, u64)], since: &'f str) -> &'f str {
-    let before = files.iter().position(|(name, _)| name == since).unwrap_or(0);
+    let earlier_files = files.iter().position(|(name, _)| name == since).unwrap_or(0);
+
+    let mut start = since;
     let mut bytes = 0;
-    let earlier = files[..before].iter().rev().take_while(|(_, size)| {
-        let more = bytes < SOCKET_BUFFER_BYTES;
+    for (name, size) in files[..earlier_files].iter().rev() {
+        if bytes >= SOCKET_BUFFER_BYTES {
+            break;
+        }
+        start = name;
         bytes += size;
-        more
-    });
-    earlier.last().map_or(since, |(name, _)| name)
+    }
+    start
 }
 
 #[cfg(test)]

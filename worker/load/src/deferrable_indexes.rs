@@ -20,10 +20,11 @@ pub fn deferrable_index_name<'m>(line: &str, model: &'m TableModel) -> Option<&'
 /// Removes the deferrable indexes from the output of `SHOW CREATE TABLE`.
 pub fn without_deferred_indexes(create: &str, model: &TableModel) -> String {
     let mut kept: Vec<&str> = Vec::new();
-    let mut open = true;
+    let mut is_in_column_list = true;
     for line in create.lines().filter(|line| deferrable_index_name(line, model).is_none()) {
-        if open && line.starts_with(')') {
-            open = false;
+        // If the last element of the list is removed, the element before it must lose its comma.
+        if is_in_column_list && line.starts_with(')') {
+            is_in_column_list = false;
             if let Some(last) = kept.last_mut() {
                 *last = last.strip_suffix(',').unwrap_or(last);
             }

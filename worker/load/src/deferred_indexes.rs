@@ -48,15 +48,17 @@ pub async fn choose_deferred_indexes(
     plan: &LoadPlan,
     entries: &mut [ManifestTable],
 ) -> Result<(), Failure> {
-    for (entry, table) in
-        entries.iter_mut().zip(&plan.tables).filter(|(t, _)| t.created_by_load && t.may_empty)
-    {
+    for (entry, table) in entries.iter_mut().zip(&plan.tables) {
+        if !entry.created_by_load || !entry.may_empty {
+            continue;
+        }
         let is_small = table.is_small || (1..MIN_ROWS_TO_DEFER).contains(&table.rows_estimate);
         entry.defers_indexes = !is_small && has_deferrable_indexes(table.model());
     }
     if !entries.iter().any(|t| t.defers_indexes) {
         return Ok(());
     }
+
     let mut parents = BTreeSet::new();
     for entry in entries.iter().filter(|t| t.create.contains("FOREIGN KEY")) {
         for key in parse_definition(&entry.create, &entry.source())?.foreign_keys {
@@ -64,6 +66,7 @@ pub async fn choose_deferred_indexes(
                 .insert(TableName::new(key.parent_schema.unwrap_or(entry.schema.clone()), key.parent_table));
         }
     }
+
     // The target may already have a child table that references a table which does not exist yet.
     let target_parents = TargetCatalog::new(context).foreign_keys().await?;
     let target_parents: BTreeSet<TableName> =
@@ -92,6 +95,13 @@ pub struct RunningBuild {
     target: TableName,
     /// It is `None` until the statement is about to be sent.
     log: Option<OnlineLog>,
+}
+
+#[derive(PartialEq, Eq)]
+enum BuildOutcome {
+    Built,
+    /// A build has failed, and its table now has another method.
+    Repeat,
 }
 
 impl IndexBuilder<'_> {
@@ -128,21 +138,25 @@ impl IndexBuilder<'_> {
 
     /// Waits for the build of a source table, unless the build can log the event's rows.
     pub async fn admit_rows(&self, table: &TableName, rows: &RowsEvent<'_>) -> Result<(), Failure> {
+        // The closure returns false, because the waiters need not hear of a change of the log.
         let mut fits = true;
         self.running.send_if_modified(|running| {
-            fits =
-                running.get_mut(table).and_then(|build| build.log.as_mut()).is_none_or(|log| log.admit(rows));
+            if let Some(log) = running.get_mut(table).and_then(|build| build.log.as_mut()) {
+                fits = log.admit(rows);
+            }
             false
         });
         if fits {
             return Ok(());
         }
+
         let cause = format!(
             "the target is building the indexes of {table}, and cannot log more changes of that table \
              (innodb_online_alter_log_max_size)"
         );
         info!(cause, "replication is waiting for an index build");
         let _wait = self.context.status.stall.begin_stream_wait(cause);
+
         let mut running = self.running.subscribe();
         let ended = async { running.wait_for(|running| !running.contains_key(table)).await.is_ok() };
         match self.context.drain.run_until_cancelled(ended).await {
@@ -160,20 +174,21 @@ impl IndexBuilder<'_> {
         if tables.is_empty() {
             return Ok(false);
         }
+
         self.change_running(|running| {
-            running.extend(
-                tables
-                    .iter()
-                    .map(|entry| (entry.source(), RunningBuild { slot, target: entry.target(), log: None })),
-            )
+            for entry in &tables {
+                running.insert(entry.source(), RunningBuild { slot, target: entry.target(), log: None });
+            }
         });
         // Another builder may take the tables that this batch has left.
         self.ledger.table_completed.notify_one();
+
         let numbers: Vec<u64> = tables.iter().map(|entry| table_number(&entry.target())).collect();
         self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
         let mut alteration = self.begin_alteration(&tables).await?;
-        while !Box::pin(self.add_indexes(slot, &tables, &mut alteration)).await? {}
+        while Box::pin(self.add_indexes(slot, &tables, &mut alteration)).await? == BuildOutcome::Repeat {}
         alteration.finish(self.context).await?;
+
         for entry in tables {
             let mut state = self.ledger.lock();
             let table = state.table_mut(&entry.source())?;
@@ -220,8 +235,6 @@ impl IndexBuilder<'_> {
     fn next_batch(&self, selected: impl Fn(&TableState) -> bool, free_slots: usize) -> Vec<ManifestTable> {
         // A TiDB DDL job can be found again only if its statement has its own record.
         let max_tables = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_TABLES };
-        let mut batch: Vec<ManifestTable> = Vec::new();
-        let mut rows = 0;
         let state = self.ledger.lock();
         let waiting = state
             .tables
@@ -229,11 +242,14 @@ impl IndexBuilder<'_> {
             .filter(|table| table.lacks_indexes && selected(table))
             .filter(|table| !self.running.borrow().contains_key(&table.entry.source()));
         let waiting = Vec::from_iter(waiting.take(max_tables * free_slots));
+
+        let mut batch: Vec<ManifestTable> = Vec::new();
+        let mut rows = 0;
         for table in &waiting[..waiting.len().div_ceil(free_slots)] {
             rows += table.ranges.rows;
-            if batch.first().is_some_and(|first| {
-                rows > MAX_BATCH_ROWS || first.target_schema != table.entry.target_schema
-            }) {
+            if let Some(first) = batch.first()
+                && (rows > MAX_BATCH_ROWS || first.target_schema != table.entry.target_schema)
+            {
                 break;
             }
             batch.push(table.entry.clone());
@@ -242,19 +258,20 @@ impl IndexBuilder<'_> {
     }
 
     /// Adds the missing deferred indexes of `tables`, which share a database, with one `ALTER TABLE` per table.
-    /// Returns false if the call must be repeated with another method.
     async fn add_indexes(
         &self,
         slot: usize,
         tables: &[ManifestTable],
         alteration: &mut Alteration,
-    ) -> Result<bool, Failure> {
+    ) -> Result<BuildOutcome, Failure> {
         let dialect = &translation::binlog_dialect(self.context);
         let hints = &self.context.retry_hints;
         let mut definitions = TargetCatalog::new(self.context);
         let targets: Vec<TableName> = tables.iter().map(|entry| entry.target()).collect();
         definitions.prefetch_definitions(targets.iter().collect()).await?;
-        let (mut names, mut statements) = (Vec::new(), Vec::new());
+
+        let mut names = Vec::new();
+        let mut statements = Vec::new();
         for (entry, target) in tables.iter().zip(&targets) {
             // A table that was dropped on the target is reported by the first statement that needs it.
             let Some(existing) = definitions.read_model(target).await? else { continue };
@@ -265,12 +282,16 @@ impl IndexBuilder<'_> {
             if hints.index_method(target) == IndexMethod::TableCopy {
                 changes.push("ALGORITHM=COPY".to_owned());
             }
+
             info!(table = %target, changes = %changes.join(", "), "adding the deferred secondary indexes");
             names.push(target);
             statements.push(format!("ALTER TABLE {} {}", target.quoted(), changes.join(", ")));
         }
-        statements.iter().for_each(|sql| alteration.add_statement(sql));
-        let Some((first, more)) = statements.split_first() else { return Ok(true) };
+        for sql in &statements {
+            alteration.add_statement(sql);
+        }
+        let Some((first, more)) = statements.split_first() else { return Ok(BuildOutcome::Built) };
+
         let log = OnlineLog::read(self.context).await?;
         self.change_running(|running| {
             for build in running.values_mut().filter(|build| build.slot == slot) {
@@ -278,15 +299,19 @@ impl IndexBuilder<'_> {
                 build.log = Some(if is_online { log } else { OnlineLog::default() });
             }
         });
+
         // The changes that were submitted until now are not counted, so they must precede the statement.
         let numbers = Vec::from_iter(targets.iter().map(table_number));
         self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
-        match self.attachment.build_indexes(slot, definition_session(&targets[0]), first, more).await {
-            Ok(()) => Ok(true),
-            Err(failed) => self
-                .switch_method(names.get(failed.statement).unwrap_or(&names[0]), &failed.error)
-                .map(|()| false),
+
+        if let Err(failed) =
+            self.attachment.build_indexes(slot, definition_session(&targets[0]), first, more).await
+        {
+            let table = names.get(failed.statement).unwrap_or(&names[0]);
+            self.switch_method(table, &failed.error)?;
+            return Ok(BuildOutcome::Repeat);
         }
+        Ok(BuildOutcome::Built)
     }
 
     /// Selects another method for a table whose build has failed. Fails if there is none, or if it needs a new attempt.
@@ -298,6 +323,7 @@ impl IndexBuilder<'_> {
         let may_copy = error.is_ddl_error()
             && !error.is_interruption()
             && !self.context.profile.lacks.contains(&Feature::AlterAlgorithms);
+
         if error.is_online_log_overflow() && hints.switch_index_method(table, IndexMethod::WithoutWrites) {
             warn!(%failure, "retrying the index build without concurrent writes");
         } else if may_copy && hints.switch_index_method(table, IndexMethod::TableCopy) {
@@ -305,6 +331,7 @@ impl IndexBuilder<'_> {
         } else {
             return Err(failure);
         }
+
         if self.attachment.failure().is_none() {
             Ok(())
         } else {
@@ -324,6 +351,7 @@ fn missing_index_clauses(
     let model = parse_definition(&entry.create, &source)?;
     let create =
         translation::translate(dialect, &rename_definition(&entry.create, &source, &entry.target(), rules)?);
+
     let is_missing = |line: &&str| {
         deferrable_index_name(line, &model)
             .is_some_and(|name| !existing.iter().any(|k| k.name.eq_ignore_ascii_case(name)))

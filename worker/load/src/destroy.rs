@@ -33,14 +33,16 @@ async fn current_facts(
     read_history(context).await?;
     let targets = Vec::from_iter(entries.iter().map(ManifestTable::target));
     let found = target_occupancies(context, &Vec::from_iter(&targets)).await?;
+
     let history = context.status.verification.history.lock();
-    let facts_of = |(entry, found): (&ManifestTable, Occupancy)| {
+    let mut all_facts = Vec::new();
+    for (entry, occupancy) in entries.iter().zip(found) {
         let mut facts = stored_facts(entry);
-        facts.is_empty = found != Occupancy::HasRows;
+        facts.is_empty = occupancy != Occupancy::HasRows;
         facts.extend(history.other_tasks.get(&facts.table().folded()).cloned().map(Obstacle::OtherTask));
-        facts
-    };
-    Ok(entries.iter().zip(found).map(facts_of).collect())
+        all_facts.push(facts);
+    }
+    Ok(all_facts)
 }
 
 fn permits<A: Action>(facts: &[TableFacts]) -> Vec<Result<Permit<A>, Obstacle>> {
@@ -63,10 +65,13 @@ pub async fn dropping_permits(
     sources: &[Option<StoredTable>],
 ) -> Result<Vec<Result<Permit<DropTable>, Obstacle>>, Failure> {
     let mut facts = current_facts(context, entries).await?;
-    let tracked = |(index, entry): (usize, &ManifestTable)| {
-        (entry.target(), sources.get(index).and_then(Option::as_ref))
-    };
-    check_definitions(context, &Vec::from_iter(entries.iter().enumerate().map(tracked))).await?;
+
+    let mut tracked = Vec::new();
+    for (index, entry) in entries.iter().enumerate() {
+        tracked.push((entry.target(), sources.get(index).and_then(Option::as_ref)));
+    }
+    check_definitions(context, &tracked).await?;
+
     context.status.verification.read(|ledger| {
         for facts in &mut facts {
             let change = ledger.foreign_definition(facts.table()).map(str::to_owned);

@@ -27,6 +27,7 @@ pub async fn report_keeping_tables(context: &SubtaskContext, targets: Vec<TableN
         warn!(table = %target, "keeping the target's rows that have the key of a source row");
         risks.push(TableEvent::Risk(target, KEPT_ROWS_REASON.to_owned()));
     }
+
     if !risks.is_empty() {
         verification::begin_events(context, &risks).await?;
     }
@@ -42,6 +43,7 @@ pub fn with_duplicate_advice(
     if !matches!(error, Some(TargetError::Sql { code: ER_DUP_ENTRY, .. })) {
         return failure;
     }
+
     if may_merge_tables(context) && context.subtask.loader.on_duplicate == OnDuplicate::Error {
         return failure.workaround(format!(
             "If two shards have this key, deleting, ignoring or replacing a row would lose it. Run `stop-task`, and \
@@ -49,6 +51,7 @@ pub fn with_duplicate_advice(
              row was on the target before the load, delete it there and run `resume-task`."
         ));
     }
+
     failure.workaround(match context.subtask.loader.on_duplicate {
         OnDuplicate::Error => {
             "Delete the conflicting rows on the target, then run `resume-task`. To keep or overwrite them instead, set \
@@ -64,10 +67,10 @@ pub fn with_duplicate_advice(
 
 /// Returns whether several source tables may feed one target table.
 fn may_merge_tables(context: &SubtaskContext) -> bool {
-    let merges = |rules: Rules| {
-        let mut targets =
-            context.subtask.routes.iter().map(|route| TableName::schema_only(&route.target_schema));
-        targets.any(|target| rules.router.may_merge_into(&target))
-    };
-    !context.other_subtasks.is_empty() || Rules::new(&context.subtask).is_ok_and(merges)
+    if !context.other_subtasks.is_empty() {
+        return true;
+    }
+    let Ok(rules) = Rules::new(&context.subtask) else { return false };
+    let mut targets = context.subtask.routes.iter().map(|route| TableName::schema_only(&route.target_schema));
+    targets.any(|target| rules.router.may_merge_into(&target))
 }

@@ -24,6 +24,7 @@ pub fn ddl_error(context: &SubtaskContext, error: &TargetError, message: String)
     if !matches!(error, TargetError::Sql { .. }) {
         return failure.context(message);
     }
+
     // Scripts written for DM search for this prefix.
     let prefix = if failure.error.is(Code::DatabaseExecute) { "execute statement failed: " } else { "" };
     failure.error.message = format!("{prefix}{message}");
@@ -32,7 +33,7 @@ pub fn ddl_error(context: &SubtaskContext, error: &TargetError, message: String)
 
 /// Returns the failure for an interrupted load whose task has been given different rules.
 pub fn rules_changed_error(context: &SubtaskContext) -> Failure {
-    let (task, source) = (&context.task, &context.source_id);
+    let SubtaskContext { task, source_id: source, .. } = context;
     let message = format!(
         "cannot resume the load of task {task} from source {source}: its block-allow-list, routes, \
          online-ddl rules or case-sensitive setting changed, so newly included tables would never be \
@@ -67,7 +68,7 @@ pub fn missing_chunks_error(table: &TableName) -> Failure {
 
 /// Returns the failure for a table that would have to be emptied, but may contain rows of another origin.
 pub fn shared_table_error(context: &SubtaskContext, entry: &ManifestTable, reason: &str) -> Failure {
-    let (task, source) = (&context.task, &context.source_id);
+    let SubtaskContext { task, source_id: source, .. } = context;
     let message = format!(
         "cannot continue the load of task {task} from source {source}: {} must be copied again because {reason}, and \
          target table {} cannot be emptied or overwritten, because it had rows before the load or another table or \

@@ -53,6 +53,7 @@ pub fn read_target_history(context: &SubtaskContext) -> BoxFuture<'_, Result<Tar
         let has_load = manifest.is_some();
         let manifest = manifest.unwrap_or_default();
         let removed_sources = read_removed_sources(context).await?;
+
         let mut history = TargetHistory {
             has_removed_sources: !removed_sources.is_empty(),
             tables_of_removed_sources: read_tables_of(context, &removed_sources).await?,
@@ -60,6 +61,7 @@ pub fn read_target_history(context: &SubtaskContext) -> BoxFuture<'_, Result<Tar
             shared_targets: manifest.all_shared_targets().iter().map(|name| name.to_lowercase()).collect(),
             ..TargetHistory::default()
         };
+
         for run in read_other_runs(context, None).await? {
             let remaining = run.tables.iter().filter(|table| !run.has_ended(&manifest, table));
             history.other_tasks.extend(remaining.map(|table| (table.clone(), run.task.clone())));
@@ -91,6 +93,7 @@ pub fn read_other_origins<'a>(
         if runs.is_empty() {
             return Ok(origins);
         }
+
         let manifest = read_manifest(context).await?.unwrap_or_default();
         for run in runs {
             let remaining = run.foreign_tables.iter().filter(|table| !run.has_ended(&manifest, table));
@@ -119,12 +122,14 @@ pub struct EarlierWrites(Vec<OtherRun>);
 impl EarlierWrites {
     /// Reads the runs whose rules can write to one of `targets`.
     pub async fn read(context: &SubtaskContext, targets: &[&TableName]) -> Self {
-        let runs = Box::pin(read_other_runs(context, Some(targets))).await;
-        // The load can proceed without this knowledge, and then treats those tasks as writers.
-        Self(
-            runs.inspect_err(|failure| warn!(%failure, "cannot read the checkpoints of other tasks"))
-                .unwrap_or_default(),
-        )
+        match Box::pin(read_other_runs(context, Some(targets))).await {
+            Ok(runs) => Self(runs),
+            // The load can proceed without this knowledge, and then treats those tasks as writers.
+            Err(failure) => {
+                warn!(%failure, "cannot read the checkpoints of other tasks");
+                Self(Vec::new())
+            }
+        }
     }
 
     /// Records in `ended` that nothing of these writes remains in the `empty` tables, as after a rehearsal.
@@ -176,13 +181,17 @@ async fn read_other_runs(
     let mut conn = context.target_connection.clone();
     let names: Vec<String> =
         TARGET_SCAN_TIMEOUT.query(READ_ERROR, conn.query_rows(checkpoint_tables_sql(schema))).await?;
+
     let tasks = names.iter().filter_map(|name| MetaTable::Checkpoint.task_of(name));
     let tasks: Vec<&str> = tasks.filter(|task| !task.eq_ignore_ascii_case(&context.task)).collect();
+
     let statements = Vec::from_iter(tasks.iter().map(|task| rules_sql(schema, task)));
     let reading = conn.query_each::<(String, Vec<u8>)>(&statements);
     let own_rules = Rules::new(&context.subtask)?;
+    let sources_of_tasks = TARGET_SCAN_TIMEOUT.query(READ_ERROR, reading).await?;
+
     let mut runs = Vec::new();
-    for (task, sources) in tasks.into_iter().zip(TARGET_SCAN_TIMEOUT.query(READ_ERROR, reading).await?) {
+    for (task, sources) in tasks.into_iter().zip(sources_of_tasks) {
         for (source_id, rules) in sources {
             let Some(rules) = StoredRules::parse(&rules)? else { continue };
             let rules = parse_rules_text(&rules.rules)?;
@@ -190,20 +199,25 @@ async fn read_other_runs(
             if targets.is_some_and(|targets| !targets.iter().any(|target| rules.may_write_to(target))) {
                 continue;
             }
+
             let reading = conn.query_rows::<String>(progress_sql(schema, task, &source_id));
             // The task's tables may have been removed meanwhile.
             let Some(progress) = TARGET_SCAN_TIMEOUT.query(READ_ERROR, reading).await?.pop() else {
                 continue;
             };
+
             let mut tables = BTreeSet::new();
             let mut foreign_tables = BTreeSet::new();
             for table in OtherSources::of_task(context, task, &source_id).read_known_tables().await? {
                 let Some(target) = rules.target_of(&table)? else { continue };
-                if source_id != context.source_id || own_rules.target_of(&table)?.as_ref() != Some(&target) {
+                let is_same_copy =
+                    source_id == context.source_id && own_rules.target_of(&table)?.as_ref() == Some(&target);
+                if !is_same_copy {
                     foreign_tables.insert(target.folded());
                 }
                 tables.insert(target.folded());
             }
+
             runs.push(OtherRun {
                 task: task.to_owned(),
                 id: format!("{task} {source_id} {progress}"),
@@ -234,6 +248,7 @@ async fn read_tables_of(
     let sql = rules_sql(&context.subtask.meta_schema, &context.task);
     let stored: Vec<(String, Vec<u8>)> =
         TARGET_SCAN_TIMEOUT.query(READ_ERROR, context.target_connection.clone().query_rows(sql)).await?;
+
     for OtherSource { id: source_id, .. } in removed_sources {
         let Some((_, rules)) = stored.iter().find(|(id, _)| id == source_id) else { return Ok(None) };
         let Some(rules) = StoredRules::parse(rules)? else { return Ok(None) };

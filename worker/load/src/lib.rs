@@ -1,6 +1,8 @@
-//! The load unit: copies the source's tables to the target, in rounds between which the binlog stream catches up.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
+
 mod attempt;
 mod binlog_hold;
+mod chunk_id;
 mod copy;
 mod create_tables;
 mod deferrable_indexes;
@@ -107,12 +109,14 @@ impl Unit for LoadUnit {
         let ledger = Ledger::new(context, &attachment, &progress);
         let throttle = Throttle::new(context).blocked_until_probed();
         let load = Load::new(&ledger, &rules, &throttle, &resume, self.added);
+
         let end = tokio::select! {
             biased;
             end = load.run(&mut resume, self.run_stream) => end,
             never = load.report_periodically() => match never {},
         };
         load.publish_progress();
+
         let end = match end {
             Err(failure) => Err(Box::pin(load.explain_missing_parent(failure)).await),
             end => end,
@@ -125,15 +129,18 @@ impl Unit for LoadUnit {
             }
             // The stream's own errors have their advice.
             Err(failure) if failure.stop_point.is_none() && attachment.rejected_transactions().is_empty() => {
-                Err(load.retry_with_fallback(with_duplicate_advice(
-                    context,
-                    failure,
-                    attachment.failure().as_ref(),
-                )))
+                let failure = with_duplicate_advice(context, failure, attachment.failure().as_ref());
+                Err(load.retry_with_fallback(failure))
             }
             end => end,
         }
     }
+}
+
+/// What follows the part of a load that needs no binlog stream.
+enum Next {
+    End(UnitEnd),
+    Rounds,
 }
 
 impl Load<'_> {
@@ -142,31 +149,43 @@ impl Load<'_> {
         let Self { context, attachment, .. } = *self;
         // The guards must not take the position of an earlier attempt as proof that the new tables exist.
         context.status.sync.restart(context.identity.unique_id());
+
         let end = tokio::select! {
-            biased;
-            () = context.drain.cancelled() => Ok(Some(UnitEnd::Drained)),
-            error = attachment.failed() => Err(target_error(context, &error)),
-            end = Box::pin(self.run_without_stream(resume)) => end,
+                    biased;
+        () = context.drain.cancelled() => Ok(Next::End(UnitEnd::Drained)),
+                    error = attachment.failed() => Err(target_error(context, &error)),
+                    end = Box::pin(self.run_without_stream(resume)) => end,
+                };
+
+        let end = match end {
+            Ok(Next::Rounds) => {
+                resume.load = None;
+                return run_stream(context, attachment, resume, Some(&Rounds::new(self))).await;
+            }
+            Ok(Next::End(end)) => Ok(end),
+            Err(failure) => Err(failure),
         };
-        let Some(end) = end.transpose() else {
-            resume.load = None;
-            return run_stream(context, attachment, resume, Some(&Rounds::new(self))).await;
-        };
+
+        // The load's own failure takes precedence over that of closing.
         let closed = attachment.close().await.map_err(|e| target_error(context, &e));
-        end.and_then(|end| closed.map(|()| end))
+        let end = end?;
+        closed?;
+        Ok(end)
     }
 
-    /// Runs the part of the load that needs no binlog stream. Returns `None` if rounds must follow.
-    async fn run_without_stream(&self, resume: &mut ResumeState) -> Result<Option<UnitEnd>, Failure> {
+    /// Runs the part of the load that needs no binlog stream.
+    async fn run_without_stream(&self, resume: &mut ResumeState) -> Result<Next, Failure> {
         let Self { context, attachment, ledger, replaces, .. } = *self;
         let mut rules = Rules::for_attempt(context)?;
         if let Some(added) = &self.added {
             rules = rules.loading_only_added_tables(parse_rules_text(&added.rules)?);
         }
+
         if let Some(record) = resume.unfinished_ddl.take_if(|record| record.txn.is_none()) {
             // The statement is the load's own, and the load checks again which tables and indexes are missing.
             attachment.forget_ddl(&record).await.map_err(|e| target_error(context, &e))?;
         }
+
         let has_stream = resume.checkpoint.is_some();
         if !has_stream && context.subtask.task_mode.reads_files() {
             let restore = Restore {
@@ -179,8 +198,9 @@ impl Load<'_> {
             };
             Box::pin(restore.run(resume)).await?;
             refresh_statistics(context, &rules).await;
-            return Ok(Some(UnitEnd::Finished));
+            return Ok(Next::End(UnitEnd::Finished));
         }
+
         let mut is_planned = Box::pin(open_ledger(self, &rules, resume)).await?;
         if !has_stream && !context.subtask.task_mode.syncs() {
             let is_finished = tokio::select! {
@@ -188,10 +208,11 @@ impl Load<'_> {
                 failure = self.watch_servers() => return Err(failure),
             };
             if is_finished {
-                return Ok(Some(UnitEnd::Finished));
+                return Ok(Next::End(UnitEnd::Finished));
             }
             is_planned = !ledger.lock().header.snapshots.is_empty();
         }
+
         if !is_planned {
             let (start, plan, writers) = Box::pin(read_definitions(context, &rules)).await?;
             add_tables(self, &rules, &plan, &writers, &start).await?;
@@ -199,6 +220,7 @@ impl Load<'_> {
             ledger.lock().header.creates_late = creates_late;
             ledger.store().await?;
         }
+
         let manifest = selected_manifest(ledger, &rules);
         report_start_location(
             context,
@@ -210,10 +232,11 @@ impl Load<'_> {
             }
             start_stream(context, attachment, &manifest, resume).await?;
         }
+
         // The stream may begin by repeating a statement that the rows of a reloaded table have made fail.
         ledger.empty_tables().await?;
         self.report_keeping_tables().await?;
-        Ok(None)
+        Ok(Next::Rounds)
     }
 
     /// Retries `LOAD DATA` that has caused warnings with `INSERT`, whose error names the row instead of only counting
@@ -241,12 +264,16 @@ impl Load<'_> {
         let committed = self.attachment.stats().loaded_rows;
         let (limit, pause) = self.throttle.limit_and_delay();
         let mut report = apply_rate_limit(self.ledger.progress.report(committed), &limit, pause);
+
         let stall = self.stall.check(&self.ledger.lock(), committed, &report.throttled, !pause.is_zero());
         if stall.is_some() {
             report.rows_per_second = 0.0;
             report.eta_seconds = 0;
-            report.tables.iter_mut().for_each(|table| table.eta_seconds = 0);
+            for table in &mut report.tables {
+                table.eta_seconds = 0;
+            }
         }
+
         self.context.status.stall.set_load_stall(stall);
         self.context.status.set_load(report);
     }

@@ -22,6 +22,8 @@ use dm_worker_db::{catalog::TableSize, failure::Failure, source::ServerLocation}
 use dm_worker_scan::DatabaseList;
 use serde::{Deserialize, Serialize};
 
+use crate::chunk_id::ChunkId;
+
 /// The snapshots and tables of a load. The serialised field names are part of the stored format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct LoadManifest {
@@ -193,7 +195,7 @@ impl ManifestTable {
     pub fn chunk_ids(&self) -> Range<u64> {
         match self.copy_id {
             0 => self.first_chunk..self.end_chunk,
-            id => id << u32::BITS..(id + 1) << u32::BITS,
+            id => ChunkId::range_of_copies(id..=id),
         }
     }
 
@@ -239,10 +241,11 @@ impl LoadManifest {
     pub fn record_copy_end(&mut self, point: SnapshotPoint) {
         let end = self.snapshots.len();
         self.snapshots.push(point);
-        self.tables
-            .iter_mut()
-            .filter(|t| t.changes_during_read && !t.dropped)
-            .for_each(|t| t.last_snapshot = end);
+        for table in &mut self.tables {
+            if table.changes_during_read && !table.dropped {
+                table.last_snapshot = end;
+            }
+        }
     }
 
     /// Repeats [`Self::record_copy_end`] for a finished load. Only the checkpoint's `windows` store that position.
@@ -260,6 +263,7 @@ impl LoadManifest {
     pub fn applied_before_text(&self) -> String {
         let rules = self.added.clone().zip(self.rules.clone());
         let added = rules.map(|(added, newer)| AddedRules { former: added.rules, newer });
+
         let later = self.tables.iter().filter(|t| t.last_snapshot > 0 || t.dropped || added.is_some());
         let tables: Vec<LoadedTable> = later
             .map(|t| LoadedTable {
@@ -270,9 +274,11 @@ impl LoadManifest {
                 gone: t.dropped,
             })
             .collect();
+
         if tables.is_empty() && added.is_none() {
             return String::new();
         }
+
         let points = self.snapshots.iter().map(|s| s.point.clone()).collect();
         AppliedBefore::Loaded(LoadOverlap { points, tables, added }).to_text()
     }

@@ -60,9 +60,11 @@ async fn can_follow_binlog(load: &Load<'_>, conn: &mut Conn) -> Result<bool, Fai
     if !is_unfiltered || !is_readable {
         return Ok(false);
     }
+
     let message = "cannot read the binlog filters and the foreign keys of the source";
     let status = QUERY_TIMEOUT.run(message, read_binlog_status(conn)).await?.unwrap_or_default();
     let keys = QUERY_TIMEOUT.query(message, catalog::list_foreign_keys(conn)).await?;
+
     let state = load.ledger.lock();
     // The target repeats a cascade only if it has the source's key.
     let is_repeated = |child: &TableName, parent: &TableName| {
@@ -81,10 +83,13 @@ pub async fn copy_from_one_snapshot(load: &Load<'_>) -> Result<bool, Failure> {
     let Load { context, ledger, rules, .. } = *load;
     let mut conn = connect_for_scan(&context.source).await?;
     let is_planned = !ledger.lock().header.snapshots.is_empty();
-    rules.set_loaded_lookalikes(match is_planned {
-        true => ledger.lock().tables.keys().filter(|name| rules.may_be_lookalike(name)).cloned().collect(),
-        false => source_lookalikes(context, rules).await?,
-    });
+    let lookalikes = if is_planned {
+        ledger.lock().tables.keys().filter(|name| rules.may_be_lookalike(name)).cloned().collect()
+    } else {
+        source_lookalikes(context, rules).await?
+    };
+    rules.set_loaded_lookalikes(lookalikes);
+
     let loops = LoopGuard::new(context);
     let wanted = |name: &TableName| loops.copies(rules, name);
     let nontransactional = list_nontransactional_tables(&mut conn, wanted).await?;
@@ -94,6 +99,7 @@ pub async fn copy_from_one_snapshot(load: &Load<'_>) -> Result<bool, Failure> {
     if prefers_rounds && can_follow_binlog(load, &mut conn).await? {
         return Ok(false);
     }
+
     let mut locked = BTreeSet::new();
     for (name, _) in nontransactional {
         // A table with a key is read while it changes, because a lock would stop the application.
@@ -103,24 +109,32 @@ pub async fn copy_from_one_snapshot(load: &Load<'_>) -> Result<bool, Failure> {
         }
     }
     let lock = ReadLock::new(locked);
+
+    // Only a snapshot that was refused or had to be closed leaves the rounds as a second way.
     load.throttle.wait().await;
     let failure = match Snapshot::open(context, context.subtask.mydumper.threads, wanted, &lock).await {
-        Ok((snapshot, guard)) => match copy_tables(load, snapshot, &guard, lock).await {
-            Ok(true) => return finish(load).await.map(|()| true),
-            Err(failure)
-                if !(guard.is_revoked() || load.throttle.is_history_too_long())
-                    || load.attachment.failure().is_some() =>
-            {
-                return Err(failure);
+        Ok((snapshot, guard)) => {
+            match copy_tables(load, snapshot, &guard, lock).await {
+                Ok(true) => {
+                    finish(load).await?;
+                    return Ok(true);
+                }
+                Ok(false) => {}
+                Err(failure) => {
+                    let was_closed = guard.is_revoked() || load.throttle.is_history_too_long();
+                    if !was_closed || load.attachment.failure().is_some() {
+                        return Err(failure);
+                    }
+                }
             }
-            _ if load.throttle.is_history_too_long() => history_too_long_error(),
-            _ => gave_way_error(),
-        },
+            if load.throttle.is_history_too_long() { history_too_long_error() } else { gave_way_error() }
+        }
         Err(failure) if failure.error.is(Code::DumpLockRefused) || failure.error.is(Code::DumpFailed) => {
             failure
         }
         Err(failure) => return Err(failure),
     };
+
     let has_unlocked_tables = ledger.lock().tables.values().any(|table| table.entry.changes_during_read);
     if has_unlocked_tables || !can_follow_binlog(load, &mut conn).await? {
         return Err(failure);
@@ -138,10 +152,12 @@ async fn copy_tables(
 ) -> Result<bool, Failure> {
     let Load { context, attachment, ledger, rules, .. } = *load;
     load.announce_snapshot(&snapshot);
+
     let mut plan = plan_tables(load, &mut snapshot, &lock).await?;
     plan.split_tables(&mut snapshot, ledger, None).await?;
     report_start_location(context, &ledger.lock().manifest());
     load.report_keeping_tables().await?;
+
     // A table is copied as soon as it is created, and indexed as soon as it is copied.
     let bytes: u64 =
         plan.tables.iter().map(|table| table.rows_estimate.saturating_mul(table.row_bytes)).sum();
@@ -149,6 +165,7 @@ async fn copy_tables(
     let (created_sender, created_tables) = watch::channel(0);
     let ending = CancellationToken::new();
     let copied = CancellationToken::new();
+
     let copy = async {
         // The lock must be released with the snapshot, although indexes may still be building.
         let lock = lock;
@@ -161,12 +178,14 @@ async fn copy_tables(
         copied.cancel();
         attachment.drain().await.map_err(|e| target_error(context, &e))
     };
+
     let ddl = async {
         create_tables(context, attachment, &plan, rules, |count| _ = created_sender.send_replace(count))
             .await?;
         // Indexes wait until all tables exist, because both steps use the same extra connections.
         load.indexes.run(&copied).await
     };
+
     tokio::try_join!(Box::pin(copy), Box::pin(ddl))?;
     Ok(ledger.lock().incomplete().next().is_none())
 }
@@ -179,11 +198,13 @@ async fn plan_tables(load: &Load<'_>, snapshot: &mut Snapshot, lock: &ReadLock) 
     let SourceTables { copied, writers } = SourceTables::select(context, rules, all)?;
     let mut plan = LoadPlan::from_snapshot(snapshot, rules, &copied, copied.len()).await?;
     read_databases(&mut snapshot.conns[0], rules, &mut plan).await?;
+
     for table in &mut plan.tables {
         table.changes_during_read =
             table.model().engine.as_deref().is_some_and(becomes_innodb) && !lock.covers(&table.source);
         table.must_finish = true;
     }
+
     let now = SnapshotPoint::new(context, &snapshot.location).point;
     let is_unchanged = !now.at.position.is_none()
         && unlogged_changes(&context.identity).is_none()
@@ -193,6 +214,7 @@ async fn plan_tables(load: &Load<'_>, snapshot: &mut Snapshot, lock: &ReadLock) 
         add_tables(load, rules, &plan, &writers, &snapshot.location).await?;
         ledger.store().await?;
     }
+
     for table in &plan.tables {
         let describe = || {
             ledger.lock().table_mut(&table.source).map(|state| {
@@ -206,6 +228,7 @@ async fn plan_tables(load: &Load<'_>, snapshot: &mut Snapshot, lock: &ReadLock) 
             describe()?;
         }
     }
+
     ledger.empty_tables().await?;
     plan.assign_chunks(ledger)?;
     plan.tables.retain(|table| !table.chunks.is_empty());
@@ -223,6 +246,7 @@ async fn discard_copy(load: &Load<'_>) -> Result<(), Failure> {
     if !entries.is_empty() {
         load.ledger.empty_tables().await?;
     }
+
     let created =
         Vec::from_iter(entries.iter().filter(|entry| entry.created_by_load && entry.may_empty).cloned());
     if !created.is_empty() {
@@ -231,9 +255,8 @@ async fn discard_copy(load: &Load<'_>) -> Result<(), Failure> {
         let source_of =
             |entry: &ManifestTable| Some(StoredTable::from_create(&entry.source(), entry.create.clone()));
         let sources = Vec::from_iter(created.iter().map(source_of));
-        for (entry, permit) in
-            created.iter().zip(Box::pin(dropping_permits(load.context, &created, &sources)).await?)
-        {
+        let permits = Box::pin(dropping_permits(load.context, &created, &sources)).await?;
+        for (entry, permit) in created.iter().zip(permits) {
             match permit {
                 Ok(permit) => drop_table(load.context, load.attachment, &permit).await?,
                 Err(obstacle) => {
@@ -242,7 +265,10 @@ async fn discard_copy(load: &Load<'_>) -> Result<(), Failure> {
             }
         }
     }
-    entries.iter().for_each(|entry| load.ledger.remove(&entry.source()));
+
+    for entry in &entries {
+        load.ledger.remove(&entry.source());
+    }
     load.ledger.lock().header.tables.clear();
     Ok(())
 }
@@ -255,6 +281,7 @@ async fn finish(load: &Load<'_>) -> Result<(), Failure> {
         manifest.record_copy_end(SnapshotPoint::new(context, &end_of_binlog(context).await?));
         report_start_location(context, &manifest);
     }
+
     load.ledger.compact().await?;
     load.complete_target().await?;
     let start = first_checkpoint(context, attachment, &manifest).await?;

@@ -33,6 +33,7 @@ impl Load<'_> {
         if !context.subtask.diff.auto_repair {
             return Ok(None);
         }
+
         read_provenance(context).await?;
         let catalog = TableRegistry::new(context, StoredTables::default())?.tracker;
         let mut selected = Vec::new();
@@ -45,6 +46,7 @@ impl Load<'_> {
             }
         }
         let Some(first) = selected.first() else { return Ok(None) };
+
         verification::begin_events(context, &events).await?;
         let failure =
             Failure::new(Code::HealingFailed, format!("table {first} must be copied again")).cause(reason);
@@ -61,6 +63,7 @@ impl Load<'_> {
         {
             return failure;
         }
+
         let remedy = async {
             let listed = list_tables(&mut connect_for_scan(&self.context.source).await?).await?;
             let mut routed = self.rules.routed_tables(listed.iter().map(|table| &table.name))?;

@@ -26,7 +26,9 @@ impl TargetWriters {
         for (source, target) in migrated {
             own.entry(target.folded()).or_default().push(source);
         }
-        Ok(Self { others: context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?, own })
+
+        let others = context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?;
+        Ok(Self { others, own })
     }
 
     /// Returns the facts that these writers establish about `target`.
@@ -67,9 +69,14 @@ pub fn is_replace_safe(source: &TableModel, target: &TableModel, created_by_load
             |own: &Key| own.parts.len() == key.parts.len() && own.parts.iter().zip(&key.parts).all(same_part);
         source.unique_keys().any(same)
     };
+
+    let has_added_column = source
+        .diff(target)
+        .iter()
+        .any(|difference| matches!(difference, Difference::ColumnAdded(column) if !column.is_generated()));
     source.identity_key().is_some()
         && target.identity_key().is_some()
-        && !source.diff(target).iter().any(|d| matches!(d, Difference::ColumnAdded(c) if !c.is_generated()))
+        && !has_added_column
         && target.unique_keys().all(is_at_source)
 }
 
@@ -98,6 +105,7 @@ impl<'a> ExistingRows<'a> {
         if facts.permit::<Replace>(Consent::EarlierCopy).is_err() {
             return Ok(None);
         }
+
         let Some(found) = target_catalog.read_model(&table.target).await? else { return Ok(None) };
         let translated = target_definition(
             &table.definition.create,
@@ -106,6 +114,7 @@ impl<'a> ExistingRows<'a> {
             self.rules,
             &self.dialect,
         )?;
+
         let is_safe = is_replace_safe(&parse_definition(&translated, &table.target)?, &found, false);
         facts.add_if(!is_safe, Obstacle::OtherKeys);
         Ok(facts.permit(Consent::EarlierCopy).ok())

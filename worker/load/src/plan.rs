@@ -87,6 +87,7 @@ impl LoadPlan {
             table.progress_index = *progress_index;
             table.defers_indexes = entry.defers_indexes;
             table.changes_during_read = entry.changes_during_read;
+
             // If unique values change during the read, a row may be read twice or conflict with an earlier row.
             let meets_own_rows = entry.changes_during_read && table.model().unique_keys().count() > 1;
             table.replace_permit = if entry.replaces {
@@ -96,10 +97,12 @@ impl LoadPlan {
             } else {
                 None
             };
+
             // The tables that cannot have rows of another origin keep the faster `LOAD DATA`.
             table.keeps_rows = keeps_target_rows(ledger.context) && !entry.may_empty;
             table.is_shared = !entry.may_overwrite();
             table.key = ranges.key.as_ref().map(|key| key.key.clone());
+
             let chunk = |chunk: &UncopiedChunk| Chunk {
                 id: chunk.id,
                 condition: ranges.key_range(chunk).map(|range| range.where_clause()).unwrap_or_default(),
@@ -127,19 +130,22 @@ async fn read_tables(
     rules: &Rules,
     copied: &[(TableSize, TableName)],
 ) -> Result<Vec<LoadTable>, Failure> {
-    let (fingerprints, readers) = (&std::mem::take(&mut snapshot.fingerprints), snapshot.conns.len());
+    let fingerprints = &std::mem::take(&mut snapshot.fingerprints);
+    let readers = snapshot.conns.len();
     let threads = snapshot.threads;
     // Tables are created in plan order. Among many connections, only consecutive tables can fill a group.
     let run = if readers > threads { GROUP_TABLES } else { 1 };
+
     let reading = snapshot.conns.iter_mut().enumerate().map(async |(reader, conn)| {
+        let own_tables = Vec::from_iter(copied.chunks(run).skip(reader).step_by(readers).flatten());
         let mut read = Vec::new();
-        for (listed, target) in copied.chunks(run).skip(reader).step_by(readers).flatten().collect::<Vec<_>>()
-        {
+        for (listed, target) in own_tables {
             let table = LoadTable::read(conn, fingerprints, rules, listed, target.clone()).await?;
             read.push(LoadTable { reader: Some(reader), ..table });
         }
         Ok::<_, Failure>(read.into_iter())
     });
+
     let mut read = join_readers(reading, threads).await?;
     Ok((0..copied.len()).filter_map(|index| read[index / run % readers].next()).collect())
 }
@@ -243,9 +249,10 @@ impl LoadTable {
         // Among thousands of tables, a later query for a split point would have to open the table again.
         let is_small =
             size.rows <= MIN_CHUNK_ROWS && !lock_and_probe_size(conn, &size.name, MIN_CHUNK_ROWS).await?;
-        let definition = match is_small {
-            true => TableDefinition::read_locked(conn, fingerprints, &size.name).await?,
-            false => TableDefinition::read(conn, fingerprints, &size.name).await?,
+        let definition = if is_small {
+            TableDefinition::read_locked(conn, fingerprints, &size.name).await?
+        } else {
+            TableDefinition::read(conn, fingerprints, &size.name).await?
         };
         Ok(Self { is_small, ..Self::with_size(rules, size, target, definition)? })
     }
@@ -301,6 +308,18 @@ impl LoadTable {
         self.row_bytes >= LONG_ROW_BYTES && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
     }
 
+    /// Returns the permit to write the table's rows with REPLACE, if they are to be written so.
+    pub fn replacing(&self, setting: OnDuplicate) -> Option<Permit<Replace>> {
+        if self.replace_permit.is_some() {
+            return self.replace_permit.clone();
+        }
+        // A table with deferred indexes is new, so the faster statements do.
+        if setting == OnDuplicate::Replace && !self.defers_indexes {
+            return TableFacts::new(&self.target).permit(Consent::OnDuplicateReplace).ok();
+        }
+        None
+    }
+
     /// Returns the chunk records to store on the target.
     pub fn chunk_records(&self) -> impl Iterator<Item = LoadChunk> {
         self.chunks.iter().map(|chunk| LoadChunk {
@@ -334,7 +353,9 @@ impl TableQueue {
     }
 
     pub fn retain(&mut self, keeps: impl Fn(&usize) -> bool) {
-        self.0.values_mut().for_each(|queue| queue.retain(&keeps));
+        for queue in self.0.values_mut() {
+            queue.retain(&keeps);
+        }
     }
 
     /// Removes and returns the plan index of the first table that this reader may read.
@@ -343,21 +364,12 @@ impl TableQueue {
     }
 }
 
-impl LoadTable {
-    /// Returns the permit to write the table's rows with REPLACE, if they are to be written so.
-    pub fn replacing(&self, setting: OnDuplicate) -> Option<Permit<Replace>> {
-        // A table with deferred indexes is new, so the faster statements do.
-        let is_configured = setting == OnDuplicate::Replace && !self.defers_indexes;
-        let configured = || TableFacts::new(&self.target).permit(Consent::OnDuplicateReplace).ok();
-        self.replace_permit.clone().or_else(|| is_configured.then(configured)?)
-    }
-}
-
 /// Returns the failure for a table or value that cannot be written to the target table.
 pub fn table_write_error(table: &LoadTable, error: &WriteError) -> Failure {
     if matches!(error, WriteError::DoesNotFit(_) | WriteError::Extracted { .. }) {
         return dm_worker_core::tables::unwritable_table_error(&table.source, &table.target, error.clone());
     }
+
     let failure = Failure::new(Code::LoadFailed, format!("cannot copy table {} to the target", table.source))
         .cause(error);
     match error {

@@ -67,12 +67,11 @@ impl Reload {
             let merges_shards = context.subtask.shard_mode.is_some();
             let provenance = Provenance { status: &context.status, rules: &rules, merges_shards };
             let confirmed = BTreeSet::from_iter(confirmed);
+
             for (source, target) in Vec::from_iter(reload.tables()) {
                 let mut facts = provenance.facts(&source, &target, reload.is_shared(&target));
-                facts.add_if(
-                    !confirmed.is_empty() && !confirmed.contains(&listed_name(&target)),
-                    Obstacle::Unconfirmed,
-                );
+                let is_unconfirmed = !confirmed.is_empty() && !confirmed.contains(&listed_name(&target));
+                facts.add_if(is_unconfirmed, Obstacle::Unconfirmed);
                 facts.is_empty = reload.empty.contains(&target);
                 if !facts.is_empty {
                     let records = verification::stored_records(context, &target).await?;
@@ -86,10 +85,12 @@ impl Reload {
                         Obstacle::ExtraRows,
                     );
                 }
+
                 reload.allow(
                     facts.permit(Consent::Reload).map_err(|obstacle| refusal(context, &target, &obstacle))?,
                 );
             }
+
             Ok(reload)
         })
     }
@@ -144,23 +145,8 @@ impl Reload {
         Box::pin(async move {
             check_stream(context)?;
             let rules = Rules::for_attempt(context)?;
-            let mut migrated = Vec::new();
-            let mut sizes = list_tables(&mut connect_for_scan(&context.source).await?).await?;
-            for name in detached {
-                if !sizes.iter().any(|size| size.name == *name) {
-                    sizes.push(TableSize { name: name.clone(), rows: 0, row_bytes: 0 });
-                }
-            }
-            for size in sizes {
-                let Some(target) = rules.target_of(&size.name)? else { continue };
-                let entry = ManifestTable::new(&size.name, &target);
-                migrated.push(ManifestTable {
-                    rows: size.rows,
-                    row_bytes: size.row_bytes,
-                    is_detached: detached.contains(&size.name),
-                    ..entry
-                });
-            }
+            let mut migrated = list_migrated_tables(context, &rules, detached).await?;
+
             let writers = TargetWriters::new(
                 context,
                 migrated.iter().map(|table| (table.source(), table.target())).collect(),
@@ -170,6 +156,8 @@ impl Reload {
                 .filter(|entry| !migrated.iter().any(|table| selects(entry, table)))
                 .cloned()
                 .collect();
+
+            // Keep the named tables and their descendants.
             let is_named = |table: &ManifestTable| {
                 table.is_detached || entries.iter().any(|entry| selects(entry, table))
             };
@@ -184,16 +172,20 @@ impl Reload {
                 is_named(table) || parents.into_iter().any(|parent| named.contains(parent))
             });
 
-            let mut empty = BTreeSet::new();
-            let mut shared = BTreeSet::new();
             let targets: Vec<TableName> = migrated.iter().map(ManifestTable::target).collect();
             let earlier_writes = EarlierWrites::read(context, &Vec::from_iter(&targets)).await;
-            for (table, found) in
-                migrated.iter_mut().zip(target_occupancies(context, &Vec::from_iter(&targets)).await?)
-            {
+            let occupancies = target_occupancies(context, &Vec::from_iter(&targets)).await?;
+
+            let mut empty = BTreeSet::new();
+            let mut shared = BTreeSet::new();
+            for (table, found) in migrated.iter_mut().zip(occupancies) {
                 let target = table.target();
-                shared.extend((!writers.is_sole_writer(&table.source(), &target)).then(|| target.clone()));
-                empty.extend((found != Occupancy::HasRows).then_some(target));
+                if !writers.is_sole_writer(&table.source(), &target) {
+                    shared.insert(target.clone());
+                }
+                if found != Occupancy::HasRows {
+                    empty.insert(target);
+                }
                 table.must_empty = found != Occupancy::Missing;
             }
             Ok(Self { tables: migrated, unmatched, empty, shared, earlier_writes, permits: BTreeMap::new() })
@@ -217,6 +209,7 @@ impl Reload {
                      or replicated, then repeat the command.",
                 ));
             }
+
             let progress = Progress::new();
             let ledger = Ledger::new(context, attachment, &progress);
             let stored = resume.load.clone().unwrap_or_default();
@@ -231,14 +224,19 @@ impl Reload {
                 header.removed_sources = removed_sources;
             }
             self.earlier_writes.end_for(&Vec::from_iter(&self.empty), &mut ledger.lock().header.ended_runs);
+
             for table in &self.tables {
                 if !self.permits.contains_key(&table.target()) {
                     return Err(Failure::internal(format!("no permit to empty {}", table.target())));
                 }
                 info!(table = %table.source(), "reloading a table");
+
                 // An unfinished load still owes the table its deferred indexes.
                 let known = ledger.lock().tables.get(&table.source()).map(|known| known.entry.clone());
-                let entry = known.filter(|_| !table.is_detached).unwrap_or_else(|| table.clone());
+                let entry = match known {
+                    Some(known) if !table.is_detached => known,
+                    _ => table.clone(),
+                };
                 ledger.lock().header.shared_targets.remove(&table.target().quoted());
                 ledger.insert(ManifestTable {
                     may_empty: true,
@@ -250,6 +248,7 @@ impl Reload {
                     ..entry
                 });
             }
+
             ledger.store().await?;
             context.status.set_load(progress.report(0));
             Ok(())
@@ -262,20 +261,44 @@ impl Reload {
     }
 }
 
+/// Lists the source tables that the task migrates, and the `detached` tables even if the source lacks them.
+async fn list_migrated_tables(
+    context: &SubtaskContext,
+    rules: &Rules,
+    detached: &[TableName],
+) -> Result<Vec<ManifestTable>, Failure> {
+    let mut sizes = list_tables(&mut connect_for_scan(&context.source).await?).await?;
+    for name in detached {
+        if !sizes.iter().any(|size| size.name == *name) {
+            sizes.push(TableSize { name: name.clone(), rows: 0, row_bytes: 0 });
+        }
+    }
+
+    let mut migrated = Vec::new();
+    for size in sizes {
+        let Some(target) = rules.target_of(&size.name)? else { continue };
+        migrated.push(ManifestTable {
+            rows: size.rows,
+            row_bytes: size.row_bytes,
+            is_detached: detached.contains(&size.name),
+            ..ManifestTable::new(&size.name, &target)
+        });
+    }
+    Ok(migrated)
+}
+
 /// Returns the name of a target table as a confirmation lists it.
 fn listed_name(target: &TableName) -> String {
     format!("{}.{}", target.schema, target.table)
 }
 
+/// Returns whether `entry`, which is `SCHEMA.TABLE` or `SCHEMA.*`, names a table on the source or on the target.
 fn selects(entry: &str, table: &ManifestTable) -> bool {
-    [(&table.schema, &table.table), (&table.target_schema, &table.target_table)].into_iter().any(
-        |(schema, name)| {
-            entry
-                .strip_prefix(schema.as_str())
-                .and_then(|rest| rest.strip_prefix('.'))
-                .is_some_and(|rest| rest == name || rest == "*")
-        },
-    )
+    let names = |schema: &str, name: &str| {
+        let rest = entry.strip_prefix(schema).and_then(|rest| rest.strip_prefix('.'));
+        rest.is_some_and(|rest| rest == name || rest == "*")
+    };
+    names(&table.schema, &table.table) || names(&table.target_schema, &table.target_table)
 }
 
 /// Fails unless the subtask has a stream whose source is in charge.
@@ -302,17 +325,16 @@ fn check_read_lock(context: &SubtaskContext, rules: &Rules, table: &LoadTable) -
     if TableShape::new(table.model(), needs_single_snapshot).method != ReadMethod::Locked {
         return Ok(());
     }
+
     if table.rows_estimate.saturating_mul(table.row_bytes) > MAX_LOCKED_BYTES {
         return Err(rejection(
             context,
             &format!("writes to the non-transactional table {source} would wait for its copy"),
         ));
     }
-    if !context
-        .identity
-        .missing_on(Capability::LockTables, &TableName::schema_only(&source.schema))
-        .is_empty()
-    {
+    let missing =
+        context.identity.missing_on(Capability::LockTables, &TableName::schema_only(&source.schema));
+    if !missing.is_empty() {
         return Err(rejection(
             context,
             &format!("the source account lacks LOCK TABLES, which {source} needs"),
@@ -337,6 +359,7 @@ fn refusal(context: &SubtaskContext, target: &TableName, obstacle: &Obstacle) ->
             listed_name(target)
         ));
     }
+
     let failure = rejection(
         context,
         &format!("target table {target} may hold rows from elsewhere, because {obstacle}"),

@@ -28,6 +28,7 @@ impl LoadPlan {
     ) -> Result<(), Failure> {
         let queue = Mutex::new(TableQueue::new(&self.tables));
         let splitter = Splitter { ledger, readers: snapshot.threads, deadline, changed: Mutex::default() };
+
         let splitting = snapshot.conns.iter_mut().enumerate().map(async |(reader, conn)| {
             let mut outcomes = Vec::new();
             loop {
@@ -35,16 +36,19 @@ impl LoadPlan {
                 let Some(index) = next else { return Ok::<_, Failure>(outcomes) };
                 let table = &self.tables[index];
                 let is_complete = splitter.split(conn, table).await?;
-                outcomes.push((index, is_complete, splitter.split_off_end(conn, table).await?));
+                let closes_end = splitter.split_off_end(conn, table).await?;
+                outcomes.push(SplitOutcome { index, is_complete, closes_end });
             }
         });
         let outcomes = try_join_all(splitting).await;
+
         // The ledger already has the new chunks, so they are stored even if the snapshot is lost.
         splitter.store().await?;
-        for (index, is_complete, closes_end) in outcomes?.into_iter().flatten() {
+        for SplitOutcome { index, is_complete, closes_end } in outcomes?.into_iter().flatten() {
             self.tables[index].has_unsplit_rest = !is_complete && deadline.is_some();
             self.tables[index].closes_end = closes_end;
         }
+
         self.assign_chunks(ledger)?;
         // The statistics may have underestimated a table.
         self.share_tables(snapshot, |table| table.chunks.len() > 1).await
@@ -64,6 +68,14 @@ impl LoadPlan {
         }
         Ok(())
     }
+}
+
+/// The result of splitting the plan's table at `index`.
+struct SplitOutcome {
+    index: usize,
+    /// Whether the last chunk needs no further split.
+    is_complete: bool,
+    closes_end: bool,
 }
 
 struct Splitter<'a> {
@@ -92,20 +104,23 @@ impl Splitter<'_> {
     async fn split(&self, conn: &mut Conn, table: &LoadTable) -> Result<bool, Failure> {
         let mut ranges = self.ranges(table)?;
         ranges.rejoin_open_end();
-        let Some(rest) =
-            ranges.chunks.last().and_then(|chunk| ranges.key_range(chunk)).filter(|_| !table.is_small)
-        else {
+        if table.is_small {
+            return Ok(true);
+        }
+        let Some(rest) = ranges.chunks.last().and_then(|chunk| ranges.key_range(chunk)) else {
             return Ok(true);
         };
         if ranges.chunks.len() >= MAX_CHUNKS || ranges.stored_bytes() >= MAX_STORED_BYTES {
             return Ok(false);
         }
+
         let remaining = table.rows_estimate.saturating_sub(ranges.rows);
         let size = ChunkSize::choose(remaining, table.row_bytes, self.readers, self.deadline.is_some());
         let rows = remaining.saturating_sub((ranges.chunks.len() as u64 - 1) * size.rows);
         let flavor = self.ledger.context.identity.flavor;
         let plan =
             ChunkPlan::split(conn, flavor, &table.source.quoted(), rest, rows, size, self.deadline).await?;
+
         if !plan.bounds.is_empty() {
             ranges.split_tail(plan.bounds);
             self.set_ranges(table, ranges)?;
@@ -124,6 +139,7 @@ impl Splitter<'_> {
         let Some(end) = ranges.chunks.last().and_then(|chunk| ranges.key_range(chunk)) else {
             return Ok(false);
         };
+
         let flavor = self.ledger.context.identity.flavor;
         if let Some(highest) = ChunkPlan::last_key(conn, flavor, &table.source.quoted(), &end).await? {
             ranges.split_tail(vec![highest]);

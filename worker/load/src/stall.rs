@@ -36,17 +36,27 @@ impl StallWatch {
         waits_for_rate: bool,
     ) -> Option<String> {
         let is_incomplete = |name| state.tables.get(name).is_some_and(|table| !table.ranges.is_complete());
-        if let Some((name, (_, reason))) =
-            state.restarts.iter().find(|(name, (count, _))| *count >= MAX_RESTARTS && is_incomplete(*name))
-        {
-            return Some(format!("the copy of table {name} keeps starting again: {reason}"));
+        for (name, restarts) in &state.restarts {
+            if restarts.count >= MAX_RESTARTS && is_incomplete(name) {
+                let reason = &restarts.last_reason;
+                return Some(format!("the copy of table {name} keeps starting again: {reason}"));
+            }
         }
+
         let cause =
             if throttled.is_empty() { self.obstacle.lock().clone() } else { Some(throttled.to_owned()) };
         let has_all_rows = !state.tables.is_empty() && state.incomplete().next().is_none();
+        let expects_progress = cause.is_some() && !waits_for_rate && !has_all_rows;
+
+        // The time without progress starts again whenever the count changes, or is not expected to.
         let count = state.batches + committed_rows;
         let mut progress = self.progress.lock();
-        progress.take_if(|(last, _)| *last != count || waits_for_rate || has_all_rows || cause.is_none());
-        if progress.get_or_insert((count, Instant::now())).1.elapsed() >= STALL_TIME { cause } else { None }
+        let since = match *progress {
+            Some((last_count, since)) if last_count == count && expects_progress => since,
+            _ => Instant::now(),
+        };
+        *progress = Some((count, since));
+
+        if since.elapsed() >= STALL_TIME { cause } else { None }
     }
 }

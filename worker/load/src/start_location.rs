@@ -20,6 +20,7 @@ pub fn report_start_location(context: &SubtaskContext, manifest: &LoadManifest) 
     if start.gtids.is_empty() {
         start.gtids.clone_from(&first.unused_gtids);
     }
+
     // A snapshot without a lock has two GTID sets as its bounds, and only the position of the upper bound.
     let is_upper_bound = later
         .first()
@@ -27,6 +28,7 @@ pub fn report_start_location(context: &SubtaskContext, manifest: &LoadManifest) 
     if is_upper_bound || !context.identity.has_binlog_of(&first.point.server) {
         start.position = BinlogPosition::default();
     }
+
     let is_newer = |table: &&ManifestTable| {
         manifest.snapshots.get(table.last_snapshot).is_some_and(|last| last.point != first.point)
     };
@@ -48,9 +50,12 @@ pub fn report_start_location(context: &SubtaskContext, manifest: &LoadManifest) 
             )
         })
     };
-    let finding = message
-        .filter(|_| !context.subtask.task_mode.syncs())
-        .map(|message| Failure::new(Code::LoadPositionInexact, message));
+
+    let finding = if context.subtask.task_mode.syncs() {
+        None
+    } else {
+        message.map(|message| Failure::new(Code::LoadPositionInexact, message))
+    };
     context.status.set_findings("load_start", finding.as_slice());
     context.status.set_load_start(start);
 }
@@ -71,6 +76,7 @@ pub fn report_finished_load(context: &SubtaskContext, resume: &ResumeState) -> R
     if context.status.has_load_progress() {
         return Ok(());
     }
+
     let chunk_rows: BTreeMap<u64, u64> =
         state.chunks.iter().map(|state| (state.chunk.id, state.rows)).collect();
     let mut progress = LoadProgress::default();

@@ -32,8 +32,9 @@ impl TableWindow {
     pub fn record(&mut self, (key, insert): WindowRow) -> usize {
         let weight = insert.as_ref().map_or(0, Batch::weight);
         let key_bytes = KEY_OVERHEAD_BYTES + key.0.iter().map(String::len).sum::<usize>();
+        let previous_insert = self.rows.insert(key, insert).flatten();
         self.sql_bytes += weight;
-        self.sql_bytes -= self.rows.insert(key, insert).flatten().as_ref().map_or(0, Batch::weight);
+        self.sql_bytes -= previous_insert.as_ref().map_or(0, Batch::weight);
         weight + key_bytes
     }
 
@@ -50,9 +51,12 @@ impl TableWindow {
     ) -> Result<Vec<ChunkWindow>, Failure> {
         let rows = Vec::from_iter(self.rows);
         let ranks = comparer.ranks(key, &Vec::from_iter(rows.iter().map(|(key, _)| key)), uppers).await?;
+
         let mut chunks: Vec<ChunkWindow> = (0..=uppers.len()).map(|_| ChunkWindow::default()).collect();
         for ((key, insert), rank) in rows.into_iter().zip(ranks) {
-            chunks[rank].inserts.get_mut().extend(insert.map(|insert| (key.clone(), insert)));
+            if let Some(insert) = insert {
+                chunks[rank].inserts.get_mut().push((key.clone(), insert));
+            }
             chunks[rank].keys.insert(key);
         }
         Ok(chunks)
@@ -77,9 +81,18 @@ impl ChunkWindow {
         let inserts = std::mem::take(&mut *self.inserts.lock());
         let keys = Vec::from_iter(inserts.iter().map(|(key, _)| key));
         let ranks = comparer.ranks(key, &keys, last.cloned().as_slice()).await?;
-        let (taken, later): (Vec<_>, Vec<_>) =
-            inserts.into_iter().zip(ranks).partition(|(_, rank)| *rank == 0);
-        *self.inserts.lock() = later.into_iter().map(|(row, _)| row).collect();
-        Ok(taken.into_iter().map(|((_, insert), _)| insert).collect())
+
+        let mut taken = Vec::new();
+        let mut later = Vec::new();
+        for ((key, insert), rank) in inserts.into_iter().zip(ranks) {
+            // The rank counts the bounds below the key, and `last` is the only bound.
+            if rank == 0 {
+                taken.push(insert);
+            } else {
+                later.push((key, insert));
+            }
+        }
+        *self.inserts.lock() = later;
+        Ok(taken)
     }
 }

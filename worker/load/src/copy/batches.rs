@@ -63,7 +63,7 @@ pub struct BatchBuilder<'a> {
     insert_batch_bytes: usize,
     load_data_batch_bytes: usize,
     /// Whether the next batch keeps the base size.
-    small: bool,
+    is_next_batch_small: bool,
     max_packet: usize,
     batch_number: u32,
     batch: Batch,
@@ -91,24 +91,26 @@ impl<'a> BatchBuilder<'a> {
         max_packet: usize,
         growth: usize,
     ) -> Self {
-        let replacing = writers.replacing.as_ref().filter(|_| !table.keeps_rows);
+        let replacing = if table.keeps_rows { None } else { writers.replacing.as_ref() };
         let replace = replacing.is_some();
+
+        // The check of generated columns for an entire LOAD DATA would not fit into a request.
+        let may_use_load_data = !replace && !writers.inserting.checks_generated_columns();
+        let load_data = if may_use_load_data { writers.load_data.as_ref() } else { None };
+
+        let row_growth = if table.has_long_rows() { LONG_ROW_GROWTH } else { 1 };
+        let insert_batch_bytes = (INSERT_BATCH_BYTES * growth.max(row_growth)).min(max_packet / 4);
+
         Self {
             chunk,
             table,
             writer: replacing.unwrap_or(&writers.inserting),
             replace,
-            // The check of generated columns for an entire LOAD DATA would not fit into a request.
-            load_data: writers
-                .load_data
-                .as_ref()
-                .filter(|_| !replace && !writers.inserting.checks_generated_columns()),
+            load_data,
             reorders_rows: writers.reorders_rows,
-            insert_batch_bytes: (INSERT_BATCH_BYTES
-                * growth.max(if table.has_long_rows() { LONG_ROW_GROWTH } else { 1 }))
-            .min(max_packet / 4),
+            insert_batch_bytes,
             load_data_batch_bytes: LOAD_DATA_BATCH_BYTES * growth,
-            small: false,
+            is_next_batch_small: false,
             max_packet,
             batch_number: chunk.committed_batches,
             batch: Batch::new(),
@@ -130,7 +132,7 @@ impl<'a> BatchBuilder<'a> {
 
     /// Keeps the first batch at the base size, because the target is idle until that batch arrives.
     pub fn start_with_small_batch(&mut self) {
-        self.small = true;
+        self.is_next_batch_small = true;
     }
 
     /// Lets one `LOAD DATA` batch hold an entire chunk of the usual size.
@@ -151,29 +153,32 @@ impl<'a> BatchBuilder<'a> {
             self.writer.take_checked_row(&mut values, offset).map_err(|e| self.row_error(&values, &e))?;
         let check_bytes = checked.as_ref().map_or(0, CheckedRow::bytes);
         let row_bytes = values.iter().flatten().map(|v| v.len() as u64).sum::<u64>();
+
         let mut full = None;
         if self.load_data.is_some_and(|lines| offset != 0 || !lines.supports_row(&values)) {
             // The rest of the chunk is written with INSERT.
-            full = (self.rows > 0).then(|| self.finish_batch(false));
+            if self.rows > 0 {
+                full = Some(self.finish_batch(false));
+            }
             self.load_data = None;
         }
         self.bytes += row_bytes;
         if let Some(lines) = self.load_data {
             return self.push_line(lines, &values);
         }
+
         if offset != self.offset {
             self.finish_statement();
             self.offset = offset;
         }
+
         let before = self.statement.len();
         let mut text = self.append_row(&values)?;
-        if !self.fits_in_request(check_bytes)
-            && (!self.statement_rows.is_empty() || self.batch.statement_count() > 0)
-        {
+        let has_earlier_rows = !self.statement_rows.is_empty() || self.batch.statement_count() > 0;
+        if has_earlier_rows && !self.fits_in_request(check_bytes) {
             // The row may fit into a batch of its own, so finish the current batch without it.
             self.statement.truncate(before);
-            let bytes = std::mem::take(&mut self.bytes);
-            self.bytes = bytes - row_bytes;
+            self.bytes -= row_bytes;
             full = Some(self.finish_batch(false));
             self.bytes = row_bytes;
             text = self.append_row(&values)?;
@@ -181,12 +186,14 @@ impl<'a> BatchBuilder<'a> {
         if !self.fits_in_request(check_bytes) {
             return Err(self.row_too_large_error(self.statement.len()));
         }
+
         if self.replace {
             // The statement that writes the row follows in the same batch.
             for deletion in self.writer.deletions(&values) {
                 self.batch.push_statement(&deletion, None, false);
             }
         }
+
         self.checked.extend(checked);
         self.checked_bytes += check_bytes;
         self.statement_rows.push(text);
@@ -195,18 +202,23 @@ impl<'a> BatchBuilder<'a> {
         if full.is_some() {
             return Ok(full);
         }
-        if self.statement_rows.len() >= MAX_STATEMENT_ROWS
-            || self.checked.len() >= MAX_CHECKED_ROWS
-            || self.statement.len() + self.checked_bytes >= MAX_STATEMENT_BYTES.min(self.insert_batch_bytes)
-        {
+
+        if self.is_statement_full() {
             self.finish_statement();
         }
-        let max_bytes = if self.small {
+
+        let max_bytes = if self.is_next_batch_small {
             self.insert_batch_bytes.min(INSERT_BATCH_BYTES)
         } else {
             self.insert_batch_bytes
         };
         Ok((self.batch.sql_bytes() >= max_bytes).then(|| self.finish_batch(false)))
+    }
+
+    fn is_statement_full(&self) -> bool {
+        self.statement_rows.len() >= MAX_STATEMENT_ROWS
+            || self.checked.len() >= MAX_CHECKED_ROWS
+            || self.statement.len() + self.checked_bytes >= MAX_STATEMENT_BYTES.min(self.insert_batch_bytes)
     }
 
     /// Adds a row as a `LOAD DATA` line, and returns a batch if one is full.
@@ -220,6 +232,7 @@ impl<'a> BatchBuilder<'a> {
             let capacity = self.load_data_batch_bytes + (self.load_data_batch_bytes >> 4);
             self.statement.reserve_exact(capacity.saturating_sub(self.statement.len()));
         }
+
         let before = self.statement.len();
         lines.push_row(&mut self.statement, values).map_err(|e| self.row_error(values, &e))?;
         // LOAD DATA would accept an oversized row, but a later change of that row could not be replicated.
@@ -227,9 +240,11 @@ impl<'a> BatchBuilder<'a> {
         if line.saturating_add(REQUEST_OVERHEAD_BYTES) > self.max_packet {
             return Err(self.row_too_large_error(line));
         }
+
         self.needs += self.writer.strict_mode_needs(values);
         self.rows += 1;
-        let max_bytes = if self.small {
+
+        let max_bytes = if self.is_next_batch_small {
             LOAD_DATA_BATCH_BYTES.min(self.load_data_batch_bytes)
         } else {
             self.load_data_batch_bytes
@@ -253,13 +268,13 @@ impl<'a> BatchBuilder<'a> {
     /// Returns the failure for a row that cannot be written, with the row's key if it has one.
     fn row_error(&self, values: &[Option<&[u8]>], error: &WriteError) -> Failure {
         let failure = table_write_error(self.table, error);
+
         let model = self.table.model();
         let key = model.identity_key().map(|(_, columns)| columns).unwrap_or_default();
         let names: Vec<&str> = key.iter().map(|&i| model.columns[i].name.as_str()).collect();
-        match self.writer.describe_row(&names, values) {
-            key if key.is_empty() => failure,
-            key => failure.context(format!("the row with {key}")),
-        }
+
+        let key = self.writer.describe_row(&names, values);
+        if key.is_empty() { failure } else { failure.context(format!("the row with {key}")) }
     }
 
     /// Returns whether the batch, the current statement, `check_bytes` and the protocol's overhead fit into
@@ -273,7 +288,8 @@ impl<'a> BatchBuilder<'a> {
     /// Returns the failure for a row that exceeds `max_allowed_packet`. Sending the row would close the
     /// connection and cause endless retries.
     fn row_too_large_error(&self, row_bytes: usize) -> Failure {
-        let (table, max_packet) = (&self.table.source, self.max_packet);
+        let table = &self.table.source;
+        let max_packet = self.max_packet;
         Failure::new(
             Code::LoadFailed,
             format!(
@@ -293,30 +309,33 @@ impl<'a> BatchBuilder<'a> {
 
     /// Moves the current statement into the batch, with its expected row count, warnings and checks.
     fn finish_statement(&mut self) {
-        if !self.statement_rows.is_empty() {
-            if self.reorders_rows {
-                self.statement = reorder_rows(&self.statement, &self.statement_rows);
-            }
-            // Verify the affected row count, except for REPLACE, which counts a replaced row twice.
-            let expected = (!self.replace).then_some(self.statement_rows.len() as u64);
-            if self.offset != 0 {
-                self.batch.set_time_zone(self.offset);
-            }
-            self.writer.push_insert_suffix(&mut self.statement);
-            self.batch.push_statement(&self.statement, expected, true);
-            let terms = self.writer.execution_mode(std::mem::take(&mut self.needs));
-            self.batch.expect_warnings(terms.warnings, terms.non_strict);
-            if let Some(check) = self.writer.generated_check(&self.checked) {
-                self.batch.push_check(&check.sql, check.finding, check.remedy);
-            }
-            self.checked.clear();
-            self.checked_bytes = 0;
-            if self.offset != 0 {
-                self.batch.set_time_zone(0);
-            }
-            self.statement.clear();
-            self.statement_rows.clear();
+        if self.statement_rows.is_empty() {
+            return;
         }
+        if self.reorders_rows {
+            self.statement = reorder_rows(&self.statement, &self.statement_rows);
+        }
+        if self.offset != 0 {
+            self.batch.set_time_zone(self.offset);
+        }
+
+        // Verify the affected row count, except for REPLACE, which counts a replaced row twice.
+        let expected = if self.replace { None } else { Some(self.statement_rows.len() as u64) };
+        self.writer.push_insert_suffix(&mut self.statement);
+        self.batch.push_statement(&self.statement, expected, true);
+        let terms = self.writer.execution_mode(std::mem::take(&mut self.needs));
+        self.batch.expect_warnings(terms.warnings, terms.non_strict);
+        if let Some(check) = self.writer.generated_check(&self.checked) {
+            self.batch.push_check(&check.sql, check.finding, check.remedy);
+        }
+
+        if self.offset != 0 {
+            self.batch.set_time_zone(0);
+        }
+        self.checked.clear();
+        self.checked_bytes = 0;
+        self.statement.clear();
+        self.statement_rows.clear();
     }
 
     /// Returns the current batch with its chunk record, and starts the next batch. `last` marks the chunk as
@@ -324,19 +343,24 @@ impl<'a> BatchBuilder<'a> {
     pub fn finish_batch(&mut self, last: bool) -> ChunkBatch {
         self.finish_statement();
         let mut batch = std::mem::take(&mut self.batch);
-        if let Some(lines) = self.load_data.filter(|_| self.rows > 0) {
+
+        if self.rows > 0
+            && let Some(lines) = self.load_data
+        {
             // LOAD DATA LOCAL turns strict-mode errors into warnings, and produces no other warnings.
             let terms = self.writer.execution_mode(std::mem::take(&mut self.needs));
             let warnings = if terms.non_strict { terms.warnings } else { Some(0) };
             let text = Bytes::from(std::mem::take(&mut self.statement));
             batch.push_load_data(lines.statement(), text, self.rows, warnings);
         }
+
         batch.rows = self.rows;
         batch.tables.push(table_number(&self.table.target));
         batch.chunk =
             Some(ChunkMark { chunk: self.chunk.id, batch_index: self.batch_number, last, rows: self.rows });
+
         self.batch_number += 1;
-        self.small = false;
+        self.is_next_batch_small = false;
         ChunkBatch {
             batch,
             rows: std::mem::take(&mut self.rows),

@@ -23,11 +23,17 @@ impl BufferedRows {
     ) -> Result<Self, Failure> {
         let mut reader = RowReader::start(conn, RowQuery { limit: Some(limit), ..query }).await?;
         let mut buffered = Self { rows: Vec::new(), is_complete: true };
+
+        // The result is read to its end, so that the connection stays usable.
         while let Some(row) = reader.next_row().await? {
             *budget = budget.saturating_sub(row_bytes(&row));
             buffered.is_complete = *budget > 0 || buffered.rows.is_empty();
-            buffered.rows.extend(buffered.is_complete.then_some(row));
+            if buffered.is_complete {
+                buffered.rows.push(row);
+            }
         }
+
+        // A result that has reached the limit may have further rows.
         buffered.is_complete &= (buffered.rows.len() as u64) < limit;
         Ok(buffered)
     }

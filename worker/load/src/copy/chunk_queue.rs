@@ -44,7 +44,8 @@ impl<'a> ChunkQueue<'a> {
         plan: &'a Arc<LoadPlan>,
         shared: HashSet<TableName>,
     ) -> Self {
-        let (unstarted, definitions) = (TableQueue::new(&plan.tables), TargetCatalog::new(context));
+        let unstarted = TableQueue::new(&plan.tables);
+        let definitions = TargetCatalog::new(context);
         Self { context, rules, plan, shared, unstarted, assigned: BTreeMap::new(), definitions }
     }
 
@@ -66,11 +67,14 @@ impl<'a> ChunkQueue<'a> {
         if let Some(job) = self.next_assigned_chunk(reader) {
             return Ok(job);
         }
-        let (plan, queue) = (self.plan, self.unstarted.queue_for(reader));
+
+        let plan = self.plan;
+        let queue = self.unstarted.queue_for(reader);
         let available = queue.iter().take(PREFETCH_TABLES).take_while(|plan_index| **plan_index < created);
         self.definitions
             .prefetch_definitions(available.map(|plan_index| &plan.tables[*plan_index].target).collect())
             .await?;
+
         let Some(plan_index) = queue.front().copied() else {
             self.take_over_chunks(reader);
             return Ok(self.next_assigned_chunk(reader).unwrap_or(ReaderJob::Done));
@@ -78,11 +82,13 @@ impl<'a> ChunkQueue<'a> {
         if plan_index >= created {
             return Ok(ReaderJob::WaitForTable);
         }
+
         queue.pop_front();
         let table = &plan.tables[plan_index];
         let is_shared = self.shared.contains(&table.target);
         let format =
             RowFormat::new(self.context, self.rules, table, is_shared, &mut self.definitions).await?;
+
         let table = Arc::new(TableCopy { plan: Arc::clone(plan), plan_index, format });
         self.assigned.insert(reader, (Arc::clone(&table), 1..table.table().chunks.len()));
         Ok(ReaderJob::StartTable(table))
@@ -99,6 +105,7 @@ impl<'a> ChunkQueue<'a> {
         let Some((table, chunks)) = self.assigned.values_mut().max_by_key(|(_, chunks)| chunks.len()) else {
             return;
         };
+
         let middle = chunks.start + chunks.len() / 2;
         let second_half = (Arc::clone(table), middle..chunks.end);
         chunks.end = middle;

@@ -60,8 +60,10 @@ pub struct ChunkReader {
 impl ChunkReader {
     /// Reads the chunk, sends its batches and returns the connection.
     pub async fn run(self, mut conn: Conn) -> Result<Conn, Failure> {
-        let (format, table) = (&self.table.format, self.table.table());
+        let format = &self.table.format;
+        let table = self.table.table();
         let chunk = &table.chunks[self.chunk];
+
         let mut builder = BatchBuilder::new(chunk, table, &format.writers, self.max_packet, self.growth);
         if self.chunk_sized_batches {
             builder.use_chunk_sized_batches();
@@ -69,6 +71,7 @@ impl ChunkReader {
             builder.start_with_small_batch();
         }
         builder.limit_batches(self.max_batch_bytes);
+
         let mut query = format.query(self.flavor, table, &chunk.condition);
         if let Some(page) = &self.page {
             builder.continue_after(page.earlier_batches);
@@ -78,35 +81,55 @@ impl ChunkReader {
         if !table.changes_during_read {
             query.intervals = self.page.as_ref().map_or(&chunk.intervals, |page| &page.intervals);
         }
+
         let mut last_row = None;
         let buffered = chunk.buffered.lock().take();
-        let mut is_complete = buffered.as_ref().is_none_or(|buffered| buffered.is_complete);
-        match buffered {
-            Some(buffered) => self.push_rows(&mut builder, buffered.rows, &mut last_row).await?,
+        let is_complete = match buffered {
+            Some(buffered) => {
+                self.push_rows(&mut builder, buffered.rows, &mut last_row).await?;
+                buffered.is_complete
+            }
             None => {
-                let mut reader = RowReader::start(&mut conn, query).await?;
-                // The SELECT blocks writes to a non-transactional table. Buffer its rows, so that the writers do not
-                // also wait for the target.
-                let mut rows = Vec::new();
-                let mut bytes = 0;
-                let mut count = 0;
-                while let Some(row) = reader.next_row().await? {
-                    count += 1;
-                    bytes += if table.changes_during_read { row_bytes(&row) } else { MAX_BUFFERED_BYTES };
-                    rows.push(row);
-                    if bytes >= MAX_BUFFERED_BYTES {
-                        self.push_rows(&mut builder, rows.drain(..), &mut last_row).await?;
-                        bytes = 0;
-                    }
-                }
-                self.push_rows(&mut builder, rows, &mut last_row).await?;
-                is_complete = self.page.as_ref().is_none_or(|page| count < page.rows);
+                let reader = RowReader::start(&mut conn, query).await?;
+                let count = self.push_result(&mut builder, reader, &mut last_row).await?;
+                self.page.as_ref().is_none_or(|page| count < page.rows)
+            }
+        };
+
+        // Even a chunk without rows needs the batch that completes it.
+        let last_row = if is_complete { None } else { last_row.as_ref() };
+        self.send(builder.finish_batch(is_complete), last_row).await?;
+        Ok(conn)
+    }
+
+    /// Adds the rows of a query's result, and returns their number.
+    async fn push_result(
+        &self,
+        builder: &mut BatchBuilder<'_>,
+        mut reader: RowReader<'_>,
+        last_row: &mut Option<Row>,
+    ) -> Result<u64, Failure> {
+        // The SELECT blocks writes to a non-transactional table. Buffer its rows, so that the writers do not also wait
+        // for the target.
+        let buffers_rows = self.table.table().changes_during_read;
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut count = 0;
+
+        while let Some(row) = reader.next_row().await? {
+            count += 1;
+            if buffers_rows {
+                bytes += row_bytes(&row);
+            }
+            rows.push(row);
+            if !buffers_rows || bytes >= MAX_BUFFERED_BYTES {
+                self.push_rows(builder, rows.drain(..), last_row).await?;
+                bytes = 0;
             }
         }
-        // Even a chunk without rows needs the batch that completes it.
-        self.send(builder.finish_batch(is_complete), if is_complete { None } else { last_row.as_ref() })
-            .await?;
-        Ok(conn)
+
+        self.push_rows(builder, rows, last_row).await?;
+        Ok(count)
     }
 
     /// Adds the rows that have not changed in the round's window, and sends the batches that they fill.
@@ -116,28 +139,29 @@ impl ChunkReader {
         rows: impl IntoIterator<Item = Row>,
         last_row: &mut Option<Row>,
     ) -> Result<(), Failure> {
-        let (format, table) = (&self.table.format, self.table.table());
-        let changed = &table.chunks[self.chunk].window.keys;
+        let format = &self.table.format;
+        let table = self.table.table();
+        let changed_keys = &table.chunks[self.chunk].window.keys;
+
         for row in rows {
-            if changed.is_empty() || !format.key_of(table, &row)?.is_some_and(|key| changed.contains(&key)) {
-                let mut values = text_values(&row, &table.source)?;
-                values.drain(..format.extra_key_columns.len());
-                let mut full = builder.push(values)?;
-                if uses_tiny_rounds()
-                    && full.is_none()
-                    && builder.pending_rows() > 1
-                    && table.order().is_some()
-                {
-                    full = Some(builder.finish_batch(false));
-                }
-                if let Some(batch) = full {
-                    // The builder may have kept this row for the next batch.
-                    self.send(
-                        batch,
-                        if builder.pending_rows() == 0 { Some(&row) } else { last_row.as_ref() },
-                    )
-                    .await?;
-                }
+            let has_changed = !changed_keys.is_empty()
+                && format.key_of(table, &row)?.is_some_and(|key| changed_keys.contains(&key));
+            if has_changed {
+                *last_row = Some(row);
+                continue;
+            }
+
+            let mut values = text_values(&row, &table.source)?;
+            values.drain(..format.extra_key_columns.len());
+            let mut full = builder.push(values)?;
+            if uses_tiny_rounds() && full.is_none() && builder.pending_rows() > 1 && table.order().is_some() {
+                full = Some(builder.finish_batch(false));
+            }
+
+            if let Some(batch) = full {
+                // The builder may have kept this row for the next batch.
+                let last_of_batch = if builder.pending_rows() == 0 { Some(&row) } else { last_row.as_ref() };
+                self.send(batch, last_of_batch).await?;
             }
             *last_row = Some(row);
         }

@@ -20,7 +20,9 @@ const SHORT_RECORD_BYTES: usize = 100;
 /// Returns `statement` with its rows reordered. `rows` are their ranges, which only commas separate.
 pub fn reorder_rows(statement: &[u8], rows: &[Range<usize>]) -> Vec<u8> {
     let mut reordered = Vec::with_capacity(statement.len());
-    reordered.extend_from_slice(&statement[..rows.first().map_or(statement.len(), |row| row.start)]);
+    let header_bytes = rows.first().map_or(statement.len(), |row| row.start);
+    reordered.extend_from_slice(&statement[..header_bytes]);
+
     let sizes = Vec::from_iter(rows.iter().map(|row| record_bytes(row.len())));
     for (position, row) in insert_order(&sizes).into_iter().enumerate() {
         if position > 0 {
@@ -44,6 +46,7 @@ fn insert_order(sizes: &[usize]) -> Vec<usize> {
     while let Some(moved) = (order.len()..sizes.len()).rev().min_by_key(|row| sizes[*row] / RESERVE_BYTES) {
         let before = order.len()..moved;
         order.push(moved);
+
         let mut fillers = Vec::new();
         let mut used = sizes[moved];
         for row in before {

@@ -80,6 +80,7 @@ impl Copier<'_> {
         let threads = conns.len().min(self.throttle.readers.lock().get()).max(1);
         let turns = Semaphore::new(threads);
         let queue = Mutex::new(ChunkQueue::new(self.context, self.rules, plan, shared_tables(plan, threads)));
+
         let reading = async {
             let readers = conns
                 .into_iter()
@@ -89,7 +90,9 @@ impl Copier<'_> {
             self.lock.mark_all_read();
             Ok(conns.into_iter().flatten().collect())
         };
-        Ok(tokio::try_join!(reading, self.lock.hold())?.0)
+
+        let (conns, ()) = tokio::try_join!(reading, self.lock.hold())?;
+        Ok(conns)
     }
 
     /// Takes chunks from the queue and copies them until none remain. Returns the connection unless a chunk was
@@ -104,18 +107,23 @@ impl Copier<'_> {
         let mut current_table = None;
         let mut has_unsplit_rest = false;
         let mut created = self.created_tables.clone();
-        let (mut group, mut turn) = (TableGroup::default(), None);
+        let mut group = TableGroup::default();
+        let mut turn = None;
+
         loop {
             // Readers alternate after each chunk or group, so that a large table cannot delay a locked one.
             if group.is_empty() {
                 drop(turn.take());
                 turn = Some(turns.acquire().await.map_err(|e| Failure::internal(e.to_string()))?);
             }
+
             let created_count = *created.borrow_and_update();
             let job = queue.lock().await.next_job(reader, created_count, self.ending.is_cancelled()).await?;
-            if !matches!(&job, ReaderJob::StartTable(table) if table.table().is_tiny()) {
+            let starts_tiny_table = matches!(&job, ReaderJob::StartTable(table) if table.table().is_tiny());
+            if !starts_tiny_table {
                 self.submit_group(&mut group).await?;
             }
+
             let (table, chunk) = match job {
                 ReaderJob::Done => {
                     // One reader would copy the rest alone, whereas the next round splits it.
@@ -140,20 +148,24 @@ impl Copier<'_> {
                 }
                 ReaderJob::ReadChunk(table, chunk) => (table, chunk),
             };
-            if current_table.replace(table.plan_index) != Some(table.plan_index)
-                && table.table().reader.is_none()
-            {
+
+            let is_new_table = current_table != Some(table.plan_index);
+            current_table = Some(table.plan_index);
+            if is_new_table && table.table().reader.is_none() {
                 let LoadTable { source, definition, .. } = table.table();
                 definition.lock_and_verify(&mut conn, source).await?;
             }
             has_unsplit_rest |= table.table().has_unsplit_rest;
+
+            let must_complete_chunk = table.table().order().is_none() || table.table().must_finish;
             let copying = self.copy_in_pages(conn, &table, chunk, &mut group);
-            conn = if table.table().order().is_none() || table.table().must_finish {
+            conn = if must_complete_chunk {
                 copying.await?
             } else if let Some(copied) = self.ending.run_until_cancelled(copying).await {
                 copied?
             } else {
-                return self.submit_group(&mut group).await.map(|()| None);
+                self.submit_group(&mut group).await?;
+                return Ok(None);
             };
         }
     }
@@ -174,11 +186,13 @@ impl Copier<'_> {
         if !can_be_interrupted || admitted_rows(self.throttle, table, PAGES_PER_SECOND).is_none() {
             return self.copy_chunk(conn, copy, chunk, None, group).await;
         }
+
         while let Some((rest, earlier_batches)) = self.rest_of_chunk(table, chunk)? {
             self.throttle.wait().await;
             // The operator may have lifted the limit.
             let rows = admitted_rows(self.throttle, table, PAGES_PER_SECOND);
             let reservation = Reservation::new(self.throttle, table, rows.unwrap_or(0));
+
             let page = Page {
                 condition: rest.where_clause(),
                 intervals: rest.intervals(),
@@ -211,6 +225,7 @@ impl Copier<'_> {
         let (page, mut reservation) = admitted.unzip();
         let LoadTable { source, target, .. } = table.table();
         let origin = LoopGuard::new(self.context).check(source, target, &OriginMarker::default())?;
+
         let (batches, mut receiver) = mpsc::channel(1);
         let reader = ChunkReader {
             table: Arc::clone(table),
@@ -224,6 +239,7 @@ impl Copier<'_> {
             chunk_sized_batches: self.prefers_chunk_sized_batches(table.table()),
             batches,
         };
+
         // Each reader runs in its own task, so that rows are formatted on several cores.
         let reading = AbortOnDropHandle::new(tokio::spawn(reader.run(conn).in_current_span()));
         while let Some(read) = receiver.recv().await {
@@ -242,6 +258,7 @@ impl Copier<'_> {
                 self.submit(batch, vec![copied]).await?;
             }
         }
+
         reading.await.map_err(|e| {
             Failure::internal(format!("the reader of source table {source} stopped unexpectedly: {e}"))
         })?
@@ -286,6 +303,7 @@ impl Copier<'_> {
                 self.throttle.wait_for_rate().await;
             }
         };
+
         if let Some(reservation) = reservation {
             drop(reservation);
         } else if table.order().is_some() && !table.must_finish {
@@ -293,24 +311,23 @@ impl Copier<'_> {
         } else if !self.throttle.pause_in_snapshot(pause, bytes, &self.overdraft).await {
             return Err(history_too_long_error());
         }
+
         self.throttle.count(rows, bytes);
         if self.lock.covers(&table.source) {
             self.lock.verify_held().await?;
         }
+
         if let Some(key) = table.order() {
             for insert in chunk.window.take_up_to(self.comparer, key, last_key.as_ref()).await? {
                 batch.append_rows(insert);
             }
         }
         if last_key.is_some() && !self.is_provisional {
-            batch.remaining_bounds = Some(
-                self.ledger
-                    .lock()
-                    .table_mut(&table.source)?
-                    .ranges
-                    .encode(last_key.clone(), chunk.upper.clone()),
-            );
+            let mut state = self.ledger.lock();
+            let ranges = &state.table_mut(&table.source)?.ranges;
+            batch.remaining_bounds = Some(ranges.encode(last_key.clone(), chunk.upper.clone()));
         }
+
         let mark =
             batch.chunk.as_mut().ok_or_else(|| Failure::internal("a batch of the load has no chunk"))?;
         mark.rows = batch.rows;
@@ -332,12 +349,14 @@ impl Copier<'_> {
         }
         batch.is_provisional = self.is_provisional;
         self.attachment.submit(batch).await.map_err(|e| target_error(self.context, &e))?;
+
         for batch in copied {
             let table = batch.table.clone();
             if self.ledger.advance(batch)? {
                 self.lock.mark_read(&table);
             }
         }
+
         if uses_tiny_rounds() {
             self.ending.cancel();
             tokio::task::yield_now().await;

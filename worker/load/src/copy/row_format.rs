@@ -37,6 +37,7 @@ impl RowFormat {
     ) -> Result<Self, Failure> {
         let target = definitions.read_existing_model(&table.target).await?;
         check_replicable(table.model(), &target)?;
+
         let mut writer = LoadWriter::with_extracted(table.model(), &target, &table.extracted)
             .map_err(|e| table_write_error(table, &e))?;
         writer.respell_numbers();
@@ -47,6 +48,7 @@ impl RowFormat {
         if table.keeps_rows {
             writer = writer.keeping_existing_rows();
         }
+
         // Concurrent LOAD DATA statements would be serialised by the table's AUTO-INC lock.
         let contends = context.profile.load_data_locks
             && has_concurrent_writers
@@ -54,6 +56,7 @@ impl RowFormat {
         // LOAD DATA costs the target less than INSERT.
         let use_load_data =
             context.profile.load_data == Some(true) && !context.retry_hints.loads_with_inserts();
+
         let key_columns: Vec<String> =
             table.order().into_iter().flat_map(SplitKey::column_names).map(str::to_owned).collect();
         let (key_positions, extra_key_columns) =
@@ -61,17 +64,16 @@ impl RowFormat {
                 Some(positions) => (positions, Vec::new()),
                 None => ((0..key_columns.len()).collect(), key_columns),
             };
+
         let leaves_gaps = has_concurrent_writers && table.has_long_rows();
+        let suits_load_data = use_load_data && !contends && !table.has_long_rows() && !table.is_tiny();
         let writers = RowWriters {
             replacing: table.replacing(context.subtask.loader.on_duplicate).map(|_permit| writer.replacing()),
-            load_data: if use_load_data && !contends && !table.has_long_rows() && !table.is_tiny() {
-                writer.load_data_writer()
-            } else {
-                None
-            },
+            load_data: if suits_load_data { writer.load_data_writer() } else { None },
             inserting: writer,
             reorders_rows: table.order().is_some() && (leaves_gaps || uses_tiny_rounds()),
         };
+
         Ok(Self {
             writers,
             conditions: rules.load_conditions(table.model())?,

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use dm_binlog::Flavor;
 use dm_dial::error_number::{ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR};
 use dm_proto::error::{Code, Scope};
-use dm_schema::{TableName, quote_identifier};
+use dm_schema::{Dialect, TableName, quote_identifier};
 use dm_target::{Attachment, DdlClass, DdlObject, DdlPool, DdlStep, DdlTracking, Recovery, TargetError};
 use dm_worker_core::{
     context::SubtaskContext,
@@ -20,7 +20,7 @@ use self::sequences::{has_sequence_default, sequences_unsupported_error};
 use super::{
     deferrable_indexes::without_deferred_indexes,
     errors::{ddl_error, target_error},
-    plan::LoadPlan,
+    plan::{LoadPlan, LoadTable},
     switches::hold,
     target_queries::TARGET_SCAN_TIMEOUT,
 };
@@ -30,7 +30,7 @@ const MAX_BATCH_STATEMENTS: usize = 100;
 const MAX_BATCH_BYTES: usize = 128 << 10;
 /// For fewer tables, extra connections cost more than they save.
 pub const MIN_POOLED_TABLES: usize = 100;
-/// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR, which say nothing about a definition.
+/// These errors say nothing about a definition.
 const ACCESS_DENIED: [u16; 2] = [ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR];
 
 /// Creates the databases, sequences and tables that the target lacks, without their deferred indexes.
@@ -45,20 +45,16 @@ pub async fn create_tables(
     on_created: impl Fn(usize) + Sync,
 ) -> Result<(), Failure> {
     let dialect = translation::definition_dialect(context.identity.flavor, &context.profile);
-    // Even with IF NOT EXISTS, the target rejects a definition that it cannot parse, so a table that the user has
-    // created in its place gets no statement.
-    let tables = existing_target_tables(context, plan);
-    // Even with IF NOT EXISTS, MySQL lets CREATE DATABASE wait for open transactions in that database.
-    let databases =
-        async { if context.profile.mariadb { Ok(Vec::new()) } else { attachment.databases().await } };
-    let (tables, databases) = tokio::join!(tables, databases);
-    let mut done = tables?;
-    let databases = databases
-        .map_err(|e| target_error(context, &e).context("cannot list the databases on the target"))?;
-    done.extend(databases.into_iter().map(TableName::schema_only));
+    let mut done = existing_objects(context, attachment, plan).await?;
     let missing: HashSet<&TableName> =
         plan.targets().into_iter().filter(|name| !done.contains(*name)).collect();
-    let mut needs_pool = missing.len() >= MIN_POOLED_TABLES;
+    let needs_pool = missing.len() >= MIN_POOLED_TABLES;
+
+    let mut sequences = Vec::new();
+    if context.identity.flavor == Flavor::MariaDb && dialect.is_same_family() {
+        sequences = sequences::build_steps(context, rules).await?;
+    }
+
     let mut batcher = DdlBatcher {
         context,
         attachment,
@@ -68,57 +64,97 @@ pub async fn create_tables(
         handled_tables: 0,
         on_created: &on_created,
     };
-    let databases = plan.databases.iter().map(|database| {
-        (
-            &database.create,
-            TableName::schema_only(&database.source),
-            TableName::schema_only(&database.target),
-            None,
-        )
-    });
-    let tables = plan.tables.iter().enumerate().filter(|(_, t)| t.extracted.is_empty());
-    let tables = tables.map(|(plan_index, t)| {
-        (&t.definition.create, t.source.clone(), t.target.clone(), Some((plan_index, t)))
-    });
-    let mut sequences = match context.identity.flavor == Flavor::MariaDb && dialect.is_same_family() {
-        true => sequences::build_steps(context, rules).await?,
-        false => Vec::new(),
-    };
-    for (create, source, to, table) in databases.chain(tables) {
-        let (plan_index, table) = table.unzip();
-        if let Some(plan_index) = plan_index {
-            batcher.handled_tables = plan_index;
+
+    for database in plan.databases.iter() {
+        let source = TableName::schema_only(&database.source);
+        let target = TableName::schema_only(&database.target);
+        if done.insert(target.clone()) {
+            let sql = accepted_definition(&database.create, &source, &target, rules, &dialect)?;
+            batcher
+                .add(target, sql.replacen("CREATE DATABASE ", "CREATE DATABASE IF NOT EXISTS ", 1))
+                .await?;
+        }
+    }
+
+    let mut is_first_table = true;
+    for (plan_index, table) in plan.tables.iter().enumerate() {
+        // The user creates a table with extracted columns.
+        if !table.extracted.is_empty() {
+            continue;
+        }
+        batcher.handled_tables = plan_index;
+        if is_first_table {
+            is_first_table = false;
             // Create the sequences before the first table, because a column default may use them.
             batcher.execute_steps(std::mem::take(&mut sequences)).await?;
-            if std::mem::take(&mut needs_pool) {
+            if needs_pool {
                 batcher.open_pool().await?;
             }
         }
-        if !done.insert(to.clone()) {
-            continue;
+        if done.insert(table.target.clone()) {
+            batcher.add(table.target.clone(), create_table_sql(table, rules, &dialect)?).await?;
         }
-        if table.is_some() && !dialect.is_same_family() && has_sequence_default(create, &source) {
-            return Err(sequences_unsupported_error(&source, &to));
-        }
-        let mut sql = target_definition(create, &source, &to, rules, &dialect)?;
-        if let Some(reason) = dialect.rejection_reason(&sql) {
-            let failure =
-                Failure::new(Code::DefinitionRejected, format!("cannot create {to} on the target: {reason}"));
-            return Err(failure.scope(Scope::Downstream).workaround(create_manually_workaround(&to)));
-        }
-        if let Some(table) = table.filter(|t| t.defers_indexes) {
-            sql = without_deferred_indexes(&sql, table.model());
-        }
-        let head = if table.is_some() { "CREATE TABLE " } else { "CREATE DATABASE " };
-        let sql = sql.replacen(head, &format!("{head}IF NOT EXISTS "), 1);
-        batcher.add(to, sql).await?;
     }
+
     hold("load_creation").await;
+    // The sequences are left if the plan has no table to create.
     batcher.execute_steps(sequences).await?;
     batcher.flush().await?;
     on_created(plan.tables.len());
     batcher.pool.close().await;
     Ok(())
+}
+
+/// Returns the tables and databases that need no statement, because the target has them.
+async fn existing_objects(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    plan: &LoadPlan,
+) -> Result<HashSet<TableName>, Failure> {
+    // Even with IF NOT EXISTS, the target rejects a definition that it cannot parse, so a table that the user has
+    // created in its place gets no statement.
+    let tables = existing_target_tables(context, plan);
+    // Even with IF NOT EXISTS, MySQL lets CREATE DATABASE wait for open transactions in that database.
+    let databases =
+        async { if context.profile.mariadb { Ok(Vec::new()) } else { attachment.databases().await } };
+    let (tables, databases) = tokio::join!(tables, databases);
+
+    let mut existing = tables?;
+    let databases = databases
+        .map_err(|e| target_error(context, &e).context("cannot list the databases on the target"))?;
+    existing.extend(databases.into_iter().map(TableName::schema_only));
+    Ok(existing)
+}
+
+/// Returns the idempotent statement that creates a table without its deferred indexes.
+fn create_table_sql(table: &LoadTable, rules: &Rules, dialect: &Dialect) -> Result<String, Failure> {
+    let LoadTable { source, target, definition, .. } = table;
+    if !dialect.is_same_family() && has_sequence_default(&definition.create, source) {
+        return Err(sequences_unsupported_error(source, target));
+    }
+
+    let mut sql = accepted_definition(&definition.create, source, target, rules, dialect)?;
+    if table.defers_indexes {
+        sql = without_deferred_indexes(&sql, table.model());
+    }
+    Ok(sql.replacen("CREATE TABLE ", "CREATE TABLE IF NOT EXISTS ", 1))
+}
+
+/// Translates the definition of a table or a database. Fails if the target is known to reject the result.
+fn accepted_definition(
+    create: &str,
+    source: &TableName,
+    target: &TableName,
+    rules: &Rules,
+    dialect: &Dialect,
+) -> Result<String, Failure> {
+    let sql = target_definition(create, source, target, rules, dialect)?;
+    if let Some(reason) = dialect.rejection_reason(&sql) {
+        let failure =
+            Failure::new(Code::DefinitionRejected, format!("cannot create {target} on the target: {reason}"));
+        return Err(failure.scope(Scope::Downstream).workaround(create_manually_workaround(target)));
+    }
+    Ok(sql)
 }
 
 /// Returns the statements that prepare a session for DDL on a table or a database.
@@ -134,7 +170,8 @@ async fn existing_target_tables(
     plan: &LoadPlan,
 ) -> Result<HashSet<TableName>, Failure> {
     let message = "cannot list the tables on the target";
-    let (mut conn, targets) = (context.target_connection.clone(), plan.targets());
+    let mut conn = context.target_connection.clone();
+    let targets = plan.targets();
     TARGET_SCAN_TIMEOUT
         .query(message, catalog::existing_tables(&mut conn, &targets, context.profile.folds_names))
         .await
@@ -180,6 +217,7 @@ impl DdlBatcher<'_> {
             .queued
             .last()
             .is_some_and(|(last, _)| !name.is_schema() && (last.is_schema() || last.schema != name.schema));
+
         if changes_database || self.queued.len() >= max_statements || bytes + sql.len() > MAX_BATCH_BYTES {
             self.flush().await?;
         }
@@ -191,6 +229,7 @@ impl DdlBatcher<'_> {
     async fn flush(&mut self) -> Result<(), Failure> {
         let (names, statements): (Vec<TableName>, Vec<String>) = self.queued.drain(..).unzip();
         let Some((first, more)) = statements.split_first() else { return Ok(()) };
+
         let step = DdlStep {
             txn: None,
             ordinal: 0,
@@ -202,6 +241,7 @@ impl DdlBatcher<'_> {
             concurrent: false,
         };
         self.execute(step, more, &names).await?;
+
         let tables = Vec::from_iter(names.into_iter().filter(|name| !name.is_schema()));
         record_replaced_tables(self.context, &tables).await?;
         (self.on_created)(self.handled_tables);
@@ -222,27 +262,30 @@ impl DdlBatcher<'_> {
     /// Executes `step` and the statements in `more` under one DDL record. `names` lists the object of each
     /// statement, for the error message.
     async fn execute(&mut self, step: DdlStep, more: &[String], names: &[TableName]) -> Result<(), Failure> {
-        let (context, attachment, ordinal) = (self.context, self.attachment, self.ordinal);
+        let context = self.context;
+        let attachment = self.attachment;
+        let step = DdlStep { ordinal: self.ordinal, ..step };
         self.ordinal += 1;
+
         // A server validates a foreign key against the related table only if that table exists already.
         let has_foreign_key = |sql: &str| sql.to_ascii_uppercase().contains("REFERENCES ");
         let in_order = has_foreign_key(&String::from_utf8_lossy(&step.sql))
             || more.iter().any(|sql| has_foreign_key(sql));
-        let step = DdlStep { ordinal, ..step };
-        Box::pin(attachment.execute_pooled_ddl(step, more, &mut self.pool, in_order)).await.map_err(|e| {
-            let name = names.get(attachment.rejected_statement()).or(names.first());
-            let object = name.map(TableName::quoted).unwrap_or_default();
-            let failure = ddl_error(context, &e, format!("cannot create {object} on the target"));
-            match (name, &e) {
-                (Some(table), TargetError::Sql { code, .. })
-                    if !table.is_schema()
-                        && e.recovery() == Recovery::Manual
-                        && !ACCESS_DENIED.contains(code) =>
-                {
-                    failure.workaround(create_manually_workaround(table))
-                }
-                _ => failure,
+        let Err(error) = Box::pin(attachment.execute_pooled_ddl(step, more, &mut self.pool, in_order)).await
+        else {
+            return Ok(());
+        };
+
+        let name = names.get(attachment.rejected_statement()).or(names.first());
+        let object = name.map(TableName::quoted).unwrap_or_default();
+        let failure = ddl_error(context, &error, format!("cannot create {object} on the target"));
+        let rejects_definition = error.recovery() == Recovery::Manual
+            && matches!(&error, TargetError::Sql { code, .. } if !ACCESS_DENIED.contains(code));
+        match name {
+            Some(table) if rejects_definition && !table.is_schema() => {
+                Err(failure.workaround(create_manually_workaround(table)))
             }
-        })
+            _ => Err(failure),
+        }
     }
 }

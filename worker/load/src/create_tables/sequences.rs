@@ -21,17 +21,16 @@ pub async fn build_steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<
     let mut conn = connect(&context.source).await?;
     let message = "cannot list the sequences on the source";
     let listed = QUERY_TIMEOUT.query(message, catalog::list_sequences(&mut conn)).await?;
+
     let mut steps = Vec::new();
     for source in listed {
         let Some(target) = rules.load_target_of(&source)? else { continue };
         let create = show_create(&mut conn, "SEQUENCE", &source.quoted()).await?;
         let create = rename_definition(&create, &source, &target, rules)?;
         let create = create.replacen("CREATE SEQUENCE ", "CREATE SEQUENCE IF NOT EXISTS ", 1);
-        let value = format!(
-            "INSERT INTO {} VALUES ({})",
-            target.quoted(),
-            read_sequence_row(&mut conn, &source).await?
-        );
+        let row = read_sequence_row(&mut conn, &source).await?;
+        let value = format!("INSERT INTO {} VALUES ({row})", target.quoted());
+
         for sql in [create, value] {
             steps.push(DdlStep {
                 txn: None,
@@ -45,6 +44,7 @@ pub async fn build_steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<
             });
         }
     }
+
     // The connection only read, so an error on disconnect does not matter.
     drop(conn.disconnect().await);
     Ok(steps)
@@ -76,10 +76,14 @@ async fn read_sequence_row(conn: &mut Conn, name: &TableName) -> Result<String, 
     let message = format!("cannot read sequence {name} from the source");
     let sql = format!("SELECT * FROM {}", name.quoted());
     let row: Option<Row> = QUERY_TIMEOUT.query(&message, conn.query_first(sql)).await?;
-    let values: Option<Vec<String>> =
-        row.map(|row| (0..row.len()).filter_map(|column| row.get_opt::<String, _>(column)?.ok()).collect());
-    values.filter(|values| !values.is_empty()).map(|values| values.join(", ")).ok_or_else(|| {
-        Failure::new(Code::LoadFailed, format!("the source returned no value for sequence {name}"))
-            .scope(Scope::Upstream)
-    })
+
+    let mut values: Vec<String> = Vec::new();
+    if let Some(row) = row {
+        values.extend((0..row.len()).filter_map(|column| row.get_opt::<String, _>(column)?.ok()));
+    }
+    if values.is_empty() {
+        let message = format!("the source returned no value for sequence {name}");
+        return Err(Failure::new(Code::LoadFailed, message).scope(Scope::Upstream));
+    }
+    Ok(values.join(", "))
 }

@@ -47,11 +47,13 @@ impl DumpWriter {
         let path = dump_directory(context);
         check_dump_format(&path).await?;
         let temporary_path = PathBuf::from(format!("{}{UNFINISHED_INFIX}{}", path.display(), context.epoch));
+
         for stale in list_stale_directories(&path, context.epoch).await? {
             remove_dump(&stale).await?;
         }
         remove_dump(&path).await?;
         remove_dump(&temporary_path).await?;
+
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
         builder.create(&temporary_path).await.map_err(|e| write_error(&temporary_path, &e))?;
@@ -84,13 +86,8 @@ impl DumpWriter {
         table: &str,
         number: u64,
     ) -> Result<DataFile, Failure> {
-        let path = self.temporary_path.join(format!(
-            "{}.{}.{number:013}.sql",
-            escape_file_name(schema),
-            escape_file_name(table)
-        ));
-        let file = fs::File::create(&path).await.map_err(|e| write_error(&path, &e))?;
-        let mut file = DataFile { path, file, bytes: 0 };
+        let name = format!("{}.{}.{number:013}.sql", escape_file_name(schema), escape_file_name(table));
+        let mut file = DataFile::create(self.temporary_path.join(name)).await?;
         file.write(file_header(ROWS_CHARSET).as_bytes()).await?;
         Ok(file)
     }
@@ -106,6 +103,7 @@ impl DumpWriter {
             metadata_timestamp()
         );
         self.write_file(METADATA_FILE, &text).await?;
+
         let renaming = async {
             fs::File::open(&self.temporary_path).await?.sync_all().await?;
             // The rename fails if another worker has finished a dump of this source in the meantime.
@@ -119,9 +117,7 @@ impl DumpWriter {
 
     /// Writes a file into the temporary directory and syncs it to disk.
     async fn write_file(&self, name: &str, text: &str) -> Result<(), Failure> {
-        let path = self.temporary_path.join(name);
-        let file = fs::File::create(&path).await.map_err(|e| write_error(&path, &e))?;
-        let mut file = DataFile { path, file, bytes: 0 };
+        let mut file = DataFile::create(self.temporary_path.join(name)).await?;
         file.write(text.as_bytes()).await?;
         file.close().await
     }
@@ -142,6 +138,11 @@ pub struct DataFile {
 }
 
 impl DataFile {
+    async fn create(path: PathBuf) -> Result<Self, Failure> {
+        let file = fs::File::create(&path).await.map_err(|e| write_error(&path, &e))?;
+        Ok(Self { path, file, bytes: 0 })
+    }
+
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.file.write_all(bytes).await.map_err(|e| write_error(&self.path, &e))?;
         self.bytes += bytes.len() as u64;
@@ -150,11 +151,8 @@ impl DataFile {
 
     /// Syncs the file to disk and closes it.
     pub async fn close(mut self) -> Result<(), Failure> {
-        let synced = match self.file.flush().await {
-            Ok(()) => self.file.sync_all().await,
-            Err(e) => Err(e),
-        };
-        synced.map_err(|e| write_error(&self.path, &e))
+        self.file.flush().await.map_err(|e| write_error(&self.path, &e))?;
+        self.file.sync_all().await.map_err(|e| write_error(&self.path, &e))
     }
 }
 
@@ -169,6 +167,7 @@ async fn list_stale_directories(path: &Path, epoch: u64) -> Result<Vec<PathBuf>,
         .file_name()
         .map(|name| format!("{}{UNFINISHED_INFIX}", name.to_string_lossy()))
         .unwrap_or_default();
+
     let mut stale = Vec::new();
     for entry in list_directory(parent(path)).await? {
         let name = entry.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -204,7 +203,8 @@ async fn remove_dump(directory: &Path) -> Result<(), Failure> {
     let is_dump_file =
         |path: &&PathBuf| path.ends_with(METADATA_FILE) || path.extension().is_some_and(|e| e == "sql");
     if let Some(foreign_file) = files.iter().find(|path| !is_dump_file(path)) {
-        let (foreign_file, directory) = (foreign_file.display(), directory.display());
+        let foreign_file = foreign_file.display();
+        let directory = directory.display();
         return Err(Failure::new(
             Code::DumpFailed,
             format!("cannot replace the dump directory {directory}: {foreign_file} is not a dump file"),
@@ -214,6 +214,7 @@ async fn remove_dump(directory: &Path) -> Result<(), Failure> {
             "Move the file away, or set another `dir` in the task's `loaders`. Then run `resume-task`.",
         ));
     }
+
     match fs::remove_dir_all(directory).await {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(write_error(directory, &e)),
         _ => Ok(()),

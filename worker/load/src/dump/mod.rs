@@ -53,6 +53,7 @@ pub fn dump(context: &SubtaskContext) -> BoxFuture<'_, Result<UnitEnd, Failure>>
     Box::pin(async move {
         context.status.set_stage(Stage::Running);
         context.status.set_failure(None);
+
         let progress = Progress::new();
         let throttle = Throttle::new(context).blocked_until_probed();
         let reporter = async {
@@ -62,6 +63,7 @@ pub fn dump(context: &SubtaskContext) -> BoxFuture<'_, Result<UnitEnd, Failure>>
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
             }
         };
+
         let end = tokio::select! {
             biased;
             () = context.drain.cancelled() => Ok(UnitEnd::Drained),
@@ -83,6 +85,7 @@ async fn write_dump(
     let output = DumpWriter::prepare(context).await?;
     let rules = Rules::new(&context.subtask)?;
     let flavor = context.identity.flavor;
+
     let wanted = |name: &TableName| Ok(rules.selects_for_load(name));
     let lock = read_lock_for_dump(context, wanted).await?;
     throttle.wait().await;
@@ -92,11 +95,14 @@ async fn write_dump(
     let at = snapshot.location.clone();
     info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %output, "snapshot opened for a dump");
     progress.set_snapshot(snapshot.describe());
+
     let mut plan = guard.run(plan_dump(&mut snapshot, &rules)).await?.ok_or_else(gave_way_error)?;
+    // The locked tables come first, so that the application can write to them again soon.
     plan.tables.sort_by_key(|table| !lock.covers(&table.source));
     for database in plan.databases.iter() {
         output.write_definition(&database.source, None, &database.create).await?;
     }
+
     for table in &plan.tables {
         table.definition.check_creatable(&table.source, &table.source).map_err(|failure| {
             failure.workaround(
@@ -104,6 +110,7 @@ async fn write_dump(
             )
         })?;
     }
+
     let progress_indexes: Vec<usize> = plan
         .tables
         .iter()
@@ -128,6 +135,7 @@ async fn write_dump(
             lock.mark_read(source);
         }
     };
+
     let mut writers = Vec::new();
     for conn in snapshot.conns.iter_mut().take(snapshot.threads) {
         writers.push(write_tables(conn));
@@ -140,6 +148,7 @@ async fn write_dump(
     Box::pin(guard.run(async { tokio::try_join!(writing, lock.hold()) }))
         .await?
         .ok_or_else(gave_way_error)?;
+
     guard.close(snapshot.conns).await?;
     let output = output.finish(&started, &at).await?;
     info!(tables = plan.tables.len(), folder = %output.display(), "dump finished");
@@ -150,9 +159,11 @@ async fn write_dump(
 /// apply when the dump is loaded. Tables of online schema change tools are dumped like any other.
 async fn plan_dump(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, Failure> {
     let mut plan = DumpPlan::default();
-    let (conn, fingerprints) = (&mut snapshot.conns[0], &snapshot.fingerprints);
+    let conn = &mut snapshot.conns[0];
+    let fingerprints = &snapshot.fingerprints;
     let all = list_tables(conn).await?;
     fingerprints.verify_none_dropped(&all)?;
+
     for TableSize { name, rows, .. } in all {
         if rules.selects_for_load(&name) {
             let definition = TableDefinition::read(conn, fingerprints, &name).await?;
@@ -162,6 +173,7 @@ async fn plan_dump(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, F
             plan.tables.push(DumpTable { source: name, definition, rows_estimate: rows });
         }
     }
+
     if plan.tables.is_empty() {
         let message =
             "there is nothing to dump: no source table matches the block-allow-list and `extra-args`";
@@ -172,9 +184,12 @@ async fn plan_dump(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, F
                 "Check the patterns in the task's block-allow-list, and in `extra-args` of its `mydumpers`.",
             ));
     }
-    let migrated =
-        |schema: &str| rules.target_databases(&TableName::schema_only(schema)).map(|to| !to.is_empty());
-    let own_name = |schema: &str| Ok(migrated(schema)?.then(|| schema.to_owned()).into_iter().collect());
+
+    // Databases without tables are dumped too.
+    let own_name = |schema: &str| {
+        let is_migrated = !rules.target_databases(&TableName::schema_only(schema))?.is_empty();
+        Ok(if is_migrated { vec![schema.to_owned()] } else { Vec::new() })
+    };
     plan.databases.read_remaining(conn, own_name).await?;
     Ok(plan)
 }

@@ -57,6 +57,7 @@ impl<'a> TableFileWriter<'a> {
         let mut target = model.clone();
         target.name = TableName::new("", &source.table);
         let writer = LoadWriter::new(model, &target).map_err(|e| encoding_error(source, &e))?;
+
         let settings = &context.subtask.mydumper;
         Ok(Self {
             output,
@@ -91,10 +92,12 @@ impl<'a> TableFileWriter<'a> {
             limit: None,
             timeout_code: Code::DumpFailed,
         };
+
         let mut rows = RowReader::start(conn, query).await?;
         while let Some(row) = rows.next_row().await? {
             let values = text_values(&row, source)?;
             self.bytes += values.iter().flatten().map(|v| v.len() as u64).sum::<u64>();
+
             let first = self.rows == 0;
             if first {
                 self.writer.push_insert_header(&mut self.statement);
@@ -103,11 +106,13 @@ impl<'a> TableFileWriter<'a> {
                 .push_row(&mut self.statement, first, &values)
                 .map_err(|e| encoding_error(source, &e))?;
             self.rows += 1;
+
             if self.statement.len() >= self.max_statement_bytes {
                 self.flush_statement(pace).await?;
             }
         }
         drop(rows);
+
         self.flush_statement(pace).await?;
         match self.file.take() {
             Some(file) => file.close().await,
@@ -121,26 +126,28 @@ impl<'a> TableFileWriter<'a> {
         if self.rows == 0 {
             return Ok(());
         }
+
         let Pace { progress, index, throttle, overdraft } = pace;
         if !throttle.pause_in_snapshot(throttle.wait(), self.bytes, overdraft).await {
             return Err(history_too_long_error());
         }
         throttle.count(self.rows, self.bytes);
+
         self.statement.extend_from_slice(b";\n");
         if let Some(full) = self.file.take_if(|f| f.bytes >= self.max_file_bytes) {
             full.close().await?;
         }
-        if self.file.is_none() {
-            self.file = Some(
-                self.output
-                    .create_data_file(&self.source.schema, &self.source.table, self.file_count)
-                    .await?,
-            );
-            self.file_count += 1;
-        }
-        if let Some(file) = &mut self.file {
-            file.write(&self.statement).await?;
-        }
+        let file = match &mut self.file {
+            Some(file) => file,
+            None => {
+                let TableName { schema, table } = self.source;
+                let file = self.output.create_data_file(schema, table, self.file_count).await?;
+                self.file_count += 1;
+                self.file.insert(file)
+            }
+        };
+        file.write(&self.statement).await?;
+
         progress.add_read_rows(index, std::mem::take(&mut self.rows), std::mem::take(&mut self.bytes));
         self.statement.clear();
         Ok(())

@@ -32,8 +32,11 @@ pub async fn check_dump_format(directory: &Path) -> Result<(), Failure> {
                 .retry_policy(RetryPolicy::Manual));
         }
     };
+
     let text = String::from_utf8_lossy(&bytes);
-    match text.lines().find_map(|line| line.strip_prefix(FORMAT_LINE_PREFIX)?.trim().parse::<u64>().ok()) {
+    let format =
+        text.lines().find_map(|line| line.strip_prefix(FORMAT_LINE_PREFIX)?.trim().parse::<u64>().ok());
+    match format {
         Some(found) if found > SUPPORTED_FORMAT => {
             let message =
                 format!("the dump in {} was written by a later version: run that one", directory.display());

@@ -22,6 +22,7 @@ use tracing::warn;
 
 use self::{ranges::Ranges, table::TableState};
 use crate::{
+    chunk_id::ChunkId,
     destroy::{emptying_permits, truncate_table},
     errors::{missing_chunks_error, protected_table_error, shared_table_error, target_error},
     manifest::{LoadManifest, ManifestTable},
@@ -32,6 +33,13 @@ const RECORD_REQUEST_BYTES: usize = 64 << 10;
 /// Compacting fewer records of a table is not worth a request.
 const MAX_FINISHED_RECORDS: usize = 8;
 
+/// How often an attempt has discarded the copied rows of a table.
+#[derive(Default)]
+pub struct Restarts {
+    pub count: u32,
+    pub last_reason: String,
+}
+
 /// The tables of a load. Replication treats a table that is not listed as complete.
 #[derive(Default)]
 pub struct LedgerState {
@@ -40,8 +48,8 @@ pub struct LedgerState {
     pub tables: BTreeMap<TableName, TableState>,
     /// The number of batches that this attempt has submitted.
     pub batches: u64,
-    /// How often this attempt has discarded the copied rows of a table, and the last reason.
-    pub restarts: BTreeMap<TableName, (u32, String)>,
+    /// The tables whose copied rows this attempt has discarded.
+    pub restarts: BTreeMap<TableName, Restarts>,
     /// The records that the next [`Ledger::store`] inserts and deletes.
     added: Vec<ChunkState>,
     removed: Vec<Range<u64>>,
@@ -108,10 +116,11 @@ impl<'a> Ledger<'a> {
             let ranges = ranges.ok_or_else(|| missing_chunks_error(&entry.source()))?;
             state.tables.insert(entry.source(), TableState::new(entry, ranges, self.progress));
         }
+
         // A crash can leave the chunks of a manifest that was never stored.
         let highest = highest_copy_id(chunks);
         if highest > manifest.last_copy_id {
-            state.removed.push((manifest.last_copy_id + 1) << u32::BITS..(highest + 1) << u32::BITS);
+            state.removed.push(ChunkId::range_of_copies(manifest.last_copy_id + 1..=highest));
             manifest.last_copy_id = highest;
         }
         state.header = manifest;
@@ -124,6 +133,7 @@ impl<'a> Ledger<'a> {
         let shared_targets = previous.all_shared_targets();
         let ended_runs = previous.ended_runs;
         let last_copy_id = highest_copy_id(chunks);
+
         let mut state = self.lock();
         state.header = LoadManifest {
             has_ranges: true,
@@ -132,7 +142,7 @@ impl<'a> Ledger<'a> {
             ended_runs,
             ..LoadManifest::default()
         };
-        state.removed.push(0..(last_copy_id + 1) << u32::BITS);
+        state.removed.push(ChunkId::range_of_copies(0..=last_copy_id));
     }
 
     /// Adds a table of which nothing is copied, in place of any table with the same name.
@@ -149,6 +159,7 @@ impl<'a> Ledger<'a> {
     ) {
         self.remove(&entry.source());
         let mut state = self.lock();
+
         state.header.last_copy_id += 1;
         entry.copy_id = state.header.last_copy_id;
         let mut ranges = Ranges::new(entry.chunk_ids().start);
@@ -169,6 +180,7 @@ impl<'a> Ledger<'a> {
     pub fn reset(&self, name: &TableName, reason: &str) -> Result<(), Failure> {
         let (mut entry, is_started) =
             self.lock().table_mut(name).map(|table| (table.entry.clone(), table.ranges.is_started))?;
+
         if is_started {
             if !entry.may_overwrite() {
                 return Err(shared_table_error(self.context, &entry, reason));
@@ -176,20 +188,28 @@ impl<'a> Ledger<'a> {
             warn!(table = %name, reason, "copying a table again from scratch");
             let mut state = self.lock();
             let restarts = state.restarts.entry(name.clone()).or_default();
-            *restarts = (restarts.0 + 1, reason.to_owned());
+            restarts.count += 1;
+            restarts.last_reason = reason.to_owned();
             entry.must_empty = entry.may_empty;
             entry.has_stray_rows = !entry.may_empty;
         }
+
         self.insert(ManifestTable { changes_during_read: false, ..entry });
         Ok(())
     }
 
     /// Atomically stores the manifest, with the tables that were inserted and removed since the last call.
     pub async fn store(&self) -> Result<(), Failure> {
-        let (manifest, added, removed) = {
+        let manifest;
+        let added;
+        let removed;
+        {
             let mut state = self.lock();
-            (state.manifest(), std::mem::take(&mut state.added), std::mem::take(&mut state.removed))
-        };
+            manifest = state.manifest();
+            added = std::mem::take(&mut state.added);
+            removed = std::mem::take(&mut state.removed);
+        }
+
         let manifest = manifest.encode(self.attachment.max_packet())?;
         self.attachment
             .change_load(&added, &removed, &manifest)
@@ -208,6 +228,7 @@ impl<'a> Ledger<'a> {
                 records.extend(table.ranges.compact(name, table.entry.chunk_ids().start));
                 removed.push(table.entry.chunk_ids());
             }
+
             let bytes: usize = records.iter().map(|record| record.chunk.bounds.len()).sum();
             if bytes >= RECORD_REQUEST_BYTES || tables.last() == Some(name) {
                 self.attachment
@@ -239,28 +260,33 @@ impl<'a> Ledger<'a> {
         );
         let mut permits = Vec::new();
         if !entries.is_empty() {
-            for (entry, permit) in
-                entries.iter().zip(Box::pin(emptying_permits(self.context, &entries)).await?)
-            {
+            let decisions = Box::pin(emptying_permits(self.context, &entries)).await?;
+            for (entry, permit) in entries.iter().zip(decisions) {
                 permits.push(permit.map_err(|obstacle| protected_table_error(entry, "TRUNCATE", &obstacle))?);
             }
         }
+
         if !self.lock().removed.is_empty() {
             self.store().await?;
         }
         if permits.is_empty() {
             return Ok(());
         }
+
         // The earlier risks of a table end with its rows, and no diff has compared the new rows.
         let events = permits.iter().map(Permit::table).flat_map(|to| {
             [TableEvent::Truncated(to.clone()), TableEvent::RowsReceived { from: None, to: to.clone() }]
         });
         let events = verification::begin_events(self.context, &Vec::from_iter(events)).await?;
+
         for permit in &permits {
             truncate_table(self.context, self.attachment, permit).await?;
         }
         verification::finish_events(&self.context.status, events);
-        self.lock().tables.values_mut().for_each(|table| table.entry.must_empty = false);
+
+        for table in self.lock().tables.values_mut() {
+            table.entry.must_empty = false;
+        }
         self.store().await
     }
 
@@ -271,6 +297,7 @@ impl<'a> Ledger<'a> {
         let table = state.table_mut(&batch.table)?;
         self.progress.add_read_rows(table.progress_index, batch.mark.rows, batch.bytes);
         table.ranges.advance(&batch.mark, batch.last_key);
+
         if table.ranges.is_complete() {
             self.progress.mark_fully_read(table.progress_index);
             if table.lacks_indexes {
@@ -282,7 +309,7 @@ impl<'a> Ledger<'a> {
 }
 
 fn highest_copy_id(chunks: &[ChunkState]) -> u64 {
-    chunks.last().map_or(0, |state| state.chunk.id >> u32::BITS)
+    chunks.last().map_or(0, |state| ChunkId(state.chunk.id).copy_id())
 }
 
 /// Merges the records that an earlier release has left after its load. Only their sums of rows are still used.
@@ -291,13 +318,17 @@ pub async fn compact_finished_load(
     attachment: &Attachment,
     load: &LoadState,
 ) -> Result<(), Failure> {
+    if !load.finished {
+        return Ok(());
+    }
+
     let is_same_table = |a: &ChunkState, b: &ChunkState| {
-        (a.chunk.id >> u32::BITS, &a.chunk.schema, &a.chunk.table)
-            == (b.chunk.id >> u32::BITS, &b.chunk.schema, &b.chunk.table)
+        ChunkId(a.chunk.id).copy_id() == ChunkId(b.chunk.id).copy_id()
+            && a.chunk.schema == b.chunk.schema
+            && a.chunk.table == b.chunk.table
     };
     for records in load.chunks.chunk_by(is_same_table) {
         if let [first, .., last] = records
-            && load.finished
             && records.len() > MAX_FINISHED_RECORDS
         {
             let merged = ChunkState { rows: records.iter().map(|record| record.rows).sum(), ..first.clone() };

@@ -88,12 +88,14 @@ impl Ranges {
             if record.chunk.id != id {
                 return None;
             }
+
             let StoredRange { key, lower, upper } = serde_json::from_slice(&record.chunk.bounds).ok()?;
             reaches_end = upper.is_none();
             // DDL that keeps the ranges updates the key only in the unfinished chunks.
             if !record.done || ranges.chunks.is_empty() {
                 ranges.key = key.map(|key| Arc::new(key.into_owned()));
             }
+
             ranges.is_started |= record.done || record.batches > 0;
             ranges.rows += record.rows;
             ranges.finished_records += usize::from(record.done);
@@ -107,6 +109,7 @@ impl Ranges {
                 });
             }
         }
+
         reaches_end.then_some(ranges)
     }
 
@@ -135,11 +138,8 @@ impl Ranges {
 
     /// Returns the range of a chunk, or `None` if the table has no usable key.
     pub fn key_range(&self, chunk: &UncopiedChunk) -> Option<KeyRange> {
-        Some(KeyRange::new(
-            Arc::new(self.key.as_ref()?.key.clone()),
-            chunk.lower.clone(),
-            chunk.upper.clone(),
-        ))
+        let key = Arc::new(self.key.as_ref()?.key.clone());
+        Some(KeyRange::new(key, chunk.lower.clone(), chunk.upper.clone()))
     }
 
     /// Splits the last chunk at `bounds`, which must lie within it in ascending order.
@@ -184,16 +184,20 @@ impl Ranges {
         let ends_unfinished = self.chunks.last().is_some_and(|chunk| chunk.upper.is_none());
         let has_finished = self.finished_records > 0 || !ends_unfinished;
         self.finished_records = usize::from(has_finished);
-        for (id, chunk) in (first_id + u64::from(has_finished && ends_unfinished)..).zip(&mut self.chunks) {
+
+        // The record of the finished chunks comes first if an unfinished chunk must be the last record.
+        let first_unfinished_id = if has_finished && ends_unfinished { first_id + 1 } else { first_id };
+        for (id, chunk) in (first_unfinished_id..).zip(&mut self.chunks) {
             chunk.id = id;
         }
+
         let mut records = Vec::from_iter(self.chunks.iter().map(|chunk| self.record(table, chunk)));
         if has_finished {
             let index = if ends_unfinished { 0 } else { records.len() };
             let finished = UncopiedChunk {
                 id: first_id + index as u64,
                 // Without this bound, the loss of all later records would look like a complete table.
-                upper: ends_unfinished.then(|| KeyBound(Vec::new())),
+                upper: if ends_unfinished { Some(KeyBound(Vec::new())) } else { None },
                 rows: self.rows - self.chunks.iter().map(|chunk| chunk.rows).sum::<u64>(),
                 ..UncopiedChunk::default()
             };
@@ -212,10 +216,13 @@ impl Ranges {
             self.finished_records += 1;
             return;
         }
+
         let chunk = &mut self.chunks[index];
         chunk.batches += 1;
         chunk.rows += mark.rows;
-        chunk.lower = last_key.or(chunk.lower.take());
+        if last_key.is_some() {
+            chunk.lower = last_key;
+        }
     }
 
     pub fn coverage(&self) -> Coverage {
@@ -226,6 +233,7 @@ impl Ranges {
                 edges.push(edge);
             }
         }
+
         let starts_copied = self.chunks.first().is_none_or(|chunk| chunk.lower.is_some());
         Coverage { edges: edges.into_iter().cloned().collect(), starts_copied }
     }

@@ -55,15 +55,18 @@ impl TableShape {
             (true, false) => ReadMethod::BufferedRanges,
             (true, true) => ReadMethod::Locked,
         };
+
         let mut key = RangeKey::of(model);
         if let Some(RangeKey { key, .. }) = &mut key {
             key.is_ordered &= !is_single;
         }
+
         let names = key.iter().flat_map(|key| key.key.column_names());
         let key_columns: Vec<usize> = names.filter_map(|name| model.column_index(name)).collect();
         let cascading = model.foreign_keys.iter().filter(|key| key.cascades).flat_map(|key| &key.columns);
         let has_cascading_key =
             cascading.filter_map(|name| model.column_index(name)).any(|column| key_columns.contains(&column));
+
         Self { method, key: key.map(Arc::new), key_columns, has_cascading_key }
     }
 }
@@ -90,6 +93,7 @@ impl TableState {
         if ranges.is_complete() {
             progress.mark_fully_read(progress_index);
         }
+
         Self {
             lacks_indexes: entry.defers_indexes,
             entry,

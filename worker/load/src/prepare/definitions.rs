@@ -41,10 +41,12 @@ pub async fn read_definitions(
     let mut known: BTreeMap<TableName, LoadTable> = BTreeMap::new();
     let mut scanned_to = None;
     let mut changed = TableName::new("", "");
+
     for _ in 0..MAX_PASSES {
         let start = visible_location(context, &mut conns[0]).await?;
         let SourceTables { copied, writers } =
             SourceTables::select(context, rules, list_tables(&mut conns[0]).await?)?;
+
         let wanted =
             copied.len().div_ceil(TABLES_PER_CONNECTION).min(context.subtask.mydumper.threads as usize);
         conns.extend(try_join_all((conns.len()..wanted).map(|_| connect())).await?);
@@ -59,17 +61,20 @@ pub async fn read_definitions(
         let earlier = NamedObjects::between(context, &since, &start.position).await?;
         let named = NamedObjects::between(context, &start.position, &end).await?;
         known.retain(|name, _| !earlier.contains(name) && !named.contains(name));
+
         let unread = copied.iter().map(|(size, _)| &size.name).find(|name| !known.contains_key(name));
         // A table that was dropped before the list was read still existed at the start.
         if let Some(name) = unread.or_else(|| named.iter().find(|name| rules.selects_for_load(name))) {
             changed = name.clone();
             continue;
         }
+
         let tables = copied.iter().filter_map(|(size, _)| known.remove(&size.name)).collect();
         let mut plan = LoadPlan { tables, ..LoadPlan::default() };
         read_databases(&mut conns[0], rules, &mut plan).await?;
         return Ok((start, plan, writers));
     }
+
     Err(table_changed_error(&changed))
 }
 

@@ -24,11 +24,13 @@ use crate::{
 /// Returns whether the stream of `resume` has tables that are not completely loaded. The load of an earlier release
 /// has a stream only if it was adding tables, and the task has since excluded them again.
 pub fn has_unfinished_load(resume: &ResumeState) -> bool {
-    let unfinished = resume.load.as_ref().filter(|state| state.planned && !state.finished);
-    resume.checkpoint.is_some()
-        && unfinished.is_some_and(|state| {
-            !LoadManifest::parse(&state.manifest).is_ok_and(|manifest| !manifest.has_ranges)
-        })
+    let Some(state) = &resume.load else { return false };
+    if resume.checkpoint.is_none() || !state.planned || state.finished {
+        return false;
+    }
+    let is_of_earlier_release =
+        LoadManifest::parse(&state.manifest).is_ok_and(|manifest| !manifest.has_ranges);
+    !is_of_earlier_release
 }
 
 /// Fills the ledger from the target. Returns whether the stored manifest already lists all tables of this load.
@@ -42,10 +44,12 @@ pub async fn open_ledger(load: &Load<'_>, rules: &Rules, resume: &ResumeState) -
         ledger.lock().header.is_live = resume.checkpoint.is_some();
         return Ok(false);
     }
+
     let mut manifest = LoadManifest::parse(&state.manifest)?;
     manifest.is_live |= !manifest.has_ranges && resume.checkpoint.is_some();
     check_rules(context, &manifest, resume)?;
     protect_shared_tables(context, &mut manifest).await?;
+
     let is_planned = match &load.added {
         Some(_) => manifest.added == load.added && manifest.rules == Some(load_rules_text(&context.subtask)),
         None => manifest.has_ranges || resume.checkpoint.is_none(),
@@ -55,6 +59,7 @@ pub async fn open_ledger(load: &Load<'_>, rules: &Rules, resume: &ResumeState) -
         rules.set_loaded_lookalikes(names.filter(|name| rules.may_be_lookalike(name)).collect());
         check_source_history(ledger, &mut manifest).await?;
     }
+
     if manifest.has_ranges {
         ledger.restore(manifest, &state.chunks)?;
     } else if is_planned {
@@ -63,6 +68,7 @@ pub async fn open_ledger(load: &Load<'_>, rules: &Rules, resume: &ResumeState) -
         ledger.replace(None, &state.chunks);
         ledger.lock().header.is_live = true;
     }
+
     // A statement that is partly executed may have renamed or dropped target tables.
     if ledger.lock().header.pending.is_none() {
         let missing = detect_emptied_tables(ledger).await?;
@@ -83,6 +89,7 @@ async fn finish_late_creation(load: &Load<'_>, missing: &[TableName]) -> Result<
     if !manifest.tables.is_empty() {
         create_planned_tables(load, load.rules, &manifest, drop).await?;
     }
+
     load.ledger.lock().header.creates_late = false;
     load.ledger.store().await
 }
@@ -92,6 +99,7 @@ async fn recreate_tables(load: &Load<'_>, rules: &Rules, missing: &[TableName]) 
     if missing.is_empty() {
         return Ok(());
     }
+
     let mut conn = connect_for_scan(&load.context.source).await?;
     let plan = plan_current_tables(&mut conn, rules, missing).await?;
     create_tables(load.context, load.attachment, &plan, rules, drop).await
@@ -139,5 +147,6 @@ pub async fn create_planned_tables(
             ..LoadTable::new(entry.source(), entry.target(), definition)
         });
     }
+
     create_tables(load.context, load.attachment, &plan, rules, on_created).await
 }

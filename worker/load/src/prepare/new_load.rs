@@ -42,11 +42,15 @@ impl SourceTables {
         rules.set_loaded_lookalikes(rules.find_lookalikes(all.iter().map(|listed| &listed.name)));
         let writers =
             TargetWriters::new(context, rules.routed_tables(all.iter().map(|listed| &listed.name))?)?;
+
         let loops = LoopGuard::new(context);
         let mut copied = Vec::new();
         for listed in all {
-            if loops.copies(rules, &listed.name)? {
-                copied.extend(rules.load_target_of(&listed.name)?.map(|target| (listed, target)));
+            if !loops.copies(rules, &listed.name)? {
+                continue;
+            }
+            if let Some(target) = rules.load_target_of(&listed.name)? {
+                copied.push((listed, target));
             }
         }
         Ok(Self { copied, writers })
@@ -73,11 +77,13 @@ pub async fn add_tables(
     let context = load.context;
     check_extracted_columns(context, plan).await?;
     let removed_sources = list_removed_sources(context).await?;
+
     let existing_rows = ExistingRows::new(rules, translation::binlog_dialect(context), &removed_sources);
     let mut target_catalog = TargetCatalog::new(context);
-    let mut entries = Vec::new();
     let earlier_writes = EarlierWrites::read(context, &plan.targets()).await;
     let occupancies = target_occupancies(context, &plan.targets()).await?;
+
+    let mut entries = Vec::new();
     let mut empty = Vec::new();
     let mut empty_merged = Vec::new();
     for (table, found) in plan.tables.iter().zip(occupancies) {
@@ -85,13 +91,19 @@ pub async fn add_tables(
         if found == Occupancy::Missing {
             table.definition.check_creatable(&table.source, target)?;
         }
+
+        let has_rows = found == Occupancy::HasRows;
+        let is_sole_writer = writers.is_sole_writer(&table.source, target);
         let mut facts = writers.facts(&table.source, target);
-        facts.add_if(found == Occupancy::HasRows, Obstacle::RowsBeforeLoad);
-        empty.extend((found != Occupancy::HasRows).then_some(target));
-        if found != Occupancy::HasRows && !writers.is_sole_writer(&table.source, target) {
-            empty_merged.push(target);
+        facts.add_if(has_rows, Obstacle::RowsBeforeLoad);
+        if !has_rows {
+            empty.push(target);
+            if !is_sole_writer {
+                empty_merged.push(target);
+            }
         }
-        let has_old_rows = writers.is_sole_writer(&table.source, target) && found == Occupancy::HasRows;
+
+        let has_old_rows = is_sole_writer && has_rows;
         if has_old_rows && table.model().identity_key().is_none() {
             return Err(keyless_table_not_empty_error(target));
         }
@@ -101,6 +113,7 @@ pub async fn add_tables(
         if replaces {
             info!(table = %target, "the target table is not empty; replacing rows that have the same key");
         }
+
         entries.push(ManifestTable {
             create: table.definition.create.clone(),
             rows: table.rows_estimate,
@@ -113,17 +126,25 @@ pub async fn add_tables(
             ..ManifestTable::new(&table.source, target)
         });
     }
+
     if !empty_merged.is_empty() {
         let recording = dm_worker_core::verification::update_and_save(context, |ledger| {
-            empty_merged.iter().for_each(|table| ledger.record_empty_merged_table(table));
+            for table in &empty_merged {
+                ledger.record_empty_merged_table(table);
+            }
         });
         Box::pin(recording).await?;
     }
+
     choose_deferred_indexes(context, plan, &mut entries).await?;
     Box::pin(release_switched_tables(context, &empty)).await?;
     let source_fingerprint = read_fingerprint_text(context, &start.position.file).await?;
+
     info!(tables = entries.len(), "planned the load");
-    entries.into_iter().for_each(|entry| load.ledger.insert(entry));
+    for entry in entries {
+        load.ledger.insert(entry);
+    }
+
     let header = &mut load.ledger.lock().header;
     earlier_writes.end_for(&empty, &mut header.ended_runs);
     for table in empty {
@@ -146,9 +167,8 @@ async fn check_extracted_columns(context: &SubtaskContext, plan: &LoadPlan) -> R
         let Some(target) = definitions.read_model(&table.target).await? else {
             return Err(missing_extract_table_error(&table.source, &table.target, &table.extracted));
         };
-        if let Some(error) =
-            extracted_column_errors(table.model(), &target, &table.extracted).into_iter().next()
-        {
+        let errors = extracted_column_errors(table.model(), &target, &table.extracted);
+        if let Some(error) = errors.into_iter().next() {
             return Err(dm_worker_core::tables::unwritable_table_error(&table.source, &table.target, error));
         }
     }

@@ -6,9 +6,11 @@ use dm_table_state::{
     action::{Empty, Replace},
 };
 use dm_target::ResumeState;
-use dm_worker_core::checkpoint::source_continuity::wait_for_late_replica;
 use dm_worker_core::{
-    checkpoint::{reload_advice::reload_instructions, verify_source::check_binlog_retained},
+    checkpoint::{
+        reload_advice::reload_instructions, source_continuity::wait_for_late_replica,
+        verify_source::check_binlog_retained,
+    },
     context::SubtaskContext,
     rules::stored::{load_rules_text, load_selection},
 };
@@ -53,6 +55,7 @@ pub async fn protect_shared_tables(
     )?;
     let has_unknown_writer =
         list_removed_sources(context).await?.iter().any(|source| !manifest.removed_sources.contains(source));
+
     // The operator may have changed the setting after a duplicate key stopped the load.
     let setting = context.subtask.loader.on_duplicate;
     for entry in &mut manifest.tables {
@@ -60,12 +63,14 @@ pub async fn protect_shared_tables(
         facts.add_if(has_unknown_writer, Obstacle::SeveralWriters);
         let is_sole_writer = facts.permit::<Empty>(Consent::Load).is_ok();
         entry.may_empty &= is_sole_writer;
+
         if setting == OnDuplicate::Replace && !entry.may_empty && !entry.replaces {
             facts.add_if(!manifest.removed_sources.is_empty(), Obstacle::RemovedSource);
             entry.replaces = true;
         }
         entry.replaces &= facts.permit::<Replace>(Consent::EarlierCopy).is_ok();
         entry.keeps_rows = setting == OnDuplicate::Ignore && !entry.may_empty && is_sole_writer;
+
         if entry.must_empty && !entry.may_empty {
             return Err(shared_table_error(context, entry, "its copy was discarded"));
         }
@@ -78,11 +83,13 @@ pub async fn detect_emptied_tables(ledger: &Ledger<'_>) -> Result<Vec<TableName>
     let tables: Vec<(ManifestTable, u64)> =
         ledger.lock().tables.values().map(|table| (table.entry.clone(), table.ranges.rows)).collect();
     let targets: Vec<TableName> = tables.iter().map(|(entry, _)| entry.target()).collect();
+    let occupancies = target_occupancies(ledger.context, &Vec::from_iter(&targets)).await?;
+
     let mut missing = Vec::new();
-    for ((entry, rows), found) in
-        tables.into_iter().zip(target_occupancies(ledger.context, &Vec::from_iter(&targets)).await?)
-    {
-        missing.extend((found == Occupancy::Missing && !entry.is_detached).then(|| entry.source()));
+    for ((entry, rows), found) in tables.into_iter().zip(occupancies) {
+        if found == Occupancy::Missing && !entry.is_detached {
+            missing.push(entry.source());
+        }
         if found != Occupancy::HasRows && rows > 0 {
             ledger.insert(entry);
         }
@@ -96,6 +103,7 @@ pub async fn check_source_history(ledger: &Ledger<'_>, manifest: &mut LoadManife
     if let Some(first) = manifest.snapshots.first() {
         check_binlog_retained(context, &first.point, &manifest.source_fingerprint).await?;
     }
+
     let now = SnapshotPoint::new(context, &end_of_binlog(context).await?);
     check_snapshot_order(context, &now, manifest.snapshots.last())?;
     manifest.record_copy_end(now);
@@ -109,7 +117,8 @@ fn check_snapshot_order(
     previous: Option<&SnapshotPoint>,
 ) -> Result<(), Failure> {
     let Some(previous) = previous else { return Ok(()) };
-    let (old, new) = (&previous.point, &snapshot.point);
+    let old = &previous.point;
+    let new = &snapshot.point;
     let server_changed = || {
         Failure::new(
             Code::SourceIdentityChanged,
@@ -123,6 +132,7 @@ fn check_snapshot_order(
         )
         .reload_workaround(reload_instructions())
     };
+
     if old.at.gtids.is_empty() != new.at.gtids.is_empty() {
         return Err(server_changed());
     }
@@ -132,6 +142,7 @@ fn check_snapshot_order(
         let later = new.at.position >= old.at.position;
         return if is_same_server && later { Ok(()) } else { Err(server_changed()) };
     }
+
     let parse = |text: &str| {
         dm_binlog::GtidSet::parse(context.identity.flavor, text).map_err(|e| {
             Failure::new(Code::GtidUnparseable, format!("cannot parse the snapshot's GTID set {text:?}"))
@@ -142,6 +153,7 @@ fn check_snapshot_order(
     if parse(&old.at.gtids)?.is_subset_of(&parse(&new.at.gtids)?) {
         return Ok(());
     }
+
     let failure = Failure::new(
         Code::SourceLacksTransactions,
         format!(
@@ -150,9 +162,9 @@ fn check_snapshot_order(
             new.at.gtids, old.at.gtids
         ),
     );
-    Err(if is_same_server {
-        failure.retry_policy(RetryPolicy::Retry)
+    if is_same_server {
+        Err(failure.retry_policy(RetryPolicy::Retry))
     } else {
-        wait_for_late_replica(failure, &context.identity)
-    })
+        Err(wait_for_late_replica(failure, &context.identity))
+    }
 }

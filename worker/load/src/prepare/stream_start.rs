@@ -35,6 +35,7 @@ pub async fn first_checkpoint(
     };
     // The source's binlog may have been reset since.
     check_binlog_retained(context, &first.point, &manifest.source_fingerprint).await?;
+
     // With GTIDs, the first position may belong to another server.
     let is_on_current_server = context.identity.has_binlog_of(&first.point.server);
     let with_file = if is_on_current_server { first } else { last };
@@ -42,6 +43,7 @@ pub async fn first_checkpoint(
         BinlogLocation { position: with_file.point.at.position.clone(), gtids: first.point.at.gtids.clone() };
     let models = manifest.tables.iter().map(|t| (t.source(), t.create.clone()));
     let mut start = build_start_point(context, attachment, &begin, models).await?;
+
     let overlap = manifest.applied_before_text();
     if !overlap.is_empty() {
         start.windows = overlap;
@@ -59,7 +61,9 @@ pub async fn start_stream(
     manifest: &LoadManifest,
     resume: &mut ResumeState,
 ) -> Result<(), Failure> {
-    if let Some((added, checkpoint)) = manifest.added.as_ref().zip(resume.checkpoint.as_ref()) {
+    if let Some(added) = &manifest.added
+        && let Some(checkpoint) = &resume.checkpoint
+    {
         let tables = added_tables(context, attachment, manifest, added, checkpoint).await?;
         attachment.add_tables(tables.clone()).await.map_err(|e| target_error(context, &e))?;
         resume.record_added_tables(tables);
@@ -83,21 +87,25 @@ async fn added_tables(
     let addition =
         RuleChange::parse(&added.rules, &rules_text(subtask))?.with_lookalikes(&context.status.lookalikes);
     let (mut stored, _) = PersistedDefinitions::from_checkpoint(checkpoint)?;
+
     // Remove stale definitions from an earlier period in which the task included these tables.
     stored.tables.retain(|table| !addition.adds(&table.name()));
     for table in &manifest.tables {
         stored.add_table(&table.source(), table.create.clone());
     }
+
     let is_new = |entry: &StoredOnlineDdl| !addition.previous.allow.allows_table(&entry.schema, &entry.table);
     let pending = stored.pending.as_mut().and_then(|pending| pending.online.as_mut());
     for online in pending.into_iter().chain([&mut stored.online]) {
         online.retain(|entry| !(entry.is_lookalike() && is_new(entry)));
         online.extend(lookalike_entries(context).into_iter().filter(is_new));
     }
+
     // An earlier diff of these target tables has not compared the loaded rows.
     let loaded =
         manifest.tables.iter().map(|table| TableEvent::RowsReceived { from: None, to: table.target() });
     verification::begin_events(context, &loaded.collect::<Vec<_>>()).await?;
+
     Ok(AddedTables {
         schemas: compress_if_large(stored.encode(), attachment.max_packet()),
         windows: format!("{}\n{}", checkpoint.windows, manifest.applied_before_text())

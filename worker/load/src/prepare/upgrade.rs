@@ -37,15 +37,19 @@ pub async fn upgrade(
     let foreign_keys = targets.foreign_keys().await?;
     let has_full_images =
         logs_full_row_images(context) && manifest.snapshots.iter().all(|point| point.full_row_images);
+
     ledger.replace(None, chunks);
     for mut entry in manifest.tables.extract_if(.., |entry| !entry.dropped).collect::<Vec<_>>() {
-        let (source, target) = (entry.source(), entry.target());
+        let source = entry.source();
+        let target = entry.target();
         let old = entry.own_chunks(chunks);
         if old.len() as u64 != entry.end_chunk - entry.first_chunk {
             return Err(missing_chunks_error(&source));
         }
+
         if let Some(size) = sizes.get(&source) {
-            (entry.rows, entry.row_bytes) = (size.rows, size.row_bytes);
+            entry.rows = size.rows;
+            entry.row_bytes = size.row_bytes;
             manifest.databases.read_if_missing(&mut conn, &source.schema, &target.schema).await?;
         }
         if entry.must_empty && entry.created_by_load {
@@ -54,12 +58,14 @@ pub async fn upgrade(
             let permit = permit.map_err(|obstacle| protected_table_error(&entry, "DROP", &obstacle))?;
             drop_table(context, load.attachment, &permit).await?;
         }
+
         let model = parse_definition(&entry.create, &source)?;
         if entry.must_empty || old.iter().all(|chunk| chunk.batches == 0) {
             ledger.insert(ManifestTable { changes_during_read: false, ..entry });
         } else if old.iter().all(|chunk| chunk.done) {
             let rows = old.iter().map(|chunk| chunk.rows).sum();
-            ledger.insert_with(entry, |ranges| with_progress(ranges, &source, Vec::new(), &[(true, rows)]));
+            let progress = ChunkProgress { is_done: true, rows };
+            ledger.insert_with(entry, |ranges| with_progress(ranges, &source, Vec::new(), &[progress]));
         } else {
             let can_replace = has_full_images
                 && (entry.may_empty || entry.replaces)
@@ -75,41 +81,45 @@ pub async fn upgrade(
             ledger.insert_with(entry, |ranges| match bounds {
                 Some(bounds) => {
                     ranges.key = key.map(Arc::new);
-                    with_progress(
-                        ranges,
-                        &source,
-                        bounds,
-                        &Vec::from_iter(old.iter().map(|chunk| (chunk.done, chunk.rows))),
-                    )
+                    let progress =
+                        old.iter().map(|chunk| ChunkProgress { is_done: chunk.done, rows: chunk.rows });
+                    with_progress(ranges, &source, bounds, &Vec::from_iter(progress))
                 }
                 // A started chunk without a key resets its table.
-                None => with_progress(ranges, &source, Vec::new(), &[(false, 0)]),
+                None => {
+                    with_progress(ranges, &source, Vec::new(), &[ChunkProgress { is_done: false, rows: 0 }])
+                }
             });
         }
     }
+
     manifest.databases.read_remaining(&mut conn, |schema| rules.databases_to_create(schema)).await?;
     let header = &mut ledger.lock().header;
     *header = LoadManifest { has_ranges: true, last_copy_id: header.last_copy_id, ..manifest };
     Ok(())
 }
 
-/// Splits a table at `bounds`, and marks all chunks as started. `progress` has whether each is finished, and its rows.
+/// What an earlier release has recorded about a chunk.
+struct ChunkProgress {
+    is_done: bool,
+    rows: u64,
+}
+
+/// Splits a table at `bounds`, and marks all chunks as started.
 fn with_progress(
     ranges: &mut Ranges,
     table: &TableName,
     bounds: Vec<KeyBound>,
-    progress: &[(bool, u64)],
+    progress: &[ChunkProgress],
 ) -> Vec<ChunkState> {
     ranges.split_tail(bounds);
     let mut records = Vec::from_iter(ranges.chunks.iter().map(|chunk| ranges.record(table, chunk)));
-    for (record, &(done, rows)) in records.iter_mut().zip(progress) {
+    for (record, &ChunkProgress { is_done, rows }) in records.iter_mut().zip(progress) {
         record.batches = 1;
-        record.done = done;
-        record.rows = if done { rows } else { 0 };
-        ranges.advance(
-            &ChunkMark { chunk: record.chunk.id, batch_index: 0, last: done, rows: record.rows },
-            None,
-        );
+        record.done = is_done;
+        record.rows = if is_done { rows } else { 0 };
+        let mark = ChunkMark { chunk: record.chunk.id, batch_index: 0, last: is_done, rows: record.rows };
+        ranges.advance(&mark, None);
     }
     records
 }
@@ -126,11 +136,16 @@ fn parse_bounds(key: &SplitKey, chunks: &[ChunkState]) -> Option<Vec<KeyBound>> 
             let (_, rest) = condition.rsplit_once(&format!("{} <", quote_identifier(name)))?;
             let literal = rest.trim_start_matches(['=', ' ']).split(" OR ").next()?.trim_end_matches(')');
             // Earlier releases kept the leading zeros of ZEROFILL.
-            (!matches!(literal.as_bytes(), [b'0', b'0'..=b'9', ..])).then(|| literal.to_owned())
+            let has_leading_zero = matches!(literal.as_bytes(), [b'0', b'0'..=b'9', ..]);
+            if has_leading_zero { None } else { Some(literal.to_owned()) }
         };
         let bound = KeyBound(key.column_names().map(literal).collect::<Option<_>>()?);
+
         let (range, rest) = remaining.split_at(bound.clone());
-        bounds.push((range.where_clause() == condition).then_some(bound)?);
+        if range.where_clause() != condition {
+            return None;
+        }
+        bounds.push(bound);
         remaining = rest;
     }
     (remaining.where_clause().as_bytes() == last.chunk.bounds).then_some(bounds)

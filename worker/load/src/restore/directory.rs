@@ -77,25 +77,26 @@ impl DumpDirectory {
             path = legacy;
         }
         check_dump_format(&path).await?;
+
         let mut directory = Self { path: path.clone(), ..Self::default() };
-        let (mut unknown_files, mut views) = (Vec::new(), Vec::new());
+        let mut unknown_files = Vec::new();
+        let mut views = Vec::new();
         let listing = async {
             let mut entries = fs::read_dir(&path).await?;
             while let Some(entry) = entries.next_entry().await? {
-                let (name, file) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+                let name = entry.file_name().to_string_lossy().into_owned();
+                let file = entry.path();
                 match classify_file(&name) {
-                    FileKind::Database(schema) => drop(directory.databases.insert(schema, file)),
+                    FileKind::Database(schema) => {
+                        directory.databases.insert(schema, file);
+                    }
                     FileKind::Table(table) => {
                         directory.tables.entry(table).or_default().definition = Some(file)
                     }
                     FileKind::Rows(table) => {
                         let bytes = entry.metadata().await?.len();
-                        directory
-                            .tables
-                            .entry(table)
-                            .or_default()
-                            .data_files
-                            .push(DataFile { path: file, bytes });
+                        let files = directory.tables.entry(table).or_default();
+                        files.data_files.push(DataFile { path: file, bytes });
                     }
                     FileKind::View(name) => views.push(name),
                     FileKind::Other => {}
@@ -107,14 +108,21 @@ impl DumpDirectory {
         };
         let metadata = listing.await.map_err(|e| read_error(&path, &e))?;
         directory.tables.retain(|table, _| !views.contains(table));
+
         if let Some(unknown) = unknown_files.first() {
             return Err(directory.unsupported_file_error(unknown));
         }
+
         let position = parse_position(&metadata).unwrap_or_default();
         directory.snapshot = BinlogLocation { position, gtids: parse_gtids(&metadata) };
-        directory.tables.values_mut().for_each(|files| files.data_files.sort_by(|a, b| a.path.cmp(&b.path)));
-        let mut rows = directory.tables.values().flat_map(|files| &files.data_files);
-        if let Some(unsupported) = rows.find(|r| r.path.extension().is_none_or(|end| end != "sql")) {
+        for files in directory.tables.values_mut() {
+            files.data_files.sort_by(|a, b| a.path.cmp(&b.path));
+        }
+
+        let mut data_files = directory.tables.values().flat_map(|files| &files.data_files);
+        if let Some(unsupported) =
+            data_files.find(|file| file.path.extension().is_none_or(|end| end != "sql"))
+        {
             return Err(directory.unsupported_file_error(&unsupported.name()));
         }
         Ok(directory)
@@ -142,6 +150,7 @@ impl DumpDirectory {
         let reading =
             async { fs::File::open(&first.path).await?.take(SAMPLE_BYTES).read_to_end(&mut sample).await };
         reading.await.map_err(|e| read_error(&first.path, &e))?;
+
         let bytes: u64 = files.data_files.iter().map(|r| r.bytes).sum();
         let rows = Insert::count_rows(&sample).max(1);
         Ok((u128::from(bytes) * u128::from(rows) / (sample.len() as u128).max(1)) as u64)
@@ -162,12 +171,10 @@ impl DumpDirectory {
                 .retry_policy(RetryPolicy::Manual)
                 .workaround("Dump the table with its definition, or exclude it with block-allow-list."));
         };
+
         // The load adds IF NOT EXISTS itself.
-        Ok(find_statement(path, "CREATE TABLE").await?.replacen(
-            "CREATE TABLE IF NOT EXISTS ",
-            "CREATE TABLE ",
-            1,
-        ))
+        let create = find_statement(path, "CREATE TABLE").await?;
+        Ok(create.replacen("CREATE TABLE IF NOT EXISTS ", "CREATE TABLE ", 1))
     }
 
     /// Returns the names of the databases whose definitions are in the dump.
@@ -178,15 +185,13 @@ impl DumpDirectory {
     /// Reads a database's `CREATE DATABASE` statement. Returns a statement without options if the dump has
     /// none.
     pub async fn read_database_definition(&self, schema: &str) -> Result<String, Failure> {
-        let plain = format!("CREATE DATABASE {}", dm_schema::quote_identifier(schema));
-        match self.databases.get(schema) {
-            // The load adds IF NOT EXISTS itself.
-            Some(path) => {
-                let create = find_statement(path, "CREATE DATABASE").await?;
-                Ok(create.replacen("/*!32312 IF NOT EXISTS*/ ", "", 1).replacen("IF NOT EXISTS ", "", 1))
-            }
-            None => Ok(plain),
-        }
+        let Some(path) = self.databases.get(schema) else {
+            return Ok(format!("CREATE DATABASE {}", dm_schema::quote_identifier(schema)));
+        };
+
+        // The load adds IF NOT EXISTS itself.
+        let create = find_statement(path, "CREATE DATABASE").await?;
+        Ok(create.replacen("/*!32312 IF NOT EXISTS*/ ", "", 1).replacen("IF NOT EXISTS ", "", 1))
     }
 
     /// Returns the failure for a file that is compressed or is not SQL.
@@ -268,11 +273,13 @@ fn classify_file(name: &str) -> FileKind {
             FileKind::Unknown
         };
     };
+
     if let Some(schema) = stem.strip_suffix("-schema-create") {
         return FileKind::Database(unescape_file_name(schema));
     }
+
     let parts: Vec<&str> = stem.split('.').collect();
-    let (definition, schema, name) = match parts.as_slice() {
+    let (is_definition, schema, name) = match parts.as_slice() {
         [schema, name] => match name.strip_suffix("-schema") {
             Some(name) => (true, schema, name),
             None => (false, schema, *name),
@@ -284,6 +291,7 @@ fn classify_file(name: &str) -> FileKind {
         [_] => return FileKind::Other,
         _ => return FileKind::Unknown,
     };
+
     if let Some(name) = name.strip_suffix("-schema-view") {
         return FileKind::View(TableName::new(unescape_file_name(schema), unescape_file_name(name)));
     }
@@ -291,7 +299,7 @@ fn classify_file(name: &str) -> FileKind {
         return FileKind::Other;
     }
     let found = TableName::new(unescape_file_name(schema), unescape_file_name(name));
-    if definition { FileKind::Table(found) } else { FileKind::Rows(found) }
+    if is_definition { FileKind::Table(found) } else { FileKind::Rows(found) }
 }
 
 /// Extracts the snapshot's binlog position from `metadata`. Tools write either `Log: x` or `File = x`.
@@ -304,7 +312,8 @@ fn parse_position(metadata: &str) -> Option<BinlogPosition> {
         })
     };
     let file = value(&["Log", "File", "SOURCE_LOG_FILE"])?;
-    Some(BinlogPosition::new(file, value(&["Pos", "Position", "SOURCE_LOG_POS"])?.parse().ok()?))
+    let offset = value(&["Pos", "Position", "SOURCE_LOG_POS"])?.parse().ok()?;
+    Some(BinlogPosition::new(file, offset))
 }
 
 /// Extracts the snapshot's GTID set from `metadata`, or returns an empty string. A MySQL set may span several

@@ -14,6 +14,16 @@ enum ZeroLiteral {
     Number,
 }
 
+impl ZeroLiteral {
+    fn matches(self, value: &[u8]) -> bool {
+        match self {
+            Self::NotEnum => false,
+            Self::NumberOrEmpty => matches!(value, b"0" | b"''" | b"\"\""),
+            Self::Number => value == b"0",
+        }
+    }
+}
+
 /// Counts the ENUM values with index 0 in the statements of one table.
 pub struct EnumZeroCounter<'m> {
     model: &'m TableModel,
@@ -30,37 +40,45 @@ impl<'m> EnumZeroCounter<'m> {
         if !self.has_enum {
             return 0;
         }
+
+        // The statement's column list comes first, if it has one. The rows follow the keyword VALUES.
         let mut columns = Vec::new();
-        let (mut state, mut last, mut depth, mut values) = (LexerState::default(), 0, 0_u32, false);
-        let (mut begin, mut column, mut count) = (0, 0, 0);
+        let mut is_in_values = false;
+        let mut state = LexerState::default();
+        let mut last = 0;
+        let mut depth = 0_u32;
+        // The start of the current item of a parenthesised list, and its position in that list.
+        let mut item_start = 0;
+        let mut column = 0;
+        let mut count = 0;
+
         for (at, &byte) in rest.iter().enumerate() {
             if state == LexerState::Plain {
                 match byte {
                     b'(' => {
                         depth += 1;
                         if depth == 1 {
-                            (begin, column) = (at + 1, 0);
+                            item_start = at + 1;
+                            column = 0;
                         }
                     }
                     b',' | b')' if depth == 1 => {
-                        let item = rest[begin..at].trim_ascii();
-                        match values {
-                            false => columns.push(self.zero_literal(item)),
-                            true => {
-                                let zero = columns.get(column).copied().unwrap_or(ZeroLiteral::NotEnum);
-                                let is_empty_zero =
-                                    zero == ZeroLiteral::NumberOrEmpty && matches!(item, b"''" | b"\"\"");
-                                count += u64::from(
-                                    is_empty_zero || (zero != ZeroLiteral::NotEnum && item == b"0"),
-                                );
-                            }
+                        let item = rest[item_start..at].trim_ascii();
+                        if !is_in_values {
+                            columns.push(self.zero_literal(item));
+                        } else if columns.get(column).is_some_and(|zero| zero.matches(item)) {
+                            count += 1;
                         }
-                        (begin, column) = (at + 1, column + 1);
-                        depth -= u32::from(byte == b')');
+
+                        item_start = at + 1;
+                        column += 1;
+                        if byte == b')' {
+                            depth -= 1;
+                        }
                     }
                     b')' => depth = depth.saturating_sub(1),
-                    b'V' | b'v' if depth == 0 && !values => {
-                        values = starts_with_keyword(&rest[at..], b"VALUES");
+                    b'V' | b'v' if depth == 0 && !is_in_values => {
+                        is_in_values = starts_with_keyword(&rest[at..], b"VALUES");
                         if columns.is_empty() {
                             let written = self.model.columns.iter().filter(|c| !c.is_generated());
                             columns = written.map(|c| self.zero_literal(c.name.as_bytes())).collect();

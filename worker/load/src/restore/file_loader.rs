@@ -42,14 +42,12 @@ impl FileLoader<'_> {
         let mut target = TargetCatalog::new(self.context);
         let mut writers = Vec::new();
         for (at, table) in plan.tables.iter().enumerate() {
-            target
-                .prefetch_definitions(
-                    plan.tables[at..].iter().take(PREFETCH_TABLES).map(|t| &t.target).collect(),
-                )
-                .await?;
-            writers
-                .push(writer_for_matching_columns(table, &target.read_existing_model(&table.target).await?)?);
+            let upcoming = plan.tables[at..].iter().take(PREFETCH_TABLES).map(|table| &table.target);
+            target.prefetch_definitions(upcoming.collect()).await?;
+            let target_model = target.read_existing_model(&table.target).await?;
+            writers.push(writer_for_matching_columns(table, &target_model)?);
         }
+
         let mut jobs = Vec::new();
         for (table, writer) in plan.tables.iter().zip(&writers) {
             let index =
@@ -58,6 +56,7 @@ impl FileLoader<'_> {
             self.progress.start_table(index);
             jobs.extend(table.chunks.iter().map(|chunk| (table, index, chunk, writer)));
         }
+
         let readers = self.context.subtask.mydumper.threads as usize;
         let reading = stream::iter(jobs).map(Ok::<_, Failure>).try_for_each_concurrent(
             readers,
@@ -72,7 +71,10 @@ impl FileLoader<'_> {
             read = reading => read?,
             failure = self.throttle.pause_while_overloaded(|reason| self.progress.set_throttled(reason)) => return Err(failure),
         }
-        (0..plan.tables.len()).for_each(|index| self.progress.mark_fully_read(index));
+
+        for index in 0..plan.tables.len() {
+            self.progress.mark_fully_read(index);
+        }
         self.attachment.drain().await.map_err(|e| target_error(self.context, &e))?;
         info!(tables = plan.tables.len(), "loaded all dump files");
         Ok(())
@@ -93,10 +95,8 @@ impl FileLoader<'_> {
             table.replacing(self.context.subtask.loader.on_duplicate).is_some() && !writer.has_coarse_keys();
         let mut statements = StatementReader::open(file.path.clone()).await?;
         let zeros = EnumZeroCounter::new(table.model());
-        // Measure the file's own text, so that batch boundaries do not depend on the target's table name or
-        // limits.
-        let mut length = 0;
-        let (mut batch_index, mut batch) = (0, Batch::new());
+
+        let mut batch_index = 0;
         let mut submit = async |batch: &mut Batch, last: bool| {
             let mut full = std::mem::take(batch);
             // An earlier attempt has committed the batches with lower numbers.
@@ -104,7 +104,8 @@ impl FileLoader<'_> {
             full.chunk = Some(ChunkMark { chunk: chunk.id, batch_index, last, rows: full.rows });
             batch_index += 1;
             if is_new {
-                let (rows, bytes) = (full.rows, full.sql_bytes() as u64);
+                let rows = full.rows;
+                let bytes = full.sql_bytes() as u64;
                 self.throttle.acquire(rows, bytes).await;
                 self.attachment.wait_for_chunk_capacity(chunk.id).await;
                 self.attachment.submit(full).await.map_err(|e| target_error(self.context, &e))?;
@@ -112,6 +113,11 @@ impl FileLoader<'_> {
             }
             Ok::<_, Failure>(())
         };
+
+        let mut batch = Batch::new();
+        // Measure the file's own text, so that batch boundaries do not depend on the target's table name or
+        // limits.
+        let mut length = 0;
         while let Some(text) = statements.next_statement().await? {
             let at = || format!("{}, byte {}", file.path.display(), statements.offset());
             let Some(insert) =
@@ -119,18 +125,23 @@ impl FileLoader<'_> {
             else {
                 continue;
             };
+
             let mut sql = insert.for_table(&table.target, replace);
             writer.push_insert_suffix(&mut sql);
             if sql.len() + self.batch_bytes + REQUEST_OVERHEAD_BYTES > self.max_packet {
                 return Err(statement_too_large_error(&at(), sql.len(), self.max_packet));
             }
+
             if length > 0 && length + text.len() > self.batch_bytes {
                 submit(&mut batch, false).await?;
                 length = 0;
             }
+
             length += text.len();
             // Verify the affected row count, except for REPLACE, which counts a replaced row twice.
-            batch.push_statement(&sql, (!replace).then_some(insert.rows), true);
+            let expected_rows = if replace { None } else { Some(insert.rows) };
+            batch.push_statement(&sql, expected_rows, true);
+
             let needs = writer.dump_strict_mode_needs(insert.rest, zeros.count(insert.rest));
             let terms = writer.execution_mode(needs);
             batch.expect_warnings(terms.warnings, terms.non_strict);
@@ -150,7 +161,8 @@ fn writer_for_matching_columns(table: &LoadTable, target: &TableModel) -> Result
         let own = |c: &Column| c.invisible && table.model().column(&c.name).is_none();
         model.columns.iter().filter(|c| !c.is_generated() && !own(c)).cloned().collect::<Vec<_>>()
     };
-    let (from, to) = (written(table.model()), written(target));
+    let from = written(table.model());
+    let to = written(target);
     let mismatch = |from: Option<&Column>, to: Option<&Column>| {
         let name =
             |column: Option<&Column>| column.map_or("no column".to_owned(), |c| format!("column {}", c.name));
@@ -165,27 +177,33 @@ fn writer_for_matching_columns(table: &LoadTable, target: &TableModel) -> Result
             table.target
         ))
     };
-    for n in 0..from.len().max(to.len()) {
-        let (Some(a), Some(b)) = (from.get(n), to.get(n)) else {
-            return Err(mismatch(from.get(n), to.get(n)));
+
+    for position in 0..from.len().max(to.len()) {
+        let (Some(dumped), Some(on_target)) = (from.get(position), to.get(position)) else {
+            return Err(mismatch(from.get(position), to.get(position)));
         };
+
         let charset = |column: &Column| column.charset.as_deref().map(normalise_charset);
-        let is_utf8 = matches!(charset(a).as_deref(), None | Some("utf8mb4" | "utf8mb3" | "ascii"));
-        if target.utf8_only && (a.ty.kind == TypeKind::Vector || (a.ty.kind.is_text() && !is_utf8)) {
+        let kind = dumped.ty.kind;
+        let is_utf8 = matches!(charset(dumped).as_deref(), None | Some("utf8mb4" | "utf8mb3" | "ascii"));
+        if target.utf8_only && (kind == TypeKind::Vector || (kind.is_text() && !is_utf8)) {
             let message = format!(
                 "cannot load column {} of table {}: the dump has it in the source's encoding, but the \
                  target accepts UTF-8 only",
-                a.name, table.source
+                dumped.name, table.source
             );
             return Err(Failure::new(Code::LoadFailed, message)
                 .workaround("Load this table with `task-mode: all`, which converts the values."));
         }
-        let strings = !a.ty.kind.is_text() || a.ty.kind == TypeKind::Json || charset(a) == charset(b);
-        match ColumnFit::between(a, b) {
-            Ok(ColumnFit::Same | ColumnFit::Wider) if strings && a.name.eq_ignore_ascii_case(&b.name) => {}
-            _ => return Err(mismatch(Some(a), Some(b))),
+
+        let has_same_encoding =
+            !kind.is_text() || kind == TypeKind::Json || charset(dumped) == charset(on_target);
+        let fits = matches!(ColumnFit::between(dumped, on_target), Ok(ColumnFit::Same | ColumnFit::Wider));
+        if !fits || !has_same_encoding || !dumped.name.eq_ignore_ascii_case(&on_target.name) {
+            return Err(mismatch(Some(dumped), Some(on_target)));
         }
     }
+
     let writer = LoadWriter::new(table.model(), target).map_err(|e| table_write_error(table, &e))?;
     Ok(if table.keeps_rows { writer.keeping_existing_rows() } else { writer })
 }

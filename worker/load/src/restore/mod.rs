@@ -70,25 +70,25 @@ impl Restore<'_> {
         };
         if keeps_target_rows(context) {
             mark_keeping_tables(context, &mut plan).await?;
-            report_keeping_tables(
-                context,
-                plan.tables
-                    .iter()
-                    .filter(|table| table.keeps_rows && !table.chunks.is_empty())
-                    .map(|table| table.target.clone())
-                    .collect(),
-            )
-            .await?;
+            let keeping = plan.tables.iter().filter(|table| table.keeps_rows && !table.chunks.is_empty());
+            report_keeping_tables(context, keeping.map(|table| table.target.clone()).collect()).await?;
         }
         let mut binlog_hold = BinlogHold::open(context, &manifest.start).await;
 
         create_tables(context, attachment, &plan, rules, drop).await?;
-        let (batch_bytes, max_packet) = (manifest.batch_bytes, resume.max_allowed_packet);
-        let loader = FileLoader { context, attachment, progress, throttle, batch_bytes, max_packet };
+        let loader = FileLoader {
+            context,
+            attachment,
+            progress,
+            throttle,
+            batch_bytes: manifest.batch_bytes,
+            max_packet: resume.max_allowed_packet,
+        };
         tokio::select! {
             loaded = loader.run(&plan, &files) => loaded?,
             never = binlog_hold.renew_periodically(context, &manifest.start) => match never {},
         }
+
         self.finish(&plan, &manifest).await?;
         binlog_hold.close().await;
         Ok(())
@@ -101,8 +101,10 @@ impl Restore<'_> {
             // the same name.
             check_binlog_retained(self.context, &manifest.start, &manifest.source_fingerprint).await?;
         }
+
         let models = plan.tables.iter().map(|t| (t.source.clone(), t.definition.create.clone()));
         let mut begin = manifest.start.at.clone();
+        // The first event of a binlog file follows its magic number.
         begin.position.pos = begin.position.pos.max(4);
         let mut start = build_start_point(self.context, self.attachment, &begin, models).await?;
         if !self.context.subtask.task_mode.syncs() {
@@ -110,6 +112,7 @@ impl Restore<'_> {
             // checkpoint.
             start.source_identity.clear();
         }
+
         self.attachment.finish_load(start).await.map_err(|e| target_error(self.context, &e))?;
         Ok(())
     }

@@ -72,7 +72,10 @@ pub async fn plan_from_dump(
     directory: &DumpDirectory,
     rules: &Rules,
 ) -> Result<(LoadPlan, BTreeMap<u64, DataFile>), Failure> {
-    let (mut plan, mut files, mut next_id) = (LoadPlan::default(), BTreeMap::new(), 0);
+    let mut plan = LoadPlan::default();
+    let mut files = BTreeMap::new();
+    let mut next_id = 0;
+
     for (source, table_files) in &directory.tables {
         let Some(target) = rules.target_of(source)? else { continue };
         let extracted = rules.extracted_columns(source)?;
@@ -83,6 +86,7 @@ pub async fn plan_from_dump(
             return Err(Failure::new(Code::LoadFailed, message)
                 .workaround("Load this table with `task-mode: all`, or remove `extract-*` from its route."));
         }
+
         let create = directory.read_table_definition(source, table_files).await?;
         let definition = TableDefinition::parse(create, source)?;
         if let Some(reason) = unsupported_table_reason(&definition.model) {
@@ -92,6 +96,7 @@ pub async fn plan_from_dump(
             )
             .workaround("Exclude the table with `block-allow-list`."));
         }
+
         let mut chunks = Vec::new();
         for file in &table_files.data_files {
             chunks.push(Chunk { id: next_id, condition: file.name(), ..Chunk::default() });
@@ -101,15 +106,17 @@ pub async fn plan_from_dump(
         let rows_estimate = directory.estimate_rows(table_files).await?;
         let table =
             LoadTable { rows_estimate, chunks, ..LoadTable::new(source.clone(), target.clone(), definition) };
-        let (from, to) = (&source.schema, &target.schema);
-        if !plan.databases.contains(from, to) {
-            plan.databases.push(from, to, directory.read_database_definition(from).await?);
+
+        if !plan.databases.contains(&source.schema, &target.schema) {
+            let create = directory.read_database_definition(&source.schema).await?;
+            plan.databases.push(&source.schema, &target.schema, create);
         }
         plan.tables.push(table);
     }
     if plan.tables.is_empty() {
         return Err(directory.no_tables_error());
     }
+
     for schema in directory.databases() {
         for target in rules.databases_to_create(schema)? {
             if !plan.databases.contains(schema, &target) {
@@ -134,6 +141,7 @@ pub async fn mark_replacing_tables(
     let dialect = translation::binlog_dialect(context);
     let existing_rows = ExistingRows::new(rules, dialect, &list_removed_sources(context).await?);
     let mut target_catalog = TargetCatalog::new(context);
+
     let found = target_occupancies(context, &plan.targets()).await?;
     for (table, found) in plan.tables.iter_mut().zip(found) {
         if resuming || found == Occupancy::HasRows {
@@ -173,6 +181,7 @@ pub async fn store_plan(
         }
     }
     Box::pin(release_switched_tables(context, &empty)).await?;
+
     let (start, source_fingerprint) = resolve_start_position(context, directory).await?;
     let manifest = RestoreManifest {
         files: directory.fingerprint(),
@@ -181,6 +190,7 @@ pub async fn store_plan(
         start,
         source_fingerprint,
     };
+
     let records: Vec<_> = plan.tables.iter().flat_map(|t| t.chunk_records()).collect();
     let text = serde_json::to_vec(&manifest).map_err(|e| Failure::internal(e.to_string()))?;
     attachment.plan_load(&records, &text).await.map_err(|e| target_error(context, &e))?;
@@ -204,6 +214,7 @@ pub async fn resume_plan(
         return Err(directory.files_changed_error(&context.task));
     }
     apply_chunk_records(plan, state)?;
+
     // Since the last attempt, the task may have enabled replication or switched between GTIDs and file
     // positions.
     let by_gtid = !manifest.start.at.gtids.is_empty();
@@ -221,13 +232,14 @@ fn apply_chunk_records(plan: &mut LoadPlan, state: &LoadState) -> Result<(), Fai
     for table in &mut plan.tables {
         let mut unfinished = Vec::new();
         for mut chunk in std::mem::take(&mut table.chunks) {
-            let same = |c: &&ChunkState| {
-                let record = &c.chunk;
+            let is_same_file = |state: &&ChunkState| {
+                let record = &state.chunk;
                 record.id == chunk.id
-                    && (&record.schema, &record.table) == (&table.source.schema, &table.source.table)
+                    && record.schema == table.source.schema
+                    && record.table == table.source.table
                     && record.bounds == chunk.condition.as_bytes()
             };
-            let known = state.chunks.iter().find(same);
+            let known = state.chunks.iter().find(is_same_file);
             let known = known.ok_or_else(|| {
                 Failure::new(
                     Code::CheckpointBroken,
@@ -237,6 +249,7 @@ fn apply_chunk_records(plan: &mut LoadPlan, state: &LoadState) -> Result<(), Fai
                     ),
                 )
             })?;
+
             table.previous_rows += known.rows;
             chunk.committed_batches = known.batches;
             if !known.done {
@@ -258,8 +271,9 @@ async fn resolve_start_position(
         return Ok(Default::default());
     }
     let server = context.identity.unique_id();
-    let (source, identity) = (&context.source, &context.identity);
+    let SubtaskContext { source, identity, .. } = context;
     let BinlogLocation { position, gtids } = directory.snapshot.clone();
+
     if !context.gtid_mode() {
         if position.is_none() {
             return Err(directory.no_position_error());
@@ -269,6 +283,7 @@ async fn resolve_start_position(
         let at = BinlogLocation { position, gtids: String::new() };
         return Ok((ServerLocation { server, at }, source_fingerprint));
     }
+
     // The dump may come from a replica, which has different binlog files.
     if !gtids.is_empty() {
         let at = BinlogLocation { gtids, ..BinlogLocation::default() };
@@ -279,6 +294,7 @@ async fn resolve_start_position(
         }
         return Ok((start, String::new()));
     }
+
     if position.is_none() {
         return Err(directory.no_position_error());
     }

@@ -83,6 +83,7 @@ impl StatementReader {
                 self.state = self.state.step(byte, last);
                 self.scanned += 1;
             }
+
             self.buffer.reserve(READ_BYTES);
             let read = self.file.read_buf(&mut self.buffer).await.map_err(|e| read_error(&self.path, &e))?;
             if read == 0 {
@@ -155,6 +156,7 @@ impl<'t> Insert<'t> {
         if starts_with_keyword(text, b"LOCK ") || starts_with_keyword(text, b"UNLOCK ") {
             return Ok(None);
         }
+
         let rest = strip_keyword(text, b"INSERT").and_then(|rest| strip_keyword(rest, b"INTO"));
         let rest = rest.ok_or_else(|| format!("{:?} is not an INSERT", excerpt()))?;
         let rest = strip_identifier(rest).ok_or_else(|| format!("{:?} has no table name", excerpt()))?;
@@ -165,19 +167,25 @@ impl<'t> Insert<'t> {
 
     /// Counts the rows in the `VALUES` lists of `text`, which may be truncated anywhere.
     pub fn count_rows(text: &[u8]) -> u64 {
-        let (mut state, mut last, mut depth, mut rows, mut values) =
-            (LexerState::default(), 0, 0_u32, 0, false);
+        let mut state = LexerState::default();
+        let mut last = 0;
+        let mut depth = 0_u32;
+        let mut is_in_values = false;
+        let mut rows = 0;
+
         for (at, &byte) in text.iter().enumerate() {
             if state == LexerState::Plain {
                 match byte {
                     b'(' => {
-                        rows += u64::from(depth == 0 && values);
+                        if depth == 0 && is_in_values {
+                            rows += 1;
+                        }
                         depth += 1;
                     }
                     b')' => depth = depth.saturating_sub(1),
-                    b';' => values = false,
-                    b'V' | b'v' if depth == 0 && !values => {
-                        values = starts_with_keyword(&text[at..], b"VALUES")
+                    b';' => is_in_values = false,
+                    b'V' | b'v' if depth == 0 && !is_in_values => {
+                        is_in_values = starts_with_keyword(&text[at..], b"VALUES");
                     }
                     _ => {}
                 }
@@ -204,10 +212,19 @@ fn incompatible_setting(text: &[u8]) -> Option<String> {
         let value = rest.trim_start_matches([' ', '=']).split([' ', '*', ',', ';']).next()?;
         Some(value.trim_matches(['\'', '"']).to_owned())
     };
-    let names = value("SET NAMES").filter(|v| v != "BINARY").map(|v| format!("SET NAMES {v}"));
-    let compatible = ["+00:00", "@OLD_TIME_ZONE", "UTC"];
-    let zone = value("SET TIME_ZONE").filter(|v| !compatible.contains(&v.as_str()));
-    names.or(zone.map(|v| format!("SET TIME_ZONE = {v}")))
+
+    if let Some(charset) = value("SET NAMES")
+        && charset != "BINARY"
+    {
+        return Some(format!("SET NAMES {charset}"));
+    }
+    let compatible_zones = ["+00:00", "@OLD_TIME_ZONE", "UTC"];
+    if let Some(zone) = value("SET TIME_ZONE")
+        && !compatible_zones.contains(&zone.as_str())
+    {
+        return Some(format!("SET TIME_ZONE = {zone}"));
+    }
+    None
 }
 
 /// Returns whether `text` starts with `word`, ignoring case.
@@ -226,6 +243,8 @@ fn strip_identifier(text: &[u8]) -> Option<&[u8]> {
         let end = text.iter().position(|b| matches!(b, b'.' | b'(' | b' ' | b'\n'))?;
         return (end > 0).then(|| &text[end..]);
     };
+
+    // A doubled backtick is part of the name.
     let mut at = 0;
     loop {
         at += quoted.get(at..)?.iter().position(|b| *b == b'`')? + 1;

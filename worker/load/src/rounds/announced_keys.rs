@@ -21,9 +21,11 @@ impl Rounds<'_> {
         else {
             return true;
         };
+
         let mut announced = self.announced.lock();
         // A corrupt event is reported when the stream reaches it.
-        if let Some((upcoming, key)) = announced.get_mut(&name).zip(shape.key.as_ref())
+        if let Some(upcoming) = announced.get_mut(&name)
+            && let Some(key) = &shape.key
             && let Ok(Some(changes)) = changed_keys(rows, &upcoming.table, &key.key, &shape.key_columns)
         {
             for key in changes.into_iter().flat_map(|change| [change.before, change.after]).flatten() {
@@ -32,6 +34,7 @@ impl Rounds<'_> {
                 }
             }
         }
+
         announced.values().map(|upcoming| upcoming.keys.len()).sum::<usize>() < MAX_ANNOUNCED_KEYS
     }
 
@@ -39,6 +42,7 @@ impl Rounds<'_> {
     pub(super) async fn compare_collected_keys(&self) -> Result<bool, Failure> {
         let comparer = &self.load.comparer;
         let requests = comparer.requests();
+
         let mut searches = Vec::new();
         self.announced.lock().retain(|name, upcoming| {
             let state = self.load.ledger.lock();
@@ -52,6 +56,7 @@ impl Rounds<'_> {
             }
             true
         });
+
         for (key, keys, coverage) in searches {
             comparer.ranks(&key.key, &Vec::from_iter(&keys), &coverage.edges).await?;
         }

@@ -49,6 +49,7 @@ impl Rounds<'_> {
         // The changes of an interrupted table are discarded once it is reset.
         self.settle(&stream.tables().tracker).await?;
         hold("load_deferred").await;
+
         let _wait = self.load.context.status.stall.begin_stream_wait(
             "the changes that arrived during the copy of a table are being applied".to_owned(),
         );
@@ -66,6 +67,7 @@ impl Rounds<'_> {
         if !matches!(*self.phase.lock(), Phase::Copying { .. }) {
             return Ok(false);
         }
+
         // An XA COMMIT has no rows of its own, and an operator's statements may change anything.
         if transaction.xa.is_some()
             || transaction.operator.is_some()
@@ -73,18 +75,19 @@ impl Rounds<'_> {
         {
             return Ok(true);
         }
+
         let mut events = transaction.events.read()?;
         while let Some(event) = events.next_event()? {
             let SpooledEvent::Rows(rows) = event else { continue };
-            let waits =
-                match self.conflict(&TableName::new(rows.table.schema_lossy(), rows.table.table_lossy()))? {
-                    Conflict::None => false,
-                    Conflict::Always => true,
-                    // An error is reported with its position when the transaction is applied.
-                    Conflict::IfCascading => {
-                        Box::pin(may_cascade(&rows, transaction, registry)).await.unwrap_or(true)
-                    }
-                };
+            let name = TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
+            let waits = match self.conflict(&name)? {
+                Conflict::None => false,
+                Conflict::Always => true,
+                // An error is reported with its position when the transaction is applied.
+                Conflict::IfCascading => {
+                    Box::pin(may_cascade(&rows, transaction, registry)).await.unwrap_or(true)
+                }
+            };
             if waits {
                 return Ok(true);
             }
@@ -101,21 +104,20 @@ impl Rounds<'_> {
         if !defers {
             return Ok(if is_related || tables.contains(name) { Conflict::Always } else { Conflict::None });
         }
-        // A foreign key check must not see one table before its deferred changes and another table after them.
-        if !is_related
-            || related.is_subset(
-                &self.targets_where(|table| {
-                    !table.ranges.is_started || tables.contains(&table.entry.source())
-                }),
-            )
-        {
+        if !is_related {
             return Ok(Conflict::None);
         }
-        Ok(if foreign_key_checks(&self.load.context.subtask) {
-            Conflict::Always
+
+        // A foreign key check must not see one table before its deferred changes and another table after them.
+        let empty_or_deferred =
+            self.targets_where(|table| !table.ranges.is_started || tables.contains(&table.entry.source()));
+        if related.is_subset(&empty_or_deferred) {
+            Ok(Conflict::None)
+        } else if foreign_key_checks(&self.load.context.subtask) {
+            Ok(Conflict::Always)
         } else {
-            Conflict::IfCascading
-        })
+            Ok(Conflict::IfCascading)
+        }
     }
 }
 

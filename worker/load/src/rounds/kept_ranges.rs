@@ -36,6 +36,7 @@ impl Rounds<'_> {
                 .filter(|(_, table)| table.ranges.is_divided())
                 .map(|(name, _)| name.clone()),
         );
+
         let mut kept = Vec::new();
         for name in divided {
             let Some(alterations) = alterations_of(&name, &statement.statements, definitions) else {
@@ -54,14 +55,18 @@ impl Rounds<'_> {
                 .await?;
                 continue;
             };
+
             let mut state = ledger.lock();
             let table = state.table_mut(&name)?;
             table.next_key = Some(Arc::new(next_key));
-            kept.extend(table.ranges.is_started.then(|| (name, table.entry.target())));
+            if table.ranges.is_started {
+                kept.push((name, table.entry.target()));
+            }
         }
         if kept.is_empty() {
             return Ok(());
         }
+
         read_provenance(context).await?;
         let mut events = Vec::new();
         for (source, target) in &kept {
@@ -108,7 +113,9 @@ fn alterations_of<'s>(
                 DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => {
                     found.get_or_insert_default().push(part.canonical())
                 }
-                DdlKind::RenameTable => _ = found.get_or_insert_default(),
+                DdlKind::RenameTable => {
+                    found.get_or_insert_default();
+                }
                 _ => {}
             }
         }
@@ -122,12 +129,14 @@ fn key_after(key: &RangeKey, before: &TableModel, alterations: &[&str]) -> Optio
     for sql in alterations {
         after.apply_alter(sql, SqlMode::default()).ok()?;
     }
+
     let successor = |old: &Column| {
         let name =
             alterations.iter().try_fold(old.name.clone(), |name, sql| column_name_after(sql, &name))?;
         after.column(&name)
     };
     let is_kept = |old: &Column| successor(old).is_some_and(|new| keeps_values_and_order(old, new));
+
     let next = RangeKey::of(&after)?;
     let old_columns: Vec<&Column> =
         key.key.column_names().map(|name| before.column(name)).collect::<Option<_>>()?;
@@ -135,14 +144,17 @@ fn key_after(key: &RangeKey, before: &TableModel, alterations: &[&str]) -> Optio
         .iter()
         .map(|old| Some(successor(old)?.name.as_str()))
         .eq(next.key.column_names().map(Some));
+
     // The values of a generated column follow from the other columns.
     let keeps_inputs =
         !old_columns.iter().any(|old| old.is_generated()) || before.columns.iter().all(is_kept);
+
     // Each server numbers only the rows that it has.
     let numbers_rows = after.columns.iter().any(|new| {
         new.auto_increment
             && !before.columns.iter().any(|old| old.auto_increment && successor(old) == Some(new))
     });
+
     let is_proven = has_same_columns
         && old_columns.iter().all(|old| is_kept(old))
         && keeps_inputs
@@ -158,8 +170,10 @@ fn keeps_values_and_order(old: &Column, new: &Column) -> bool {
         || old.ty == new.ty;
     keeps_values(old, new)
         && has_same_literals
-        && (&old.charset, &old.collation) == (&new.charset, &new.collation)
-        && (old.generated, &old.expression.0) == (new.generated, &new.expression.0)
+        && old.charset == new.charset
+        && old.collation == new.collation
+        && old.generated == new.generated
+        && old.expression.0 == new.expression.0
 }
 
 #[cfg(test)]

@@ -61,7 +61,10 @@ impl Rounds<'_> {
     pub(super) async fn end_late_creation(&self) -> Result<(), Failure> {
         self.wait_for_creation(0).await?;
         let was_late = std::mem::take(&mut self.load.ledger.lock().header.creates_late);
-        if was_late { self.load.ledger.store().await } else { Ok(()) }
+        if was_late {
+            self.load.ledger.store().await?;
+        }
+        Ok(())
     }
 
     /// Waits until at most `max_uncreated` tables are missing. The timeouts of the CREATE statements limit the wait.

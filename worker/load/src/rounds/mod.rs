@@ -44,7 +44,7 @@ use self::{
 };
 use crate::{
     attempt::Load, errors::target_error, ledger::table::TableState, manifest::SnapshotPoint,
-    start_location::report_start_location, window::TableWindow,
+    start_location::report_start_location,
 };
 
 /// The stream has caught up if it takes less than this to reach the previous end of the binlog.
@@ -74,10 +74,12 @@ impl<'a> Rounds<'a> {
         let mut conn = connect_to_same_server(context, "autocommit = 1").await?;
         let mut setbacks = Setbacks::default();
         let is_complete = || ledger.lock().incomplete().next().is_none();
+
         self.wait_for_first_table().await?;
         self.load.stall.set_obstacle(BEHIND);
         // Even complete tables of an earlier release are consistent only after their last snapshot.
         let mut position = self.catch_up(stream, &mut conn).await?;
+
         loop {
             let is_attached = Box::pin(self.rebuild_detached_tables(stream, &mut conn, &position)).await?;
             if is_attached && !is_complete() {
@@ -85,6 +87,7 @@ impl<'a> Rounds<'a> {
                 self.settle(&stream.tables().tracker).await?;
             }
             ledger.compact().await?;
+
             if is_complete() {
                 let completing = async {
                     indexes.build(|table| table.ranges.is_complete()).await?;
@@ -95,6 +98,7 @@ impl<'a> Rounds<'a> {
                 stream.apply(Until::Position(&read_binlog_end(&mut conn).await?)).await?;
                 return Ok(());
             }
+
             let pause = async {
                 sleep(setbacks.retry_delay().min(MAX_RETRY_DELAY)).await;
                 throttle.wait().await;
@@ -104,6 +108,7 @@ impl<'a> Rounds<'a> {
                 self.load.stall.clear_obstacle();
             }
             self.follow_during(stream, pause).await?;
+
             if setbacks.retry_delay().is_zero() {
                 self.load.stall.set_obstacle(BEHIND);
             }
@@ -125,6 +130,7 @@ impl<'a> Rounds<'a> {
             if started.elapsed() < limit {
                 return Ok(location.position);
             }
+
             self.load.stall.set_obstacle(BEHIND);
             limit = MAX_CAUGHT_UP_TIME.min(limit + CAUGHT_UP_TIME);
             let text = format!("none, until replication has caught up from {}", location.position.text());
@@ -157,12 +163,15 @@ impl<'a> Rounds<'a> {
                 state.header.snapshots = vec![SnapshotPoint::new(context, &end)];
                 state.header.tables.clear();
                 for TableState { entry, .. } in state.tables.values_mut() {
-                    (entry.first_snapshot, entry.last_snapshot, entry.changes_during_read) = (0, 0, false);
+                    entry.first_snapshot = 0;
+                    entry.last_snapshot = 0;
+                    entry.changes_during_read = false;
                 }
                 report_start_location(context, &state.manifest());
             }
             ledger.store().await?;
         }
+
         // The stream may have discarded changes of a table that it has since dropped.
         stream.commit().await?;
         attachment.finish_online_load().await.map_err(|e| target_error(context, &e))?;
@@ -181,6 +190,7 @@ impl OnlineLoad for Rounds<'_> {
             self.load.indexes.run(&CancellationToken::new()).await?;
             std::future::pending::<Result<Infallible, Failure>>().await
         };
+
         tokio::select! {
             biased;
             Err(failure) = Box::pin(background_ddl) => return Err(failure.into()),
@@ -217,7 +227,9 @@ impl OnlineLoad for Rounds<'_> {
 
     fn absorbs_unknown_commit(&self) -> bool {
         if let Phase::Window(window) = &mut *self.phase.lock() {
-            window.tables.values_mut().for_each(TableWindow::spoil);
+            for table in window.tables.values_mut() {
+                table.spoil();
+            }
         }
         let state = self.load.ledger.lock();
         !state.header.is_live && state.tables.values().all(|table| !table.ranges.is_started)
@@ -270,6 +282,7 @@ impl OnlineLoad for Rounds<'_> {
                 self.describe(&name, definitions)?;
             }
         }
+
         self.read_foreign_keys().await?;
         self.settle(definitions).await
     }

@@ -87,6 +87,7 @@ impl Rounds<'_> {
         let Load { context, ledger, rules, .. } = *self.load;
         let RoundRequest { kind, readers, .. } = request;
         let tables: Vec<&Candidate> = request.groups.iter().flat_map(|group| &group.tables).collect();
+
         // The source closes the snapshots of a frozen worker, unless a table may need them for longer.
         let is_brief = request.groups.iter().all(Group::is_divisible);
         let settings = if is_brief { "wait_timeout = 30, net_write_timeout = 30" } else { "autocommit = 1" };
@@ -107,6 +108,7 @@ impl Rounds<'_> {
         let Some(visible) = self.wait_until_visible(conn, was_locked).await? else {
             return Ok(Opening::NeedsLock);
         };
+
         let started = Instant::now();
         let deadline = if request.waits_for_gap { started + GAP_TIMEOUT } else { started };
         let opening = conns
@@ -123,15 +125,13 @@ impl Rounds<'_> {
         if !was_locked && widen_window(readers).await {
             bounds[0].upper = read_binlog_end(conn).await?;
         }
-        let method = match &write_lock {
-            Some(lock) => format!("{} while the snapshot was opened", lock.method.name()),
-            None if was_locked => "LOCK TABLES ... READ on non-transactional tables".to_owned(),
-            None if context.identity.flavor == Flavor::MariaDb => {
-                "MariaDB consistent snapshot, no lock".to_owned()
-            }
-            None => "consistent snapshot, no lock".to_owned(),
-        };
-        if let Some(lock) = write_lock.take_if(|_| kind != RoundKind::Buffered) {
+
+        let method = describe_method(write_lock.as_ref(), was_locked, context.identity.flavor);
+
+        // A buffered round has no snapshot of its tables, so it keeps the lock until their rows are in memory.
+        if kind != RoundKind::Buffered
+            && let Some(lock) = write_lock.take()
+        {
             lock.release().await?;
         }
         hold("load_snapshots").await;
@@ -141,22 +141,22 @@ impl Rounds<'_> {
         let mut snapshot = Snapshot { conns, threads: readers, method, ..Snapshot::default() };
         let mut sizes = Vec::new();
         for table in &tables {
-            sizes.push(
-                ledger
-                    .lock()
-                    .table_mut(&table.source)
-                    .map(|state| (state.entry.size(), state.entry.target()))?,
-            );
+            let mut state = ledger.lock();
+            let entry = &state.table_mut(&table.source)?.entry;
+            sizes.push((entry.size(), entry.target()));
         }
+
         let total_tables = ledger.lock().tables.len();
         let planning = LoadPlan::from_snapshot(&mut snapshot, rules, &sizes, total_tables);
         let Some(mut plan) = guard.run(planning).await? else {
             return Ok(Opening::Disturbed);
         };
+
         // From now on, the metadata locks prevent DDL. A snapshot would silently read a table that was swapped before.
         let altered = NamedObjects::between(context, request.position, &read_binlog_end(conn).await?).await?;
         plan.tables.retain(|table| !altered.contains(&table.source));
         self.adopt_definitions(&mut plan, registry)?;
+
         if kind == RoundKind::Buffered {
             // The guard must not cancel this step, which writes to the target.
             match plan.split_off_ends(&mut snapshot, ledger).await {
@@ -170,11 +170,13 @@ impl Rounds<'_> {
             }
             bounds[0].upper = read_binlog_end(conn).await?;
         }
+
         if let Some(lock) = write_lock {
             lock.release().await?;
         }
         if plan.tables.is_empty() {
-            return guard.close(snapshot.conns).await.map(|()| Opening::Disturbed);
+            guard.close(snapshot.conns).await?;
+            return Ok(Opening::Disturbed);
         }
         Ok(Opening::Open(Box::new(OpenRound {
             kind,
@@ -215,15 +217,12 @@ impl Rounds<'_> {
         let mut names = BTreeSet::new();
         for table in tables {
             names.insert(table.source.clone());
-            names.extend(
-                self.order
-                    .lock()
-                    .prerequisites
-                    .reachable(&table.target)
-                    .into_iter()
-                    .flat_map(|parent| self.sources_of(parent, definitions)),
-            );
+            let order = self.order.lock();
+            for parent in order.prerequisites.reachable(&table.target) {
+                names.extend(self.sources_of(parent, definitions));
+            }
         }
+
         let table = &tables[0].source;
         info!(%table, "briefly blocking writes, because the table has changed whenever a snapshot was opened");
         let locked = WriteLock::acquire(self.load.context, &LOCK_METHODS, &Vec::from_iter(names)).await;
@@ -238,6 +237,7 @@ impl Rounds<'_> {
             let copy = state.table_mut(&table.source)?;
             let method = copy.shape.method;
             copy.set_definition(table.model(), self.load.rules);
+
             // A reload also repairs a tracked definition. A merged table's definition is compared with other shards.
             let is_current = |stored: &StoredTable| {
                 registry.tracker.is_merged(&table.target)
@@ -251,6 +251,7 @@ impl Rounds<'_> {
                     .confirm(StoredTable::from_create(&table.source, table.definition.create.clone()));
                 registry.apply_ddl(PendingDdl::default());
             }
+
             if copy.shape.method == method && copy.invalid_ranges_reason().is_none() {
                 plan.tables.push(table);
             }
@@ -266,6 +267,7 @@ impl Rounds<'_> {
         let mut budget = MAX_BUFFERED_BYTES;
         for table in &mut plan.tables {
             let chunk = &table.chunks[if table.closes_end { table.chunks.len() - 1 } else { 0 }];
+
             let format = RowFormat::new(context, rules, table, false, &mut targets).await?;
             let query = format.query(context.identity.flavor, table, &chunk.condition);
             let conn = &mut snapshot.conns[table.reader.unwrap_or(0)];
@@ -276,5 +278,15 @@ impl Rounds<'_> {
             *chunk.buffered.lock() = Some(rows);
         }
         Ok(())
+    }
+}
+
+/// Describes how a round's snapshot was opened, for the status.
+fn describe_method(write_lock: Option<&WriteLock>, was_locked: bool, flavor: Flavor) -> String {
+    match write_lock {
+        Some(lock) => format!("{} while the snapshot was opened", lock.method.name()),
+        None if was_locked => "LOCK TABLES ... READ on non-transactional tables".to_owned(),
+        None if flavor == Flavor::MariaDb => "MariaDB consistent snapshot, no lock".to_owned(),
+        None => "consistent snapshot, no lock".to_owned(),
     }
 }

@@ -120,6 +120,7 @@ pub fn ready_groups(incomplete: &[Candidate], prerequisites: &TableGraph) -> Vec
     let targets: BTreeSet<&TableName> = incomplete.iter().map(|table| &table.target).collect();
     let mut groups = Vec::new();
     let mut cycles: BTreeMap<&TableName, Vec<Candidate>> = BTreeMap::new();
+
     for table in incomplete {
         let mut awaited = prerequisites.reachable(&table.target);
         awaited.retain(|parent| targets.contains(parent));
@@ -131,6 +132,7 @@ pub fn ready_groups(incomplete: &[Candidate], prerequisites: &TableGraph) -> Vec
             Some(_) => {}
         }
     }
+
     groups.extend(cycles.into_values().map(|tables| Group { tables, is_cycle: true }));
     groups
 }
@@ -139,6 +141,7 @@ pub fn ready_groups(incomplete: &[Candidate], prerequisites: &TableGraph) -> Vec
 pub fn choose_round(mut ready: Vec<Group>, readers: usize) -> Option<(RoundKind, Vec<Group>)> {
     let kind = ready.iter().map(Group::kind).min()?;
     ready.retain(|group| group.kind() == kind);
+
     // A table that cannot be interrupted starts first, so that it does not extend the round. Small tables follow,
     // because DDL on a complete table interrupts nothing.
     ready.sort_by_key(|group| (group.is_divisible(), group.lost_copies(), group.bytes() > CHUNK_BYTES));
@@ -146,6 +149,7 @@ pub fn choose_round(mut ready: Vec<Group>, readers: usize) -> Option<(RoundKind,
         // DDL on a neighbour may have interrupted a group, and would do so again.
         ready.truncate(ready.partition_point(|group| group.lost_copies() == 0).max(1));
     }
+
     let (min_groups, max_bytes) = match kind {
         RoundKind::Urgent => (MAX_TABLES, 0),
         RoundKind::Short => (readers, MAX_BYTES),
@@ -153,11 +157,16 @@ pub fn choose_round(mut ready: Vec<Group>, readers: usize) -> Option<(RoundKind,
         RoundKind::Long => (readers, 0),
     };
     let mut bytes = 0;
-    let fitting = ready.iter().take_while(|group| {
+    let mut fitting = 0;
+    for group in &ready {
         bytes += group.bytes();
-        bytes <= max_bytes
-    });
-    let count = fitting.count().max(min_groups).min(MAX_TABLES);
+        if bytes > max_bytes {
+            break;
+        }
+        fitting += 1;
+    }
+
+    let count = fitting.max(min_groups).min(MAX_TABLES);
     ready.truncate(count);
     Some((kind, ready))
 }

@@ -41,6 +41,7 @@ impl Rounds<'_> {
         if entries.is_empty() {
             return Ok(true);
         }
+
         hold("rebuild_definitions").await;
         let names: Vec<TableName> = entries.iter().map(ManifestTable::source).collect();
         for name in &names {
@@ -48,12 +49,14 @@ impl Rounds<'_> {
             // query fails or waits instead.
             stream.tables().source_catalog().read_definition(name).await?;
         }
+
         let planned = plan_current_tables(conn, rules, &names).await;
         let altered = NamedObjects::between(context, position, &read_binlog_end(conn).await?).await?;
         if names.iter().any(|name| altered.contains(name)) {
             debug!("the source has altered a detached table again");
             return Ok(false);
         }
+
         let plan = planned?;
         self.end_late_creation().await?;
         self.replace_target_tables(&entries, &plan).await?;
@@ -70,7 +73,10 @@ impl Rounds<'_> {
             ..PendingDdl::default()
         });
         stream.commit().await?;
-        names.iter().for_each(|name| ledger.remove(name));
+
+        for name in &names {
+            ledger.remove(name);
+        }
         for table in &plan.tables {
             info!(table = %table.source, "created the table again with the source's definition");
             ledger.insert(ManifestTable {
@@ -82,9 +88,11 @@ impl Rounds<'_> {
             });
             self.describe(&table.source, &stream.tables().tracker)?;
         }
+
         ledger.store().await?;
         self.read_foreign_keys().await?;
-        self.settle(&stream.tables().tracker).await.map(|()| true)
+        self.settle(&stream.tables().tracker).await?;
+        Ok(true)
     }
 
     async fn replace_target_tables(&self, entries: &[ManifestTable], plan: &LoadPlan) -> Result<(), Failure> {
@@ -104,6 +112,7 @@ impl Rounds<'_> {
                 ledger.lock().table_mut(&entry.source())?.entry.create = create.unwrap_or_default();
             }
         }
+
         ledger.store().await?;
         create_tables(context, attachment, plan, rules, drop).await
     }

@@ -79,6 +79,7 @@ impl Rounds<'_> {
         if throttle.is_overloaded() {
             return Ok(setbacks);
         }
+
         let mut readers = throttle.readers.lock().get();
         let stall = &self.load.stall;
         let disturbed = Setbacks { disturbed: setbacks.disturbed.saturating_add(1).min(1000), ..setbacks };
@@ -95,14 +96,20 @@ impl Rounds<'_> {
             groups.retain(|group| !group.is_divisible());
         }
         let first = groups[0].tables[0].source.clone();
+
+        // The more windows were spoiled, the more the round does to get an empty window.
         let locks = setbacks.spoiled >= SPOILED_BEFORE_LOCKING && kind != RoundKind::Locked;
-        if setbacks.spoiled >= SPOILED_BEFORE_NARROWING {
-            readers = if locks { readers } else { 1 };
-            groups.truncate(if kind == RoundKind::Urgent { usize::MAX } else { 1 });
-        }
+        let has_one_group = setbacks.spoiled >= SPOILED_BEFORE_NARROWING;
+        let is_narrow = has_one_group && !locks;
         let waits_for_gap = (SPOILED_BEFORE_WAITING..SPOILED_BEFORE_LOCKING).contains(&setbacks.spoiled);
-        let is_narrow = setbacks.spoiled >= SPOILED_BEFORE_NARROWING && !locks;
+        if is_narrow {
+            readers = 1;
+        }
+        if has_one_group && kind != RoundKind::Urgent {
+            groups.truncate(1);
+        }
         let request = RoundRequest { kind, groups, readers, is_narrow, waits_for_gap, locks, position };
+
         let opening = self.open(conn, request, stream.tables());
         let mut round =
             match context.drain.run_until_cancelled(Box::pin(opening)).await.ok_or(LoadHalt::Stopped)? {
@@ -131,12 +138,14 @@ impl Rounds<'_> {
                 }
                 Err(failure) => return Err(failure.into()),
             };
+
         let windows = self.apply_window(stream, &mut round).await?;
         if round.plan.tables.is_empty() {
             stall.set_obstacle(format!("table {first} changes whenever a snapshot is opened"));
             round.guard.close(round.snapshot.conns).await?;
             return Ok(Setbacks { spoiled: setbacks.spoiled + 1, ..Setbacks::default() });
         }
+
         let batches = ledger.lock().batches;
         stall.set_obstacle(format!("the source sends no rows of {first}, or the target commits none"));
         match self.divide_tables(&mut round, windows).await {
@@ -146,6 +155,7 @@ impl Rounds<'_> {
             divided => divided?,
         }
         Box::pin(self.copy(stream, round)).await?;
+
         Ok(if ledger.lock().batches > batches { Setbacks::default() } else { disturbed })
     }
 
@@ -158,12 +168,14 @@ impl Rounds<'_> {
             method: table.shape.method,
             bytes: table.remaining_bytes(),
             is_urgent: table.is_urgent(self.load.rules),
-            restarts: state.restarts.get(name).map_or(0, |(count, _)| *count),
+            restarts: state.restarts.get(name).map_or(0, |restarts| restarts.count),
         };
+
         let uncreated = self.uncreated.borrow();
         let is_created = |(name, _): &(&TableName, &TableState)| !uncreated.contains(name);
         let incomplete: Vec<Candidate> = state.incomplete().filter(is_created).map(candidate).collect();
         drop(state);
+
         let mut groups = ready_groups(&incomplete, &self.order.lock().prerequisites);
         // The target already has the column names that this shard gets from a later statement.
         let awaits_rename = |table: &Candidate| {
@@ -183,6 +195,7 @@ impl Rounds<'_> {
         let upper = round.bounds.iter().map(|bounds| bounds.upper.clone()).max().unwrap_or_default();
         let tables = round.plan.tables.iter().map(|table| table.source.clone());
         *self.phase.lock() = Phase::Window(OpenWindow::new(round.bounds.clone(), round.was_locked, tables));
+
         let applying = async {
             stream.apply(Until::Position(&upper)).await?;
             Ok::<_, LoadHalt>(stream.commit().await?)
@@ -198,6 +211,7 @@ impl Rounds<'_> {
             location = applying => location?,
             never = expiry => never,
         };
+
         let Phase::Window(OpenWindow { tables: mut windows, .. }) = std::mem::take(&mut *self.phase.lock())
         else {
             return Err(Failure::internal("the window of a round was closed twice").into());
@@ -206,6 +220,7 @@ impl Rounds<'_> {
         if round.kind == RoundKind::Urgent && windows.len() < round.plan.tables.len() {
             windows.clear();
         }
+
         // A change in the window may have reset a parent.
         let mut groups = self.ready_groups(&stream.tables().tracker);
         groups.retain(|group| group.tables.iter().all(|table| windows.contains_key(&table.source)));
@@ -228,17 +243,18 @@ impl Rounds<'_> {
         mut windows: BTreeMap<TableName, TableWindow>,
     ) -> Result<(), Failure> {
         if round.kind != RoundKind::Buffered {
-            let deadline = (round.kind == RoundKind::Short).then(|| Instant::now() + SPLIT_TIME);
+            let deadline =
+                if round.kind == RoundKind::Short { Some(Instant::now() + SPLIT_TIME) } else { None };
             round.plan.split_tables(&mut round.snapshot, self.load.ledger, deadline).await?;
         }
+
         for table in &mut round.plan.tables {
             let (Some(key), Some(window)) = (table.order().cloned(), windows.remove(&table.source)) else {
                 continue;
             };
             let uppers: Vec<KeyBound> = table.chunks.iter().filter_map(|chunk| chunk.upper.clone()).collect();
-            for (chunk, window) in
-                table.chunks.iter_mut().zip(window.divide(&self.load.comparer, &key, &uppers).await?)
-            {
+            let chunk_windows = window.divide(&self.load.comparer, &key, &uppers).await?;
+            for (chunk, window) in table.chunks.iter_mut().zip(chunk_windows) {
                 chunk.window = window;
             }
             if table.closes_end {
@@ -258,6 +274,7 @@ impl Rounds<'_> {
         let OpenRound { snapshot, guard, read_lock, plan, started, .. } = round;
         self.load.announce_snapshot(&snapshot);
         context.status.set_load_start(snapshot.location.clone());
+
         let related = {
             let order = self.order.lock();
             plan.tables.iter().flat_map(|table| order.related.reachable(&table.target)).cloned().collect()
@@ -266,12 +283,14 @@ impl Rounds<'_> {
         let defers = self.can_defer(&plan);
         let names = format_name_list(&Vec::from_iter(tables.iter().map(TableName::quoted)));
         *self.phase.lock() = Phase::Copying { tables: tables.clone(), related, defers };
+
         let copy_started = Instant::now();
         let earlier_bytes = throttle.counted_bytes();
         let has_all_readers = snapshot.conns.len() == throttle.readers.lock().get();
         let ending = CancellationToken::new();
         let done = CancellationToken::new();
         let blocked_at = OnceLock::new();
+
         let copying = async {
             let _done = done.drop_guard_ref();
             let read_lock = read_lock;
@@ -289,6 +308,7 @@ impl Rounds<'_> {
             };
             Ok::<_, LoadHalt>(guard.close(idle.unwrap_or_default()).await?)
         };
+
         let following = async {
             stream.apply(Until::Cancelled(&done)).await?;
             blocked_at.get_or_init(Instant::now);
@@ -301,10 +321,12 @@ impl Rounds<'_> {
             }
             Ok(())
         };
+
         tokio::try_join!(copying, following)?;
         if context.drain.is_cancelled() {
             return Err(LoadHalt::Stopped);
         }
+
         // The stream's changes are not ordered against the batches of the copy.
         attachment.drain().await.map_err(|e| target_error(context, &e))?;
         *self.phase.lock() = Phase::Between;
@@ -332,7 +354,8 @@ impl Rounds<'_> {
         let trial_end = throttle.readers.lock().is_searching().then(|| Instant::now() + TRIAL_TIME);
         loop {
             sleep(DEADLINE_POLL_INTERVAL).await;
-            let delay = throttle.limit_and_delay().1;
+
+            let (_, delay) = throttle.limit_and_delay();
             let causes_lag = is_live
                 && blocked_at.get().is_some_and(|at| at.elapsed().saturating_add(delay) > MAX_ADDED_LAG);
             let is_over = causes_lag

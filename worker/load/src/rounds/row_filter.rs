@@ -13,7 +13,13 @@ use dm_worker_scan::{KeyBound, SplitKey};
 use tokio::time::Instant;
 
 use super::state::{AnnouncedKeys, Phase, Rounds};
-use crate::{errors::shared_table_error, ledger::table::ReadMethod};
+use crate::{
+    errors::shared_table_error,
+    ledger::{
+        ranges::Coverage,
+        table::{ReadMethod, TableShape},
+    },
+};
 
 /// The keys of one row change.
 pub struct ChangedKeys {
@@ -42,6 +48,14 @@ impl ChangedKeys {
     }
 }
 
+/// What the routing of an event needs from the ledger, whose lock must not be held while the source compares keys.
+struct CopyProgress {
+    shape: Arc<TableShape>,
+    coverage: Coverage,
+    is_started: bool,
+    replaces: bool,
+}
+
 impl Rounds<'_> {
     /// Records whether the open snapshots are certain to contain a transaction.
     pub(super) fn place_transaction(&self, transaction: &Transaction) {
@@ -65,11 +79,13 @@ impl Rounds<'_> {
         let Some(table) = state.tables.get(name).filter(|table| !table.ranges.is_complete()) else {
             return false;
         };
+
         let method = table.shape.method;
         if method == ReadMethod::BufferedRanges {
             // A concurrent insert is visible only after it is logged.
             *self.last_late_change.lock() = Some(Instant::now());
         }
+
         if let Phase::Window(window) = &mut *phase
             && window.watches(name, method)
         {
@@ -78,6 +94,7 @@ impl Rounds<'_> {
             }
             window.spoil(name);
         }
+
         let has_rows = method.uses_ranges() && (table.ranges.is_started || table.entry.replaces);
         !has_rows && !table.entry.has_stray_rows
     }
@@ -91,26 +108,15 @@ impl Rounds<'_> {
         let name = &table.source;
         self.load.indexes.admit_rows(name, rows).await?;
         let cascades = table.cascades && !rows.logs_cascades();
-        let mut broken = self.follow_cascades(rows, table)?;
-        // A table that does not belong to the task keeps its rows.
-        broken.retain(|target| !already_reset.contains(target));
-        {
-            // The target runs the update for a table that the load may not empty, and rejects it if a parent is missing.
-            let state = self.load.ledger.lock();
-            let is_listed = |target: &TableName| {
-                state.tables.values().any(|table| table.entry.target().folded() == *target)
-            };
-            let mut kept = self.load.lacking_parents.lock();
-            kept.extend(broken.extract_if(.., |target| state.header.is_live && !is_listed(target)));
-            broken.retain(|target| !kept.contains(target) || is_listed(target));
-        }
+        let broken = self.tables_to_reset(rows, table, already_reset)?;
         if !broken.is_empty() {
             return Ok(EventRouting::Reset(
                 broken,
                 "a cascading update has moved rows that are only partly copied",
             ));
         }
-        let (shape, coverage, is_started, replaces) = {
+
+        let CopyProgress { shape, coverage, is_started, replaces } = {
             let state = self.load.ledger.lock();
             let Some(copy) = state.tables.get(name).filter(|copy| !copy.ranges.is_complete()) else {
                 return Ok(EventRouting::Apply);
@@ -122,18 +128,17 @@ impl Rounds<'_> {
                 }
                 // The next copy would keep an outdated row, and would not remove a deleted one.
                 if !copy.shape.method.uses_ranges() {
-                    let needs_after = rows.kind != RowsKind::Delete;
-                    let replay = |_| RowRouting {
-                        has_before: true,
-                        needs_after,
-                        replaces: true,
-                        ..RowRouting::default()
-                    };
-                    return Ok(EventRouting::Rows((0..rows.count()).map(replay).collect()));
+                    return Ok(replay_all(rows));
                 }
             }
-            (Arc::clone(&copy.shape), copy.ranges.coverage(), copy.ranges.is_started, copy.entry.replaces)
+            CopyProgress {
+                shape: Arc::clone(&copy.shape),
+                coverage: copy.ranges.coverage(),
+                is_started: copy.ranges.is_started,
+                replaces: copy.entry.replaces,
+            }
         };
+
         let reset = || {
             EventRouting::Reset(
                 vec![table.writer.target().clone()],
@@ -147,12 +152,13 @@ impl Rounds<'_> {
         };
         let (Some(key), Some(changes)) = (key, changes) else {
             self.watch(name, shape.method, false);
-            return Ok(if is_started {
-                reset()
-            } else {
-                EventRouting::Rows((0..rows.count()).map(|_| RowRouting::default()).collect())
-            });
+            if is_started {
+                return Ok(reset());
+            }
+            return Ok(EventRouting::Rows((0..rows.count()).map(|_| RowRouting::default()).collect()));
         };
+
+        // Place all keys among the copied ranges at once. If that needs the source, later events are announced.
         let keys: Vec<&KeyBound> =
             changes.iter().flat_map(|change| [&change.before, &change.after]).flatten().collect();
         let requests = self.load.comparer.requests();
@@ -163,18 +169,21 @@ impl Rounds<'_> {
                 .entry(name.clone())
                 .or_insert_with(|| AnnouncedKeys { table: table.clone(), keys: Vec::new() });
         }
+
         let mut is_copied = |key: &Option<KeyBound>| {
             key.is_some() && ranks.next().is_some_and(|rank| coverage.is_copied(rank))
         };
         let mut routings = Vec::with_capacity(changes.len());
         for change in changes {
-            let (has_before, needs_after) = (is_copied(&change.before), is_copied(&change.after));
+            let has_before = is_copied(&change.before);
+            let needs_after = is_copied(&change.after);
             let is_watched = self.watch(name, shape.method, needs_after || change.is_insertable);
             let is_replayed = replaces && change.is_replayable;
             let has_after = change.after.is_some();
             let Some(mut routing) = change.route(has_before, needs_after, is_watched) else {
                 return Ok(reset());
             };
+
             // The rows of an earlier copy lie in all ranges. They must follow the source until they are replaced,
             // unless foreign keys would act on them.
             if is_replayed && !cascades && !table.foreign_key_checks {
@@ -184,6 +193,27 @@ impl Rounds<'_> {
             routings.push(routing);
         }
         Ok(EventRouting::Rows(routings))
+    }
+
+    /// Returns the target tables that must be reset, because the target cannot repeat the event's cascades in them.
+    fn tables_to_reset(
+        &self,
+        rows: &RowsEvent<'_>,
+        table: &ReplicatedTable,
+        already_reset: &[TableName],
+    ) -> Result<Vec<TableName>, Failure> {
+        let mut broken = self.follow_cascades(rows, table)?;
+        // A table that does not belong to the task keeps its rows.
+        broken.retain(|target| !already_reset.contains(target));
+
+        // The target runs the update for a table that the load may not empty, and rejects it if a parent is missing.
+        let state = self.load.ledger.lock();
+        let is_listed =
+            |target: &TableName| state.tables.values().any(|table| table.entry.target().folded() == *target);
+        let mut kept = self.load.lacking_parents.lock();
+        kept.extend(broken.extract_if(.., |target| state.header.is_live && !is_listed(target)));
+        broken.retain(|target| !kept.contains(target) || is_listed(target));
+        Ok(broken)
     }
 
     /// Returns whether the window needs the current change of a table. If it does, and the change is not `is_usable`,
@@ -207,6 +237,7 @@ impl Rounds<'_> {
         {
             return Ok(Vec::new());
         }
+
         let target = table.writer.target().folded();
         let mut phase = self.phase.lock();
         let order = self.order.lock();
@@ -220,6 +251,7 @@ impl Rounds<'_> {
                 }
             }
         }
+
         if rows.kind != RowsKind::Update {
             return Ok(Vec::new());
         }
@@ -228,6 +260,7 @@ impl Rounds<'_> {
         let moving = self.targets_where(|copy| {
             copy.ranges.is_started && !copy.ranges.is_complete() && copy.shape.has_cascading_key
         });
+
         // The update runs with foreign key checks, so it also needs the other parents of the rows that it changes.
         let lacks_parent = |child: &TableName| {
             order.parents.neighbours(child).iter().any(|parent| incomplete.contains(parent))
@@ -238,6 +271,13 @@ impl Rounds<'_> {
         let changed = descendants.iter().copied().chain([&target]);
         Ok(changed.filter(|child| !empty.contains(child) && is_broken(child)).cloned().collect())
     }
+}
+
+/// Routes every change of an event as a replacement, which is correct whether or not the target has the row.
+fn replay_all(rows: &RowsEvent<'_>) -> EventRouting {
+    let needs_after = rows.kind != RowsKind::Delete;
+    let replay = |_| RowRouting { has_before: true, needs_after, replaces: true, ..RowRouting::default() };
+    EventRouting::Rows((0..rows.count()).map(replay).collect())
 }
 
 pub(super) fn triggers_cascade(rows: &RowsEvent<'_>, table: &ReplicatedTable) -> Result<bool, Failure> {
@@ -277,12 +317,14 @@ pub(super) fn changed_keys(
     while let Some(row) =
         cursor.advance().map_err(|e| corrupt_event_failure(format!("rows of {}", table.source), e))?
     {
-        let (old, new) = (row.before.as_deref(), row.after.as_deref());
+        let old = row.before.as_deref();
+        let new = row.after.as_deref();
         let old_value = |column: &usize| *old?.get(*column)?;
         // An after image may omit the columns that have not changed.
         let new_value = |column: &usize| new?.get(*column)?.or_else(|| old_value(column));
         let before = key.bound_of_values(columns.iter().map(old_value));
         let after = key.bound_of_values(columns.iter().map(new_value));
+
         if before.is_some() != old.is_some() || after.is_some() != new.is_some() {
             return Ok(None);
         }

@@ -34,6 +34,7 @@ impl Rounds<'_> {
     pub(super) async fn recover(&self, definitions: &SchemaTracker) -> Result<(), Failure> {
         self.resolve_moves().await?;
         self.forget_excluded_tables().await?;
+
         let names: Vec<TableName> =
             self.load.ledger.lock().incomplete().map(|(name, _)| name.clone()).collect();
         for name in &names {
@@ -55,12 +56,16 @@ impl Rounds<'_> {
                 Some(_) if !table.ranges.is_complete() || table.lacks_indexes => {
                     return Err(rules_changed_error(context));
                 }
-                _ => _ = excluded.insert(name.clone()),
+                _ => {
+                    excluded.insert(name.clone());
+                }
             }
         }
+
         if excluded.is_empty() {
             return Ok(());
         }
+
         self.load.indexes.build(|table| excluded.contains(&table.entry.source())).await?;
         // Without the previous rules, including these tables again counts as adding them, even if no change was missed.
         let update = CheckpointUpdate {
@@ -68,7 +73,10 @@ impl Rounds<'_> {
             ..CheckpointUpdate::default()
         };
         attachment.checkpoint(update).await.map_err(|e| target_error(context, &e))?;
-        excluded.iter().for_each(|name| ledger.remove(name));
+
+        for name in &excluded {
+            ledger.remove(name);
+        }
         ledger.store().await
     }
 
@@ -110,6 +118,7 @@ impl Rounds<'_> {
             Phase::Copying { tables, .. } => tables.clone(),
             _ => BTreeSet::new(),
         };
+
         let invalid: Vec<(TableName, &str)> = ledger
             .lock()
             .incomplete()
@@ -118,6 +127,7 @@ impl Rounds<'_> {
         for (name, reason) in invalid.iter().filter(|(name, _)| !copying.contains(name)) {
             self.reset_table(name, reason, definitions).await?;
         }
+
         let incomplete = self.targets_where(|table| !table.ranges.is_complete());
         let exempt =
             &self.empty_targets() | &self.targets_where(|table| copying.contains(&table.entry.source()));
@@ -128,6 +138,7 @@ impl Rounds<'_> {
             };
             graph.origins().filter(|child| !exempt.contains(child) && is_orphan(child)).cloned().collect()
         };
+
         let reason = "a table that its foreign keys refer to is incomplete";
         let mut kept = Vec::new();
         for child in orphans {
@@ -135,6 +146,7 @@ impl Rounds<'_> {
                 kept.extend(self.reset_target(&child, reason, definitions).await?.kept);
             }
         }
+
         ledger.empty_tables().await?;
         if !kept.is_empty()
             && let Some(rebuild) = self.load.request_rebuild(&kept, reason).await?
@@ -171,15 +183,14 @@ impl Rounds<'_> {
         if affected.is_empty() {
             return Ok(());
         }
+
         read_provenance(context).await?;
         let reason = format!("it may have missed cascades from {parent} during a load");
         let mut events = Vec::new();
         let sources = Vec::from_iter(affected.iter().flat_map(|child| self.sources_of(child, definitions)));
         for (source, target) in rules.routed_tables(sources.iter())? {
-            events.push(verification::doubt_event(
-                &definitions.table_facts(&context.status, &source, &target)?,
-                &reason,
-            ));
+            let facts = definitions.table_facts(&context.status, &source, &target)?;
+            events.push(verification::doubt_event(&facts, &reason));
         }
         verification::begin_events(context, &events).await.map(drop)
     }
@@ -193,15 +204,11 @@ impl Rounds<'_> {
     /// Returns the source tables that are routed to a target table, whose name is in lower case.
     pub(super) fn sources_of(&self, target: &TableName, definitions: &SchemaTracker) -> BTreeSet<TableName> {
         let rules = self.load.rules;
-        let routed = |name: &&TableName| {
-            rules
-                .target_of(name)
-                .ok()
-                .flatten()
-                .or_else(|| rules.load_target_of(name).ok()?)
-                .is_some_and(|to| to.folded() == *target)
+        let is_routed = |name: &&TableName| {
+            let routed = rules.target_of(name).ok().flatten().or_else(|| rules.load_target_of(name).ok()?);
+            routed.is_some_and(|to| to.folded() == *target)
         };
-        definitions.known_names().filter(routed).cloned().collect()
+        definitions.known_names().filter(is_routed).cloned().collect()
     }
 
     /// Resets the source tables of a target table, as far as the load may.
@@ -233,6 +240,7 @@ impl Rounds<'_> {
     ) -> Result<bool, Failure> {
         let Load { ledger, rules, .. } = *self.load;
         let Some(target) = rules.load_target_of(name)?.or(rules.target_of(name)?) else { return Ok(true) };
+
         if !ledger.lock().tables.contains_key(name) {
             let permit = match Box::pin(self.joining_permit(name, &target, definitions)).await? {
                 Ok(permit) => permit,
@@ -244,15 +252,18 @@ impl Rounds<'_> {
             ledger.insert(ManifestTable { may_empty: true, ..ManifestTable::new(name, permit.table()) });
             ledger.lock().table_mut(name)?.ranges.is_started = true;
         }
+
         // Another shard may have been created since the manifest was stored.
         let is_sole_writer = !definitions.others_write_to(&target)
             && self.sources_of(&target.folded(), definitions).iter().all(|source| source == name);
         ledger.lock().table_mut(name)?.entry.may_empty &= is_sole_writer;
+
         ledger.reset(name, reason)?;
         if let Phase::Window(window) = &mut *self.phase.lock() {
             window.spoil(name);
         }
-        self.describe(name, definitions).map(|()| true)
+        self.describe(name, definitions)?;
+        Ok(true)
     }
 
     /// Returns the permit to empty a table that the load does not list, or the obstacle.

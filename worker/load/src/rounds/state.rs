@@ -74,12 +74,16 @@ impl OpenWindow {
     }
 
     pub fn spoil(&mut self, table: &TableName) {
-        self.tables.get_mut(table).into_iter().for_each(TableWindow::spoil);
+        if let Some(window) = self.tables.get_mut(table) {
+            window.spoil();
+        }
     }
 
     pub fn record(&mut self, table: &TableName, rows: Vec<WindowRow>, max_packet: usize) {
         let Some(window) = self.tables.get_mut(table) else { return };
-        self.bytes += rows.into_iter().map(|row| window.record(row)).sum::<usize>();
+        for row in rows {
+            self.bytes += window.record(row);
+        }
         // All rows of a table may have to join one batch.
         if self.bytes > MAX_WINDOW_BYTES || window.sql_bytes > max_packet / 4 {
             window.spoil();
