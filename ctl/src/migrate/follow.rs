@@ -1,8 +1,8 @@
 //! Follows the binlog after the verification, and reports whether the target is ready for a switch.
 
 use super::migration::Migration;
+use super::omissions::Omissions;
 use super::status::TaskStatus;
-use super::verify::Omissions;
 use crate::cutover::{CutoverClient, switch_command};
 use crate::diff::DiffReport;
 use crate::failure::Failure;

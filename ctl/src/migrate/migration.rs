@@ -1,8 +1,8 @@
 //! The state that the phases of a migration share, and the requests that several of them send.
 
 use super::console::Console;
+use super::omissions::Omissions;
 use super::plan::Plan;
-use super::verify::Omissions;
 use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;

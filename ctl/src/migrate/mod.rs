@@ -8,6 +8,7 @@ mod copy;
 mod follow;
 mod login_file;
 mod migration;
+mod omissions;
 mod option_file;
 mod phases;
 mod plan;

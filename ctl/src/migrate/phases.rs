@@ -2,8 +2,8 @@
 
 use super::follow::Readiness;
 use super::migration::Migration;
+use super::omissions::Omissions;
 use super::server::Side;
-use super::verify::Omissions;
 use crate::diff::DiffReport;
 use crate::failure::Failure;
 use crate::terminal::Tone;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::migration::Migration;
+use super::omissions::Omissions;
 use crate::failure::Failure;
 use crate::terminal::{Tone, pluralise};
 use crate::view::render_diff;
@@ -10,44 +11,8 @@ use crate::{
     diff::{DiffClient, DiffRate, DiffReport, DiffScope, format_report, waiting_reason},
     terminal::format_duration,
 };
-use dm_proto::pb::{DiffMode, DiffObject, DiffObjectState, DiffProgress, DiffStage};
+use dm_proto::pb::{DiffMode, DiffStage};
 use serde_json::json;
-
-/// The objects that differ with the user's consent.
-#[derive(Default)]
-pub struct Omissions {
-    replaced: Vec<String>,
-    tolerated: Vec<String>,
-}
-
-impl Omissions {
-    /// Takes the user's substitutes out of a diff's result, and all other unequal objects if the user `tolerates`
-    /// them.
-    pub fn accept(&mut self, diff: &mut DiffProgress, tolerates: bool) {
-        let label = |object: DiffObject| match object.state() {
-            DiffObjectState::DiffObjectDifferent => format!("{} {} (in part)", object.kind, object.name),
-            _ => format!("{} {}", object.kind, object.name),
-        };
-        let unequal = diff.objects_different + diff.objects_not_compared;
-        let unlisted = unequal.saturating_sub(diff.object_differences.len() as u64);
-
-        for substitute in diff.object_differences.extract_if(.., |object| object.is_substitute) {
-            self.replaced.push(label(substitute));
-            diff.objects_not_compared = diff.objects_not_compared.saturating_sub(1);
-        }
-        if tolerates {
-            self.tolerated.extend(diff.object_differences.drain(..).map(label));
-            if unlisted > 0 {
-                self.tolerated.push(format!("{unlisted} more"));
-            }
-            diff.objects_different = 0;
-            diff.objects_not_compared = 0;
-        }
-
-        diff.objects =
-            (diff.objects + diff.objects_different + diff.objects_not_compared).saturating_sub(unequal);
-    }
-}
 
 impl Migration {
     /// Lists everything that the target does not have as the source has it.

@@ -11,13 +11,12 @@ use dm_proto::{
 use crate::{
     apply::accepts_step,
     cutover::{Channel, Cutover},
+    documents::RESOLVED_WRITE_KIND,
     state::State,
 };
 
 /// A switch that no worker has claimed within this time is undone, so that it cannot begin when nobody expects it.
 pub const CLAIM_TIMEOUT_MS: u64 = 30_000;
-/// The kind of the documents that store, by task, the time of the last foreign write that a diff has resolved.
-pub(crate) const RESOLVED_WRITE_KIND: &str = "resolved foreign write";
 
 /// The reports of the current owners, by source ID.
 type OwnerReports<'a> = BTreeMap<&'a str, &'a SourceReport>;

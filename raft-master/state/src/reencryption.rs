@@ -7,7 +7,7 @@ use std::{
 use dm_proto::raft::{Outcome, Reencrypt};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{cutover_commands::RESOLVED_WRITE_KIND, outcome::done, state::State};
+use crate::{documents::RESOLVED_WRITE_KIND, outcome::done, state::State};
 
 /// The first cluster version that can rotate the key.
 pub const REENCRYPTION_SINCE: u64 = 13;
