@@ -20,8 +20,10 @@ pub fn lost_history_error(state: &State) -> Option<Error> {
 /// Returns the error of a cluster that another one has replaced.
 pub fn retirement_error(state: &State) -> Option<Error> {
     let State { cluster_id, retirement, .. } = state;
-    (!retirement.is_empty())
-        .then(|| Code::ClusterRetired.error(format!("cluster {cluster_id} is retired: {retirement}")))
+    if retirement.is_empty() {
+        return None;
+    }
+    Some(Code::ClusterRetired.error(format!("cluster {cluster_id} is retired: {retirement}")))
 }
 
 /// Returns why the cluster accepts no changes, if that is so.

@@ -6,8 +6,8 @@ use dm_proto::{
     cutover::DEFAULT_TIMEOUT,
     error::shell_word,
     pb::{CutoverOptions, DiffMode},
-    raft::{AuditedAction, StartTask, UnlockShards, command::Body},
-    worker::{OperatorKind, RowVerdictKind, ShardVerdict, Stage},
+    raft::{AuditedAction, SetOperator, StartTask, UnlockShards, command::Body},
+    worker::{ErrorOperator, OperatorKind, RowVerdictKind, ShardVerdict, Stage},
 };
 use dm_schema::lex::mask_passwords;
 use dm_state::State;
@@ -60,6 +60,7 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         [] => String::new(),
         sources => format!(" on {}", sources.join(", ")),
     };
+
     let what = match body {
         Body::PutSource(c) if c.replaces => format!("operate-source update {}", c.source_id),
         Body::PutSource(c) => format!("operate-source create {}", c.source_id),
@@ -110,9 +111,10 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         Body::FinishCutover(c) => format!("cutover {} --finish", c.task),
         Body::JudgeRows(c) => {
             let verdict = c.verdict.unwrap_or_default();
-            let which = match verdict.first == verdict.last {
-                true => verdict.first.to_string(),
-                false => format!("--all, up to {}", verdict.last),
+            let which = if verdict.first == verdict.last {
+                verdict.first.to_string()
+            } else {
+                format!("--all, up to {}", verdict.last)
             };
             format!("validation {} {} {which}", validation_subcommand(verdict.kind()), c.task)
         }
@@ -122,7 +124,8 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         Body::PutDocument(c) => format!("keep {} {}", c.kind, c.name),
         Body::SetOperator(c) => {
             let operator = c.operator.clone().unwrap_or_default();
-            let (task, source, file, pos) = (&c.task, &c.source_id, &operator.file, operator.pos);
+            let SetOperator { task, source_id: source, .. } = c;
+            let ErrorOperator { file, pos, .. } = &operator;
             let what =
                 format!("binlog {} {task} on {source} at {file}:{pos}", binlog_subcommand(operator.kind()));
             return Some(entry_with_sql(who, &what, &operator.sqls));
@@ -176,6 +179,7 @@ fn unlock_command(unlock: &UnlockShards) -> String {
         ShardVerdict::ShardSkip if !unlock.release => format!("{} (skip)", word.source_id),
         _ => word.source_id.clone(),
     });
+
     let id = format!("{}-`{}`.`{}`", unlock.task, unlock.target_schema, unlock.target_table);
     let force = if unlock.release { " --force-remove" } else { "" };
     format!("shard-ddl-lock unlock {id}{force} on {}", sources.collect::<Vec<_>>().join(", "))

@@ -32,6 +32,7 @@ impl Call {
         if kept.get(REQUEST_ID).is_none_or(|id| id.is_empty() || id.len() > MAX_ID_BYTES) {
             kept.insert(REQUEST_ID, format!("{:032x}", rand::random::<u128>()));
         }
+
         Self { metadata: kept, hops: text(HOPS).and_then(|h| h.parse().ok()).unwrap_or(0), caller }
     }
 

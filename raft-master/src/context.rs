@@ -40,6 +40,7 @@ impl LeaderContext {
             else {
                 return Err(HandlerError::NotLeader);
             };
+
             // The duties start shortly after an election, but never if the leader loses its quorum first.
             let mut leader_states = node.leader.subscribe();
             let election_timeout = node.settings.timing.leader_wait_timeout;
@@ -52,6 +53,7 @@ impl LeaderContext {
             let Some(leader) = leader else {
                 return Err(HandlerError::Unknown("the new leader is still starting".into()));
             };
+
             if !node.consensus.quorum_fresh() {
                 return Err(HandlerError::Unknown("the leader has no quorum".into()));
             }
@@ -64,6 +66,7 @@ impl LeaderContext {
                     ));
                 }
             };
+
             Ok(Self { node: node.clone(), leader, call: Arc::default() })
         })
     }

@@ -13,6 +13,7 @@ pub fn conflict_error(state: &State, body: &Body) -> Option<Error> {
     let (cutover, reason) = cutover_conflict(state, body)?;
     let task = &cutover.status.task;
     let mut advice = possible_commands(state, cutover);
+
     let restarts = matches!(body, Body::StartTask(start) if start.task == *task && cutover.has_ended(task));
     if restarts && cutover.has_idle_side() && cutover.stage().is_settled() {
         advice +=
@@ -46,6 +47,7 @@ pub fn possible_commands(state: &State, cutover: &Cutover) -> String {
     let task = &cutover.status.task;
     let can_run = |c: &Channel| state.subtask(&c.task, &c.source_id).is_some() && !cutover.has_ended(&c.task);
     let channels = cutover.running_channels();
+
     let advice = match cutover.stage() {
         _ if state.has_held_cutover(task) => Code::CutoverUnconfirmed.entry().workaround,
         stage if stage.can_undo() => {

@@ -40,6 +40,7 @@ pub fn source_progress(
     if let Some(progress) = observed.and_then(|observed| reported_progress(observed, task, id)) {
         return DiffProgress { source, ..progress.clone() };
     }
+
     let waiting = match observed.filter(|observed| observed.is_alive) {
         None => format!("source {source} has no worker"),
         Some(observed) if observed.lacks_diff_support() => {

@@ -1,34 +1,33 @@
-//! A master of the migration cluster. It keeps a replica of the cluster state and, while it leads, assigns
-//! sources and tasks to the workers.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 pub mod alarms;
 pub mod api;
-pub mod audit;
-pub mod call;
+mod audit;
+mod call;
 pub mod context;
 mod cutover_advice;
 mod diff_status;
-pub mod duties;
+mod duties;
 pub mod handler_error;
-pub mod history;
-pub mod history_recorder;
-pub mod http;
+mod history;
+mod history_recorder;
+mod http;
 pub mod leader;
 pub mod machine;
 mod master_monitor;
-pub mod masters;
+mod masters;
 pub mod metrics;
 pub mod node;
 pub mod options;
 pub mod overview;
 mod program;
 mod raft_metrics;
-pub mod recover;
+mod recover;
 pub mod server;
 pub mod settings;
-pub mod status;
+mod status;
 #[cfg(feature = "test-switches")]
-pub mod test_switches;
+mod test_switches;
 pub mod vault;
 
 pub use program::main;

@@ -41,6 +41,7 @@ impl ClusterMachine {
 
     fn record_footprint(&mut self, body: &Body) {
         self.placement_version += u64::from(dm_state::affects_placement(&self.state, body));
+
         let changed = self.changed_sources.get_mut();
         let Some(sources) = changed else { return };
         match dm_state::affected_sources(&self.state, body) {
@@ -68,6 +69,7 @@ impl Machine for ClusterMachine {
             .map_err(|e| Incompatible::new(e.to_string()))?;
         #[cfg(feature = "test-switches")]
         let command = crate::test_switches::skip_if_requested(command);
+
         if let Some(body) = &command.body {
             self.record_footprint(body);
         }

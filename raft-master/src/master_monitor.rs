@@ -30,12 +30,14 @@ pub async fn monitor_masters(node: &Node) -> Infallible {
     loop {
         check_own_state(node, &mut health);
         publish(node, &health);
+
         let ((), port_failure) =
             tokio::join!(probe_masters(node, node.settings.consensus.peer_timeout), probe_leader_port(node));
         (health.unreachable_leader, health.leader_port_error) = port_failure.unwrap_or_default();
         count_failed_probes(node, health.probes.get_or_insert_default());
         health.in_minority = node.masters.lock().is_in_minority(node.consensus.node_id());
         publish(node, &health);
+
         log_changed_alarms(node, &health, &mut logged);
         if health.in_minority
             && node.consensus.leadership().borrow().is_leader
@@ -43,6 +45,7 @@ pub async fn monitor_masters(node: &Node) -> Infallible {
         {
             warn!(%error, "cannot transfer leadership to a master of the majority");
         }
+
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
@@ -86,6 +89,7 @@ pub async fn probe_masters(node: &Node, timeout: Duration) {
         Some(leader) => node.masters.lock().get(leader.id).map_or(0, |leader| leader.response.applied_index),
         None => 0,
     };
+
     let others =
         consensus.probe_members(timeout).await.into_iter().map(|probe| (probe.member, probe.response));
     let own_response = HelloResponse {
@@ -95,6 +99,7 @@ pub async fn probe_masters(node: &Node, timeout: Duration) {
         health: consensus.health(),
         ..HelloResponse::default()
     };
+
     let own = consensus.members().into_iter().find(|member| member.id == consensus.node_id());
     let probes = others.chain(own.map(|member| (member, Some(own_response)))).collect();
     node.masters.lock().update(probes, leader_index, Instant::now());
@@ -124,6 +129,7 @@ fn log_changed_alarms(node: &Node, health: &MasterHealth, logged: &mut Vec<Strin
     let mismatch = node.masters.lock().mismatch_error(node.consensus.node_id());
     let alarms =
         [node.state(|state, _| active_alarm(state)), mismatch, health.key_error.clone().map(Error::from)];
+
     let previous = std::mem::take(logged);
     for error in alarms.into_iter().flatten() {
         if !previous.contains(&error.message) {

@@ -131,19 +131,23 @@ impl Metrics {
         self.without_worker.reset();
         self.unbound.set(0);
         let Some(leader) = leader else { return };
+
         let now = Instant::now();
         let bindings = state.sources.values().filter_map(|source| source.binding.as_ref());
         let bound: BTreeSet<&str> = bindings.map(|binding| binding.worker.as_str()).collect();
         let offline =
             |name: &str| matches!(leader.workers.condition(name, now), Condition::Dead | Condition::Released);
         for name in state.workers.keys() {
-            let value = match (offline(name), bound.contains(name.as_str())) {
-                (true, _) => 0.0,
-                (false, false) => 1.0,
-                (false, true) => 2.0,
+            let value = if offline(name) {
+                0.0
+            } else if bound.contains(name.as_str()) {
+                2.0
+            } else {
+                1.0
             };
             self.worker_state.with_label_values(&[name]).set(value);
         }
+
         for (name, lease) in leader.workers.leases() {
             self.worker_lease.with_label_values(&[name]).set(lease.as_secs_f64());
         }
@@ -151,6 +155,7 @@ impl Metrics {
             let waits = self.ddl_waits.with_label_values(&[name.as_str(), "Un-synced"]);
             waits.set(waiting_tables(task) as f64);
         }
+
         let subtasks = state.tasks.values().flat_map(|task| &task.subtasks);
         let with_running_tasks: BTreeSet<_> =
             subtasks.filter(|(_, s)| s.desired == Stage::Running).map(|(id, _)| id).collect();
@@ -158,10 +163,10 @@ impl Metrics {
         let has_alarm = active_alarm(state).is_some();
         for (id, source) in &state.sources {
             let served = source.binding.as_ref().is_some_and(|binding| !offline(&binding.worker));
-            self.without_worker
-                .with_label_values(&[id])
-                .set(u8::from(with_running_tasks.contains(id) && !served && !has_alarm).into());
+            let lacks_worker = with_running_tasks.contains(id) && !served && !has_alarm;
+            self.without_worker.with_label_values(&[id]).set(u8::from(lacks_worker).into());
         }
+
         let unbound = state.sources.values().filter(|s| s.binding.is_none()).count();
         self.unbound.set(i64::try_from(unbound).unwrap_or(i64::MAX));
     }
@@ -171,6 +176,7 @@ impl Metrics {
         self.cutover_stalled.reset();
         self.foreign_writes.reset();
         let Some(leader) = leader else { return };
+
         let active = state.cutovers.iter().filter(|(_, cutover)| cutover.is_active());
         for task in state.tasks.keys().chain(active.map(|(task, _)| task)) {
             let cutover = state.cutovers.get(task);
@@ -187,11 +193,13 @@ impl Metrics {
         let _guard = self.scrape_lock.lock();
         self.is_leader.set(node.leads().into());
         self.raft.refresh(node);
+
         let leader = node.leader();
         node.state(|state, _| {
             self.refresh_leader_gauges(leader.as_deref(), state);
             self.refresh_cutover_gauges(leader.as_deref(), state);
         });
+
         if let Some(health) = self.security.certificate_status() {
             self.certificate_expires.set(i64::try_from(health.expires.as_secs()).unwrap_or(i64::MAX));
             self.certificate_stale.set(health.stale.into());

@@ -93,16 +93,14 @@ impl Node {
     /// Commits and audits a command of caller `who`. It takes effect only once, even if the request with ID
     /// `call` is retried.
     pub async fn propose_once(&self, call: &str, who: &str, body: Body) -> Result<Committed, HandlerError> {
-        let audited = audit::entry_for_command(who, &body);
-        let mut command =
-            raft::Command { request: request_id(call, &body), ..dm_state::command(now_ms(), body) };
-        command.audited = audited.filter(|_| self.supports_audit());
-        self.commit(command).await
+        let audited = self.audit_entry(who, &body);
+        let request = request_id(call, &body);
+        self.commit(raft::Command { request, audited, ..dm_state::command(now_ms(), body) }).await
     }
 
     /// Commits and audits a command of caller `who` without deduplication, so that a retry executes it again.
     pub async fn propose_repeatable(&self, who: &str, body: Body) -> Result<Committed, HandlerError> {
-        let audited = audit::entry_for_command(who, &body).filter(|_| self.supports_audit());
+        let audited = self.audit_entry(who, &body);
         self.commit(raft::Command { audited, ..dm_state::command(now_ms(), body) }).await
     }
 
@@ -119,6 +117,11 @@ impl Node {
         }
     }
 
+    /// Returns the audit entry of a command, unless some master could not store it.
+    fn audit_entry(&self, who: &str, body: &Body) -> Option<raft::AuditedAction> {
+        if self.supports_audit() { audit::entry_for_command(who, body) } else { None }
+    }
+
     /// Returns true if all masters run a version that has the audit log.
     fn supports_audit(&self) -> bool {
         self.state(|state, _| state.cluster_version) >= dm_state::AUDIT_SINCE
@@ -132,10 +135,12 @@ impl Node {
             {
                 return Err(error.into());
             }
+
             let proposed = self.consensus.propose(command.encode_to_vec()).await?;
             let outcome = raft::Outcome::decode(&proposed.response[..]).map_err(|e| {
                 HandlerError::Unknown(format!("cannot decode the outcome of the Raft command: {e}"))
             })?;
+
             match outcome.result {
                 Some(outcome::Result::Done(done)) => {
                     Ok(Committed { index: proposed.index, changed: done.changed, epoch: done.epoch })
@@ -167,7 +172,10 @@ impl Node {
     /// quorum.
     pub fn known_leader(&self) -> Option<Member> {
         let leadership = self.consensus.leadership().borrow().clone();
-        leadership.leader.filter(|_| !leadership.is_leader || self.consensus.quorum_fresh())
+        if leadership.is_leader && !self.consensus.quorum_fresh() {
+            return None;
+        }
+        leadership.leader
     }
 
     /// Returns whether this master is the leader or is in contact with it.

@@ -25,6 +25,7 @@ pub fn main() -> ExitCode {
     if let Err(error) = dm_process::exit_with_parent() {
         return report_failure(&error);
     }
+
     let options = Options::from_args(std::env::args_os());
     if let Some(action) = options.action {
         return run_subcommand(action);
@@ -33,7 +34,8 @@ pub fn main() -> ExitCode {
         print!("{}", MasterFile::SAMPLE);
         return ExitCode::SUCCESS;
     }
-    let print = options.print_config;
+
+    let print_config = options.print_config;
     let config = match options.flags.load() {
         Ok(config) => config,
         Err(error) => {
@@ -44,7 +46,7 @@ pub fn main() -> ExitCode {
     if options.check_config {
         return check_config(&config);
     }
-    if print {
+    if print_config {
         return match config.to_toml() {
             Ok(text) => {
                 print!("{text}");
@@ -53,6 +55,12 @@ pub fn main() -> ExitCode {
             Err(error) => report_failure(&error),
         };
     }
+
+    run_server(&config)
+}
+
+/// Starts the log and the runtime, and serves until the process is stopped.
+fn run_server(config: &MasterConfig) -> ExitCode {
     if let Err(error) = dm_process::start_log(&config.log, &log_filter(&config.log.level)) {
         eprintln!("cannot open the log: {error}");
         return ExitCode::from(EXIT_USAGE);
@@ -63,7 +71,8 @@ pub fn main() -> ExitCode {
     if config.data_dir_is_empty {
         dm_process::warn_of_empty_data_dir(&config.data_dir);
     }
-    let settings = match Settings::from_config(&config) {
+
+    let settings = match Settings::from_config(config) {
         Ok(settings) => settings,
         Err(error) => {
             error!(%error, "cannot start dm-master");
@@ -75,6 +84,7 @@ pub fn main() -> ExitCode {
     // secret.
     info!(version = env!("CARGO_PKG_VERSION"), ?config, "starting dm-master");
     dm_process::raise_open_files_limit();
+
     #[cfg(feature = "test-switches")]
     let settings = match crate::test_switches::install(settings) {
         Ok(settings) => settings,
@@ -88,6 +98,7 @@ pub fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return report_failure(&error),
     };
+
     let protection = Protection { tls: config.tls.is_some(), join_token: config.join_token.as_ref() };
     runtime.block_on(log_endpoints(&settings, protection));
     let code = runtime.block_on(run(settings, stop));
@@ -109,6 +120,7 @@ fn run_subcommand(action: Action) -> ExitCode {
         }
         Action::Recover { from, .. } => recover(&from, None),
     };
+
     match recovered {
         Ok(text) => {
             print!("{text}");

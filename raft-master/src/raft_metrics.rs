@@ -67,6 +67,7 @@ impl RaftMetrics {
         for (name, help, read) in GAUGES {
             gauges.push((registry.add(IntGauge::new(name, help)?)?, read));
         }
+
         let mut labelled =
             |name: &str, help: &str, label| registry.add(GaugeVec::new(Opts::new(name, help), &[label])?);
         let build =
@@ -89,6 +90,7 @@ impl RaftMetrics {
             gauge.set(read(node));
         }
         self.log_reversions.inc_by(node.consensus.log_reversions() - self.log_reversions.get());
+
         self.peer_up.reset();
         self.peer_lag.reset();
         for master in node.masters.lock().iter() {

@@ -35,6 +35,7 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
         let scratch = tempfile::tempdir().map_err(RecoverError::TempDir)?;
         SurvivingState::read(from, scratch.path(), ClusterMachine::default())?
     };
+
     let mut text = describe(&surviving);
     let Some(config) = new else {
         text.push_str(
@@ -47,6 +48,7 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
     if surviving.index == 0 {
         return Err(RecoverError::NoState(text));
     }
+
     let settings = Settings::from_config(config)?;
     let mut state = surviving.machine.state().clone();
     settings.vault.check_key(&state)?;
@@ -54,10 +56,12 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
         // The workers may know the cluster id although the state lacks it.
         state.cluster_id.clone_from(&surviving.cluster_id);
     }
+
     let cluster_id = format!("{:032x}", rand::random::<u128>());
     let machine = ClusterMachine::from_state(recovered(state, &cluster_id));
     let owner = likely_owner(from, &config.data_dir);
     create_recovered(&settings.consensus, &cluster_id, surviving.index, &machine, owner)?;
+
     write!(
         text,
         "\nMaster {} has a new data directory, {}, and is the only member of cluster {cluster_id}. Start \
@@ -105,6 +109,7 @@ fn describe(surviving: &SurvivingState<ClusterMachine>) -> String {
         surviving.index,
         format_contents(state)
     );
+
     // The last commands show which of two histories has the changes that the operator remembers.
     for entry in state.audit.iter().rev().take(LISTED_COMMANDS).rev() {
         let at = chrono::DateTime::from_timestamp_millis(entry.at_ms as i64).unwrap_or_default();
@@ -118,9 +123,12 @@ fn describe(surviving: &SurvivingState<ClusterMachine>) -> String {
 }
 
 fn format_contents(state: &State) -> String {
-    let names = |names: Vec<&String>| match names.is_empty() {
-        true => "none".to_owned(),
-        false => names.into_iter().map(String::as_str).collect::<Vec<_>>().join(", "),
+    let names = |names: Vec<&String>| {
+        if names.is_empty() {
+            "none".to_owned()
+        } else {
+            names.into_iter().map(String::as_str).collect::<Vec<_>>().join(", ")
+        }
     };
     format!(
         "sources: {}\ntasks: {}\nworkers: {}\n",

@@ -2,14 +2,9 @@
 use std::{future::Future, io, sync::Arc, time::Duration};
 
 use axum::middleware::from_fn_with_state;
-use dm_consensus::{Consensus, ConsensusConfig, FatalError, StartError};
-use dm_net::{Authentication, Listener, Peer, Security, unknown_path, with_probes};
-use dm_proto::{
-    config::{KeyRing, MasterConfig, Role},
-    error::Error,
-    etcd::kv_server::KvServer,
-    pb::master_server::MasterServer,
-};
+use dm_consensus::{Consensus, FatalError, StartError};
+use dm_net::{Authentication, Listener, Peer, unknown_path, with_probes};
+use dm_proto::{config::Role, etcd::kv_server::KvServer, pb::master_server::MasterServer};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -23,8 +18,7 @@ use crate::{
     master_monitor::monitor_masters,
     metrics::{Metrics, MetricsError},
     node::Node,
-    settings::{LivenessTimeouts, Settings, Timing},
-    vault::Vault,
+    settings::Settings,
 };
 
 /// The size limit of a request. It is large because task files can have many rules.
@@ -70,54 +64,6 @@ pub struct Server {
     close_port: CancellationToken,
 }
 
-impl Settings {
-    /// Builds the settings from a validated configuration. Fails if a certificate, token or key file cannot
-    /// be loaded.
-    pub fn from_config(config: &MasterConfig) -> Result<Self, Error> {
-        let security =
-            Security::for_node(config.tls.as_ref())?.with_join_token(config.join_token.as_ref())?;
-        let mut consensus = ConsensusConfig::new(&config.name, &config.data_dir);
-        consensus.peer_listen = with_default_host(&config.peer_addr);
-        consensus.advertise_peer.clone_from(&config.advertise_peer_addr);
-        consensus.advertise_client.clone_from(&config.advertise_addr);
-        consensus.security = security.clone();
-        consensus.wait_for_name = config.wait_for_name;
-        consensus.set_heartbeat(config.heartbeat_interval);
-        consensus.force_exit = Some(|code| std::process::exit(code.into()));
-        if config.join.is_empty() {
-            consensus.initial_cluster.clone_from(&config.initial_cluster);
-        } else {
-            consensus.join.clone_from(&config.join);
-        }
-        let default = Timing::default();
-        Ok(Self {
-            name: config.name.clone(),
-            listen: with_default_host(&config.master_addr),
-            advertise: config.advertise_addr.clone(),
-            data_dir: config.data_dir.clone(),
-            consensus,
-            timing: Timing {
-                liveness: config.lease_ttl.map_or(default.liveness, LivenessTimeouts::fixed),
-                rpc_timeout: config.rpc_timeout,
-                master_loss_grace: config.master_loss_grace,
-                balance_after: config.balance_after,
-                ..default
-            },
-            security,
-            openapi: config.openapi,
-            gateway: config.gateway,
-            allowed_origins: config.allowed_origins.clone(),
-            vault: Vault::new(config.secret_key_path.as_deref().map(KeyRing::read).transpose()?),
-            file: config.to_toml()?,
-        })
-    }
-}
-
-/// Expands a listen address without a host, such as `:8261`, to all interfaces.
-fn with_default_host(address: &str) -> String {
-    if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() }
-}
-
 impl Server {
     /// Opens the client port, starts Raft, and starts serving.
     pub async fn start(settings: Settings) -> Result<Self, ServerError> {
@@ -148,6 +94,7 @@ impl Server {
             masters: Default::default(),
             stopping: CancellationToken::new(),
         });
+
         let close_port = CancellationToken::new();
         let service = Arc::new(MasterService::new(node.clone()));
         let grpc = MasterServer::from_arc(Arc::clone(&service))
@@ -155,6 +102,7 @@ impl Server {
             .max_encoding_message_size(usize::MAX);
         let grpc = tonic::service::Routes::new(grpc).add_service(KvServer::new(EtcdStub));
         let app = http::routes(node.clone(), service).merge(grpc.into_axum_router());
+
         // This is the minimum role for the port. `api::service` checks the role for each command.
         let authentication = Authentication {
             security: node.settings.security.clone(),
@@ -164,6 +112,7 @@ impl Server {
         let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
         let probed = node.clone();
         let app = with_probes(app, move || http::is_ready(&probed));
+
         let port = tokio::spawn(dm_net::serve(listener, app, close_port.clone()));
         let duties = tokio::spawn(duties::run(node.clone()));
         info!(name = %node.settings.name, listen = %node.settings.listen, "dm-master is serving");
@@ -191,6 +140,7 @@ impl Server {
             }
             ended = &mut self.duties => Err(FatalError::Engine(format!("the leader duties stopped unexpectedly: {ended:?}"))),
         };
+
         // The duties stop when consensus fails, possibly after `fatal` was polled. The exit code must be that of
         // the root cause.
         let outcome = outcome.map_err(|error| self.node.consensus.fatal_error().unwrap_or(error));
@@ -201,6 +151,7 @@ impl Server {
             self.close_port.cancel();
             return outcome;
         }
+
         let fatal = self.node.consensus.fatal();
         tokio::select! {
             biased;
@@ -224,16 +175,19 @@ impl Server {
                 Err(_) => info!("timed out transferring leadership"),
             }
         }
+
         node.stopping.cancel();
         if timeout(SHUTDOWN_STEP_TIMEOUT, self.duties).await.is_err() {
             warn!("timed out waiting for the leader duties to stop");
         }
+
         self.close_port.cancel();
         let abort = self.port.abort_handle();
         if timeout(SHUTDOWN_STEP_TIMEOUT, self.port).await.is_err() {
             warn!("closing the client connections that are still open");
             abort.abort();
         }
+
         if timeout(SHUTDOWN_STEP_TIMEOUT, node.consensus.shutdown()).await.is_err() {
             warn!("timed out waiting for Raft to stop");
         }

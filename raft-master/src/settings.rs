@@ -3,6 +3,10 @@ use std::{path::PathBuf, time::Duration};
 
 use dm_consensus::ConsensusConfig;
 use dm_net::{HostNames, Security};
+use dm_proto::{
+    config::{KeyRing, MasterConfig},
+    error::Error,
+};
 
 use crate::vault::Vault;
 
@@ -36,10 +40,58 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Builds the settings from a validated configuration. Fails if a certificate, token or key file cannot
+    /// be loaded.
+    pub fn from_config(config: &MasterConfig) -> Result<Self, Error> {
+        let security =
+            Security::for_node(config.tls.as_ref())?.with_join_token(config.join_token.as_ref())?;
+
+        let mut consensus = ConsensusConfig::new(&config.name, &config.data_dir);
+        consensus.peer_listen = with_default_host(&config.peer_addr);
+        consensus.advertise_peer.clone_from(&config.advertise_peer_addr);
+        consensus.advertise_client.clone_from(&config.advertise_addr);
+        consensus.security = security.clone();
+        consensus.wait_for_name = config.wait_for_name;
+        consensus.set_heartbeat(config.heartbeat_interval);
+        consensus.force_exit = Some(|code| std::process::exit(code.into()));
+        if config.join.is_empty() {
+            consensus.initial_cluster.clone_from(&config.initial_cluster);
+        } else {
+            consensus.join.clone_from(&config.join);
+        }
+
+        let default = Timing::default();
+        Ok(Self {
+            name: config.name.clone(),
+            listen: with_default_host(&config.master_addr),
+            advertise: config.advertise_addr.clone(),
+            data_dir: config.data_dir.clone(),
+            consensus,
+            timing: Timing {
+                liveness: config.lease_ttl.map_or(default.liveness, LivenessTimeouts::fixed),
+                rpc_timeout: config.rpc_timeout,
+                master_loss_grace: config.master_loss_grace,
+                balance_after: config.balance_after,
+                ..default
+            },
+            security,
+            openapi: config.openapi,
+            gateway: config.gateway,
+            allowed_origins: config.allowed_origins.clone(),
+            vault: Vault::new(config.secret_key_path.as_deref().map(KeyRing::read).transpose()?),
+            file: config.to_toml()?,
+        })
+    }
+
     /// Returns the host names under which browsers may access this master.
     pub fn host_names(&self) -> HostNames {
         HostNames { advertised: self.advertise.clone(), allowed_origins: self.allowed_origins.clone() }
     }
+}
+
+/// Expands a listen address without a host, such as `:8261`, to all interfaces.
+fn with_default_host(address: &str) -> String {
+    if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() }
 }
 
 /// The limits of a worker's lease: the time for which it may be unresponsive before it counts as dead.

@@ -96,6 +96,7 @@ impl Vault {
                  version: run that one"
             )));
         }
+
         let Some(sealed) = config.strip_prefix(SEALED_PREFIX) else { return Ok(Cow::Borrowed(config)) };
         let missing = |message: &str| Code::SecretKeyMissing.error(message);
         let keys = self.keys.as_ref().ok_or_else(|| {
@@ -116,6 +117,7 @@ impl Vault {
         if let Some(later) = state.assigned_configs().find(|config| later_format(config).is_some()) {
             return self.open(later).map(drop);
         }
+
         let mut checked = self.checked.lock();
         let mut current = BTreeSet::new();
         for config in state.assigned_configs().filter(|config| config.starts_with(SEALED_PREFIX)) {

@@ -123,6 +123,7 @@ impl Forwarder {
     {
         let call = Call::new(request.metadata(), caller);
         let message = request.into_inner();
+
         let rpc = Rpc {
             time_limit,
             handle: &|ctx| {
@@ -141,6 +142,7 @@ impl Forwarder {
                 Box::pin(async move { Ok(Box::new(forwarding.await?) as AnyResponse) })
             },
         };
+
         match self.route(call, &rpc).await?.downcast() {
             Ok(response) => Ok(*response),
             Err(_) => Err(Status::internal("the response has the type of another RPC")),
@@ -177,11 +179,13 @@ impl Forwarder {
                     Ok(Attempt::GaveUp) => return Err(Box::pin(no_leader_status(&self.node)).await),
                     Ok(Attempt::NoLeader { reason, maybe_applied }) => (reason, maybe_applied),
                 };
+
                 if call.hops > 0 {
                     // Leave the retry to the master that forwarded the call. A retry from here could take effect
                     // after the client has received its response.
                     return Err(Status::unavailable(reason));
                 }
+
                 let since = *without_leader.get_or_insert_with(Instant::now);
                 if self.node.stopping.is_cancelled() || since.elapsed() >= self.leader_timeout(since) {
                     info!(%reason, "request failed because no leader is available");
@@ -201,22 +205,22 @@ impl Forwarder {
     fn leader_timeout(&self, since: Instant) -> Duration {
         let answered = *self.last_leader_response.lock();
         let election_timeout = self.node.settings.timing.leader_wait_timeout;
-        match since.saturating_duration_since(answered) < election_timeout * 5 {
-            true => election_timeout,
-            false => election_timeout.min(SHORT_LEADER_TIMEOUT),
-        }
+        let had_leader_recently = since.saturating_duration_since(answered) < election_timeout * 5;
+        if had_leader_recently { election_timeout } else { election_timeout.min(SHORT_LEADER_TIMEOUT) }
     }
 
     /// Forwards the call to the known leader once. Abandons the attempt if another leader is elected.
     async fn forward(&self, call: &Call, rpc: &Rpc<'_>) -> Attempt {
         let mut leadership = self.node.consensus.leadership();
-        let now = leadership.borrow_and_update().clone();
-        let Some(leader) = now.leader.filter(|_| !now.is_leader) else {
-            return Attempt::not_started("no leader is known");
+        let current = leadership.borrow_and_update().clone();
+        let leader = match current.leader {
+            Some(leader) if !current.is_leader => leader,
+            _ => return Attempt::not_started("no leader is known"),
         };
         if call.hops >= MAX_HOPS {
             return Attempt::GaveUp;
         }
+
         let channel = match self.channel(&leader) {
             Ok(channel) => channel,
             Err(error) => return Attempt::not_started(error.to_string()),
@@ -228,6 +232,7 @@ impl Forwarder {
         if let Some(Ok(cluster)) = self.node.consensus.cluster_id().map(|id| id.parse()) {
             request.metadata_mut().insert(FORWARDING_CLUSTER, cluster);
         }
+
         let response = (rpc.forward)(client, request);
         let other_leader =
             leadership.wait_for(|l| l.is_leader || l.leader.as_ref().is_some_and(|m| m.id != leader.id));
@@ -238,14 +243,14 @@ impl Forwarder {
                 Err(status) if status.code() == tonic::Code::Unavailable || is_transport_error(&status) => {
                     Attempt::interrupted(format!("{}: {status}", leader.client_addr))
                 }
-                Err(status) if has_code(status.message(), Code::NotLeader) => match self.still_leads(&leader) {
-                    true => Attempt::GaveUp,
-                    false => Attempt::interrupted(status.message()),
-                },
+                Err(status) if has_code(status.message(), Code::NotLeader) => {
+                    if self.still_leads(&leader) { Attempt::GaveUp } else { Attempt::interrupted(status.message()) }
+                }
                 response => Attempt::Answered(response),
             },
             _ = other_leader => Attempt::interrupted("another leader was elected during the call"),
         };
+
         // A connection that was opened while DNS was outdated leads to the wrong process, and stays healthy.
         if !matches!(attempt, Attempt::Answered(Ok(_))) {
             self.channels.lock().remove(&leader.client_addr);

@@ -12,6 +12,7 @@ mod diff;
 mod doctor;
 mod etcd_stub;
 mod forward;
+mod locks;
 mod quorum_loss;
 mod roles;
 mod service;
@@ -21,14 +22,16 @@ pub(crate) mod tasks;
 mod validation;
 pub(crate) mod workers;
 
-pub use cutover::unconfirmed_marks;
-pub use diff::{check_diff_workers, normalise_tables};
+pub(crate) use cutover::unconfirmed_marks;
+pub(crate) use diff::{check_diff_workers, normalise_tables};
 pub use doctor::standbys::check_standbys;
-pub use etcd_stub::EtcdStub;
-pub use forward::MAX_MESSAGE_BYTES;
-pub use service::MasterService;
-pub use sources::transfer_source::{check_destination_worker, lock_source, move_source};
-pub use status::binlog_ends::BinlogEnds;
+pub(crate) use etcd_stub::EtcdStub;
+pub(crate) use forward::MAX_MESSAGE_BYTES;
+pub(crate) use locks::lock_source;
+pub(crate) use service::MasterService;
+pub use sources::transfer_source::check_destination_worker;
+pub(crate) use sources::transfer_source::move_source;
+pub(crate) use status::binlog_ends::BinlogEnds;
 
 /// The document kind of task templates.
-pub const TASK_TEMPLATE: &str = "task template";
+pub(crate) const TASK_TEMPLATE: &str = "task template";

@@ -31,6 +31,7 @@ pub async fn no_leader_status(node: &Node) -> Status {
         let advice = "Start the other masters in its `initial-cluster` or `join` setting.";
         return Status::unknown(Code::NotLeader.error(message).with_workaround(advice).to_string());
     }
+
     let loss = observe(node).await;
     let data_dir = &node.settings.consensus.data_dir;
     let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.clone());
@@ -53,10 +54,12 @@ async fn observe(node: &Node) -> QuorumLoss {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let mut probes = node.consensus.probe_members(PROBE_TIMEOUT).await;
     probes.retain(|probe| probe.member.voter);
+
     // A leader that has lost its majority still sends heartbeats to the remaining followers, but none to workers.
     let leader = node.known_leader().map(|leader| leader.id);
     let is_leader_alive =
         probes.iter().any(|probe| probe.response.is_some() && Some(probe.member.id) == leader);
+
     let voters = probes.len() + 1;
     let obstacles = find_obstacles(node, &probes);
     let peers = probes.into_iter().map(|probe| PeerContact {
@@ -70,7 +73,7 @@ async fn observe(node: &Node) -> QuorumLoss {
         peers: peers.collect(),
         obstacles,
         quorum: u32::try_from(voters / 2 + 1).unwrap_or(u32::MAX),
-        leader_seen_ago_ms: node.consensus.leader_seen_ago().filter(|_| !is_leader_alive).map(millis),
+        leader_seen_ago_ms: if is_leader_alive { None } else { node.consensus.leader_seen_ago().map(millis) },
         grace_ms: millis(node.settings.timing.master_loss_grace),
     }
 }
@@ -79,6 +82,7 @@ async fn observe(node: &Node) -> QuorumLoss {
 fn find_obstacles(node: &Node, probes: &[PeerProbe]) -> Vec<String> {
     let own_key_error = node.state(|state, _| node.settings.vault.check_key(state)).err();
     let mut errors = Vec::from_iter(own_key_error.map(|error| (&node.settings.name, error)));
+
     let own = node.consensus.health().unwrap_or_default();
     let mut obstacles = Vec::new();
     for PeerProbe { member, response, .. } in probes {
@@ -93,6 +97,7 @@ fn find_obstacles(node: &Node, probes: &[PeerProbe]) -> Vec<String> {
             ));
         }
     }
+
     let mismatch = node.masters.lock().mismatch_error(node.consensus.node_id());
     errors.extend(mismatch.map(|error| (&node.settings.name, error)));
     obstacles.extend(
@@ -112,10 +117,12 @@ fn describe(loss: &QuorumLoss, data_dir: &str) -> Error {
          {quorum}. {}",
         describe_tasks(loss)
     );
+
     let mut contacts: Vec<String> = peers.iter().map(|peer| describe_peer(peer, master)).collect();
     if !lost.is_empty() {
         contacts.push("followers hear only from the leader, so a peer may have failed later".to_owned());
     }
+
     let advice = match (*quorum as usize).saturating_sub(reached) {
         0 if !loss.obstacles.is_empty() => loss.obstacles.join(" "),
         0 => "A majority responds, so an election is probably in progress: retry the command. If the error \
@@ -135,8 +142,11 @@ fn describe(loss: &QuorumLoss, data_dir: &str) -> Error {
 /// Describes when the workers stop. This master cannot tell failed peers from a majority that it cannot reach.
 fn describe_tasks(loss: &QuorumLoss) -> String {
     let grace = loss.grace_ms;
+    if grace == 0 {
+        return "Tasks keep running, but cannot fail over without a leader".to_owned();
+    }
+
     let outlook = match loss.leader_seen_ago_ms {
-        _ if grace == 0 => return "Tasks keep running, but cannot fail over without a leader".to_owned(),
         Some(ago) if ago < grace => format!("tasks stop in about {}", format_millis(grace - ago)),
         Some(ago) => format!("tasks stopped about {} ago", format_millis(ago - grace)),
         None => format!(

@@ -10,16 +10,15 @@ use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use super::{
     binlog::{binlog_schema, failed_transactions, handle_error, show_locks, unlock_lock},
-    checks::{check_task, inspect_source, inspect_task},
     cluster::{audit, list_member, offline_member, operate_cluster, operate_leader, register, snapshot},
     config::{export, get_cfg, operate_document},
     cutover, diff,
     doctor::diagnose,
     forward::{CALL_TIMEOUT, Forwarder, ServiceResponse},
     roles::{self, authorize},
-    sources::{operate_source, relay, transfer_source},
+    sources::{inspect_source, operate_source, relay, transfer_source},
     status::{overview, query_status},
-    tasks::{limit_load, operate_task, reload, start_task, update_task},
+    tasks::{check_task, inspect_task, limit_load, operate_task, reload, start_task, update_task},
     validation::commands as validation,
 };
 use crate::{alarms::retirement_error, node::Node};

@@ -38,6 +38,7 @@ async fn publish_assignments(node: &Node, leader: &LeaderState) {
             debug_assert!(updated == complete(), "a command has affected other sources than {changed:?}");
             updated
         });
+
         let sent = u32::try_from(assignments.count_subtasks_to_send(&previous)).unwrap_or(u32::MAX);
         let cost = started.elapsed() + SEND_COST_PER_SUBTASK * sent;
         leader.assignments.send_replace(Arc::new(assignments));

@@ -45,8 +45,10 @@ async fn balance_loop(node: &Arc<Node>, leader: &LeaderState) {
     let after = node.settings.timing.balance_after;
     let mut tick = tokio::time::interval(CHECK_INTERVAL.min(after));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut stability, mut last_attempts) = (StabilityTimer::default(), BTreeMap::new());
+    let mut stability = StabilityTimer::default();
+    let mut last_attempts = BTreeMap::new();
     let mut refusals = Refusals::new();
+
     loop {
         tick.tick().await;
         let now = Instant::now();
@@ -55,6 +57,7 @@ async fn balance_loop(node: &Arc<Node>, leader: &LeaderState) {
             sources.retain(|_, at| now.duration_since(*at) < REFUSAL_COOLDOWN);
             !sources.is_empty()
         });
+
         let (wanted, stable_for) = node.state(|state, _| {
             let wanted = plan_move(state, leader, &last_attempts, &refusals, now);
             let trouble = if wanted.is_some() { postponement_reason(state, leader, now) } else { None };
@@ -64,7 +67,11 @@ async fn balance_loop(node: &Arc<Node>, leader: &LeaderState) {
             let stable_for = stability.observe(state, trouble.is_some() || wanted.is_none(), now);
             (wanted, stable_for)
         });
-        let Some(wanted) = wanted.filter(|_| stable_for >= after) else { continue };
+        let Some(wanted) = wanted else { continue };
+        if stable_for < after {
+            continue;
+        }
+
         let Move { source_id, from, to } = &wanted;
         match execute_move(node, &wanted).await {
             Ok(true) => info!(source = %source_id, %from, %to, "moved the source to balance the workers"),
@@ -101,6 +108,7 @@ fn plan_move(
     if receivers.is_empty() {
         return None;
     }
+
     let reports = leader.workers.reports();
     // The new worker would have to download the relay log again, and the source may have purged part of the
     // binlog.
@@ -140,11 +148,15 @@ async fn execute_move(node: &Arc<Node>, planned: &Move) -> Result<bool, HandlerE
     let ctx = LeaderContext::open(node).await?;
     let _lock = lock_source(&ctx, source_id).await?;
     let incarnation = check_destination_worker(&ctx, source_id, to, Trigger::Duty(Instant::now())).await?;
+
+    // The checks take time, during which the cluster may have changed.
     let owner_unchanged = ctx.binding(source_id).is_some_and(|binding| binding.worker == *from);
     if !owner_unchanged
         || ctx.state(|state| postponement_reason(state, &ctx.leader, Instant::now())).is_some()
     {
         return Ok(false);
     }
-    move_source(&ctx, source_id, to, incarnation, EventCause::Balanced).await.map(|_| true)
+
+    move_source(&ctx, source_id, to, incarnation, EventCause::Balanced).await?;
+    Ok(true)
 }

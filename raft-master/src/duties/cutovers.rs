@@ -32,19 +32,22 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
 }
 
 async fn advance_cutovers(ctx: &LeaderContext) {
-    let (mut observed, mut applied) = (ctx.leader.workers.changes(), ctx.node.consensus.applied());
+    let mut observed = ctx.leader.workers.changes();
+    let mut applied = ctx.node.consensus.applied();
     let mut was_failing = false;
     loop {
         observed.mark_unchanged();
         applied.mark_unchanged();
         let outcomes = join_all(plan_commands(ctx).into_iter().map(|body| commit(ctx, body))).await;
         if let Some(problem) = outcomes.into_iter().find_map(Result::err) {
-            if !std::mem::replace(&mut was_failing, true) {
+            if !was_failing {
                 warn!(?problem, "cannot commit a step of a cutover, retrying");
             }
+            was_failing = true;
             sleep(RETRY_DELAY).await;
             continue;
         }
+
         was_failing = false;
         tokio::select! {
             Ok(()) = observed.changed() => {}
@@ -74,11 +77,15 @@ async fn commit(ctx: &LeaderContext, body: Body) -> Result<(), HandlerError> {
 async fn commit_step(ctx: &LeaderContext, mut command: AdvanceCutover) -> Result<(), HandlerError> {
     let step = command.step.get_or_insert_default();
     for files in step.reverse.values_mut() {
-        (files.source_config, files.task_config) =
-            (ctx.seal(&files.source_config), ctx.seal(&files.task_config));
+        files.source_config = ctx.seal(&files.source_config);
+        files.task_config = ctx.seal(&files.task_config);
     }
-    let (from, to, changes) = (step.from(), step.to(), step.changes.clone());
-    let (task, id) = (command.task.clone(), command.id);
+
+    let from = step.from();
+    let to = step.to();
+    let changes = step.changes.clone();
+    let task = command.task.clone();
+    let id = command.id;
     match ctx.propose(Body::AdvanceCutover(command)).await {
         Ok(_) => {
             info!(%task, id, from = from.label(), to = to.label(), ?changes, "committed a step of the cutover");

@@ -42,8 +42,10 @@ async fn maintain_diffs(ctx: &LeaderContext) {
         if !ctx.node.consensus.quorum_fresh() || ctx.state(|state| state.cluster_version) < DIFFS_SINCE {
             continue;
         }
+
         let files = ctx.state(|state| summaries.stored_files(state));
         let (_, tasks) = summaries.summarise(files, &ctx.node.settings.vault);
+
         let already_logged = std::mem::take(&mut failing);
         for (task, summary) in tasks {
             if let Err(problem) = maintain_task(ctx, &task, &summary.diff).await {
@@ -78,6 +80,7 @@ fn plan_start(ctx: &LeaderContext, state: &State, name: &str, config: &DiffConfi
         return None;
     }
     let trigger = due_trigger(task, config, now_ms())?;
+
     let mut needs_verification = false;
     for (source, stored) in &task.subtasks {
         let observed = ObservedSource::capture(ctx, state, source).filter(ObservedSource::is_fresh)?;
@@ -89,8 +92,12 @@ fn plan_start(ctx: &LeaderContext, state: &State, name: &str, config: &DiffConfi
         needs_verification |=
             subtask.report.verification.as_ref().is_some_and(|v| v.never_verified + v.outdated > 0);
     }
+
     // A restart that loads nothing leaves all tables verified, whereas added tables are not.
-    (trigger == Trigger::Interval || needs_verification).then(|| StartDiff {
+    if trigger == Trigger::AfterLoad && !needs_verification {
+        return None;
+    }
+    Some(StartDiff {
         task: name.to_owned(),
         sources: task.subtasks.keys().cloned().collect(),
         automatic: true,
@@ -116,6 +123,7 @@ fn due_trigger(task: &Task, config: &DiffConfig, now_ms: u64) -> Option<Trigger>
     if task.diff.as_ref().is_some_and(|diff| !diff.automatic) && idle < USER_RESULT_RETENTION {
         return None;
     }
+
     if config.interval.is_some_and(|interval| idle >= interval) {
         return Some(Trigger::Interval);
     }

@@ -33,6 +33,15 @@ struct Fitness {
     reached_workers: usize,
 }
 
+/// A follower that is fitter than this master.
+struct Successor {
+    master: ObservedMaster,
+    /// Why it should lead.
+    reason: &'static str,
+    /// How long it must have been fitter.
+    wait: Duration,
+}
+
 impl Fitness {
     fn new(reached_workers: usize, receives_requests: bool, is_evicted: bool) -> Self {
         Self {
@@ -66,7 +75,8 @@ async fn handover_loop(node: &Node, leader: &LeaderState) {
     let mut outdone_since = None;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let Some((successor, (reason, wait))) = find_fitter_master(node, leader).await else {
+        let Some(Successor { master: successor, reason, wait }) = find_fitter_master(node, leader).await
+        else {
             outdone_since = None;
             continue;
         };
@@ -75,6 +85,7 @@ async fn handover_loop(node: &Node, leader: &LeaderState) {
         {
             continue;
         }
+
         outdone_since = None;
         warn!(successor = %successor.member.name, reason, "handing over leadership");
         if let Err(error) = node.consensus.transfer_leader(Some(successor.member.id)).await {
@@ -83,11 +94,8 @@ async fn handover_loop(node: &Node, leader: &LeaderState) {
     }
 }
 
-/// Returns the fittest follower with this master's [`Fitness::shortcoming`], if that follower is fitter.
-async fn find_fitter_master(
-    node: &Node,
-    leader: &LeaderState,
-) -> Option<(ObservedMaster, (&'static str, Duration))> {
+/// Returns the fittest follower, if that follower is fitter than this master.
+async fn find_fitter_master(node: &Node, leader: &LeaderState) -> Option<Successor> {
     let own_id = node.consensus.node_id();
     let masters = node.masters.lock().clone();
     let mut followers: Vec<_> =
@@ -95,19 +103,27 @@ async fn find_fitter_master(
     let receives_requests = followers
         .iter()
         .any(|master| master.health().is_none_or(|health| health.unreachable_leader != own_id));
+
     let workers: Vec<String> = node.state(|state, _| state.workers.keys().cloned().collect());
     let mut unreached = workers.clone();
     unreached.retain(|name| {
         leader.offline_causes.lock().get(name).is_some_and(|cause| cause.is_connection_failure())
     });
     let own = Fitness::new(workers.len() - unreached.len(), receives_requests, node.consensus.is_evicted());
+
     followers.retain(|master| !master.response.disqualified && masters.is_in_step(master, own_id));
     let assessments: Vec<_> =
         followers.iter().map(|master| assess(node, master, own, &unreached, &workers)).collect();
     let assessed = join_all(assessments).await.into_iter().zip(followers);
-    let (fitness, master) =
-        assessed.filter_map(|(fitness, master)| Some((fitness?, master))).max_by_key(|pair| pair.0)?;
-    (fitness > own).then(|| (master.clone(), own.shortcoming(fitness)))
+    let (fitness, master) = assessed
+        .filter_map(|(fitness, master)| Some((fitness?, master)))
+        .max_by_key(|(fitness, _)| *fitness)?;
+    if fitness <= own {
+        return None;
+    }
+
+    let (reason, wait) = own.shortcoming(fitness);
+    Some(Successor { master: master.clone(), reason, wait })
 }
 
 /// Returns the fitness of a follower, or `None` if it does not respond or cannot be fitter than `own`.

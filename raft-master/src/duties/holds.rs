@@ -8,7 +8,8 @@ use std::{
 };
 
 use dm_proto::{
-    raft::{Hold, ResolveHolds, command::Body},
+    error::Error,
+    raft::{Hold, HoldVerdict, ResolveHolds, command::Body},
     worker::{Hello, LastAssignment},
 };
 use dm_state::State;
@@ -92,23 +93,7 @@ async fn wait_for_witnesses(ctx: &LeaderContext) -> Option<BTreeMap<String, Hell
 }
 
 async fn commit_verdicts(ctx: &LeaderContext, hellos: &BTreeMap<String, Hello>) -> Result<(), HandlerError> {
-    let verdicts = ctx.state(|state| {
-        let is_lost = |last: &&LastAssignment| {
-            last.cluster_id != state.cluster_id || last.generation < state.history.generation
-        };
-        let lost = hellos.values().filter_map(|hello| last_assignments_of(state, hello).iter().find(is_lost));
-        let assignments = Vec::from_iter(lost.cloned());
-        judge_subtasks(state, &ctx.node.settings.vault, &assignments, state.restored_epoch).map(
-            |mut verdicts| {
-                verdicts.retain(|verdict| {
-                    state
-                        .subtask(&verdict.task, &verdict.source_id)
-                        .is_some_and(|subtask| subtask.hold == Hold::Waiting)
-                });
-                verdicts
-            },
-        )
-    })?;
+    let verdicts = ctx.state(|state| judge_waiting_subtasks(ctx, state, hellos))?;
     ctx.propose(Body::ResolveHolds(ResolveHolds { verdicts: verdicts.clone() })).await?;
 
     for verdict in verdicts {
@@ -120,6 +105,25 @@ async fn commit_verdicts(ctx: &LeaderContext, hellos: &BTreeMap<String, Hello>) 
         }
     }
     Ok(())
+}
+
+/// Judges the subtasks that wait for a witness, by the assignments that the workers had from the lost history.
+fn judge_waiting_subtasks(
+    ctx: &LeaderContext,
+    state: &State,
+    hellos: &BTreeMap<String, Hello>,
+) -> Result<Vec<HoldVerdict>, Error> {
+    let is_lost = |last: &&LastAssignment| {
+        last.cluster_id != state.cluster_id || last.generation < state.history.generation
+    };
+    let lost = hellos.values().filter_map(|hello| last_assignments_of(state, hello).iter().find(is_lost));
+    let assignments = Vec::from_iter(lost.cloned());
+
+    let mut verdicts = judge_subtasks(state, &ctx.node.settings.vault, &assignments, state.restored_epoch)?;
+    verdicts.retain(|verdict| {
+        state.subtask(&verdict.task, &verdict.source_id).is_some_and(|subtask| subtask.hold == Hold::Waiting)
+    });
+    Ok(verdicts)
 }
 
 /// Reads the marks of the held cutovers until they agree. Those of other tasks are read only on request.

@@ -35,7 +35,8 @@ impl<'a> LeaseClock<'a> {
     /// Returns the current time, after postponing the leases by any pause since the last tick.
     pub fn now(&self) -> Instant {
         let now = Instant::now();
-        let pause = now.duration_since(std::mem::replace(&mut *self.last_tick.lock(), now));
+        let last_tick = std::mem::replace(&mut *self.last_tick.lock(), now);
+        let pause = now.duration_since(last_tick);
         if pause > LOGGED_STALL {
             warn!(pause_ms = pause.as_millis(), "this process was stalled, extending the worker leases");
         }

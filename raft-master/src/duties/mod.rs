@@ -39,15 +39,15 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 pub async fn run(node: Arc<Node>) {
     let mut leadership = node.consensus.leadership();
     loop {
-        let now = leadership.borrow_and_update().clone();
-        if now.is_leader {
-            lead_term(&node, now.term, leadership.clone()).await;
+        let current = leadership.borrow_and_update().clone();
+        if current.is_leader {
+            lead_term(&node, current.term, leadership.clone()).await;
         }
         tokio::select! {
             () = node.stopping.cancelled() => return,
             changed = leadership.changed() => if changed.is_err() { return },
             // A duty failed while this master still leads. Restart all duties.
-            () = tokio::time::sleep(RESTART_DELAY), if now.is_leader => {}
+            () = tokio::time::sleep(RESTART_DELAY), if current.is_leader => {}
         }
     }
 }
@@ -69,12 +69,39 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
     if node.state(|state, _| node.settings.vault.check_key(state)).is_err() {
         return step_down(node).await;
     }
+
     node.metrics.start_leader.inc();
     // dm-chaos reconstructs the leader terms from this log line and the one at the end of the function.
     info!(term, %cluster_id, "the duties of the leader begin");
     let timing = &node.settings.timing;
     let leader =
         Arc::new(node.state(|state, index| LeaderState::new(term, cluster_id, timing, state, index)));
+    let mut duties = spawn_duties(node, &leader);
+    node.leader.send_replace(Some(leader.clone()));
+
+    tokio::select! {
+        () = node.stopping.cancelled() => {}
+        () = wait_for_term_end(term, &mut leadership) => {}
+        // Duties run until they are cancelled, so this is a failure. The caller restarts all of them.
+        ended = duties.join_next() => {
+            error!(?ended, "a leader duty stopped unexpectedly");
+            // The restart must not hide a failed assertion from the tests.
+            debug_assert!(!matches!(&ended, Some(Err(error)) if error.is_panic()), "a leader duty has panicked");
+        }
+    }
+
+    leader.cancel.cancel();
+    node.leader.send_replace(None);
+    let joined = tokio::time::timeout(STOP_TIMEOUT, async { while duties.join_next().await.is_some() {} });
+    if joined.await.is_err() {
+        warn!(term, "timed out waiting for the leader duties to stop, aborting them");
+        duties.shutdown().await;
+    }
+    info!(term, "the duties of the leader have ended");
+}
+
+/// Starts each duty as a task of its own, which ends when `leader.cancel` is cancelled.
+fn spawn_duties(node: &Arc<Node>, leader: &Arc<LeaderState>) -> JoinSet<()> {
     let mut duties = JoinSet::new();
     duties.spawn(assigner::run(node.clone(), leader.clone()));
     duties.spawn(sessions::run(node.clone(), leader.clone()));
@@ -88,25 +115,7 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
     duties.spawn(offline_workers::run(node.clone(), leader.clone()));
     duties.spawn(handover::run(node.clone(), leader.clone()));
     duties.spawn(versions::run(node.clone(), leader.clone()));
-    node.leader.send_replace(Some(leader.clone()));
-    tokio::select! {
-        () = node.stopping.cancelled() => {}
-        () = wait_for_term_end(term, &mut leadership) => {}
-        // Duties run until they are cancelled, so this is a failure. The caller restarts all of them.
-        ended = duties.join_next() => {
-            error!(?ended, "a leader duty stopped unexpectedly");
-            // The restart must not hide a failed assertion from the tests.
-            debug_assert!(!matches!(&ended, Some(Err(error)) if error.is_panic()), "a leader duty has panicked");
-        }
-    }
-    leader.cancel.cancel();
-    node.leader.send_replace(None);
-    let joined = tokio::time::timeout(STOP_TIMEOUT, async { while duties.join_next().await.is_some() {} });
-    if joined.await.is_err() {
-        warn!(term, "timed out waiting for the leader duties to stop, aborting them");
-        duties.shutdown().await;
-    }
-    info!(term, "the duties of the leader have ended");
+    duties
 }
 
 /// Gives up leadership because this master lacks the key. `master_monitor` logs that error.
@@ -136,10 +145,12 @@ async fn prepare_term(node: &Arc<Node>) -> Option<String> {
                 return None;
             }
         }
+
         let id = node.state(|state, _| state.cluster_id.clone());
         if !id.is_empty() {
             return Some(id);
         }
+
         let Some(cluster_id) = node.consensus.cluster_id() else {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;

@@ -31,12 +31,14 @@ async fn probe_loop(node: &Node, leader: &LeaderState) {
             () = tokio::time::sleep(PROBE_INTERVAL) => {}
             () = leader.session_rejected.notified() => {}
         }
+
         let mut offline = node.state(|state, _| state.worker_addresses());
         offline.retain(|name, _| leader.workers.condition(name, Instant::now()) != Condition::Live);
         leader.offline_causes.lock().retain(|name, _| offline.contains_key(name));
         if !node.consensus.quorum_fresh() || node.state(|state, _| !state.retirement.is_empty()) {
             continue;
         }
+
         let checks: Vec<_> =
             offline.iter().map(|(name, address)| check_worker(node, leader, name, address)).collect();
         join_all(checks).await;
@@ -56,11 +58,13 @@ async fn check_worker(node: &Node, leader: &LeaderState, name: &str, address: &s
         leader.offline_causes.lock().remove(name);
         return;
     }
+
     let previous = leader.offline_causes.lock().insert(name.to_owned(), cause.clone());
     if previous.is_none_or(|previous| std::mem::discriminant(&previous) != std::mem::discriminant(&cause)) {
         let advice = cause.advice(address, &leader.cluster_id);
         warn!(worker = name, cause = cause.describe(address), advice, "worker is offline");
     }
+
     if let OfflineCause::LostEntry(seen) = cause
         && node.state(|state, _| active_alarm(state).is_none())
     {
@@ -77,6 +81,7 @@ async fn check_worker(node: &Node, leader: &LeaderState, name: &str, address: &s
 fn retirement_reason(leader: &LeaderState) -> Option<String> {
     let mut remaining = leader.workers.liveness(Instant::now()).workers;
     remaining.retain(|_, worker| !matches!(worker.condition, Condition::Dead | Condition::Released));
+
     let mut departed = Vec::new();
     for (name, cause) in leader.offline_causes.lock().iter() {
         if let OfflineCause::FollowsSuccessor(successor) = cause {
@@ -84,6 +89,7 @@ fn retirement_reason(leader: &LeaderState) -> Option<String> {
             departed.push(format!("its worker {name} follows the recovered cluster {successor}"));
         }
     }
+
     if departed.len() > remaining.len() && Safeguard::Retirement.is_enabled() { departed.pop() } else { None }
 }
 

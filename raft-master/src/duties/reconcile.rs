@@ -8,7 +8,7 @@ use std::{
 };
 
 use dm_proto::{raft::command::Body, worker::Report};
-use dm_state::{Condition, Liveness, plan};
+use dm_state::{Condition, Liveness, State, plan};
 use futures::{StreamExt, stream};
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
@@ -59,24 +59,29 @@ async fn reconcile(node: &Node, leader: &LeaderState, clock: &LeaseClock<'_>) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut backoff = Duration::ZERO;
     let mut settled = SettledInputs::default();
+
     loop {
         tokio::select! {
             _ = tick.tick() => {}
             _ = observed.changed() => {}
             changed = applied.changed() => if changed.is_err() { return },
         }
+
         let now = clock.now();
         if !node.consensus.quorum_fresh() || node.state(|state, _| active_alarm(state).is_some()) {
             continue;
         }
+
         let max_command = node.settings.consensus.max_command;
         let commands = node
             .consensus
             .with_state(|machine, _| plan_commands(machine, leader, &mut settled, now, max_command));
         let cost = now.elapsed();
-        backoff = match commands.is_empty() || commit_commands(node, leader, commands).await {
-            true => Duration::ZERO,
-            false => (backoff * 2).clamp(TICK_INTERVAL, Duration::from_secs(1)),
+        let is_committed = commands.is_empty() || commit_commands(node, leader, commands).await;
+        backoff = if is_committed {
+            Duration::ZERO
+        } else {
+            (backoff * 2).clamp(TICK_INTERVAL, Duration::from_secs(1))
         };
         tokio::time::sleep(backoff.max(pause_after_round(cost))).await;
     }
@@ -93,16 +98,8 @@ fn plan_commands(
 ) -> Vec<Body> {
     let state = machine.state();
     leader.workers.set_registered(state, now);
-    let mut liveness = leader.workers.liveness(now);
-    let mut throttled = leader.move_limit.throttled_sources(now);
-    // A dead worker's source always moves. Such moves cannot repeat faster than workers recover.
-    throttled.retain(|source| {
-        let binding = state.sources.get(source).and_then(|source| source.binding.as_ref());
-        binding.is_none_or(|binding| leader.workers.condition(&binding.worker, now) != Condition::Dead)
-    });
-    liveness.not_movable = throttled;
-    liveness.not_movable.extend(leader.reserved.sources());
-    liveness.without_access = leader.logins.workers_without_access();
+    let mut liveness = scheduler_liveness(state, leader, now);
+
     let mut reports = leader.workers.reports();
     reports.retain(|last| {
         !settled.reports.get(&last.worker).is_some_and(|seen| Arc::ptr_eq(seen, &last.report))
@@ -115,12 +112,17 @@ fn plan_commands(
         }
         from_reports.extend(commands_from_report(state, source, max_command));
     }
-    let inputs = (machine.placement_version(), liveness);
-    let mut commands =
-        if settled.plan.as_ref() == Some(&inputs) { Vec::new() } else { plan(state, &inputs.1) };
+
+    let version = machine.placement_version();
+    let is_settled = settled
+        .plan
+        .as_ref()
+        .is_some_and(|(last_version, last_liveness)| *last_version == version && *last_liveness == liveness);
+    let mut commands = if is_settled { Vec::new() } else { plan(state, &liveness) };
     commands.extend(from_reports);
+
     if commands.is_empty() {
-        settled.plan = Some(inputs);
+        settled.plan = Some((version, liveness));
         settled.reports.extend(reports.into_iter().map(|last| (last.worker, last.report)));
         if settled.reports.len() > state.workers.len() {
             settled.reports.retain(|name, _| state.workers.contains_key(name));
@@ -129,19 +131,38 @@ fn plan_commands(
     commands
 }
 
+/// Returns the conditions of the workers, with the sources and workers that the scheduler must avoid.
+fn scheduler_liveness(state: &State, leader: &LeaderState, now: Instant) -> Liveness {
+    let mut liveness = leader.workers.liveness(now);
+    let mut throttled = leader.move_limit.throttled_sources(now);
+    // A dead worker's source always moves. Such moves cannot repeat faster than workers recover.
+    throttled.retain(|source| {
+        let binding = state.sources.get(source).and_then(|source| source.binding.as_ref());
+        binding.is_none_or(|binding| leader.workers.condition(&binding.worker, now) != Condition::Dead)
+    });
+    liveness.not_movable = throttled;
+    liveness.not_movable.extend(leader.reserved.sources());
+    liveness.without_access = leader.logins.workers_without_access();
+    liveness
+}
+
 /// Formats the start of a command for the log. A complete command can be several megabytes long.
 fn format_truncated(body: &Body) -> String {
-    struct BoundedWriter(String);
+    struct BoundedWriter {
+        text: String,
+    }
     impl Write for BoundedWriter {
         fn write_str(&mut self, text: &str) -> fmt::Result {
-            self.0.extend(text.chars().take(MAX_LOGGED_CHARS));
-            if self.0.len() < MAX_LOGGED_CHARS { Ok(()) } else { Err(fmt::Error) }
+            self.text.extend(text.chars().take(MAX_LOGGED_CHARS));
+            // The error ends the formatting early.
+            if self.text.len() < MAX_LOGGED_CHARS { Ok(()) } else { Err(fmt::Error) }
         }
     }
-    let mut writer = BoundedWriter(String::new());
+
+    let mut writer = BoundedWriter { text: String::new() };
     match write!(writer, "{body:?}") {
-        Ok(()) => writer.0,
-        Err(_) => writer.0 + " ..",
+        Ok(()) => writer.text,
+        Err(_) => writer.text + " ..",
     }
 }
 
@@ -149,6 +170,7 @@ fn format_truncated(body: &Body) -> String {
 async fn commit_commands(node: &Node, leader: &LeaderState, commands: Vec<Body>) -> bool {
     let proposals = commands.into_iter().map(|body| async move { (node.propose(body.clone()).await, body) });
     let outcomes: Vec<_> = stream::iter(proposals).buffer_unordered(MAX_CONCURRENT_PROPOSALS).collect().await;
+
     let mut all_succeeded = true;
     for (outcome, body) in outcomes {
         match (outcome, body) {

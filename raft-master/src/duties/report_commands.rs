@@ -40,19 +40,19 @@ fn advance_meta_stage(
         MetaStage::MetaCreating => MetaStage::MetaCreated,
         MetaStage::MetaCreated => return None,
     };
-    (subtask.meta_wanted == next as i32).then(|| {
-        Body::SetMeta(SetMeta {
-            task: subtask.task.clone(),
-            source_id: source.source_id.clone(),
-            meta: next.into(),
-            epoch: source.epoch,
-            task_revision: subtask.task_revision,
-            adopts: match state.cluster_version >= ADOPT_META_MIN_VERSION {
-                true => subtask.meta_owner.clone(),
-                false => String::new(),
-            },
-        })
-    })
+    if subtask.meta_wanted != next as i32 {
+        return None;
+    }
+
+    let can_adopt = state.cluster_version >= ADOPT_META_MIN_VERSION;
+    Some(Body::SetMeta(SetMeta {
+        task: subtask.task.clone(),
+        source_id: source.source_id.clone(),
+        meta: next.into(),
+        epoch: source.epoch,
+        task_revision: subtask.task_revision,
+        adopts: if can_adopt { subtask.meta_owner.clone() } else { String::new() },
+    }))
 }
 
 /// Returns the commands that remove the binlog operators that the worker has applied.
@@ -77,13 +77,14 @@ fn drop_stored_verdicts(stored: &Subtask, source: &SourceReport, subtask: &Subta
     let written = &subtask.validation.as_ref()?.verdicts_done;
     let verdicts = &stored.validation.as_ref()?.verdicts;
     let ids: Vec<u64> = verdicts.iter().map(|v| v.id).filter(|id| written.contains(id)).collect();
-    (!ids.is_empty()).then(|| {
-        Body::DropVerdicts(DropVerdicts {
-            task: subtask.task.clone(),
-            source_id: source.source_id.clone(),
-            ids,
-        })
-    })
+    if ids.is_empty() {
+        return None;
+    }
+    Some(Body::DropVerdicts(DropVerdicts {
+        task: subtask.task.clone(),
+        source_id: source.source_id.clone(),
+        ids,
+    }))
 }
 
 /// Returns the command that stores changed shard definitions or a DDL statement that a shard has reached.
@@ -95,20 +96,26 @@ fn store_changed_shards(
     subtask: &SubtaskReport,
     max_command: usize,
 ) -> Option<Body> {
-    let reported = subtask.shards.as_ref().filter(|_| state.cluster_version >= SHARDS_SINCE)?;
+    if state.cluster_version < SHARDS_SINCE {
+        return None;
+    }
+
+    let reported = subtask.shards.as_ref()?;
     let shards = stored.shards.as_ref();
     // A report omits the tables while the replicated state has their current definitions.
     let complete = reported.whole || shards.is_some_and(|shards| shards.digest() == reported.digest);
     let changed = complete && !shards.is_some_and(|shards| shards.matches_report(reported));
-    (changed && oversized_shards_message(reported, max_command).is_none()).then(|| {
-        Body::SetShards(SetShards {
-            task: subtask.task.clone(),
-            source_id: source.source_id.clone(),
-            epoch: source.epoch,
-            task_revision: subtask.task_revision,
-            report: Some(reported.clone()),
-        })
-    })
+    if !changed || oversized_shards_message(reported, max_command).is_some() {
+        return None;
+    }
+
+    Some(Body::SetShards(SetShards {
+        task: subtask.task.clone(),
+        source_id: source.source_id.clone(),
+        epoch: source.epoch,
+        task_revision: subtask.task_revision,
+        report: Some(reported.clone()),
+    }))
 }
 
 #[cfg(test)]

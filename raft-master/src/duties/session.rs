@@ -79,16 +79,15 @@ impl Session {
                 tokio::time::sleep(RETRY_DELAYS[0]).await;
                 continue;
             }
-            failures = match self.connect_and_run(failures).await {
-                true => 0,
-                false => failures + 1,
-            };
-            if failures > 0 {
-                tokio::time::sleep(RETRY_DELAYS[(failures / 8).min(RETRY_DELAYS.len() - 1)]).await;
-            } else {
+
+            if self.connect_and_run(failures).await {
+                failures = 0;
                 // Reconnect immediately after a stream ends, because a refused connection proves that the
                 // process has exited.
                 tokio::time::sleep(Duration::from_millis(2)).await;
+            } else {
+                failures += 1;
+                tokio::time::sleep(RETRY_DELAYS[(failures / 8).min(RETRY_DELAYS.len() - 1)]).await;
             }
         }
     }
@@ -96,38 +95,42 @@ impl Session {
     /// Connects to the worker, runs one stream and records the worker as disconnected or exited when it
     /// fails. Returns true if the worker sent a report. `failures` counts the failed attempts.
     async fn connect_and_run(&self, failures: usize) -> bool {
-        let (workers, worker) = (&self.leader.workers, &self.worker);
+        let workers = &self.leader.workers;
+        let worker = &self.worker;
         let settings = &self.node.settings;
-        match dial(&settings.security, &self.address, settings.timing.connect_timeout).await {
-            Ok(channel) => match self.run_stream(channel).await {
-                (reported, StreamEnd::Cancelled) => reported,
-                (reported, StreamEnd::Lost(reason)) => {
-                    if !reported && failures == 0 {
-                        self.leader.session_rejected.notify_one();
-                    }
-                    // A worker can reject this leader for a long time, and `offline_workers` logs the cause.
-                    if reported || failures == 0 {
-                        warn!(%worker, %reason, "session with worker lost");
-                    } else {
-                        debug!(%worker, %reason, "cannot open a session with the worker");
-                    }
-                    workers.record_disconnected(worker, self.incarnation);
-                    reported
-                }
-                (_, StreamEnd::Replaced(other)) => {
-                    debug!(%worker, other, "another process responds at the worker's address");
-                    workers.record_exited(worker, self.incarnation);
-                    false
-                }
-            },
+        let channel = match dial(&settings.security, &self.address, settings.timing.connect_timeout).await {
+            Ok(channel) => channel,
             Err(error @ DialError::Refused(_)) => {
                 debug!(%worker, %error, "worker process has exited");
                 workers.record_exited(worker, self.incarnation);
-                false
+                return false;
             }
             Err(error) => {
                 debug!(%worker, %error, "worker cannot be reached");
                 workers.record_disconnected(worker, self.incarnation);
+                return false;
+            }
+        };
+
+        let (reported, end) = self.run_stream(channel).await;
+        match end {
+            StreamEnd::Cancelled => reported,
+            StreamEnd::Lost(reason) => {
+                if !reported && failures == 0 {
+                    self.leader.session_rejected.notify_one();
+                }
+                // A worker can reject this leader for a long time, and `offline_workers` logs the cause.
+                if reported || failures == 0 {
+                    warn!(%worker, %reason, "session with worker lost");
+                } else {
+                    debug!(%worker, %reason, "cannot open a session with the worker");
+                }
+                workers.record_disconnected(worker, self.incarnation);
+                reported
+            }
+            StreamEnd::Replaced(other) => {
+                debug!(%worker, other, "another process responds at the worker's address");
+                workers.record_exited(worker, self.incarnation);
                 false
             }
         }
@@ -143,6 +146,7 @@ impl Session {
         let mut sent = StreamState::default();
         // The first assignment is sent without waiting for the worker's first message.
         self.send_assignment(&down, &mut sent);
+
         let opening = client.session(ReceiverStream::new(outgoing));
         let stream = match tokio::time::timeout(self.node.settings.timing.liveness.lease, opening).await {
             Err(_) => {
@@ -154,6 +158,7 @@ impl Session {
             Ok(Err(status)) => return (false, StreamEnd::Lost(status.to_string())),
             Ok(Ok(response)) => response.into_inner(),
         };
+
         self.leader.workers.record_connected(&self.worker, self.incarnation, channel);
         let mut reported = false;
         let ended = self.exchange_messages(stream, down, sent, &mut reported).await;
@@ -174,6 +179,7 @@ impl Session {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_up = Instant::now();
         let questions = Arc::new(BinlogEndRequests::default());
+
         loop {
             tokio::select! {
                 () = self.cancel.cancelled() => return StreamEnd::Cancelled,
@@ -209,6 +215,7 @@ impl Session {
                     self.send_ping(&down, &mut sent);
                 }
             }
+
             let lease = self.node.settings.timing.liveness.lease;
             if last_up.elapsed() > lease {
                 return StreamEnd::Lost("the worker sent no message within the lease timeout".into());
@@ -224,9 +231,11 @@ impl Session {
 
     /// Records what the process `sender` reports about itself. It may be another process at the worker's address.
     fn record_hello(&self, sender: u64, hello: &Hello, questions: &Arc<BinlogEndRequests>) {
-        let (workers, worker) = (&self.leader.workers, &self.worker);
+        let workers = &self.leader.workers;
+        let worker = &self.worker;
         let uptime = Duration::from_millis(hello.uptime_ms);
-        let started = Instant::now().checked_sub(uptime).filter(|_| !uptime.is_zero());
+        let started = if uptime.is_zero() { None } else { Instant::now().checked_sub(uptime) };
+
         workers.record_start_time(worker, self.incarnation, started);
         workers.record_checkpoint_format(worker, sender, checkpoint_format(hello));
         workers.record_features(worker, sender, hello);
@@ -241,11 +250,13 @@ impl Session {
         if message.incarnation != self.incarnation {
             return Some(StreamEnd::Replaced(message.incarnation));
         }
+
         let report = match message.body {
             // A hello does not renew the lease, because the worker may belong to another cluster.
             Some(up::Body::Hello(hello)) => return self.check_hello(hello),
             Some(up::Body::Report(report)) => {
-                if !std::mem::replace(reported, true) {
+                if !*reported {
+                    *reported = true;
                     info!(worker = %self.worker, incarnation = self.incarnation, term = self.leader.term, "session with worker is open");
                 }
                 Some(report)
@@ -266,11 +277,15 @@ impl Session {
 
     /// Returns the authority of the next message. A worker that accepts it becomes a witness of the last applied entry.
     fn authority(&self, sent: &StreamState, revision: u64) -> Option<Authority> {
-        let history = self.node.state(|state, _| match &sent.assignment {
-            _ if state.history.terms.is_empty() => None,
-            // The worker has checked the earlier terms with the first assignment.
-            Some(_) => Some(state.history.tail()),
-            None => Some(state.history.clone()),
+        let history = self.node.state(|state, _| {
+            if state.history.terms.is_empty() {
+                None
+            } else if sent.assignment.is_some() {
+                // The worker has checked the earlier terms with the first assignment.
+                Some(state.history.tail())
+            } else {
+                Some(state.history.clone())
+            }
         });
         let epoch_counter = self.node.state(|state, _| state.epoch_counter);
         Some(Authority { history, epoch_counter, ..self.leader.authority(revision) })
@@ -283,6 +298,7 @@ impl Session {
         if !self.node.consensus.quorum_fresh() {
             return;
         }
+
         let assignments = self.leader.assignments.borrow().clone();
         let index = assignments.index;
         if index == sent.computed_index {
@@ -297,7 +313,8 @@ impl Session {
             workers.record_assignment(&self.worker, self.incarnation, index, None);
             return;
         }
-        let known = sent.assignment.as_deref().filter(|_| sent.keeps_configs);
+
+        let known = if sent.keeps_configs { sent.assignment.as_deref() } else { None };
         let assignment = match own.to_message(known, &self.node.settings.vault) {
             Ok(assignment) => workers.allow_staging(assignment),
             Err(error) => {
@@ -306,6 +323,7 @@ impl Session {
                 return;
             }
         };
+
         let message =
             Down { authority: self.authority(sent, index), body: Some(down::Body::Assignment(assignment)) };
         let bytes = message.encoded_len();
@@ -321,6 +339,7 @@ impl Session {
             }
             return;
         }
+
         if down.try_send(message).is_ok() {
             debug!(worker = %self.worker, revision = index, sources = own.source_count(), bytes, "assignment sent");
             sent.assignment = Some(own.clone());
@@ -338,7 +357,10 @@ impl Session {
         sent: &StreamState,
         questions: &BinlogEndRequests,
     ) {
-        let Some(question) = questions.pending_message().filter(|_| sent.revision > 0) else { return };
+        if sent.revision == 0 {
+            return;
+        }
+        let Some(question) = questions.pending_message() else { return };
         let body = Some(down::Body::Question(question.clone()));
         if down.try_send(Down { authority: self.authority(sent, sent.revision), body }).is_ok() {
             questions.mark_sent(&question);
@@ -351,6 +373,7 @@ impl Session {
         if Arc::ptr_eq(&shares, &sent.shares) || sent.revision == 0 || !self.node.consensus.quorum_fresh() {
             return;
         }
+
         if shares != sent.shares {
             let body = match shares.to_message(&self.node.settings.vault) {
                 Ok(message) if message.encoded_len() < MAX_MESSAGE_BYTES / 2 => message,
@@ -373,6 +396,7 @@ impl Session {
         if !due || sent.revision == 0 || !self.node.consensus.quorum_fresh() {
             return;
         }
+
         let masters: Vec<String> =
             self.node.consensus.members().into_iter().map(|member| member.client_addr).collect();
         let ping = Ping {

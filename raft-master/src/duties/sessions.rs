@@ -38,6 +38,7 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
             });
             peers.collect::<BTreeMap<_, _>>()
         });
+
         running.retain(|name, (peer, end)| {
             let is_current = registered.get(name) == Some(peer);
             if !is_current {
@@ -45,6 +46,7 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
             }
             is_current
         });
+
         for (name, peer) in registered {
             if running.contains_key(&name) {
                 continue;
@@ -62,18 +64,22 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
             tasks.spawn(session.run());
             running.insert(name, (peer, end));
         }
+
         tokio::select! {
             () = leader.cancel.cancelled() => break,
             changed = applied.changed() => if changed.is_err() { break },
             Some(ended) = tasks.join_next() => if let Err(error) = ended {
                 // The error does not identify the session, so restart all of them.
                 warn!(%error, "a session task failed");
-                running.values().for_each(|(_, end)| end.cancel());
+                for (_, end) in running.values() {
+                    end.cancel();
+                }
                 running.clear();
                 tokio::time::sleep(Duration::from_millis(100)).await;
             },
         }
     }
+
     leader.cancel.cancelled().await;
     while tasks.join_next().await.is_some() {}
 }

@@ -56,6 +56,7 @@ pub fn instability_reason(
     if let Some((name, _)) = workers.find(|(name, _)| condition(name) != Condition::Live) {
         return Some(format!("dm-worker {name} is not online"));
     }
+
     let by_source: BTreeMap<&str, &SourceReport> =
         owner_reports(state, reports).map(|source| (source.source_id.as_str(), source)).collect();
     let mut tasks_by_source = state.tasks_by_source();
@@ -70,6 +71,7 @@ pub fn instability_reason(
             }
         }
     }
+
     let lock = shard_locks(state, "").into_iter().next();
     lock.map(|lock| format!("a shard DDL is pending on `{}`.`{}`", lock.schema, lock.table))
 }
@@ -81,14 +83,14 @@ fn is_subtask_stable(subtask: &Subtask, report: Option<&SubtaskReport>) -> bool 
         return true;
     }
     report.is_some_and(|report| {
-        let stage = match report.stage() {
+        let is_stage_stable = match report.stage() {
             Stage::Running => {
                 subtask.desired == Stage::Running && report.unit() == Some(dm_proto::UnitKind::Sync)
             }
             Stage::Paused => subtask.desired == Stage::Paused,
             stage => stage == Stage::Finished,
         };
-        stage && report.task_revision == subtask.revision && report.errors.is_empty()
+        is_stage_stable && report.task_revision == subtask.revision && report.errors.is_empty()
     })
 }
 

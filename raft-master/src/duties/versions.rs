@@ -30,6 +30,7 @@ async fn raise_cluster_version(node: &Node) {
         if current >= known_version() {
             return;
         }
+
         let blocker = match node.consensus.min_voter_version().await {
             Ok((version, _)) if version > current => {
                 let version = version.min(known_version());
@@ -48,6 +49,7 @@ async fn raise_cluster_version(node: &Node) {
             Ok((_, name)) => format!("{name} runs an earlier version"),
             Err(unanswered) => unanswered,
         };
+
         if logged != blocker {
             info!(version = current, hindrance = %blocker, "cannot raise the cluster version yet");
             logged = blocker;

@@ -26,7 +26,9 @@ struct Incident {
 
 /// The open incidents, by task and source.
 #[derive(Default)]
-pub struct Incidents(BTreeMap<(String, String), Incident>);
+pub struct Incidents {
+    open: BTreeMap<(String, String), Incident>,
+}
 
 impl Incidents {
     /// Records the error among a subtask's `findings`. If the subtask has none but has not recovered from the previous
@@ -39,19 +41,28 @@ impl Incidents {
         now_ms: u64,
     ) {
         let key = (view.task.clone(), view.source.clone());
-        let open = self.0.remove(&key).filter(|open| report.is_none_or(|r| r.task_revision == open.revision));
-        if let Some((finding, report)) =
-            findings.iter_mut().find(|finding| is_subtask_error(finding)).zip(report)
+        let open =
+            self.open.remove(&key).filter(|open| report.is_none_or(|r| r.task_revision == open.revision));
+
+        if let Some(report) = report
+            && let Some(finding) = findings.iter_mut().find(|finding| is_subtask_error(finding))
         {
-            if let Some(open) = open.filter(|_| view.state() == SubtaskState::Retrying) {
+            if let Some(open) = open
+                && view.state() == SubtaskState::Retrying
+            {
                 // The position identifies the incident, and the errors of retries have none.
                 finding.place = open.finding.place;
             }
-            let rows_loaded = report.load.as_ref().map_or(0, |load| load.rows_done);
-            let (finding, revision) = (finding.clone(), report.task_revision);
-            self.0.insert(key, Incident { finding, revision, rows_loaded, running_since_ms: None });
+            let incident = Incident {
+                finding: finding.clone(),
+                revision: report.task_revision,
+                rows_loaded: report.load.as_ref().map_or(0, |load| load.rows_done),
+                running_since_ms: None,
+            };
+            self.open.insert(key, incident);
             return;
         }
+
         let Some(mut open) = open else { return };
         let is_running = matches!(view.state(), SubtaskState::Replicating | SubtaskState::Loading);
         open.running_since_ms = is_running.then(|| open.running_since_ms.unwrap_or(now_ms));
@@ -60,19 +71,20 @@ impl Incidents {
         {
             return;
         }
+
         if is_running || view.state() == SubtaskState::Starting {
             view.set_state(SubtaskState::Retrying);
             findings.push(open.retry_finding());
         }
-        self.0.insert(key, open);
+        self.open.insert(key, open);
     }
 
     /// Forgets the incidents of subtasks that no longer exist, and returns the findings of the others.
     pub fn retain(&mut self, subtasks: &[SubtaskView]) -> impl Iterator<Item = &Finding> {
-        self.0.retain(|(task, source), _| {
+        self.open.retain(|(task, source), _| {
             subtasks.iter().any(|view| view.task == *task && view.source == *source)
         });
-        self.0.values().map(|incident| &incident.finding)
+        self.open.values().map(|incident| &incident.finding)
     }
 }
 
@@ -86,6 +98,7 @@ impl Incident {
         let Some(running_ms) = self.running_since_ms.map(|since| now_ms.saturating_sub(since)) else {
             return false;
         };
+
         let has_progressed = match (&report.sync, position_order(&self.finding.place, ":")) {
             (Some(sync), Some(failed)) => {
                 if position_order(sync.applied_binlog.trim_matches(['(', ')']), ", ") > Some(failed) {
@@ -96,7 +109,8 @@ impl Incident {
             (Some(sync), None) => sync.synced || sync.transactions > 0,
             (None, _) => report.load.as_ref().is_some_and(|load| load.rows_done > self.rows_loaded),
         };
-        running_ms >= if has_progressed { SETTLE_TIME_MS } else { MAX_RECOVERY_TIME_MS }
+        let needed_ms = if has_progressed { SETTLE_TIME_MS } else { MAX_RECOVERY_TIME_MS };
+        running_ms >= needed_ms
     }
 
     fn retry_finding(&self) -> Finding {
@@ -117,5 +131,6 @@ impl Incident {
 /// Returns the file's sequence number and the offset of a binlog position.
 fn position_order(position: &str, separator: &str) -> Option<(u64, u64)> {
     let (file, offset) = position.rsplit_once(separator)?;
-    Some((file.rsplit_once('.')?.1.parse().ok()?, offset.parse().ok()?))
+    let (_, sequence) = file.rsplit_once('.')?;
+    Some((sequence.parse().ok()?, offset.parse().ok()?))
 }

@@ -33,10 +33,12 @@ impl Samples {
             samples.truncate(samples.partition_point(|known| known.at_ms < sample.at_ms));
         }
         self.fine.push_back(sample);
+
         let old_minute = sample.at_ms.saturating_sub(FULL_RESOLUTION_MS) / MINUTE_MS;
         let old = self.fine.partition_point(|known| known.at_ms / MINUTE_MS < old_minute);
         let old: Vec<Sample> = self.fine.drain(..old).collect();
         self.minutes.extend(downsample(&old, MINUTE_MS));
+
         let expired = self.minutes.partition_point(|known| known.at_ms + RETENTION_MS < sample.at_ms);
         self.minutes.drain(..expired);
     }
@@ -48,6 +50,7 @@ impl Samples {
         let samples: Vec<Sample> = all.filter(|sample| sample.at_ms >= from_ms).copied().collect();
         let has_minutes = self.minutes.back().is_some_and(|last| last.at_ms >= from_ms);
         let step_ms = if has_minutes { MINUTE_MS } else { SAMPLE_INTERVAL_MS };
+
         let span_ms = samples.first().map_or(0, |first| now_ms.saturating_sub(first.at_ms));
         match span_ms.checked_div(points.into()).filter(|interval_ms| *interval_ms > SAMPLE_INTERVAL_MS) {
             Some(interval_ms) => (downsample(&samples, interval_ms), step_ms.max(interval_ms)),

@@ -107,6 +107,7 @@ impl History {
                 rows_per_second: samples.iter().map(|s| s.rows_per_second).collect(),
             }
         });
+
         let is_copy = request.points == 0 && !request.events_only;
         GetHistoryResponse {
             result: true,
@@ -129,7 +130,9 @@ impl History {
                 |(at_ms, (lag_seconds, rows_per_second))| Sample { at_ms, lag_seconds, rows_per_second };
             ((series.task, series.source), samples.map(sample))
         }));
-        response.events.into_iter().for_each(|event| data.record(event));
+        for event in response.events {
+            data.record(event);
+        }
         data.first_seen = response.since;
         // The incidents of an earlier term would be outdated if this master led again.
         data.incidents = Incidents::default();
@@ -145,7 +148,9 @@ impl HistoryData {
         let mut before = std::mem::take(&mut self.series);
         for (key, new) in series.take(MAX_SERIES) {
             let mut samples = before.remove(&key).unwrap_or_default();
-            new.into_iter().for_each(|sample| samples.push(sample));
+            for sample in new {
+                samples.push(sample);
+            }
             self.series.insert(key, samples);
         }
     }

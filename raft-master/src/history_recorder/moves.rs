@@ -29,15 +29,19 @@ impl MoveTracker {
     /// Records an event for each source that has moved since the last poll, and adds the downtime once its
     /// tasks have resumed.
     pub fn poll(&mut self, ctx: &LeaderContext) {
-        let (now, now_ms) = (Instant::now(), now_ms());
+        let now = Instant::now();
+        let now_ms = now_ms();
         let wall_ms =
             |at: Instant| now_ms.saturating_sub(now.saturating_duration_since(at).as_millis() as u64);
+
         ctx.node.consensus.with_state(|machine, _| {
             let state = machine.state();
             let version = machine.placement_version();
-            if self.placement_version.replace(version) != Some(version) {
+            if self.placement_version != Some(version) {
+                self.placement_version = Some(version);
                 self.update_bindings(ctx, state, now_ms, wall_ms(ctx.leader.started_at));
             }
+
             self.in_progress.retain(|id, (event, stopped_ms)| {
                 let runs = tasks_have_resumed(ctx, state, id);
                 if runs {
@@ -47,6 +51,7 @@ impl MoveTracker {
                 !runs
             });
         });
+
         for ((worker, incarnation), heard_ms) in &mut self.heard_ms {
             let observation =
                 ctx.leader.workers.get(worker).filter(|observation| observation.incarnation == *incarnation);
@@ -67,6 +72,7 @@ impl MoveTracker {
                 ctx.node.history.record(event);
             }
         }
+
         let owners = self.bindings.values().map(|binding| (binding.worker.clone(), binding.incarnation));
         self.heard_ms = owners
             .map(|owner| {
@@ -94,6 +100,7 @@ impl MoveTracker {
             to: binding.worker.clone(),
             ..Default::default()
         };
+
         let announced =
             ctx.node.history.take_announced(source).filter(|a| a.at_ms + ANNOUNCEMENT_TTL_MS > now_ms);
         let mut stopped_ms = match announced {
@@ -110,9 +117,11 @@ impl MoveTracker {
                 heard_ms.unwrap_or(began_ms)
             }
         };
+
         // The tasks have not resumed since an earlier move, so that downtime continues.
         if let Some((earlier, since_ms)) = self.in_progress.remove(source) {
-            (stopped_ms, event.stood_longer) = (since_ms, earlier.stood_longer);
+            stopped_ms = since_ms;
+            event.stood_longer = earlier.stood_longer;
         }
         self.in_progress.insert(source.to_owned(), (event.clone(), stopped_ms));
         event

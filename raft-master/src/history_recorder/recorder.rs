@@ -33,14 +33,15 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Records the history while this master leads, and copies it from the leader otherwise. Never returns.
 pub async fn maintain_history(node: &Arc<Node>) -> Infallible {
-    let (mut states, mut leadership) = (node.leader.subscribe(), node.consensus.leadership());
-    let mut previous = String::new();
+    let mut states = node.leader.subscribe();
+    let mut leadership = node.consensus.leadership();
+    let mut previous_leader = String::new();
     loop {
         let state = states.borrow_and_update().clone();
-        let now = leadership.borrow_and_update().clone();
+        let current = leadership.borrow_and_update().clone();
         if let Some(state) = state {
             let to = node.settings.name.clone();
-            let from = std::mem::replace(&mut previous, to.clone());
+            let from = std::mem::replace(&mut previous_leader, to.clone());
             let cause = EventCause::LeaderElected.into();
             node.history.record(ClusterEvent { at_ms: now_ms(), cause, from, to, ..Default::default() });
             tokio::select! {
@@ -50,9 +51,10 @@ pub async fn maintain_history(node: &Arc<Node>) -> Infallible {
             }
             continue;
         }
-        let leader = now.leader.filter(|_| !now.is_leader);
+
+        let leader = if current.is_leader { None } else { current.leader };
         if let Some(leader) = &leader {
-            previous.clone_from(&leader.name);
+            previous_leader.clone_from(&leader.name);
         }
         tokio::select! {
             _ = states.changed() => {}
@@ -66,7 +68,8 @@ pub async fn maintain_history(node: &Arc<Node>) -> Infallible {
 async fn record_as_leader(node: &Arc<Node>, leader: Arc<LeaderState>) -> Infallible {
     // No read barrier is needed, because the history is only displayed.
     let ctx = LeaderContext { node: Arc::clone(node), leader, call: Arc::default() };
-    let (mut moves, mut next_sample) = (MoveTracker::default(), Instant::now() + SAMPLE_INTERVAL);
+    let mut moves = MoveTracker::default();
+    let mut next_sample = Instant::now() + SAMPLE_INTERVAL;
     loop {
         let began = Instant::now();
         moves.poll(&ctx);
@@ -96,6 +99,7 @@ async fn copy_history(node: &Node, leader: &Member) -> Result<Infallible, Box<dy
     let endpoint = Endpoint::from_shared(format!("http://{}", leader.client_addr))?;
     let channel = node.settings.security.connect_lazy(endpoint.connect_timeout(SAMPLE_INTERVAL));
     let mut client = MasterClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+
     let mut after_ms = 0;
     loop {
         let request = GetHistoryRequest { after_ms, ..Default::default() };

@@ -9,15 +9,16 @@ use dm_net::is_own_host;
 /// `Host`.
 pub fn is_cross_origin(parts: &Parts, advertised: Option<&str>, allowed: &[String]) -> bool {
     let text = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
-    let site = text("sec-fetch-site").is_some_and(|site| !["same-origin", "none"].contains(&site));
-    let Some(origin) = text("origin") else { return site };
+    let is_other_site = text("sec-fetch-site").is_some_and(|site| !["same-origin", "none"].contains(&site));
+    let Some(origin) = text("origin") else { return is_other_site };
     if allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(origin)) {
         return false;
     }
+
     // HTTP/2 carries the host in the URI.
     let host = text("host").or_else(|| parts.uri.authority().map(Authority::as_str)).unwrap_or_default();
-    let same = origin.split_once("://").is_some_and(|(_, from)| from.eq_ignore_ascii_case(host));
-    site || !same || advertised.is_some_and(|advertised| !is_own_host(host, advertised))
+    let is_same_host = origin.split_once("://").is_some_and(|(_, from)| from.eq_ignore_ascii_case(host));
+    is_other_site || !is_same_host || advertised.is_some_and(|advertised| !is_own_host(host, advertised))
 }
 
 /// Returns the error message for a cross-origin request, including the setting that would allow the origin.

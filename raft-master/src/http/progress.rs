@@ -24,6 +24,7 @@ pub async fn progress_json(ctx: &LeaderContext) -> Result<Value, HandlerError> {
         .into_iter()
         .map(|m| json!({ "name": m.name, "client_addr": m.client_addr, "peer_addr": m.peer_addr, "voter": m.voter }))
         .collect();
+
     let ends = BinlogEnds::request(ctx, sources.iter().map(|(id, _)| id), "").await;
     let sources: Result<Vec<Value>, HandlerError> =
         sources.iter().map(|(id, tasks)| source_json(ctx, &ends, id, tasks)).collect();
@@ -45,6 +46,7 @@ fn source_json(
     let Some(mut observed) = ctx.state(|state| ObservedSource::capture(ctx, state, id)) else {
         return Ok(json!({ "source": id, "worker": null, "tasks": [] }));
     };
+
     ends.confirm(&mut observed);
     let tasks: Vec<Value> = tasks
         .iter()

@@ -33,7 +33,8 @@ impl BodyError {
 /// Returns the complete body, unless it is too large or too deeply nested. There is no timeout here, because
 /// the HTTP server closes a connection whose body stalls.
 pub async fn read(body: Body) -> Result<Bytes, BodyError> {
-    let (mut chunks, mut text) = (body.into_data_stream(), Vec::new());
+    let mut chunks = body.into_data_stream();
+    let mut text = Vec::new();
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|_| BodyError::Incomplete)?;
         if text.len() + chunk.len() > MAX_BYTES {
@@ -46,10 +47,13 @@ pub async fn read(body: Body) -> Result<Bytes, BodyError> {
 
 /// Returns true if the JSON text nests more than [`MAX_DEPTH`] arrays and objects.
 fn is_too_deep(json: &[u8]) -> bool {
-    let (mut depth, mut in_string, mut bytes) = (0usize, false, json.iter());
+    let mut depth = 0usize;
+    let mut in_string = false;
+    let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match (byte, in_string) {
             (b'"', _) => in_string = !in_string,
+            // An escaped quote does not end the string.
             (b'\\', true) => _ = bytes.next(),
             (b'[' | b'{', false) if depth == MAX_DEPTH => return true,
             (b'[' | b'{', false) => depth += 1,

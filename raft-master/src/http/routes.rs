@@ -15,15 +15,15 @@ use crate::{api::MasterService, context::LeaderContext, handler_error::HandlerEr
 
 /// Returns the router for all HTTP endpoints of a master.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
-    let gateway = match node.settings.gateway {
-        true => gateway::routes(&service),
-        false => Router::new().fallback(api_disabled),
-    };
+    let gateway =
+        if node.settings.gateway { gateway::routes(&service) } else { Router::new().fallback(api_disabled) };
     let dashboard = dashboard::routes(Arc::clone(&node), &service);
-    let api = match node.settings.openapi {
-        true => v1::routes(Arc::clone(&node), service),
-        false => Router::new().fallback(api_disabled),
+    let api = if node.settings.openapi {
+        v1::routes(Arc::clone(&node), service)
+    } else {
+        Router::new().fallback(api_disabled)
     };
+
     Router::new()
         .nest("/api/v1", api)
         .route("/metrics", get(metrics))
@@ -95,6 +95,7 @@ fn unhealthy_reason(node: &Node) -> Option<&'static str> {
     if !node.consensus.is_voter() {
         return Some("not a voter");
     }
+
     let id = node.consensus.node_id();
     let masters = node.masters.lock();
     if masters.is_in_minority(id) {
@@ -113,14 +114,14 @@ async fn show_progress(State(node): State<Arc<Node>>) -> Response {
         Ok(value) => Json(value).into_response(),
         Err(HandlerError::NotLeader) => {
             let leadership = node.consensus.leadership().borrow().clone();
-            match leadership.leader.filter(|_| !leadership.is_leader) {
-                Some(leader) => Redirect::temporary(&format!(
+            match leadership.leader {
+                Some(leader) if !leadership.is_leader => Redirect::temporary(&format!(
                     "{}://{}/api/v1/progress",
                     node.settings.security.scheme(),
                     leader.client_addr
                 ))
                 .into_response(),
-                None => (StatusCode::SERVICE_UNAVAILABLE, "no leader").into_response(),
+                _ => (StatusCode::SERVICE_UNAVAILABLE, "no leader").into_response(),
             }
         }
         Err(problem) => (StatusCode::SERVICE_UNAVAILABLE, format!("{problem:?}")).into_response(),

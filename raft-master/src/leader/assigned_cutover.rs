@@ -25,7 +25,7 @@ impl CutoverAssignment {
     pub fn new(state: &State, cutover: &Cutover) -> Self {
         let files = |reverse: bool| {
             let of_channel = |Channel { key, task, source_id }| {
-                let saved = cutover.task_configs.get(&key).filter(|_| !reverse);
+                let saved = if reverse { None } else { cutover.task_configs.get(&key) };
                 let task = state.subtask(&task, &source_id).map(|subtask| &subtask.config).or(saved)?;
                 Some((key, (state.sources.get(&source_id)?.config.clone(), task.clone())))
             };
@@ -47,8 +47,11 @@ impl CutoverAssignment {
     pub fn to_message(&self, vault: &Vault) -> Result<AssignedCutover, Error> {
         let open = |files: &StoredFiles| {
             let opened = files.iter().map(|(key, (source, task))| {
-                let (source_config, task_config) = (vault.open(source)?.into(), vault.open(task)?.into());
-                Ok((key.clone(), SubtaskFiles { source_config, task_config }))
+                let files = SubtaskFiles {
+                    source_config: vault.open(source)?.into(),
+                    task_config: vault.open(task)?.into(),
+                };
+                Ok((key.clone(), files))
             });
             opened.collect::<Result<_, Error>>()
         };

@@ -19,9 +19,13 @@ impl AssignedDiff {
     /// Returns `None` if the task has no diff.
     pub fn new(state: &State, task: &Task) -> Option<Self> {
         let diff = task.diff.clone()?;
-        let sources = task.subtasks.keys().filter(|_| diff.is_active());
-        let files = sources.filter_map(|id| Some((id.clone(), state.sources.get(id)?.config.clone())));
-        Some(Self { source_files: files.collect(), diff })
+        if !diff.is_active() {
+            return Some(Self { diff, source_files: BTreeMap::new() });
+        }
+
+        let files =
+            task.subtasks.keys().filter_map(|id| Some((id.clone(), state.sources.get(id)?.config.clone())));
+        Some(Self { diff, source_files: files.collect() })
     }
 
     /// Adds the diff and the decrypted files of the other sources to each subtask of `task` that takes part.
@@ -29,6 +33,7 @@ impl AssignedDiff {
         let files =
             self.source_files.iter().map(|(id, file)| Ok((id.clone(), vault.open(file)?.into_owned())));
         let files = files.collect::<Result<BTreeMap<_, _>, Error>>()?;
+
         for source in message.sources.iter_mut().filter(|source| self.diff.includes(&source.source_id)) {
             if let Some(subtask) = source.subtasks.iter_mut().find(|subtask| subtask.task == task) {
                 subtask.diff = Some(self.diff.desired.clone());

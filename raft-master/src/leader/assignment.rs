@@ -45,6 +45,7 @@ impl SourceAssignment {
     ) -> Option<Self> {
         let source = state.sources.get(id)?;
         let epoch = source.binding.as_ref()?.epoch;
+
         // Workers do not receive subtasks that were never started.
         subtasks.retain(|(_, subtask)| subtask.desired != Stage::Stopped);
         let messages = subtasks.iter().map(|(task, s)| Subtask {
@@ -69,6 +70,7 @@ impl SourceAssignment {
             start_position: s.start_position.clone(),
             ..Subtask::default()
         });
+
         let own_diffs = subtasks.iter().filter_map(|(task, _)| {
             let diff = diffs
                 .entry(*task)
@@ -78,6 +80,7 @@ impl SourceAssignment {
         let coordinated = state.cutovers.values().filter(|c| {
             c.is_active() && c.coordinating_source() == id && !state.has_held_cutover(&c.status.task)
         });
+
         Some(Self {
             message: BoundSource {
                 source_id: id.to_owned(),
@@ -94,28 +97,32 @@ impl SourceAssignment {
     }
 
     fn task_config(&self, task: &str) -> Option<&Arc<str>> {
-        self.task_configs
-            .get(self.message.subtasks.binary_search_by(|subtask| subtask.task.as_str().cmp(task)).ok()?)
+        let index = self.message.subtasks.binary_search_by(|subtask| subtask.task.as_str().cmp(task)).ok()?;
+        self.task_configs.get(index)
     }
 
     fn to_message(&self, previous: Option<&Self>, vault: &Vault) -> Result<BoundSource, Error> {
-        let text = |config: &Arc<str>, sent: Option<&Arc<str>>| match sent
-            .is_some_and(|sent| Arc::ptr_eq(sent, config) || sent == config)
-        {
-            true => Ok((String::new(), true)),
-            false => vault.open(config).map(|text| (text.into_owned(), false)),
-        };
         let mut source = self.message.clone();
-        (source.config, source.config_as_before) =
-            text(&self.config, previous.map(|previous| &previous.config))?;
+        source.config_as_before = is_unchanged(&self.config, previous.map(|previous| &previous.config));
+        source.config =
+            if source.config_as_before { String::new() } else { vault.open(&self.config)?.into_owned() };
+
         for (subtask, config) in source.subtasks.iter_mut().zip(&self.task_configs) {
-            (subtask.config, subtask.config_as_before) =
-                text(config, previous.and_then(|previous| previous.task_config(&subtask.task)))?;
+            let sent = previous.and_then(|previous| previous.task_config(&subtask.task));
+            subtask.config_as_before = is_unchanged(config, sent);
+            subtask.config =
+                if subtask.config_as_before { String::new() } else { vault.open(config)?.into_owned() };
         }
+
         source.cutovers =
             self.cutovers.iter().map(|cutover| cutover.to_message(vault)).collect::<Result<_, _>>()?;
         Ok(source)
     }
+}
+
+/// Returns whether the worker already has `config`. Comparing the pointers first usually spares comparing the texts.
+fn is_unchanged(config: &Arc<str>, sent: Option<&Arc<str>>) -> bool {
+    sent.is_some_and(|sent| Arc::ptr_eq(sent, config) || sent == config)
 }
 
 /// The sources and subtasks of one worker process.
@@ -145,6 +152,7 @@ impl WorkerAssignment {
             master_loss_grace_ms: self.master_loss_grace_ms,
             sources: sources.collect::<Result<_, _>>()?,
         };
+
         let diffs: BTreeMap<_, _> =
             self.sources.values().flat_map(|source| source.diffs.iter().cloned()).collect();
         for (task, diff) in diffs {
@@ -178,6 +186,7 @@ impl Assignments {
             (name.as_str().into(), Arc::new(assignment))
         });
         let mut assignments = Self { index, by_worker: by_worker.collect() };
+
         let mut subtasks = state.tasks_by_source();
         let mut diffs = SharedDiffs::new();
         for id in state.sources.keys() {

@@ -2,24 +2,30 @@
 use std::collections::BTreeSet;
 
 use dm_proto::worker::Question;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The pending binlog end requests of one session. They are merged into one message.
 #[derive(Debug, Default)]
 pub struct BinlogEndRequests {
-    /// The highest request ID so far, and the IDs of the sources with a pending request.
-    pending: Mutex<(u64, BTreeSet<String>)>,
+    pending: Mutex<Pending>,
     added: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    /// The highest request ID so far.
+    last_id: u64,
+    sources: BTreeSet<String>,
 }
 
 impl BinlogEndRequests {
     /// Queues a request for the binlog end position of `source`. A response with this ID or a higher one
     /// satisfies it.
     pub fn push(&self, id: u64, source: &str) {
-        let mut pending = self.lock();
-        pending.0 = pending.0.max(id);
-        pending.1.insert(source.to_owned());
+        let mut pending = self.pending.lock();
+        pending.last_id = pending.last_id.max(id);
+        pending.sources.insert(source.to_owned());
         self.added.notify_one();
     }
 
@@ -30,22 +36,20 @@ impl BinlogEndRequests {
 
     /// Returns the message for all pending requests, or `None` if there are none.
     pub fn pending_message(&self) -> Option<Question> {
-        let pending = self.lock();
-        let question = Question { id: pending.0, sources: pending.1.iter().cloned().collect() };
-        (!question.sources.is_empty()).then_some(question)
+        let pending = self.pending.lock();
+        if pending.sources.is_empty() {
+            return None;
+        }
+        Some(Question { id: pending.last_id, sources: pending.sources.iter().cloned().collect() })
     }
 
     /// Records that `question`, a result of [`Self::pending_message`], was sent. Clears the pending requests,
     /// unless one with a higher ID was queued meanwhile: then all of them stay pending.
     pub fn mark_sent(&self, question: &Question) {
-        let mut pending = self.lock();
-        if pending.0 == question.id {
-            pending.1.clear();
+        let mut pending = self.pending.lock();
+        if pending.last_id == question.id {
+            pending.sources.clear();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (u64, BTreeSet<String>)> {
-        self.pending.lock()
     }
 }
 

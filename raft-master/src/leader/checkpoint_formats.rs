@@ -9,6 +9,7 @@ pub fn workers_too_old_error(state: &State, source_id: &str, workers: &[String])
     let format = latest.checkpoint_format;
     let read = workers.iter().filter_map(|name| state.workers.get(name)).map(|w| w.checkpoint_format).max();
     let read = read.filter(|read| (1..format).contains(read))?;
+
     let message = format!(
         "the checkpoint of task {task} on source {source_id} may have format {format}, written by a later version: run that \
          one; dm-worker {} reads up to format {read}",

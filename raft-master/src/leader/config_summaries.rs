@@ -72,11 +72,15 @@ impl ConfigSummaries {
             let source = SourceConfig::parse(&vault.open(stored)?)?;
             Ok(SourceSummary { address: format_address(&source.from), enabled: source.enable })
         });
+
         let tasks = refresh_cache(&self.tasks, files.tasks, |stored| {
             let task = TaskConfig::parse(&vault.open(stored)?)?;
             let limits = task.subtasks.iter().map(|subtask| {
-                let (rows, bytes) = (subtask.loader.max_rows_per_second, subtask.loader.max_bytes_per_second);
-                (subtask.source_id.clone(), LoadLimit { rows_per_second: rows, bytes_per_second: bytes })
+                let limit = LoadLimit {
+                    rows_per_second: subtask.loader.max_rows_per_second,
+                    bytes_per_second: subtask.loader.max_bytes_per_second,
+                };
+                (subtask.source_id.clone(), limit)
             });
             let summary = task.subtasks.first().map(|subtask| TaskSummary {
                 mode: task.mode.as_str().to_owned(),
@@ -113,5 +117,6 @@ pub(super) fn refresh_cache<T: Clone>(
             parsed.insert(name, (file, summary));
         }
     }
+
     parsed.iter().map(|(name, (_, summary))| (name.clone(), summary.clone())).collect()
 }

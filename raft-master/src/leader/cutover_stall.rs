@@ -22,9 +22,12 @@ pub fn cutover_stall(
     if !cutover.is_active() {
         return None;
     }
-    let (task, source, stage) = (&cutover.status.task, cutover.coordinating_source(), cutover.stage());
+
+    let task = &cutover.status.task;
+    let source = cutover.coordinating_source();
     let stall =
         |message: String, advice: &'static str| Code::CutoverFailed.error(message).with_workaround(advice);
+
     let Some((Binding { worker, epoch, .. }, observation)) = live_owner(state, workers, source) else {
         let message = format!("source {source} has no worker to run the cutover of task {task}");
         return Some(stall(message, "Start a dm-worker. It continues the cutover automatically."));
@@ -34,17 +37,22 @@ pub fn cutover_stall(
             format!("dm-worker {worker} runs an earlier version that cannot run the cutover of task {task}");
         return Some(stall(message, "Upgrade or stop that worker."));
     }
+
     let mut reports = observation.source(source, *epoch).into_iter().flat_map(|source| &source.cutovers);
     if let Some(error) = reports.find(|report| report.id == cutover.status.id).and_then(|r| r.error.clone()) {
         return Some(error.into());
     }
+
+    let stage = cutover.stage();
     let is_opening = matches!(stage, CutoverStage::CutoverOpening | CutoverStage::CutoverUndoing);
-    (is_opening && now_ms.saturating_sub(cutover.stage_since_ms()) > MAX_OPENING_MS).then(|| {
-        let (stage, seconds) = (stage.label(), MAX_OPENING_MS / 1000);
-        let message =
-            format!("the cutover of task {task} on dm-worker {worker} has been {stage} for over {seconds} s");
-        stall(message, "Check the worker's log. Restarting the worker repeats the stage.")
-    })
+    if !is_opening || now_ms.saturating_sub(cutover.stage_since_ms()) <= MAX_OPENING_MS {
+        return None;
+    }
+    let stage = stage.label();
+    let seconds = MAX_OPENING_MS / 1000;
+    let message =
+        format!("the cutover of task {task} on dm-worker {worker} has been {stage} for over {seconds} s");
+    Some(stall(message, "Check the worker's log. Restarting the worker repeats the stage."))
 }
 
 fn live_owner<'a>(
@@ -53,6 +61,8 @@ fn live_owner<'a>(
     source: &str,
 ) -> Option<(&'a Binding, Observation)> {
     let binding = state.binding(source)?;
-    let is_dead = workers.condition(&binding.worker, Instant::now()) == Condition::Dead;
-    Some((binding, workers.get(&binding.worker).filter(|_| !is_dead)?))
+    if workers.condition(&binding.worker, Instant::now()) == Condition::Dead {
+        return None;
+    }
+    Some((binding, workers.get(&binding.worker)?))
 }

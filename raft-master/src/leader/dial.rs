@@ -37,6 +37,7 @@ pub async fn dial(
         .http2_keep_alive_interval(Duration::from_secs(5))
         .keep_alive_timeout(Duration::from_secs(5))
         .keep_alive_while_idle(true);
+
     match tokio::time::timeout(connect_timeout, security.connect(endpoint)).await {
         Err(_) => Err(unreachable(format!("timed out after {} ms", connect_timeout.as_millis()))),
         Ok(Ok(channel)) => Ok(channel),

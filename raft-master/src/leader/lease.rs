@@ -22,8 +22,10 @@ pub struct Lease {
     /// Whether a round trip has been measured since `measured_since`.
     is_measured: bool,
     period_start: Instant,
-    /// The slowest round trips of the previous and the current period.
-    slowest: [Duration; 2],
+    /// The slowest round trip of the previous period.
+    previous_slowest: Duration,
+    /// The slowest round trip of the current period.
+    slowest: Duration,
 }
 
 impl Lease {
@@ -36,7 +38,8 @@ impl Lease {
             measured_since: start,
             is_measured: false,
             period_start: start,
-            slowest: Default::default(),
+            previous_slowest: Duration::ZERO,
+            slowest: Duration::ZERO,
         }
     }
 
@@ -57,7 +60,8 @@ impl Lease {
     pub fn renew(&mut self, alive_at: Instant, now: Instant) {
         if self.is_expired(now) {
             // The link may have become slower than the lease, so the next round trip gets the full lease.
-            (self.measured_since, self.is_measured) = (now, false);
+            self.measured_since = now;
+            self.is_measured = false;
         }
         self.start = self.start.max(alive_at);
     }
@@ -65,10 +69,12 @@ impl Lease {
     /// Records a ping that was sent at `sent` and is acknowledged `now`.
     pub fn record_round_trip(&mut self, sent: Instant, now: Instant) {
         if now.duration_since(self.period_start) >= SAMPLE_PERIOD {
-            (self.period_start, self.slowest) = (now, [self.slowest[1], Duration::ZERO]);
+            self.period_start = now;
+            self.previous_slowest = self.slowest;
+            self.slowest = Duration::ZERO;
         }
         if sent >= self.measured_since {
-            self.slowest[1] = self.slowest[1].max(now.duration_since(sent));
+            self.slowest = self.slowest.max(now.duration_since(sent));
             self.is_measured = true;
         }
     }
@@ -76,9 +82,10 @@ impl Lease {
     /// Sets the duration of the lease from the recorded round trips.
     pub fn adapt(&mut self) {
         let LivenessTimeouts { lease, min_lease } = self.limits;
-        self.duration = match self.is_measured {
-            true => (self.slowest[0].max(self.slowest[1]) * ROUND_TRIP_FACTOR).clamp(min_lease, lease),
-            false => lease,
+        self.duration = if self.is_measured {
+            (self.previous_slowest.max(self.slowest) * ROUND_TRIP_FACTOR).clamp(min_lease, lease)
+        } else {
+            lease
         };
     }
 

@@ -10,7 +10,7 @@ use std::{
 use dm_proto::error::Error;
 use parking_lot::Mutex;
 
-use super::{LoginId, Server, ServersBySource};
+use super::servers::{LoginId, Server, ServersBySource};
 
 /// After this many rejected passwords in a row, only the operator's commands try an account. The first rejection may
 /// concern one host. The second suggests a changed password, and more could lock the account.

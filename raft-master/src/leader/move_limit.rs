@@ -6,8 +6,8 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// Counts the bindings of each source within the last minute. Beyond the limit there is a pause between two moves. It is short, because a
-/// source without a worker is worse than one more move.
+/// Counts the bindings of each source within the last minute. Beyond the limit there is a pause between two moves. It
+/// is short, because a source without a worker is worse than one more move.
 pub struct MoveLimit {
     per_minute: usize,
     moves: Mutex<BTreeMap<String, VecDeque<Instant>>>,
@@ -37,7 +37,9 @@ impl MoveLimit {
     /// Returns the sources that must not move now.
     pub fn throttled_sources(&self, now: Instant) -> BTreeSet<String> {
         let mut moves = self.lock();
-        moves.values_mut().for_each(|times| drop_expired_moves(times, now));
+        for times in moves.values_mut() {
+            drop_expired_moves(times, now);
+        }
         moves.retain(|_, times| !times.is_empty());
         moves
             .iter()
@@ -60,7 +62,10 @@ impl MoveLimit {
 
     /// Returns how long a source that moved at `times` must still wait, or `None` if it may move.
     fn remaining_delay(&self, times: &VecDeque<Instant>, now: Instant) -> Option<Duration> {
-        let last = times.back().filter(|_| times.len() >= self.per_minute)?;
+        if times.len() < self.per_minute {
+            return None;
+        }
+        let last = times.back()?;
         THROTTLE_DELAY.checked_sub(now.duration_since(*last)).filter(|left| !left.is_zero())
     }
 

@@ -95,10 +95,12 @@ impl Observation {
         if let Some(report) = report {
             self.report = Some((Arc::new(report), alive_at));
         }
+
         self.lease.renew(alive_at, now);
         if let PingState::Acknowledged(sent) = ping {
             self.lease.record_round_trip(sent, now);
         }
+
         // A pending ping may be slower than all recorded round trips.
         if !matches!(ping, PingState::Pending(_)) {
             self.lease.adapt();

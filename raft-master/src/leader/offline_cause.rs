@@ -1,10 +1,20 @@
 //! Why the leader cannot use a worker, and what the operator can do about it.
 
 use dm_failpoints::Safeguard;
-use dm_proto::{error::Code, worker::LogHistory};
+use dm_proto::{
+    error::Code,
+    worker::{Hello, LogHistory},
+};
 use dm_state::State;
 
-use super::ProbedWorker;
+/// The worker process that has responded at an address.
+#[derive(Clone, Debug)]
+pub struct ProbedWorker {
+    /// Identifies the process.
+    pub incarnation: u64,
+    /// The process's description of itself.
+    pub hello: Hello,
+}
 
 /// The result of probing a worker that has no working session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +66,7 @@ impl OfflineCause {
         if !seen.cluster_id.is_empty() && seen.cluster_id != state.cluster_id {
             return Self::OtherCluster(seen.cluster_id);
         }
+
         let registered = state.workers.get(&probed.hello.worker).map(|worker| worker.incarnation);
         // A history that the operator has accepted may have lower terms.
         let is_accepted =

@@ -5,23 +5,17 @@ use std::{collections::BTreeMap, error::Error as _};
 use dm_net::{format_error_chain, is_handshake_failure};
 use dm_proto::{
     pb::{GetMasterStatusRequest, GetMasterStatusResponse, master_client::MasterClient},
-    worker::{Hello, Up, up, worker_session_client::WorkerSessionClient},
+    worker::{Up, up, worker_session_client::WorkerSessionClient},
 };
 use futures::future::{BoxFuture, join_all};
 use tokio::{net::TcpStream, time::timeout};
 use tonic::{Code, Status};
 
-use super::{DialError, OfflineCause, dial};
+use super::{
+    dial::{DialError, dial},
+    offline_cause::{OfflineCause, ProbedWorker},
+};
 use crate::settings::Settings;
-
-/// The worker process that has responded at an address.
-#[derive(Clone, Debug)]
-pub struct ProbedWorker {
-    /// Identifies the process.
-    pub incarnation: u64,
-    /// The process's description of itself.
-    pub hello: Hello,
-}
 
 /// Opens a session and reads the first message of worker `name`. Nothing is sent, so the worker is unaffected.
 pub fn probe_worker<'a>(
@@ -46,6 +40,7 @@ pub fn probe_worker<'a>(
                 });
             }
         };
+
         let first_message = async {
             WorkerSessionClient::new(channel)
                 .session(tokio_stream::empty())
@@ -56,9 +51,10 @@ pub fn probe_worker<'a>(
         };
         match timeout(limit, first_message).await {
             Ok(Ok(Some(Up { incarnation, body: Some(up::Body::Hello(hello)) }))) => {
-                match hello.worker == name {
-                    true => Ok(ProbedWorker { incarnation, hello }),
-                    false => Err(OfflineCause::OtherProcess(format!("worker {}", hello.worker))),
+                if hello.worker == name {
+                    Ok(ProbedWorker { incarnation, hello })
+                } else {
+                    Err(OfflineCause::OtherProcess(format!("worker {}", hello.worker)))
                 }
             }
             Ok(Err(status)) => Err(classify_status(&status)),

@@ -118,6 +118,7 @@ impl ServerCache {
                 task_mode: None,
             })
         });
+
         let starts: BTreeMap<_, _> =
             files.subtasks.iter().map(|subtask| (subtask.start.clone(), subtask.file.clone())).collect();
         let tasks = refresh_cache(&self.tasks, starts.into_iter().collect(), |stored| {

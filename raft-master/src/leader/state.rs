@@ -13,10 +13,10 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Logins, OfflineCause, WorkerShares, answered_requests::AnsweredRequests, assignment::Assignments,
-    config_summaries::ConfigSummaries, move_limit::MoveLimit, operation_locks::OperationLocks,
+    answered_requests::AnsweredRequests, assignment::Assignments, config_summaries::ConfigSummaries,
+    logins::Logins, move_limit::MoveLimit, offline_cause::OfflineCause, operation_locks::OperationLocks,
     reserved_sources::ReservedSources, servers::ServerCache, unreachable::UnreachableSources,
-    workers::ObservedWorkers,
+    verification_shares::WorkerShares, workers::ObservedWorkers,
 };
 use crate::settings::Timing;
 
@@ -70,7 +70,8 @@ impl LeaderState {
     /// Creates the state for a new term. All registered workers start as unknown, because a worker without an
     /// observation would count as dead.
     pub fn new(term: u64, cluster_id: String, timing: &Timing, state: &State, index: u64) -> Self {
-        let (workers, started_at) = (ObservedWorkers::new(timing.liveness), Instant::now());
+        let workers = ObservedWorkers::new(timing.liveness);
+        let started_at = Instant::now();
         workers.set_registered(state, started_at);
         let assignments = Arc::new(Assignments::new(state, index, timing.master_loss_grace));
         Self {

@@ -157,7 +157,9 @@ impl ObservedWorkers {
 
     /// Postpones the expiry of all leases by a `pause` in which this leader could not ping the workers.
     pub fn postpone_leases(&self, pause: Duration, now: Instant) {
-        self.lock().values_mut().for_each(|observation| observation.lease.postpone(pause, now));
+        for observation in self.lock().values_mut() {
+            observation.lease.postpone(pause, now);
+        }
     }
 
     /// Returns the current length of each worker's lease.
@@ -187,8 +189,11 @@ impl ObservedWorkers {
         let workers = self.lock();
         let reported = workers.iter().filter_map(|(name, observation)| {
             let (report, _) = observation.report.as_ref()?;
-            let (worker, incarnation) = (name.clone(), observation.incarnation);
-            Some(WorkerReport { worker, incarnation, report: report.clone() })
+            Some(WorkerReport {
+                worker: name.clone(),
+                incarnation: observation.incarnation,
+                report: report.clone(),
+            })
         });
         reported.collect()
     }

@@ -8,7 +8,10 @@ use dm_proto::peer::MasterHealth;
 /// The latest evidence about each pair of members. It outlives the digests, because two masters are not always at
 /// the same index.
 #[derive(Clone, Debug, Default)]
-pub struct StateComparisons(BTreeMap<(u64, u64), Comparison>);
+pub struct StateComparisons {
+    /// By the two member ids, the lower one first.
+    pairs: BTreeMap<(u64, u64), Comparison>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Comparison {
@@ -21,7 +24,7 @@ struct Comparison {
 impl StateComparisons {
     /// Compares the last reports of all members, and forgets members without a report.
     pub fn update(&mut self, reports: &[(u64, &MasterHealth)]) {
-        let previous = std::mem::take(&mut self.0);
+        let previous = std::mem::take(&mut self.pairs);
         if !Safeguard::CompareStates.is_enabled() {
             return;
         }
@@ -29,14 +32,16 @@ impl StateComparisons {
             for (other_id, other) in reports.iter().filter(|(other_id, _)| other_id > id) {
                 let mut comparison = previous.get(&(*id, *other_id)).copied().unwrap_or_default();
                 comparison.update(health, other);
-                self.0.insert((*id, *other_id), comparison);
+                self.pairs.insert((*id, *other_id), comparison);
             }
         }
     }
 
     /// Returns whether two members are known to have different states.
     pub fn differ(&self, a: u64, b: u64) -> bool {
-        self.0.get(&(a.min(b), a.max(b))).is_some_and(|pair| pair.histories_conflict || pair.digests_differ)
+        self.pairs
+            .get(&(a.min(b), a.max(b)))
+            .is_some_and(|pair| pair.histories_conflict || pair.digests_differ)
     }
 
     /// Returns whether a majority of `voters` differs from `id` and agrees among itself. Without such a majority,

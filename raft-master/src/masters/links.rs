@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ObservedMaster;
+use super::master::ObservedMaster;
 
 /// The number of further probes that must fail. The first may have been sent before its receiver returned.
 const CONFIRMING_PROBES: u64 = 2;

@@ -2,72 +2,19 @@
 
 mod comparison;
 mod links;
+mod master;
 mod tolerance;
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, time::Instant};
 
 use dm_consensus::Member;
 use dm_proto::{
     error::{Code, Error},
-    peer::{HelloResponse, MasterHealth},
+    peer::HelloResponse,
 };
 
-pub use self::links::Link;
 use self::{comparison::StateComparisons, links::FailingLinks, tolerance::Voter};
-
-/// A master is behind if it has not applied an entry this long after the leader.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The last known condition of one master.
-#[derive(Clone, Debug)]
-pub struct ObservedMaster {
-    /// The master's entry in the membership.
-    pub member: Member,
-    /// Whether the master has responded to the last probe.
-    pub is_online: bool,
-    /// The last response, or the default value if there was none.
-    pub response: HelloResponse,
-    /// The number of entries that the leader has applied and this master has not.
-    pub lag_entries: u64,
-    /// Whether the master responds, but has not kept up with the leader for [`APPLY_TIMEOUT`].
-    pub is_behind: bool,
-    /// The index that the master has to reach, and since when.
-    awaited: Option<(u64, Instant)>,
-}
-
-impl ObservedMaster {
-    /// Returns what the master has reported about itself. Earlier versions report nothing.
-    pub fn health(&self) -> Option<&MasterHealth> {
-        self.response.health.as_ref()
-    }
-
-    /// Returns how many of this master's probes of member `id` have failed in a row, if it has reported that.
-    fn failed_probes(&self, id: u64) -> Option<u64> {
-        self.health()?.probes.as_ref()?.failed.get(&id).copied()
-    }
-
-    fn can_lead(&self) -> bool {
-        self.health().is_none_or(|health| health.key_error.is_none() && !health.in_minority)
-    }
-
-    fn update(&mut self, response: Option<HelloResponse>, leader_index: u64, now: Instant) {
-        self.is_online = response.is_some();
-        if let Some(response) = response {
-            self.response = response;
-        }
-        let applied = if self.health().is_some() { self.response.applied_index } else { leader_index };
-        self.lag_entries = leader_index.saturating_sub(applied);
-        self.awaited = match self.awaited {
-            _ if !self.is_online || self.lag_entries == 0 => None,
-            Some((index, since)) if applied < index => Some((index, since)),
-            _ => Some((leader_index, now)),
-        };
-        self.is_behind = self.awaited.is_some_and(|(_, since)| now.duration_since(since) >= APPLY_TIMEOUT);
-    }
-}
+pub use self::{links::Link, master::ObservedMaster};
 
 /// The conditions of all masters.
 #[derive(Clone, Debug, Default)]
@@ -95,6 +42,7 @@ impl ObservedMasters {
             masters.push(master);
         }
         masters.sort_by(|a, b| a.member.name.cmp(&b.member.name));
+
         let reports: Vec<_> =
             masters.iter().filter_map(|master| Some((master.member.id, master.health()?))).collect();
         self.comparisons.update(&reports);
@@ -160,13 +108,15 @@ impl ObservedMasters {
     pub fn mismatch_error(&self, id: u64) -> Option<Error> {
         let differing = self.iter().filter(|master| self.comparisons.differ(master.member.id, id));
         let names: Vec<&str> = differing.map(|master| master.member.name.as_str()).collect();
+        if names.is_empty() {
+            return None;
+        }
+
         let own = &self.get(id)?.member.name;
-        (!names.is_empty()).then(|| {
-            Code::StateMismatch.error(format!(
-                "the state of master {} differs from that of {own}, probably because a disk was restored from an \
-                 earlier copy. The minority does not lead, but it may be right",
-                names.join(", ")
-            ))
-        })
+        Some(Code::StateMismatch.error(format!(
+            "the state of master {} differs from that of {own}, probably because a disk was restored from an \
+             earlier copy. The minority does not lead, but it may be right",
+            names.join(", ")
+        )))
     }
 }

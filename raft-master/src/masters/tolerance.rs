@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use dm_failpoints::Safeguard;
 
-use super::Link;
+use super::links::Link;
 
 /// A master that counts towards a majority.
 #[derive(Clone, Copy, Debug)]

@@ -7,10 +7,10 @@ use std::{
 
 use dm_proto::{
     FindingKind,
-    pb::{Finding, GetOverviewResponse, SourceView, SubtaskState},
-    worker::Stage,
+    pb::{Finding, GetOverviewResponse, SourceView, SubtaskState, SubtaskView},
+    worker::{Stage, SubtaskReport},
 };
-use dm_state::State;
+use dm_state::{State, Subtask};
 
 use super::{
     cutovers, findings, holds, locks, member_findings::member_findings, members,
@@ -31,17 +31,20 @@ pub async fn build_overview(ctx: &LeaderContext) -> GetOverviewResponse {
     let masters = members::master_views(ctx).await;
     let files = ctx.state(|state| ctx.leader.config_summaries.stored_files(state));
     let (sources, tasks) = ctx.leader.config_summaries.summarise(files, &ctx.node.settings.vault);
+
     let leader = ctx.node.settings.name.clone();
     let mut overview =
         GetOverviewResponse { result: true, now_ms: now_ms(), leader, masters, ..Default::default() };
     ctx.state(|state| add_observed(&mut overview, ctx, state, &sources, &tasks));
     add_standbys(&mut overview, ctx);
+
     overview.balance = members::balancing_moves(&overview.workers);
     overview.findings.extend(overview.locks.iter().flat_map(findings::lock_findings));
     overview.cluster_id.clone_from(&ctx.leader.cluster_id);
     overview.failure_tolerance = Some(members::tolerated_failures(ctx, &overview.masters));
     overview.findings.extend(member_findings(ctx, &overview));
     add_rejected_members(&mut overview, ctx);
+
     add_start_times(&mut overview, ctx);
     overview.findings.sort_by_key(|finding| (Reverse(finding.severity), finding.since_ms));
     overview
@@ -63,6 +66,7 @@ fn add_observed(
         lock.waiting.iter().filter(|shard| !shard.reason.is_empty()).map(|shard| (&lock.task, &shard.source))
     });
     let waiting: BTreeSet<(&String, &String)> = waiting.collect();
+
     let live = ctx.leader.workers.live(now);
     let mut tasks_by_source = state.tasks_by_source();
     for id in state.sources.keys() {
@@ -80,6 +84,7 @@ fn add_observed(
             health_error,
             standby_workers: Vec::new(),
         };
+
         let has_tasks = stored_subtasks.iter().any(|(_, subtask)| subtask.desired == Stage::Running);
         // A worker that rejects the masters' history keeps its sources, and another worker would not help.
         // Nor would it help a held source.
@@ -90,49 +95,64 @@ fn add_observed(
             }));
         }
         overview.findings.extend(source_health::health_finding(&source));
+
         for (task, stored) in stored_subtasks {
-            let mut view = subtasks::subtask_view(
-                task,
-                &source,
-                stored,
-                state.diff(task),
-                observed,
-                waiting.contains(&(task, id)),
-            );
-            let summary = tasks.get(task).cloned().unwrap_or_default();
-            let limit = stored.load_limit.or(summary.load_limits.get(id).copied()).unwrap_or_default();
-            (view.rows_limit, view.bytes_limit) = (limit.rows_per_second, limit.bytes_per_second);
-            (view.mode, view.target, view.meta_schema) = (summary.mode, summary.target, summary.meta_schema);
+            let waits_for_shards = waiting.contains(&(task, id));
+            let mut view =
+                subtasks::subtask_view(task, &source, stored, state.diff(task), observed, waits_for_shards);
+            add_task_settings(&mut view, stored, tasks.get(task).cloned().unwrap_or_default());
             if stored.desired == Stage::Paused {
                 (view.paused_by, view.since_ms) = paused_by(state, task, id).unwrap_or_default();
             }
-            if cutovers::mark_if_stopped(state, &mut view) {
-                overview.subtasks.push(view);
-                continue;
-            }
-            if let Some(found) = holds::hold_finding(task, id, stored.hold) {
-                view.set_state(SubtaskState::PausedByUser);
-                view.since_ms = 0;
-                "the restore".clone_into(&mut view.paused_by);
-                overview.findings.push(found);
-                overview.subtasks.push(view);
-                continue;
-            }
-            let since_ms = view.since_ms;
+
             let report = observed.and_then(|observed| observed.subtask(task)).map(|subtask| subtask.report);
-            let mut found = findings::subtask_findings(&view, report);
-            found
-                .iter_mut()
-                .filter(|finding| finding.kind() == Some(FindingKind::Paused))
-                .for_each(|f| f.since_ms = since_ms);
-            ctx.node.history.incidents().track(&mut view, report, &mut found, overview.now_ms);
-            overview.findings.extend(found);
+            overview.findings.extend(examine_subtask(ctx, state, &mut view, stored, report, overview.now_ms));
             overview.subtasks.push(view);
         }
         overview.sources.push(source);
     }
+
     cutovers::add_cutovers(overview, state, &ctx.leader.workers);
     overview.subtasks.sort_by(|a, b| (&a.task, &a.source).cmp(&(&b.task, &b.source)));
+}
+
+/// Fills the fields of `view` that come from the task's file. A limit from `limit-load` overrides the file's.
+fn add_task_settings(view: &mut SubtaskView, stored: &Subtask, summary: TaskSummary) {
+    let limit = stored.load_limit.or(summary.load_limits.get(&view.source).copied()).unwrap_or_default();
+    view.rows_limit = limit.rows_per_second;
+    view.bytes_limit = limit.bytes_per_second;
+    view.mode = summary.mode;
+    view.target = summary.target;
+    view.meta_schema = summary.meta_schema;
+}
+
+/// Returns the findings about a subtask, and corrects its state for a cutover, a hold or an open incident.
+fn examine_subtask(
+    ctx: &LeaderContext,
+    state: &State,
+    view: &mut SubtaskView,
+    stored: &Subtask,
+    report: Option<&SubtaskReport>,
+    now_ms: u64,
+) -> Vec<Finding> {
+    if cutovers::mark_if_stopped(state, view) {
+        return Vec::new();
+    }
+    if let Some(found) = holds::hold_finding(&view.task, &view.source, stored.hold) {
+        view.set_state(SubtaskState::PausedByUser);
+        view.since_ms = 0;
+        "the restore".clone_into(&mut view.paused_by);
+        return vec![found];
+    }
+
+    let mut found = findings::subtask_findings(view, report);
+    for finding in &mut found {
+        if finding.kind() == Some(FindingKind::Paused) {
+            finding.since_ms = view.since_ms;
+        }
+    }
+    ctx.node.history.incidents().track(view, report, &mut found, now_ms);
+    found
 }
 
 /// Sets the start time of each state and finding that has none from the audit log, and escalates long-lasting
@@ -145,18 +165,19 @@ fn add_start_times(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
     keys.extend(overview.findings.iter().map(finding_key));
     // An incident keeps its age while the task is paused or has no worker.
     keys.extend(ctx.node.history.incidents().retain(&overview.subtasks).map(finding_key));
-    let times = overview
-        .subtasks
-        .iter_mut()
-        .map(|s| &mut s.since_ms)
-        .chain(overview.findings.iter_mut().map(|f| &mut f.since_ms));
-    for (time, seen) in times
-        .zip(ctx.node.history.first_seen(&keys, overview.now_ms, complete))
-        .filter(|(time, _)| **time == 0)
-    {
-        *time = seen;
+
+    let first_seen = ctx.node.history.first_seen(&keys, overview.now_ms, complete);
+    let subtask_times = overview.subtasks.iter_mut().map(|subtask| &mut subtask.since_ms);
+    let finding_times = overview.findings.iter_mut().map(|finding| &mut finding.since_ms);
+    for (time, seen) in subtask_times.chain(finding_times).zip(first_seen) {
+        if *time == 0 {
+            *time = seen;
+        }
     }
-    overview.findings.iter_mut().for_each(|finding| findings::escalate(finding, overview.now_ms));
+
+    for finding in &mut overview.findings {
+        findings::escalate(finding, overview.now_ms);
+    }
     for error in overview.findings.iter().filter(|finding| is_subtask_error(finding)) {
         if let Some(view) =
             overview.subtasks.iter_mut().find(|s| s.task == error.task && s.source == error.source)

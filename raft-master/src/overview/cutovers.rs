@@ -26,6 +26,7 @@ pub fn add_cutovers(overview: &mut GetOverviewResponse, state: &State, workers: 
             overview.findings.push(held_cutover_finding(&cutover.status.task));
             continue;
         }
+
         overview.cutovers.push(pb::Cutover { servers: Vec::new(), ..cutover.status.clone() });
         let found = [
             cutover.is_active().then(|| stage_finding(state, cutover)),
@@ -53,16 +54,22 @@ pub fn mark_if_stopped(state: &State, view: &mut SubtaskView) -> bool {
     } else {
         return false;
     }
-    (view.since_ms, view.lag_seconds, view.rows_per_second) = (0, None, 0);
+
+    view.since_ms = 0;
+    view.lag_seconds = None;
+    view.rows_per_second = 0;
     true
 }
 
 fn stage_finding(state: &State, cutover: &Cutover) -> Finding {
-    let (task, stage) = (&cutover.status.task, cutover.stage());
-    let summary = match (stage.is_settled(), cutover.status.target_in_charge()) {
-        (false, _) => format!("the cutover of task {task} is {}", stage.label()),
-        (true, true) => format!("task {task} has been switched to its target"),
-        (true, false) => format!("task {task} has been switched back to its source"),
+    let task = &cutover.status.task;
+    let stage = cutover.stage();
+    let summary = if !stage.is_settled() {
+        format!("the cutover of task {task} is {}", stage.label())
+    } else if cutover.status.target_in_charge() {
+        format!("task {task} has been switched to its target")
+    } else {
+        format!("task {task} has been switched back to its source")
     };
     let advice = possible_commands(state, cutover);
     let since_ms = cutover.stage_since_ms();
@@ -75,37 +82,41 @@ fn stall_finding(
     cutover: &Cutover,
     now_ms: u64,
 ) -> Option<Finding> {
-    let (task, stage) = (&cutover.status.task, cutover.stage());
     let error = cutover_stall(state, workers, cutover, now_ms)?;
-    let (severity, summary) = match stage.is_settled() {
-        true => (Severity::Warning, format!("the idle side of task {task} is not being watched for writes")),
-        false => {
-            (Severity::Critical, format!("the cutover of task {task} is stalled while {}", stage.label()))
-        }
+    let task = &cutover.status.task;
+    let stage = cutover.stage();
+    let (severity, summary) = if stage.is_settled() {
+        (Severity::Warning, format!("the idle side of task {task} is not being watched for writes"))
+    } else {
+        (Severity::Critical, format!("the cutover of task {task} is stalled while {}", stage.label()))
     };
     Some(with_error(finding(severity, FindingKind::CutoverStalled, summary), error.into()))
 }
 
 /// Returns the finding about the foreign writes that no diff has resolved.
 pub fn foreign_write_finding(state: &State, cutover: &Cutover) -> Option<Finding> {
-    let (task, writes) = (&cutover.status.task, cutover.unresolved_writes(state));
+    let task = &cutover.status.task;
+    let writes = cutover.unresolved_writes(state);
     let since_ms = writes.first()?.found_at_ms;
     let verb = if writes.iter().all(|write| write.tables.is_empty()) { "may have" } else { "has" };
     let summary =
         format!("the idle side of task {task} {verb} received writes that did not come from replication");
+
     let mut running: Vec<String> =
         cutover.running_channels().into_iter().map(|channel| channel.task).collect();
     running.dedup();
     running.retain(|task| state.tasks.contains_key(task) && !cutover.has_ended(task));
     let repairs: Vec<String> = running.iter().map(|task| with_task("`dmctl diff --repair`", task)).collect();
-    let resolution = match repairs.is_empty() {
-        true => with_task("The finding stays until `dmctl cutover --finish --allow foreign-writes`.", task),
-        false => format!(
+    let resolution = if repairs.is_empty() {
+        with_task("The finding stays until `dmctl cutover --finish --allow foreign-writes`.", task)
+    } else {
+        format!(
             "Then run {}, which reverts the changed rows on the idle side. \
              Revert a change of a definition or an object there yourself.",
             repairs.join(" and ")
-        ),
+        )
     };
+
     Some(Finding {
         since_ms,
         code: Code::ForeignWrite.number(),
@@ -116,9 +127,11 @@ pub fn foreign_write_finding(state: &State, cutover: &Cutover) -> Option<Finding
 }
 
 fn describe_write(write: &ForeignWrite) -> String {
-    let (address, position) = (&write.address, write.position.clone().unwrap_or_default());
-    match write.tables.is_empty() {
-        true => format!("the binlog of {address} could not be checked from {position}"),
-        false => format!("{} on {address} at {position}", write.tables.join(", ")),
+    let address = &write.address;
+    let position = write.position.clone().unwrap_or_default();
+    if write.tables.is_empty() {
+        format!("the binlog of {address} could not be checked from {position}")
+    } else {
+        format!("{} on {address} at {position}", write.tables.join(", "))
     }
 }

@@ -14,6 +14,7 @@ pub fn add_stop_point(finding: &mut Finding, view: &SubtaskView, at: &StopPoint)
     if at.transaction.is_none() || !at.commands.is_empty() {
         add_remedies(finding, view, &position, at.transaction.as_ref());
     }
+
     // Viewers can read findings, and must not see rows.
     finding.transaction =
         at.transaction.clone().map(|all| FailedTransaction { duplicates: Vec::new(), ..all });
@@ -35,6 +36,7 @@ fn add_remedies(
         finding.remedies.push(command("overwrite", &[]));
     }
     finding.remedies.push(command("skip", &[]));
+
     // Only a statement can be replaced. The master rejects the placeholder if the user does not edit it.
     let original = failed.map(|failed| failed.statement.as_str()).filter(|text| !text.is_empty());
     if original.is_some() || has_origin_sql(&finding.cause) {

@@ -58,6 +58,7 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
     let SubtaskView { task, source, .. } = view;
     let subject = format!("task {task} on source {source}");
     let mut found: Vec<Finding> = state_finding(view, report, &subject).into_iter().collect();
+
     if view.rows_differing > 0 {
         let summary = format!("{subject}: rows differ between source and target ({})", view.rows_differing);
         let advice = format!(
@@ -71,6 +72,7 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
             ..finding(Severity::Critical, FindingKind::RowsDiffer, summary)
         });
     }
+
     if let Some(error) = view.validation.as_ref().and_then(|v| v.result.as_ref()?.errors.first()) {
         let summary = format!("validation of {subject} is stalled by an error and is retrying");
         found.push(with_error(
@@ -78,6 +80,7 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
             error.clone(),
         ));
     }
+
     for risk in report.iter().flat_map(|report| &report.findings) {
         let summary = if risk.code == Code::NoProgress.number() {
             format!("{subject} makes no progress")
@@ -89,6 +92,7 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
             risk.clone().into(),
         ));
     }
+
     // The counter never falls, but a missed row outdates its table until a diff finds the table equal.
     let verification = report.and_then(|r| r.verification.as_ref());
     let is_repaired = verification.is_some_and(|tables| {
@@ -110,6 +114,7 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
             ..finding(Severity::Warning, FindingKind::RowsMissed, summary)
         });
     }
+
     found
         .into_iter()
         .map(|finding| Finding { task: task.clone(), source: source.clone(), ..finding })

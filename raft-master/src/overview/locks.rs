@@ -18,22 +18,9 @@ pub fn lock_view(lock: &ShardLock) -> LockView {
     let waiting = lock.at_ddl.iter().map(|at| {
         let Shard { source_id, schema, table } = &at.shard;
         let unlock = |name, action| {
-            remedy(
-                name,
-                &[
-                    "shard-ddl-lock",
-                    "unlock",
-                    &id,
-                    "-s",
-                    source_id,
-                    "-d",
-                    schema,
-                    "-t",
-                    table,
-                    "--action",
-                    action,
-                ],
-            )
+            let command = ["shard-ddl-lock", "unlock", &id];
+            let shard = ["-s", source_id, "-d", schema, "-t", table];
+            remedy(name, &[command.as_slice(), &shard, &["--action", action]].concat())
         };
         let remedies = match recreated_column(&at.shape, &at.ddl) {
             Some(_) => Vec::new(),
@@ -41,6 +28,7 @@ pub fn lock_view(lock: &ShardLock) -> LockView {
         };
         ShardView { reason: at.reason.clone(), remedies, ..shard_view(&at.shard) }
     });
+
     let passed: Vec<&Shard> =
         lock.synced.iter().filter(|s| lock.at_ddl.iter().all(|at| at.shard != **s)).collect();
     LockView {

@@ -36,15 +36,17 @@ pub fn member_findings(ctx: &LeaderContext, overview: &GetOverviewResponse) -> V
     ];
     let mut findings = Vec::new();
     for (kind, summary, error) in alarms {
-        findings
-            .extend(error.map(|error| {
-                with_error(finding(Severity::Critical, kind, summary.to_owned()), error.into())
-            }));
+        if let Some(error) = error {
+            findings.push(with_error(finding(Severity::Critical, kind, summary.to_owned()), error.into()));
+        }
     }
+
     for view in &overview.workers {
-        findings
-            .extend(worker_finding(ctx, view).map(|found| Finding { member: view.name.clone(), ..found }));
+        if let Some(found) = worker_finding(ctx, view) {
+            findings.push(Finding { member: view.name.clone(), ..found });
+        }
     }
+
     for view in &overview.masters {
         let mut found = master_findings(view);
         // Restarting or removing a master that the others reach would not repair the network.
@@ -120,6 +122,7 @@ fn worker_finding(ctx: &LeaderContext, view: &WorkerView) -> Option<Finding> {
         }
         return Some(found);
     }
+
     if !view.storage_error.is_empty() {
         let summary = format!("worker {name} cannot write its data directory");
         let advice = "Repair the disk or free some space. The worker continues, but after a restart it may not notice \
@@ -129,6 +132,7 @@ fn worker_finding(ctx: &LeaderContext, view: &WorkerView) -> Option<Finding> {
             ..warning(FindingKind::WorkerStorage, summary, advice)
         });
     }
+
     let advice = "Free some disk space. Relay logs and large transactions fail when the disk is full.";
     low_disk_finding(&format!("worker {name}"), view.disk_bytes, view.disk_free_bytes, advice)
 }
@@ -178,6 +182,7 @@ fn follower_findings(ctx: &LeaderContext, master: &ObservedMaster) -> Vec<Findin
              it has caught up.";
         findings.push(warning(FindingKind::MasterBehind, summary, advice));
     }
+
     let has_key = ctx.state(|state| ctx.node.settings.vault.is_compatible(state, &health.key_fingerprints));
     if !has_key || health.key_error.is_some() {
         let summary = format!("master {name} does not have the leader's secret key");
@@ -185,6 +190,7 @@ fn follower_findings(ctx: &LeaderContext, master: &ObservedMaster) -> Vec<Findin
                       cannot lead without the key of the stored configurations.";
         findings.push(warning(FindingKind::SecretKeyDiffers, summary, advice));
     }
+
     if health.unreachable_leader == ctx.node.consensus.node_id() {
         let summary = format!("master {name} cannot forward requests to the leader");
         let advice = "Check the leader's `advertise-addr`, and the firewall between the masters.";

@@ -18,16 +18,19 @@ pub async fn master_views(ctx: &LeaderContext) -> Vec<MasterView> {
     let responsive = ctx.node.consensus.reachable_members(wait).await;
     let own_id = ctx.node.consensus.node_id();
     let members = ctx.node.consensus.members();
+
     let masters = ctx.node.masters.lock();
     let view = |member: Member| {
         let observed = masters.get(member.id);
         let health = observed.and_then(ObservedMaster::health);
         let disk = health.and_then(|health| health.disk).unwrap_or_default();
         let online = responsive.contains(&member.id);
-        let role = match member.voter {
-            _ if member.id == own_id => MasterRole::Leader,
-            true => MasterRole::Follower,
-            false => MasterRole::Learner,
+        let role = if member.id == own_id {
+            MasterRole::Leader
+        } else if member.voter {
+            MasterRole::Follower
+        } else {
+            MasterRole::Learner
         };
         MasterView {
             online,
@@ -60,16 +63,21 @@ pub fn worker_views(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u6
     let workers = state.workers.iter().map(|(name, worker)| {
         let condition = ctx.leader.workers.condition(name, now);
         let online = worker.incarnation != 0 && !matches!(condition, Condition::Dead | Condition::Released);
-        let observation = ctx.leader.workers.get(name).filter(|_| online);
+        let observation = if online { ctx.leader.workers.get(name) } else { None };
         let uptime = observation.as_ref().and_then(|o| Some(now.saturating_duration_since(o.started?)));
         let report = observation.and_then(|o| o.report).map(|(report, _)| report).unwrap_or_default();
         let disk = report.disk.unwrap_or_default();
+
         WorkerView {
             name: name.clone(),
             storage_error: report.storage_error.clone(),
             address: worker.address.clone(),
             online,
-            sources: state.sources_of(name).filter(|_| online).map(|(id, _)| id.clone()).collect(),
+            sources: if online {
+                state.sources_of(name).map(|(id, _)| id.clone()).collect()
+            } else {
+                Vec::new()
+            },
             started_ms: uptime.map_or(0, |uptime| now_ms.saturating_sub(uptime.as_millis() as u64)),
             disk_bytes: disk.bytes,
             disk_free_bytes: disk.free_bytes,

@@ -85,6 +85,7 @@ fn add_rejected_master(overview: &mut GetOverviewResponse, rejection: Rejection<
             (error.clone(), "Check the master's `advertise-peer-urls`, and the firewall between the masters.")
         }
     };
+
     let summary = format!("master {name} at {address} is running, but the leader rejects it");
     let mut found = Finding::with_advice(Severity::Warning, FindingKind::MasterRejected, summary, advice);
     found.cause = cause;

@@ -15,17 +15,20 @@ pub fn source_health(observed: Option<&ObservedSource<'_>>) -> (SourceHealth, St
     else {
         return (SourceHealth::HealthUnknown, String::new());
     };
+    if let Some(error) = connection_error(report) {
+        return (SourceHealth::Unhealthy, format!("{}: {}", error.message, error.raw_cause));
+    }
+
     // The result of the last poll stays in the reports after the worker has stopped polling.
     let is_polled = report.subtasks.iter().any(|subtask| {
         subtask.unit() == Some(UnitKind::Sync) && !matches!(subtask.stage(), Stage::Stopped | Stage::Finished)
     });
-    match (connection_error(report), report.end.as_ref().filter(|_| is_polled)) {
-        (Some(error), _) => (SourceHealth::Unhealthy, format!("{}: {}", error.message, error.raw_cause)),
-        (None, Some(poll)) if !poll.error.is_empty() => (SourceHealth::Unhealthy, poll.error.clone()),
-        (None, poll) if poll.is_some_and(|poll| poll.known) || is_being_read(report) => {
-            (SourceHealth::Healthy, String::new())
-        }
-        (None, _) => (SourceHealth::HealthUnknown, String::new()),
+    let poll = if is_polled { report.end.as_ref() } else { None };
+    match poll {
+        Some(poll) if !poll.error.is_empty() => (SourceHealth::Unhealthy, poll.error.clone()),
+        Some(poll) if poll.known => (SourceHealth::Healthy, String::new()),
+        _ if is_being_read(report) => (SourceHealth::Healthy, String::new()),
+        _ => (SourceHealth::HealthUnknown, String::new()),
     }
 }
 
@@ -47,8 +50,12 @@ fn is_being_read(report: &SourceReport) -> bool {
 
 /// Returns the finding for an unhealthy source.
 pub fn health_finding(view: &SourceView) -> Option<Finding> {
+    if view.health() != SourceHealth::Unhealthy {
+        return None;
+    }
+
     let SourceView { source, address, worker, .. } = view;
-    (view.health() == SourceHealth::Unhealthy).then(|| Finding {
+    Some(Finding {
         source: source.clone(),
         member: worker.clone(),
         cause: view.health_error.clone(),
@@ -57,6 +64,10 @@ pub fn health_finding(view: &SourceView) -> Option<Finding> {
              that `dmctl config source {}` shows.",
             shell_word(source)
         ),
-        ..finding(Severity::Warning, FindingKind::SourceUnhealthy, format!("worker {worker} cannot query source {source}"))
+        ..finding(
+            Severity::Warning,
+            FindingKind::SourceUnhealthy,
+            format!("worker {worker} cannot query source {source}"),
+        )
     })
 }

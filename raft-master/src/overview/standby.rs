@@ -80,10 +80,12 @@ pub fn standbys(ctx: &LeaderContext, state: &State, servers: &ServersBySource) -
         }
     }
 
-    let summary = match (all.status.missing.is_empty(), all.status.unchecked.is_empty()) {
-        (false, _) => StandbyState::StandbyMissing,
-        (true, false) => StandbyState::StandbyUnchecked,
-        (true, true) => StandbyState::StandbyReady,
+    let summary = if !all.status.missing.is_empty() {
+        StandbyState::StandbyMissing
+    } else if !all.status.unchecked.is_empty() {
+        StandbyState::StandbyUnchecked
+    } else {
+        StandbyState::StandbyReady
     };
     all.status.set_state(summary);
     all.status.checked_ms =

@@ -32,6 +32,7 @@ pub fn subtask_view(
             None => SubtaskState::Starting,
         },
     };
+
     let mut view = SubtaskView {
         task: task.to_owned(),
         source: source.source.clone(),
@@ -46,6 +47,7 @@ pub fn subtask_view(
         view.diff = Some(source_progress(observed, task, diff.desired.id, &source.source));
         view.diff_mode = diff.desired.mode;
     }
+
     let Some(subtask) = subtask else { return view };
     let report = subtask.report;
     view.verification.clone_from(&report.verification);
@@ -61,12 +63,14 @@ pub fn subtask_view(
         view.rows_per_second = if state == SubtaskState::Loading { load.rows_per_second as u64 } else { 0 };
         view.load = Some(load_status(load));
     }
+
     if let Some(validation) = &report.validation {
         let verdicts = stored.validation.as_ref().map(|v| v.verdicts.as_slice()).unwrap_or_default();
         let validation = apply_pending_verdicts(validation, verdicts);
         let rows = |counts: Option<RowCounts>| counts.map_or(0, |c| c.inserted + c.updated + c.deleted);
         view.validation = Some(validation_status(task, subtask.source, &validation));
-        (view.rows_validated, view.rows_pending) = (rows(validation.processed), rows(validation.pending));
+        view.rows_validated = rows(validation.processed);
+        view.rows_pending = rows(validation.pending);
         view.rows_differing = validation.errors_new;
         let differing = validation.tables.into_iter().filter(|table| !table.columns.is_empty());
         view.differing_tables =

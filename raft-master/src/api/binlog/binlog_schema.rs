@@ -3,22 +3,12 @@
 use dm_proto::{
     error::{Code, Error},
     pb::{CommonWorkerResponse, OperateSchemaRequest, OperateSchemaResponse, SchemaOp},
-    worker::{
-        DefinitionOp, DefinitionRequest, DefinitionResponse, worker_session_client::WorkerSessionClient,
-    },
+    worker::{DefinitionOp, DefinitionRequest},
 };
 use futures::future::join_all;
-use tokio::time::timeout;
 
 use crate::{
-    api::{
-        forward::MAX_MESSAGE_BYTES,
-        workers::{
-            owner::{Owner, wait_for_owner},
-            source_results::{source_failure, source_result},
-            tables,
-        },
-    },
+    api::workers::{source_results::source_result, subtask_request::call_worker, tables},
     context::LeaderContext,
     handler_error::HandlerError,
 };
@@ -43,6 +33,7 @@ pub async fn handle(
             return Ok(refused(Error::new(Code::InvalidOperation, message).to_string()));
         }
     };
+
     if request.sources.is_empty() {
         return Ok(refused("must specify at least one source".into()));
     }
@@ -69,13 +60,14 @@ async fn operate_on_source(
         from_target: request.from_target,
         ..DefinitionRequest::default()
     };
+
     let (worker, response) = match call_worker(ctx, "binlog-schema", worker_request).await {
         Ok(answered) => answered,
         Err(failure) => return failure,
     };
     if op != DefinitionOp::DefinitionShow {
         let word = if op == DefinitionOp::DefinitionSet { "update" } else { "delete" };
-        let (task, schema, table) = (&request.task, &request.database, &request.table);
+        let OperateSchemaRequest { task, database: schema, table, .. } = request;
         let origin = match (request.from_source, request.from_target) {
             (true, _) => " --from-source".to_owned(),
             (_, true) => " --from-target".to_owned(),
@@ -84,47 +76,4 @@ async fn operate_on_source(
         ctx.record_audit(&format!("binlog-schema {word} {task} {schema} {table} on {source}{origin}")).await;
     }
     source_result(true, response.text, source, &worker)
-}
-
-/// Sends the request of `command` to the worker that runs the subtask. Returns the worker's name and its response.
-pub async fn call_worker(
-    ctx: &LeaderContext,
-    command: &str,
-    request: DefinitionRequest,
-) -> Result<(String, DefinitionResponse), CommonWorkerResponse> {
-    let (task, source) = (&request.task.clone(), &request.source_id.clone());
-    let Some(task_revision) = ctx.state(|state| state.subtask(task, source).map(|s| s.revision)) else {
-        let error = Error::new(Code::TaskNotFound, format!("task {task} has no source {source}"))
-            .with_workaround("Check the task and source names with `dmctl query-status`.");
-        return Err(source_failure(error.to_string(), source, ""));
-    };
-    let Some(Owner { binding, channel, sent_revision, .. }) = wait_for_owner(ctx, source).await else {
-        return Err(source_failure(format!("source {source} relevant worker-client not found"), source, ""));
-    };
-    // Use the revision of the last assignment. A higher one would make the worker reject the session's pings.
-    let request =
-        DefinitionRequest { authority: Some(ctx.leader.authority(sent_revision)), task_revision, ..request };
-    let mut client = WorkerSessionClient::new(channel)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let worker = &binding.worker;
-    let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
-    let no_response = |cause: String| {
-        let message = format!("dm-worker {worker} did not respond to the {command} request for task {task}");
-        Error::new(Code::WorkerTimeout, message)
-            .with_workaround(
-                "Check with `dmctl list-member --worker` that the worker is online, then retry. A \
-                 requested change may already have taken effect.",
-            )
-            .with_cause(cause)
-    };
-    let error = match timeout(rpc_timeout, client.definition(request)).await {
-        Ok(Ok(response)) => match response.into_inner() {
-            DefinitionResponse { error: Some(error), .. } => Error::from(error),
-            response => return Ok((worker.clone(), response)),
-        },
-        Ok(Err(status)) => no_response(status.message().to_owned()),
-        Err(_) => no_response(format!("timed out after {} s", rpc_timeout.as_secs())),
-    };
-    Err(source_failure(error.to_string(), source, worker))
 }

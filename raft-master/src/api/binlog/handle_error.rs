@@ -44,10 +44,8 @@ async fn operate(
     request: &HandleErrorRequest,
 ) -> Result<Vec<CommonWorkerResponse>, HandlerError> {
     let op = ErrorOp::try_from(request.op).unwrap_or(ErrorOp::InvalidErrorOp);
-    let position = match request.binlog_pos.is_empty() {
-        true => None,
-        false => Some(parse_position(&request.binlog_pos)?),
-    };
+    let position =
+        if request.binlog_pos.is_empty() { None } else { Some(parse_position(&request.binlog_pos)?) };
     let sources = selected_sources(ctx, &request.task, &request.sources)?;
     if op == ErrorOp::List {
         return Ok(sources
@@ -55,6 +53,7 @@ async fn operate(
             .map(|id| list_operators(ctx, &request.task, id, position.as_ref()))
             .collect());
     }
+
     let kind = match op {
         ErrorOp::Skip => Some(OperatorKind::OperatorSkip),
         ErrorOp::Replace => Some(OperatorKind::OperatorReplace),
@@ -76,32 +75,37 @@ async fn operate(
         ctx.require_cluster_version(CUTOVERS_SINCE)?;
         check_versions(ctx, Code::InvalidOperation, "binlog overwrite")?;
     }
+
     let mut stops = join_all(sources.iter().map(|source| stopped_report(ctx, &request.task, source))).await;
     if request.sources.is_empty() && position.is_none() {
         exclude_unrelated_waits(&mut stops);
     }
     let events = Vec::from_iter(stops.iter().map(|stop| selected_event(stop.as_ref(), position.as_ref())));
+
     // The statements are checked for all sources before any source gets them.
     let mut sqls = request.sqls.clone();
-    for event in events.iter().flatten().filter(|_| matches!(op, ErrorOp::Replace | ErrorOp::Inject)) {
-        sqls = checked_statements(&request.sqls, event.transaction.as_ref())?;
+    if matches!(op, ErrorOp::Replace | ErrorOp::Inject) {
+        for event in events.iter().flatten() {
+            sqls = checked_statements(&request.sqls, event.transaction.as_ref())?;
+        }
     }
     let request = &HandleErrorRequest { sqls, ..request.clone() };
-    let all = sources.iter().zip(events).zip(&stops).map(|((source, event), stop)| async move {
+
+    let results = sources.iter().zip(events).zip(&stops).map(|((source, event), stop)| async move {
         let worker = ctx.binding(source).map(|binding| binding.worker).unwrap_or_default();
         let Some(event) = event else {
             return Ok(source_failure(format!("source '{source}' has no error"), source, &worker));
         };
         match kind {
-            Some(kind) => set_operator(ctx, request, kind, (source, &worker), event).await,
+            Some(kind) => set_operator(ctx, request, kind, source, &worker, event).await,
             None => {
                 let is_stopped_there =
                     stop.as_ref().is_some_and(|stop| stop.stopped_at.as_ref() == Some(&event));
-                revert_operator(ctx, &request.task, (source, &worker), event, is_stopped_there).await
+                revert_operator(ctx, &request.task, source, &worker, event, is_stopped_there).await
             }
         }
     });
-    join_all(all).await.into_iter().collect()
+    join_all(results).await.into_iter().collect()
 }
 
 /// If some source has failed, removes the sources that merely wait for other shards at another statement. A command
@@ -110,8 +114,14 @@ fn exclude_unrelated_waits(stops: &mut [Option<SubtaskReport>]) {
     let statement = |report: &SubtaskReport| Some(report.shards.as_ref()?.ddl.as_ref()?.ddl.clone());
     let failed =
         Vec::from_iter(stops.iter().flatten().filter(|report| !report.errors.is_empty()).map(statement));
-    if !failed.is_empty() {
-        stops.iter_mut().for_each(|stop| drop(stop.take_if(|report| !failed.contains(&statement(report)))));
+    if failed.is_empty() {
+        return;
+    }
+
+    for stop in stops {
+        if stop.as_ref().is_some_and(|report| !failed.contains(&statement(report))) {
+            *stop = None;
+        }
     }
 }
 
@@ -120,8 +130,10 @@ fn exclude_unrelated_waits(stops: &mut [Option<SubtaskReport>]) {
 fn selected_event(stop: Option<&SubtaskReport>, position: Option<&(String, u64)>) -> Option<StopPoint> {
     let stopped = stop.and_then(|report| report.stopped_at.clone());
     let Some((file, pos)) = position.cloned() else { return stopped };
-    let stopped = stopped.filter(|stop| stop.file == file && stop.pos == pos);
-    stopped.or_else(|| Some(StopPoint::new(file, pos, String::new())))
+    match stopped {
+        Some(stop) if stop.file == file && stop.pos == pos => Some(stop),
+        _ => Some(StopPoint::new(file, pos, String::new())),
+    }
 }
 
 /// Removes the binlog operator of an event. A subtask that `is_stopped_there` is resumed, because its error is about
@@ -129,7 +141,8 @@ fn selected_event(stop: Option<&SubtaskReport>, position: Option<&(String, u64)>
 async fn revert_operator(
     ctx: &LeaderContext,
     task: &str,
-    (source, worker): (&str, &str),
+    source: &str,
+    worker: &str,
     StopPoint { file, pos, .. }: StopPoint,
     is_stopped_there: bool,
 ) -> Result<CommonWorkerResponse, HandlerError> {
@@ -147,6 +160,7 @@ async fn revert_operator(
             ));
         return Ok(source_failure(error.to_string(), source, worker));
     }
+
     let remove = RemoveOperator {
         task: task.to_owned(),
         source_id: source.to_owned(),
@@ -156,6 +170,7 @@ async fn revert_operator(
     };
     ctx.propose(Body::RemoveOperator(remove)).await?;
     info!(%task, %source, %file, pos, "reverted a binlog operator");
+
     let resume = Body::SetStage(SetStage {
         task: task.to_owned(),
         sources: vec![source.to_owned()],
@@ -174,7 +189,8 @@ async fn set_operator(
     ctx: &LeaderContext,
     request: &HandleErrorRequest,
     kind: OperatorKind,
-    (source, worker): (&str, &str),
+    source: &str,
+    worker: &str,
     StopPoint { file, pos, gtid, transaction, .. }: StopPoint,
 ) -> Result<CommonWorkerResponse, HandlerError> {
     let task = &request.task;
@@ -183,6 +199,7 @@ async fn set_operator(
     {
         return Ok(source_failure(cannot_overwrite_error(task, failed).to_string(), source, worker));
     }
+
     let operator = ErrorOperator {
         id: 0,
         kind: kind.into(),
@@ -198,6 +215,7 @@ async fn set_operator(
         Err(problem) => return Err(problem),
     }
     info!(%task, %source, kind = kind.as_str_name(), %file, pos, %gtid, "set a binlog operator");
+
     let mut response = wait_until_received(ctx, task, source, worker).await?;
     if kind == OperatorKind::OperatorSkip && response.result {
         let separator = if response.msg.is_empty() { "" } else { "; " };
@@ -210,27 +228,36 @@ async fn set_operator(
 
 /// Lists the changes of a transaction after a colon, if there are any.
 fn list_changes(failed: &FailedTransaction) -> String {
-    let statement = (!failed.statement.is_empty()).then(|| "a DDL statement".to_owned());
-    let tables = failed.tables.iter().map(|t| {
-        format!("{} ({} inserted, {} updated, {} deleted)", t.table, t.inserted, t.updated, t.deleted)
-    });
-    let rest = (!failed.counts_complete).then(|| "possibly changes that could not be counted".to_owned());
-    let changes: Vec<String> = statement.into_iter().chain(tables).chain(rest).collect();
+    let mut changes = Vec::new();
+    if !failed.statement.is_empty() {
+        changes.push("a DDL statement".to_owned());
+    }
+    for t in &failed.tables {
+        changes.push(format!(
+            "{} ({} inserted, {} updated, {} deleted)",
+            t.table, t.inserted, t.updated, t.deleted
+        ));
+    }
+    if !failed.counts_complete {
+        changes.push("possibly changes that could not be counted".to_owned());
+    }
+
     if changes.is_empty() { String::new() } else { format!(": {}", changes.join(", ")) }
 }
 
 fn cannot_overwrite_error(task: &str, failed: &FailedTransaction) -> Error {
     let subtask = format!("{} -s {}", shell_word(task), shell_word(&failed.source));
-    let (reason, advice) = match failed.duplicates.is_empty() {
-        true => (
+    let (reason, advice) = if failed.duplicates.is_empty() {
+        (
             "the worker has found no conflicting row",
             format!("Fix the error that `dmctl query-status {subtask}` shows"),
-        ),
-        false => (
+        )
+    } else {
+        (
             "a conflicting row may be another row of a source, because the table merges shards or its index is \
              stricter than the source's",
             format!("On the target, change the row or the index that `dmctl binlog show {subtask}` shows"),
-        ),
+        )
     };
     Code::InvalidOperation
         .error(format!("cannot overwrite rows for the transaction at {}: {reason}", failed.position))
@@ -244,23 +271,17 @@ async fn wait_until_received(
     source: &str,
     worker: &str,
 ) -> Result<CommonWorkerResponse, HandlerError> {
-    let Some(received) = ctx.state(|state| {
+    let received = ctx.state(|state| {
         let subtask = state.subtask(task, source)?;
         Some(ExpectedReport::Received { revision: subtask.revision, resume_serial: subtask.resume_serial })
-    }) else {
-        return Ok(source_failure(
-            format!("task {task} was stopped while the command was running"),
-            source,
-            worker,
-        ));
+    });
+    let Some(received) = received else {
+        let message = format!("task {task} was stopped while the command was running");
+        return Ok(source_failure(message, source, worker));
     };
-    let rows = wait_for_reports(
-        ctx,
-        task,
-        vec![(source.to_owned(), received)],
-        ctx.node.settings.timing.rpc_timeout,
-    )
-    .await?;
+
+    let expected = vec![(source.to_owned(), received)];
+    let rows = wait_for_reports(ctx, task, expected, ctx.node.settings.timing.rpc_timeout).await?;
     Ok(match rows.into_iter().next() {
         Some(response) if !response.result => {
             // The next owner of the source receives the operator.
@@ -291,6 +312,7 @@ async fn stopped_report(ctx: &LeaderContext, task: &str, source: &str) -> Option
             (Some(binding), Some(observation)) => observation.subtask(source, binding.epoch, task),
             _ => None,
         };
+
         match report.filter(|report| report.resume_serial >= serial) {
             Some(report) if report.stopped_at.is_some() => return Some(report.clone()),
             Some(report) if report.retries_stop_point => deadline = started + RETRY_TIMEOUT,
@@ -322,8 +344,8 @@ fn list_operators(
 }
 
 /// Compares binlog positions. A longer file name is later, because the sequence number can gain digits.
-fn is_before((file, pos): (&str, u64), other: &(String, u64)) -> bool {
-    (file.len(), file, pos) < (other.0.len(), other.0.as_str(), other.1)
+fn is_before((file, pos): (&str, u64), (other_file, other_pos): &(String, u64)) -> bool {
+    (file.len(), file, pos) < (other_file.len(), other_file.as_str(), *other_pos)
 }
 
 /// Formats a binlog operator as DM does: with DM's enum numbers and without empty fields.
@@ -335,6 +357,7 @@ fn operator_json(task: &str, operator: &ErrorOperator) -> serde_json::Value {
         OperatorKind::OperatorOverwrite => ErrorOp::Overwrite,
         OperatorKind::OperatorInvalid => ErrorOp::InvalidErrorOp,
     };
+
     let mut value = json!({
         "op": op as i32,
         "task": task,
@@ -366,6 +389,7 @@ pub fn selected_sources(
     let all: Vec<String> = ctx.state(|state| {
         state.tasks.get(task).map(|t| t.subtasks.keys().cloned().collect()).unwrap_or_default()
     });
+
     let unknown = requested.iter().find(|id| !all.contains(id));
     if all.is_empty() || unknown.is_some() {
         let detail = unknown.map(|id| format!(" (requested source: {id})")).unwrap_or_default();

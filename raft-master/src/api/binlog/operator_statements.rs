@@ -28,6 +28,7 @@ pub fn checked_statements(
     if statements.is_empty() {
         return Err(rejection("the SQL text has no statement".to_owned()));
     }
+
     for (index, sql) in statements.iter().enumerate() {
         check_for_event(sql, failed).map_err(|reason| {
             let quoted: String =
@@ -52,6 +53,7 @@ fn check_for_event(sql: &str, failed: Option<&FailedTransaction>) -> Result<(), 
         return check_statement(sql, ANSI_QUOTES, UNKNOWN_SCHEMA)
             .or_else(|_| check_statement(sql, SqlMode::default(), UNKNOWN_SCHEMA));
     };
+
     let is_copy = |mode| editable_statement(sql, mode).is_ok_and(|text| text == *statement);
     if [SqlMode::default(), ANSI_QUOTES].into_iter().any(is_copy) {
         // The source has accepted this statement, so it has no typing error.
@@ -73,6 +75,7 @@ fn check_statement(sql: &str, mode: SqlMode, schema: &str) -> Result<(), String>
             }
         });
     }
+
     if parts.iter().flat_map(|part| &part.tables).any(|table| table.schema.is_empty()) {
         return Err("the event has no default database, so every table name needs its database".to_owned());
     }

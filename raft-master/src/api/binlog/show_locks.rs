@@ -20,9 +20,11 @@ pub async fn handle(
         let wanted = |shard: &Shard| request.sources.contains(&shard.source_id);
         locks.retain(|lock| lock.synced.iter().chain(&lock.unsynced).any(wanted));
     }
-    let msg = match locks.is_empty() {
-        true => "no DDL lock exists".to_owned(),
-        false => locks.iter().filter_map(unlock_advice).collect::<Vec<_>>().join("; "),
+
+    let msg = if locks.is_empty() {
+        "no DDL lock exists".to_owned()
+    } else {
+        locks.iter().filter_map(unlock_advice).collect::<Vec<_>>().join("; ")
     };
     let locks = locks.iter().map(|lock| to_dm_lock(lock, shard_mode(&ctx, &lock.task))).collect();
     Ok(ShowDdlLocksResponse { result: true, msg, locks })
@@ -54,18 +56,16 @@ fn to_dm_lock(lock: &ShardLock, mode: ShardMode) -> DdlLock {
         ids.dedup();
         ids
     };
-    let (synced, unsynced) = match pessimistic {
-        true => {
-            // A source is synced only if all of its tables are.
-            let unsynced = ids(&lock.unsynced);
-            let mut synced = ids(&lock.synced);
-            synced.retain(|id| !unsynced.contains(id));
-            (synced, unsynced)
-        }
-        false => {
-            (lock.synced.iter().map(shard_name).collect(), lock.unsynced.iter().map(shard_name).collect())
-        }
+    let (synced, unsynced) = if pessimistic {
+        // A source is synced only if all of its tables are.
+        let unsynced = ids(&lock.unsynced);
+        let mut synced = ids(&lock.synced);
+        synced.retain(|id| !unsynced.contains(id));
+        (synced, unsynced)
+    } else {
+        (lock.synced.iter().map(shard_name).collect(), lock.unsynced.iter().map(shard_name).collect())
     };
+
     DdlLock {
         id: lock.id(),
         task: lock.task.clone(),
@@ -83,6 +83,7 @@ fn unlock_advice(lock: &ShardLock) -> Option<String> {
     let source = shell_word(&waiting.clone().next()?.shard.source_id);
     let waiting: Vec<String> =
         waiting.map(|s| format!("{} is waiting: {}", shard_name(&s.shard), s.reason)).collect();
+
     if lock.at_ddl.iter().all(|at| recreated_column(&at.shape, &at.ddl).is_some()) {
         // `unlock` refuses these statements, and the reasons name the remedy.
         return Some(waiting.join("; "));

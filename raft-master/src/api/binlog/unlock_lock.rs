@@ -9,7 +9,7 @@ use dm_proto::{
     worker::ShardVerdict,
 };
 use dm_schema::recreated_column;
-use dm_state::{SHARDS_SINCE, Shard, ShardAtDdl, ShardLock, shard_locks, shard_order};
+use dm_state::{SHARDS_SINCE, Shard, ShardAtDdl, ShardLock, State, shard_locks, shard_order};
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
@@ -39,11 +39,14 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
     let lock = locks.into_iter().find(|lock| lock.id() == request.id).ok_or_else(|| {
         Error::new(Code::ShardLockNotFound, format!("no lock with ID {} exists", request.id))
     })?;
+
     let words = shard_decisions(&lock, request, shard_mode(ctx, &lock.task))?;
+    // Each source with the transaction of the statement at which it waits.
     let open_ddls: Vec<(String, String)> = ctx.state(|state| {
-        let turn = |id: &str| Some(shard_order(state, &lock.task, id)?.turn?.ddl?.transaction);
-        words.iter().filter_map(|word| Some((word.source_id.clone(), turn(&word.source_id)?))).collect()
+        let open_ddl = |id: &String| Some((id.clone(), current_ddl(state, &lock.task, id)?));
+        words.iter().filter_map(|word| open_ddl(&word.source_id)).collect()
     });
+
     let command = UnlockShards {
         task: lock.task.clone(),
         target_schema: lock.schema.clone(),
@@ -56,19 +59,16 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
     if request.force_remove {
         return Ok(String::new());
     }
+
     let deadline = Instant::now() + UNLOCK_TIMEOUT;
     let mut applied = ctx.node.consensus.applied();
     loop {
         applied.mark_unchanged();
-        let open = ctx.state(|state| {
-            let turn = |id: &str| Some(shard_order(state, &lock.task, id)?.turn?.ddl?.transaction);
-            open_ddls
-                .iter()
-                .filter(|(id, txn)| turn(id).as_ref() == Some(txn))
-                .map(|(id, _)| id.clone())
-                .collect()
+        let open: Vec<String> = ctx.state(|state| {
+            let unchanged =
+                open_ddls.iter().filter(|(id, txn)| current_ddl(state, &lock.task, id).as_ref() == Some(txn));
+            unchanged.map(|(id, _)| id.clone()).collect()
         });
-        let open: Vec<String> = open;
         if open.is_empty() {
             mark_unlocked(ctx, &request.id).await;
             let task = shell_word(&lock.task);
@@ -76,6 +76,7 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
                 "the merged table may now differ from its shards: run `dmctl diff {task} --repair`"
             ));
         }
+
         if timeout_at(deadline, applied.changed()).await.is_err() {
             let open = open.join(", ");
             return Ok(format!(
@@ -85,10 +86,16 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
     }
 }
 
+/// Returns the transaction of the DDL statement for which `source` has the turn, if any.
+fn current_ddl(state: &State, task: &str, source: &str) -> Option<String> {
+    Some(shard_order(state, task, source)?.turn?.ddl?.transaction)
+}
+
 /// Hides lock `id` from listings for as long as its statements stay the same. Also deletes the markers of
 /// locks that no longer exist.
 async fn mark_unlocked(ctx: &LeaderContext, id: &str) {
-    let notes: Vec<(String, String)> = ctx.state(|state| {
+    // An empty text deletes a document.
+    let markers: Vec<(String, String)> = ctx.state(|state| {
         let locks = shard_locks(state, "");
         let gone = state
             .documents
@@ -98,7 +105,8 @@ async fn mark_unlocked(ctx: &LeaderContext, id: &str) {
             locks.iter().filter(|lock| lock.id() == id).map(|lock| (lock.id(), unlock_marker(lock)));
         gone.map(|(name, _)| (name.clone(), String::new())).chain(unlocked).collect()
     });
-    for (name, text) in notes {
+
+    for (name, text) in markers {
         let put = PutDocument { kind: UNLOCK_MARKER_KIND.to_owned(), name, text };
         if let Err(problem) = ctx.node.propose(Body::PutDocument(put)).await {
             info!(?problem, lock = %id, "cannot hide the unlocked lock, it stays listed until all shards have applied the same DDL");
@@ -123,21 +131,25 @@ fn shard_decisions(
             format!("{what} at lock {}; waiting shards: {waiting}", lock.id()),
         ))
     };
+
     let named_shards =
         !request.sources.is_empty() || !request.database.is_empty() || !request.table.is_empty();
     let chosen = |shard: &Shard| {
-        let is = |wanted: &str, name: &str| wanted.is_empty() || wanted == name;
+        let matches = |wanted: &str, name: &str| wanted.is_empty() || wanted == name;
         (request.sources.is_empty() || request.sources.contains(&shard.source_id))
-            && is(&request.database, &shard.schema)
-            && is(&request.table, &shard.table)
+            && matches(&request.database, &shard.schema)
+            && matches(&request.table, &shard.table)
     };
     let at_ddl: Vec<&ShardAtDdl> = lock.at_ddl.iter().filter(|s| chosen(&s.shard)).collect();
     if at_ddl.is_empty() {
         return not_waiting("no matching shard is waiting".to_owned());
     }
     if !request.force_remove {
-        at_ddl.iter().try_for_each(|at| check_no_recreated_column(lock, at))?;
+        for at in &at_ddl {
+            check_no_recreated_column(lock, at)?;
+        }
     }
+
     let owner = match request.replace_owner.as_str() {
         "" => &lock.owner.source_id,
         owner => owner,
@@ -146,15 +158,18 @@ fn shard_decisions(
     if one_executes && !at_ddl.iter().any(|s| s.shard.source_id == owner) {
         return not_waiting(format!("owner {owner} is not waiting"));
     }
+
     let requested = match request.op() {
         UnlockDdlLockOp::ExecLock => ShardVerdict::ShardExec,
         _ => ShardVerdict::ShardSkip,
     };
     let decide = |s: &&ShardAtDdl| {
-        let verdict = match one_executes {
-            true if s.shard.source_id == owner => ShardVerdict::ShardExec,
-            true => ShardVerdict::ShardSkip,
-            false => requested,
+        let verdict = if !one_executes {
+            requested
+        } else if s.shard.source_id == owner {
+            ShardVerdict::ShardExec
+        } else {
+            ShardVerdict::ShardSkip
         };
         ShardWord { source_id: s.shard.source_id.clone(), verdict: verdict.into() }
     };

@@ -34,8 +34,10 @@ pub struct CheckReport {
     pub passed: bool,
     /// The value of `checkResult`.
     pub text: String,
-    /// The numbers of failures and warnings that the text omits. Its summary still counts them.
-    pub omitted: (usize, usize),
+    /// The number of failures that the text omits. Its summary still counts them.
+    pub omitted_errors: usize,
+    /// The number of warnings that the text omits.
+    pub omitted_warnings: usize,
 }
 
 /// Combines the pre-check items of all sources into DM's report.
@@ -43,27 +45,28 @@ pub fn build_report(items: &[CheckItem], limits: ReportLimits) -> CheckReport {
     let failed = items.iter().filter(|i| is_failure(i)).count();
     let warnings = items.iter().filter(|i| i.state() == CheckState::Warning).count();
     if failed + warnings == 0 {
-        return CheckReport { passed: true, text: PASSED.into(), omitted: (0, 0) };
+        return CheckReport { passed: true, text: PASSED.into(), omitted_errors: 0, omitted_warnings: 0 };
     }
+
     let limit = |n: i64| usize::try_from(n).unwrap_or(usize::MAX);
-    let (mut errors_left, mut warnings_left) = (limit(limits.errors), limit(limits.warnings));
-    let omitted = (failed.saturating_sub(errors_left), warnings.saturating_sub(warnings_left));
-    let mut shown = |item: &CheckItem| {
+    let mut errors_left = limit(limits.errors);
+    let mut warnings_left = limit(limits.warnings);
+    let omitted_errors = failed.saturating_sub(errors_left);
+    let omitted_warnings = warnings.saturating_sub(warnings_left);
+
+    let mut results = Vec::new();
+    for (id, item) in items.iter().enumerate() {
         let left = match item.state() {
-            CheckState::Success => return false,
+            CheckState::Success => continue,
             CheckState::Warning => &mut warnings_left,
             CheckState::Failure => &mut errors_left,
         };
-        let shown = *left > 0;
-        *left = left.saturating_sub(1);
-        shown
-    };
-    let results: Vec<Value> = items
-        .iter()
-        .enumerate()
-        .filter(|(_, item)| shown(item))
-        .map(|(id, item)| item_json(id, item))
-        .collect();
+        if *left > 0 {
+            *left -= 1;
+            results.push(item_json(id, item));
+        }
+    }
+
     let detail = json!({
         "results": results,
         "summary": {
@@ -75,6 +78,7 @@ pub fn build_report(items: &[CheckItem], limits: ReportLimits) -> CheckReport {
         },
     });
     let detail = format_indented(&detail);
+
     let text = match failed {
         // Omit DM's header, which would make DM's dmctl print the text verbatim instead of JSON.
         0 => format!("{PASSED}There are warnings.\n detail: {detail}"),
@@ -85,16 +89,17 @@ pub fn build_report(items: &[CheckItem], limits: ReportLimits) -> CheckReport {
             error.to_string()
         }
     };
-    CheckReport { passed: failed == 0, text, omitted }
+    CheckReport { passed: failed == 0, text, omitted_errors, omitted_warnings }
 }
 
 /// Formats a warning or failure as an entry of DM's `results` list.
 fn item_json(id: usize, item: &CheckItem) -> Value {
     let state = if is_failure(item) { "fail" } else { "warn" };
-    let short = match item.error.as_ref().filter(|_| is_failure(item)) {
-        Some(error) => Error::from(error.clone()).to_string(),
-        None => item.message.clone(),
+    let short = match &item.error {
+        Some(error) if is_failure(item) => Error::from(error.clone()).to_string(),
+        _ => item.message.clone(),
     };
+
     let mut result = Map::new();
     result.insert("id".into(), json!(id));
     result.insert("name".into(), json!(item.name));
@@ -142,7 +147,7 @@ mod tests {
             let names = ["a", "b", "c", "d", "e", "f"].into_iter();
             let names: String =
                 names.filter(|n| verdict.text.contains(&format!("\"name\": \"{n}\""))).collect();
-            (names, verdict.omitted)
+            (names, (verdict.omitted_errors, verdict.omitted_warnings))
         };
         assert_eq!(seen(10, 10), ("abdef".to_owned(), (0, 0)));
         assert_eq!(seen(2, 1), ("abd".to_owned(), (1, 1)));

@@ -25,17 +25,19 @@ pub fn loop_candidates(ctx: &LeaderContext, task: &str, sources: &[SourceAccess]
         });
         with_source.collect::<Vec<_>>()
     });
-    let opened = stored.into_iter().filter_map(|(source_id, source, task)| {
-        let (source_config, task_config) = (ctx.open_config(&source).ok()?, ctx.open_config(&task).ok()?);
-        Some(RunningSubtask { source_id, source_config, task_config })
-    });
+
+    let mut candidates = Vec::new();
     let mut bytes = 0;
-    opened
-        .take_while(|subtask| {
-            bytes += (subtask.source_config.len() + subtask.task_config.len()) * sources.len();
-            bytes <= MAX_BYTES
-        })
-        .collect()
+    for (source_id, source_file, task_file) in stored {
+        let Ok(source_config) = ctx.open_config(&source_file) else { continue };
+        let Ok(task_config) = ctx.open_config(&task_file) else { continue };
+        bytes += (source_config.len() + task_config.len()) * sources.len();
+        if bytes > MAX_BYTES {
+            break;
+        }
+        candidates.push(RunningSubtask { source_id, source_config, task_config });
+    }
+    candidates
 }
 
 fn tasks_that_write_to(ctx: &LeaderContext, sources: &[SourceAccess]) -> BTreeSet<String> {

@@ -1,9 +1,8 @@
-//! The pre-checks of tasks and sources. Workers run them, and the leader adds what spans several sources.
+//! The pre-check of a task. Workers run it, and the leader adds what spans several sources and formats the results.
 
+pub mod check_lines;
 pub mod check_report;
-pub mod check_task;
-pub mod inspect_source;
-pub mod inspect_task;
-pub mod loop_candidates;
-pub mod shard_check;
-pub mod shared_rules;
+mod loop_candidates;
+pub mod pre_check;
+mod shard_check;
+mod shared_rules;

@@ -34,49 +34,54 @@ pub fn check_shards(task: &SubtaskConfig, definitions: &[(&str, ShardDefinition)
             });
         }
     }
-    let is_ignored = [ITEM, "all"].iter().any(|name| task.ignore_checks.contains(*name));
-    let check = |(target, shards): (&str, Vec<Shard<'_>>)| {
+
+    tables.into_iter().filter_map(|(target, shards)| check_table(task, target, &shards)).collect()
+}
+
+/// Returns the failure or warning about the `shards` of one target table, if there is one.
+fn check_table(task: &SubtaskConfig, target: &str, shards: &[Shard<'_>]) -> Option<CheckItem> {
+    let (mismatch, fails) = if let Some(mismatch) = first_mismatch(shards, false) {
+        (mismatch, true)
+    } else if let Some(mismatch) = first_mismatch(shards, true) {
         // A narrower column stops the load only at a value that does not fit. Like DM, only a task with a shard mode
         // rejects it.
-        let (mismatch, fails) = match first_mismatch(&shards, false) {
-            Some(mismatch) => (mismatch, true),
-            None => match first_mismatch(&shards, true) {
-                Some(mismatch) => (mismatch, task.shard_mode.is_some()),
-                // Different servers may print one expression differently.
-                None => (first_other_expression(&shards)?, false),
-            },
-        };
-        let message = format!("the shards of {target} have different columns: {mismatch}");
-        match (fails, is_ignored) {
-            (true, false) => Some(item(CheckState::Failure, message)),
-            (true, true) => {
-                Some(item(CheckState::Warning, format!("ignored through `ignore-checking-items`: {message}")))
-            }
-            (false, false) => Some(item(CheckState::Warning, message)),
-            (false, true) => None,
-        }
+        (mismatch, task.shard_mode.is_some())
+    } else {
+        // Different servers may print one expression differently.
+        (first_other_expression(shards)?, false)
     };
-    tables.into_iter().filter_map(check).collect()
+
+    let message = format!("the shards of {target} have different columns: {mismatch}");
+    let is_ignored = [ITEM, "all"].iter().any(|name| task.ignore_checks.contains(*name));
+    match (fails, is_ignored) {
+        (true, false) => Some(item(CheckState::Failure, message)),
+        (true, true) => {
+            Some(item(CheckState::Warning, format!("ignored through `ignore-checking-items`: {message}")))
+        }
+        (false, false) => Some(item(CheckState::Warning, message)),
+        (false, true) => None,
+    }
 }
 
 /// Describes the first shard that may not fit the merged table. Any source may create that table, from its first shard.
 fn first_mismatch(shards: &[Shard<'_>], with_narrower: bool) -> Option<String> {
     let mut sources = BTreeSet::new();
-    shards.iter().filter(|shard| sources.insert(shard.source)).find_map(|first| {
-        shards.iter().find_map(|shard| {
+    for first in shards.iter().filter(|shard| sources.insert(shard.source)) {
+        for shard in shards {
             let problems = shard_load_problems(&first.model, &shard.model, with_narrower);
-            (!problems.is_empty()).then(|| {
-                format!(
+            if !problems.is_empty() {
+                return Some(format!(
                     "a target table like {} of source {} does not accept the rows of {} of source {}: {}",
                     first.table,
                     first.source,
                     shard.table,
                     shard.source,
                     problems.join("; ")
-                )
-            })
-        })
-    })
+                ));
+            }
+        }
+    }
+    None
 }
 
 /// Describes the first generated column that two shards compute differently.
@@ -97,15 +102,19 @@ pub fn check_counters(task: &SubtaskConfig, counters: &[(&str, ShardCounter)]) -
     if [COUNTER_ITEM, "all"].iter().any(|name| task.ignore_checks.contains(*name)) {
         return Vec::new();
     }
-    let mut tables: BTreeMap<&str, Vec<&(&str, ShardCounter)>> = BTreeMap::new();
-    for entry in counters {
-        tables.entry(&entry.1.target).or_default().push(entry);
+
+    let mut tables: BTreeMap<&str, Vec<(&str, &ShardCounter)>> = BTreeMap::new();
+    for (source, counter) in counters {
+        tables.entry(&counter.target).or_default().push((source, counter));
     }
-    let check = |shards: Vec<&(&str, ShardCounter)>| {
-        let mut pairs =
-            shards.iter().enumerate().flat_map(|(n, one)| shards[..n].iter().map(move |other| (other, one)));
+
+    let check = |shards: Vec<(&str, &ShardCounter)>| {
+        let mut pairs = shards
+            .iter()
+            .enumerate()
+            .flat_map(|(n, later)| shards[..n].iter().map(move |earlier| (earlier, later)));
         let ((source, one), (other_source, other)) =
-            pairs.find(|(one, other)| may_collide(&one.1, &other.1))?;
+            pairs.find(|((_, one), (_, other))| may_collide(one, other))?;
         Some(CheckItem {
             name: COUNTER_ITEM.to_owned(),
             state: CheckState::Warning.into(),

@@ -16,11 +16,15 @@ pub fn merge_rule_warnings(items: Vec<CheckItem>) -> Vec<CheckItem> {
     for item in items.iter().filter(|item| has_rule(item)) {
         *times_given.entry(item.rule.clone()).or_default() += 1;
     }
+
     let mut merged = Vec::new();
     for mut item in items {
         if has_rule(&item) {
-            let times = times_given.remove(&item.rule).filter(|_| !used.contains(&item.rule));
-            let Some(times) = times else { continue };
+            // Only the first item of a rule finds its count, so the later ones are dropped.
+            let Some(times) = times_given.remove(&item.rule) else { continue };
+            if used.contains(&item.rule) {
+                continue;
+            }
             if times > 1 {
                 item.message.push_str("; the same applies to every source that uses this rule");
             }

@@ -27,6 +27,7 @@ pub async fn handle(
 ) -> Result<ListMemberResponse, HandlerError> {
     let all = !(request.leader || request.master || request.worker);
     let selected = |name: &str| request.names.is_empty() || request.names.iter().any(|n| n == name);
+
     let mut sections = Vec::new();
     if all || request.leader {
         sections.push(members::Member::Leader(leader_section(&ctx, selected)));
@@ -44,20 +45,17 @@ pub async fn handle(
         wait_for_workers(&ctx).await;
         sections.push(members::Member::Worker(worker_section(&ctx, selected)?));
     }
+
     let members = sections.into_iter().map(|member| Members { member: Some(member) }).collect();
     Ok(ListMemberResponse { result: true, msg: String::new(), members })
 }
 
 fn leader_section(ctx: &LeaderContext, selected: impl Fn(&str) -> bool) -> ListLeaderMember {
     let settings = &ctx.node.settings;
-    match selected(&settings.name) {
-        true => ListLeaderMember {
-            name: settings.name.clone(),
-            addr: settings.advertise.clone(),
-            ..Default::default()
-        },
-        false => ListLeaderMember::default(),
+    if !selected(&settings.name) {
+        return ListLeaderMember::default();
     }
+    ListLeaderMember { name: settings.name.clone(), addr: settings.advertise.clone(), ..Default::default() }
 }
 
 /// Builds the `list-member` entry of a master. `responsive` holds the IDs of the masters that acknowledge the
@@ -105,12 +103,14 @@ fn worker_section(
                 Condition::Unknown => sources.is_empty(),
                 Condition::Live | Condition::Leaving => false,
             };
-            let offline = offline || worker.incarnation == 0;
-            let stage = match (offline, sources.is_empty()) {
-                (true, _) => WorkerStage::Offline,
-                (false, true) => WorkerStage::Free,
-                (false, false) => WorkerStage::Bound,
+            let stage = if offline || worker.incarnation == 0 {
+                WorkerStage::Offline
+            } else if sources.is_empty() {
+                WorkerStage::Free
+            } else {
+                WorkerStage::Bound
             };
+
             // Scripts expect a single source in DM's field, so a worker has one entry per source.
             let entries = if sources.is_empty() { vec![""] } else { sources };
             entries.into_iter().map(move |source| WorkerInfo {

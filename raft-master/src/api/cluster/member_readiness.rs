@@ -28,6 +28,7 @@ pub async fn check_members(ctx: &LeaderContext) -> Result<(), Error> {
         let members = ctx.node.consensus.members();
         problems.extend(probes.iter().flat_map(|probe| unreached_masters(probe, &members)));
     }
+
     let workers: Vec<String> = ctx.state(|state| state.workers.keys().cloned().collect());
     if workers.is_empty() {
         problems.push("no worker has registered".to_owned());
@@ -60,6 +61,7 @@ pub async fn transfer_leader(ctx: &LeaderContext, name: &str) -> Result<String, 
     if target.id == ctx.node.consensus.node_id() {
         return Ok(format!("master {name} is the leader"));
     }
+
     let rejected = |reason: &str| Code::MemberNotReady.error(format!("cannot transfer leadership: {reason}"));
     if let Some(probe) = probe_followers(ctx).await.into_iter().find(|probe| probe.member.id == target.id) {
         let is_evicted = probe.response.as_ref().is_some_and(|hello| hello.evicted);
@@ -69,6 +71,7 @@ pub async fn transfer_leader(ctx: &LeaderContext, name: &str) -> Result<String, 
             return Err(rejected(&format!("master {name} {problem}")).into());
         }
     }
+
     // Only the leader can write to the audit log.
     ctx.record_audit(&format!("cluster transfer-leader {name}")).await;
     match ctx.node.consensus.transfer_leader(Some(target.id)).await {

@@ -43,6 +43,7 @@ async fn remove_worker(ctx: &LeaderContext, name: &str) -> Result<(), HandlerErr
             Error::new(Code::WorkerOnline, format!("dm-worker with name {name} is still online")).into()
         );
     }
+
     let remove = RemoveWorker { name: name.to_owned(), incarnation: worker.incarnation };
     ctx.propose(Body::RemoveWorker(remove)).await?;
     info!(worker = %name, "removed the worker");
@@ -59,6 +60,7 @@ pub fn find_master(ctx: &LeaderContext, name: &str) -> Result<Member, Error> {
 
 async fn remove_master(ctx: &LeaderContext, name: &str) -> Result<(), HandlerError> {
     let member = find_master(ctx, name)?;
+
     let mut remaining = ctx.node.consensus.members();
     remaining.retain(|other| other.id != member.id);
     if member.voter && ctx.node.masters.lock().do_links_prevent_election(&remaining) {

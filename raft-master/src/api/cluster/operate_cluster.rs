@@ -10,7 +10,7 @@ use dm_proto::{
         OperateClusterResponse,
     },
     raft::{AcceptHistory, Hold, HoldVerdict, SetRetired, command::Body},
-    worker::{LastSubtask, Stage, SubtaskKey},
+    worker::{LastAssignment, LastSubtask, Stage, SubtaskKey},
 };
 use dm_state::{HISTORY_SINCE, State};
 use tracing::info;
@@ -107,16 +107,25 @@ async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
         (assignments, verdicts)
     });
     let verdicts = verdicts?;
+
     // Masters of cluster version 13 and earlier know only the list of the subtasks to pause.
     let unconfirmed = verdicts.iter().filter(|verdict| verdict.hold() != Hold::None);
     let pause =
         unconfirmed.map(|v| SubtaskKey { task: v.task.clone(), source_id: v.source_id.clone() }).collect();
     ctx.propose(Body::AcceptHistory(AcceptHistory { pause, verdicts: verdicts.clone() })).await?;
 
-    let continuing = ctx.state(running_subtasks);
     let mut lines =
         vec!["accepted the masters' history; repeat the commands that `dmctl audit` lacks".to_owned()];
-    for verdict in &verdicts {
+    lines.extend(describe_paused(ctx, &verdicts));
+    lines.extend(describe_lost_starts(&assignments, &verdicts));
+    Ok(lines.join("\n"))
+}
+
+/// Returns a line for each judged subtask that is not running any more.
+fn describe_paused(ctx: &LeaderContext, verdicts: &[HoldVerdict]) -> Vec<String> {
+    let continuing = ctx.state(running_subtasks);
+    let mut lines = Vec::new();
+    for verdict in verdicts {
         let HoldVerdict { task, source_id, .. } = verdict;
         if continuing.contains(&(task.clone(), source_id.clone())) {
             continue;
@@ -130,7 +139,12 @@ async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
             shell_word(source_id)
         ));
     }
+    lines
+}
 
+/// Returns a line for each subtask that a worker was last told to run, but that the masters have not judged.
+fn describe_lost_starts(assignments: &[LastAssignment], verdicts: &[HoldVerdict]) -> Vec<String> {
+    let mut lines = Vec::new();
     for source in assignments.iter().flat_map(|last| &last.sources) {
         let id = &source.source_id;
         for LastSubtask { task, .. } in source.subtasks.iter().filter(|last| last.desired() == Stage::Running)
@@ -142,7 +156,7 @@ async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
             }
         }
     }
-    Ok(lines.join("\n"))
+    lines
 }
 
 /// Returns the task and the source of each subtask that should run.

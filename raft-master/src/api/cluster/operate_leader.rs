@@ -23,26 +23,29 @@ pub async fn handle(
             return OperateLeaderResponse { result: false, msg };
         }
     };
+
     let word = if evict { "evict" } else { "cancel-evict" };
-    let note = async |outcome: &str| {
+    let audit = async |outcome: &str| {
         if node.leads() {
             node.record_audit(who, &format!("operate-leader {word} of {}{outcome}", node.settings.name))
                 .await;
         }
     };
+
     // Only the leader can write to the audit log, so write the entry before stepping down.
-    note("").await;
+    audit("").await;
     node.consensus.stand_for_election(!evict);
     if evict
         && node.consensus.leadership().borrow().is_leader
         && let Err(error) = node.consensus.transfer_leader(None).await
     {
         node.consensus.stand_for_election(true);
-        note(", which has failed").await;
+        audit(", which has failed").await;
         let msg =
             format!("cannot transfer leadership to another master, so this master stays the leader: {error}");
         return OperateLeaderResponse { result: false, msg };
     }
+
     info!(evict, who, "changed the leader eviction of this master");
     OperateLeaderResponse { result: true, msg: String::new() }
 }

@@ -53,6 +53,13 @@ async fn check_admission(
     request: &RegisterWorkerRequest,
     incarnation: u64,
 ) -> Result<(), Error> {
+    check_request(request, incarnation)?;
+    check_cluster(ctx, &request.name).await?;
+    check_name_free(ctx, request, incarnation).await
+}
+
+/// Rejects a worker of DM, and an address that the masters could not connect to.
+fn check_request(request: &RegisterWorkerRequest, incarnation: u64) -> Result<(), Error> {
     if incarnation == 0 {
         let message = format!(
             "cannot register the worker: the request lacks the metadata `{INCARNATION}`, which every raft-dm \
@@ -61,6 +68,7 @@ async fn check_admission(
         return Err(Error::new(Code::InvalidOperation, message)
             .with_workaround("Run raft-dm's dm-worker. A worker of DM cannot join this cluster."));
     }
+
     if tonic::transport::Endpoint::from_shared(format!("http://{}", request.address)).is_err()
         || !request.address.contains(':')
     {
@@ -72,35 +80,46 @@ async fn check_admission(
             "Set the worker's `advertise-addr` to a `host:port` that the masters can reach.",
         ));
     }
-    let (cluster, leader) = (ctx.call.metadata_value(CLUSTER), &ctx.leader);
-    if let Some(other) =
-        cluster.filter(|c| *c != leader.cluster_id && !leader.former_clusters.iter().any(|f| f == c))
-    {
-        return Err(other_cluster_error(ctx, &request.name, other));
+    Ok(())
+}
+
+/// Accepts a worker of this cluster or of one that it was recovered from, and a worker that has never joined any.
+async fn check_cluster(ctx: &LeaderContext, name: &str) -> Result<(), Error> {
+    let Some(cluster) = ctx.call.metadata_value(CLUSTER) else {
+        return check_not_a_drill(ctx, name).await;
+    };
+    let leader = &ctx.leader;
+    if cluster == leader.cluster_id || leader.former_clusters.iter().any(|former| former == cluster) {
+        return Ok(());
     }
-    if cluster.is_none() {
-        check_not_a_drill(ctx, &request.name).await?;
-    }
-    let known = ctx.state(|state| state.workers.get(&request.name).cloned());
-    let other = known.filter(|w| w.incarnation != incarnation);
-    if let Some(other) = other {
-        let holder = format!("dm-worker with name {} already exists at {}", request.name, other.address);
-        let holder_state = match other.address == request.address {
-            true => probe_shared_address(ctx, request, other.incarnation).await,
-            false => probe_name_holder(ctx, &request.name).await,
-        };
-        match holder_state {
-            NameHolder::Gone => {}
-            NameHolder::Alive => return Err(Error::new(Code::WorkerNameTaken, holder)),
-            NameHolder::Unknown => {
-                let message = format!(
-                    "{holder}, and the leader does not know yet whether that process is still running"
-                );
-                return Err(Error::new(Code::WorkerNameInDoubt, message));
-            }
+    Err(other_cluster_error(ctx, name, cluster))
+}
+
+/// Fails if another process is registered under the worker's name, and may still be running.
+async fn check_name_free(
+    ctx: &LeaderContext,
+    request: &RegisterWorkerRequest,
+    incarnation: u64,
+) -> Result<(), Error> {
+    let registered = ctx.state(|state| state.workers.get(&request.name).cloned());
+    let Some(other) = registered.filter(|worker| worker.incarnation != incarnation) else { return Ok(()) };
+
+    let holder_state = if other.address == request.address {
+        probe_shared_address(ctx, request, other.incarnation).await
+    } else {
+        probe_name_holder(ctx, &request.name).await
+    };
+
+    let holder = format!("dm-worker with name {} already exists at {}", request.name, other.address);
+    match holder_state {
+        NameHolder::Gone => Ok(()),
+        NameHolder::Alive => Err(Error::new(Code::WorkerNameTaken, holder)),
+        NameHolder::Unknown => {
+            let message =
+                format!("{holder}, and the leader does not know yet whether that process is still running");
+            Err(Error::new(Code::WorkerNameInDoubt, message))
         }
     }
-    Ok(())
 }
 
 /// Explains why a worker of cluster `other` is rejected.
@@ -130,6 +149,7 @@ async fn check_not_a_drill(ctx: &LeaderContext, name: &str) -> Result<(), Error>
     if ctx.leader.former_clusters.is_empty() || !ctx.leader.workers.live(Instant::now()).is_empty() {
         return Ok(());
     }
+
     for probed in probe_workers(&ctx.node.settings, &ctx.state(State::worker_addresses)).await {
         let cluster = probed.hello.seen.unwrap_or_default().cluster_id;
         if probed.hello.has_leader && ctx.leader.former_clusters.contains(&cluster) {
@@ -178,6 +198,7 @@ async fn probe_name_holder(ctx: &LeaderContext, worker: &str) -> NameHolder {
     let mut observed = ctx.leader.workers.changes();
     // A worker that registered a moment ago may not be among the observed workers, and would count as dead.
     ctx.state(|state| ctx.leader.workers.set_registered(state, Instant::now()));
+
     loop {
         observed.mark_unchanged();
         let holder = match ctx.leader.workers.condition(worker, Instant::now()) {
@@ -189,6 +210,7 @@ async fn probe_name_holder(ctx: &LeaderContext, worker: &str) -> NameHolder {
         if now >= deadline {
             return holder;
         }
+
         // A lease expires without a notification, so poll as well.
         let tick = (now + POLL_INTERVAL).min(deadline);
         let _ = tokio::time::timeout_at(tick, observed.changed()).await;

@@ -17,11 +17,13 @@ pub async fn rotate_key(ctx: &LeaderContext) -> Result<String, HandlerError> {
     ctx.require_cluster_version(REENCRYPTION_SINCE)?;
     let keys = ctx.node.settings.vault.require_keys("rotate the key")?.iter().count();
     check_same_keys(ctx).await?;
+
     let mut total = 0;
     // A concurrent command may store another file with the previous key.
     while let count @ 1.. = reencrypt_configs(ctx).await? {
         total += count;
     }
+
     let next_step = if keys > 1 { "\nthe keys before it can be removed from `secret-key-path`" } else { "" };
     Ok(format!("all configurations ({total} changed) are encrypted with the last key{next_step}"))
 }
@@ -61,6 +63,7 @@ async fn reencrypt_configs(ctx: &LeaderContext) -> Result<usize, HandlerError> {
                 continue;
             }
         };
+
         if batch_bytes > 0 && batch_bytes + config.len() > BATCH_BYTES {
             ctx.propose_repeatable(Body::Reencrypt(std::mem::take(&mut batch))).await?;
             batch_bytes = 0;
@@ -69,6 +72,7 @@ async fn reencrypt_configs(ctx: &LeaderContext) -> Result<usize, HandlerError> {
         batch_bytes += config.len();
         batch.configs.push(ReencryptedConfig { previous_hash: config_hash(&stored), config });
     }
+
     if batch_bytes > 0 {
         ctx.propose_repeatable(Body::Reencrypt(batch)).await?;
     }

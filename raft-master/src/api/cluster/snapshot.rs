@@ -28,10 +28,12 @@ fn capture(node: &Node) -> Result<SaveSnapshotResponse, Error> {
             .with_cause(cause)
             .with_workaround("Run the command on another master.")
     };
+
     let cluster_id = node.state(|state, _| state.cluster_id.clone());
     if cluster_id.is_empty() {
         return Err(failure(&"the master has not applied any log entries yet"));
     }
+
     let (file, index) = node.consensus.snapshot_file().map_err(|error| failure(&error))?;
     let has_plaintext_passwords = node.state(|state, _| crate::vault::has_plaintext_configs(state));
     Ok(SaveSnapshotResponse {

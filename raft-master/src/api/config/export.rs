@@ -16,6 +16,7 @@ pub async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse
     let names: Vec<String> = ctx.state(|state| state.tasks.keys().cloned().collect());
     let found = names.into_iter().filter_map(|name| stored_config(&ctx, &name).map(|config| (name, config)));
     let task_configs = export_files(&ctx, found)?;
+
     let stages = ctx.state(|state| {
         // Both protocols number the stages alike.
         state
@@ -38,6 +39,7 @@ pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResp
     for (id, config) in &mut source_configs {
         *config = with_relay_state(&ctx, id, config);
     }
+
     let paused_relays = ctx.state(|state| {
         let paused = state
             .sources

@@ -52,6 +52,7 @@ async fn find_config(ctx: &LeaderContext, request: GetCfgRequest) -> Result<Stri
             return Err(Error::new(Code::InvalidOperation, "invalid config op 'InvalidType'"));
         }
     };
+
     let text = ctx.open_config(&found.ok_or(missing)?)?;
     match kind {
         CfgType::SourceType => effective_config(&with_relay_state(ctx, &name, &text)),
@@ -60,23 +61,32 @@ async fn find_config(ctx: &LeaderContext, request: GetCfgRequest) -> Result<Stri
     }
 }
 
+/// The stored files of the subtask on source `id`.
+struct SubtaskFiles {
+    id: String,
+    task: Arc<str>,
+    source: Arc<str>,
+}
+
 /// Returns the subtasks of a task in DM's TOML format, ordered by source. Only admins receive the passwords.
 pub async fn subtasks(
     ctx: LeaderContext,
     request: GetSubTaskCfgRequest,
 ) -> Result<GetSubTaskCfgResponse, HandlerError> {
-    let found: Vec<(String, Arc<str>, Arc<str>)> = ctx.state(|state| {
+    let found: Vec<SubtaskFiles> = ctx.state(|state| {
         let subtasks = state.tasks.get(&request.name).into_iter().flat_map(|task| &task.subtasks);
         let files = subtasks.filter_map(|(id, subtask)| {
-            Some((id.clone(), subtask.config.clone(), state.sources.get(id)?.config.clone()))
+            let source = state.sources.get(id)?.config.clone();
+            Some(SubtaskFiles { id: id.clone(), task: subtask.config.clone(), source })
         });
         files.collect()
     });
     if found.is_empty() {
         return Err(Error::new(Code::TaskNotFound, format!("task not found: {}", request.name)).into());
     }
+
     let secrets = ctx.call.caller.require_role(Role::Admin, "seeing passwords").is_ok();
-    let file = |(id, task, source): &(String, Arc<str>, Arc<str>)| {
+    let file = |SubtaskFiles { id, task, source }: &SubtaskFiles| {
         let source = SourceConfig::parse(&ctx.open_config(source)?)?;
         let subtask = TaskConfig::parse(&ctx.open_config(task)?)?.subtask(id);
         let missing = || {
@@ -108,6 +118,7 @@ async fn fetch_master_config(ctx: &LeaderContext, name: &str) -> Result<String, 
         Error::new(Code::InvalidOperation, format!("master not found: {name}"))
             .with_workaround("Check the name with `dmctl list-member --master`.")
     })?;
+
     let fetch_error = |cause: String| {
         Error::new(Code::MasterOffline, format!("cannot fetch the configuration of dm-master {name}"))
             .with_cause(cause)
@@ -129,6 +140,7 @@ async fn fetch_worker_config(ctx: &LeaderContext, name: &str) -> Result<String, 
     if !ctx.state(|state| state.workers.contains_key(name)) {
         return Err(Error::new(Code::WorkerUnknown, format!("worker not found: {name}")));
     }
+
     let fetch_error = |cause: &str| {
         Error::new(Code::WorkerOffline, format!("cannot fetch the configuration of dm-worker {name}"))
             .with_cause(cause)
@@ -137,9 +149,8 @@ async fn fetch_worker_config(ctx: &LeaderContext, name: &str) -> Result<String, 
     let channel = ctx.leader.workers.get(name).and_then(|observation| observation.channel);
     let mut client =
         WorkerClient::new(channel.ok_or_else(|| fetch_error("the worker is not connected to the leader"))?);
-    match timeout(ctx.node.settings.timing.connect_timeout * 2, client.get_worker_cfg(GetWorkerCfgRequest {}))
-        .await
-    {
+    let time_limit = ctx.node.settings.timing.connect_timeout * 2;
+    match timeout(time_limit, client.get_worker_cfg(GetWorkerCfgRequest {})).await {
         Ok(response) => Ok(response.map_err(|status| fetch_error(status.message()))?.into_inner().cfg),
         Err(_) => Err(fetch_error("the request timed out")),
     }

@@ -18,6 +18,7 @@ pub async fn handle(
     request: OperateDocumentRequest,
 ) -> Result<OperateDocumentResponse, HandlerError> {
     apply_operation(&ctx, &request).await?;
+
     let found: Vec<(String, String)> = ctx.state(|state| {
         let all = state.documents.by_kind(&request.kind);
         let selected = all.filter(|(name, _)| request.name.is_empty() || **name == request.name);
@@ -31,11 +32,12 @@ pub async fn handle(
 
 /// Commits the creation, update or removal of a document. Does nothing for a list request.
 async fn apply_operation(ctx: &LeaderContext, request: &OperateDocumentRequest) -> Result<(), HandlerError> {
-    let (kind, name) = (&request.kind, &request.name);
+    let OperateDocumentRequest { kind, name, .. } = request;
     let op = request.op();
     if op == DocumentOp::ListDocuments {
         return Ok(());
     }
+
     ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
     let stored = ctx.state(|state| state.documents.get(kind, name).cloned());
     let text = match (op, stored) {
@@ -62,6 +64,7 @@ async fn apply_operation(ctx: &LeaderContext, request: &OperateDocumentRequest) 
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
     };
+
     let put = PutDocument { kind: kind.clone(), name: name.clone(), text };
     ctx.propose(Body::PutDocument(put)).await?;
     Ok(())

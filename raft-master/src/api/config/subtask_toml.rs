@@ -33,6 +33,7 @@ pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: boo
             },
         })
     });
+
     let mut file = json!({
         "name": subtask.task,
         "mode": subtask.task_mode.as_str(),
@@ -63,6 +64,7 @@ pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: boo
         "batch": subtask.syncer.batch,
         "safe-mode": subtask.syncer.safe_mode,
     });
+
     if !subtask.session.is_empty() {
         file["to"]["session"] = json!(subtask.session);
     }
@@ -77,6 +79,7 @@ pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: boo
             "binlog-gtid": start.gtid.as_deref().unwrap_or_default(),
         });
     }
+
     // The cause is omitted because it could quote a secret.
     toml::to_string(&file).map_err(|_| {
         Code::ConfigYaml
@@ -87,13 +90,12 @@ pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: boo
 
 /// Builds the `from` or `to` section. It contains the password and the private key only if `secrets` is set.
 fn endpoint_section(database: &Endpoint, secrets: bool) -> Value {
-    let password = match secrets || database.password.is_empty() {
-        true => database.password.expose(),
-        false => MASKED_PASSWORD,
-    };
+    let password =
+        if secrets || database.password.is_empty() { database.password.expose() } else { MASKED_PASSWORD };
     let mut section = json!({
         "host": database.host, "port": database.port, "user": database.user, "password": password,
     });
+
     if let Some(tls) = &database.tls {
         // Go reads bytes as a list of numbers.
         let given = tls.pem().into_iter().filter(|(key, _)| secrets || *key != "ssl-key-bytes");

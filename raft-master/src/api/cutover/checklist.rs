@@ -76,16 +76,15 @@ pub async fn check_replication(
     let mut foreign_write = None;
     ctx.state(|state| {
         task.extend(subtasks.iter().flat_map(|subtask| task_lines(state, subtask)));
-        task.extend(shard_lock_line(state, &proposed.status.task).filter(|_| !options.back));
+        if !options.back {
+            task.extend(shard_lock_line(state, &proposed.status.task));
+        }
         let write =
             state.cutovers.get(&proposed.status.task).and_then(|last| foreign_write_finding(state, last));
         foreign_write = write.map(|write| foreign_write_line(&write, options));
         diff.extend(subtasks.iter().flat_map(|subtask| diff_lines(state, subtask, options)));
     });
-    let or_passed = |lines: Vec<CutoverCheck>, name, message: &str| match lines.is_empty() {
-        true => vec![CutoverCheck::passed(name, message)],
-        false => lines,
-    };
+
     if options.back && errors.iter().chain(&task).any(CutoverCheck::is_blocker) {
         let advice =
             with_task("If the target is lost, run `dmctl cutover --back --force`.", &proposed.status.task);
@@ -96,6 +95,10 @@ pub async fn check_replication(
         ));
     }
     errors.extend(foreign_write);
+
+    let or_passed = |lines: Vec<CutoverCheck>, name, message: &str| {
+        if lines.is_empty() { vec![CutoverCheck::passed(name, message)] } else { lines }
+    };
     let mut lines = or_passed(task, "task", "every subtask is replicating");
     // The lag of a stopped replica only grows. The switch still waits for the task itself.
     if !options.allows(Risk::OldSideRole) {
@@ -119,7 +122,8 @@ fn foreign_write_line(write: &Finding, options: &CutoverOptions) -> CutoverCheck
 /// Observes the subtasks of the running direction, after waiting for those whose state is about to change.
 async fn wait_for_subtasks(ctx: &LeaderContext, proposed: &Cutover) -> Vec<CheckedSubtask> {
     use SubtaskState::{NoWorker, Starting, StateUnknown};
-    let (deadline, mut reports) = (Instant::now() + START_TIMEOUT, ctx.leader.workers.changes());
+    let deadline = Instant::now() + START_TIMEOUT;
+    let mut reports = ctx.leader.workers.changes();
     let channels = proposed.running_channels();
     loop {
         let subtasks: Vec<_> =
@@ -162,15 +166,18 @@ fn observe(ctx: &LeaderContext, state: &State, channel: &Channel) -> Option<Chec
         observed.as_ref(),
         false,
     );
+
     let report = observed.as_ref().and_then(|observed| observed.subtask(task)).map(|subtask| subtask.report);
     Some(CheckedSubtask { findings: subtask_findings(&view, report), view })
 }
 
 /// Checks that the task file has a mode that replicates, and no source on which the task is not started.
 fn file_lines(ctx: &LeaderContext, proposed: &Cutover) -> Result<Vec<CutoverCheck>, Error> {
-    let (task, mut lines) = (&proposed.status.task, Vec::new());
+    let task = &proposed.status.task;
+    let mut lines = Vec::new();
     let mut files: Vec<_> = proposed.task_configs.values().collect();
     files.dedup();
+
     for file in files {
         let config = TaskConfig::parse(&ctx.open_config(file)?)?;
         if !config.mode.syncs() {
@@ -193,11 +200,13 @@ fn file_lines(ctx: &LeaderContext, proposed: &Cutover) -> Result<Vec<CutoverChec
 }
 
 fn task_lines(state: &State, subtask: &CheckedSubtask) -> Vec<CutoverCheck> {
-    let (view, mut lines) = (&subtask.view, Vec::new());
+    let view = &subtask.view;
+    let mut lines = Vec::new();
     if view.state() != SubtaskState::Replicating {
         let predicate = format!("is not replicating (state: {})", view.state().label());
         lines.push(subtask.blocker("task", &predicate, "Check the task with `dmctl query-status`."));
     }
+
     for operator in state.subtask(&view.task, &view.source).iter().flat_map(|stored| stored.operators.iter())
     {
         let position = format!("{}:{}", operator.file, operator.pos);
@@ -251,10 +260,12 @@ fn error_lines(subtask: &CheckedSubtask) -> impl Iterator<Item = CutoverCheck> {
             (TaskFinding | RowsMissed, _) => false,
             _ => return None,
         };
-        Some(match is_blocker {
-            true => CutoverCheck::blocker("errors", describe(finding), &finding.advice),
-            false => CutoverCheck::warning("errors", describe(finding), &finding.advice),
-        })
+        let line = if is_blocker {
+            CutoverCheck::blocker("errors", describe(finding), &finding.advice)
+        } else {
+            CutoverCheck::warning("errors", describe(finding), &finding.advice)
+        };
+        Some(line)
     })
 }
 
@@ -283,14 +294,14 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
     let mut lines = Vec::new();
     // The leader records the end of a diff slightly after the workers have reported it.
     let has_ended = subtask.view.diff.as_ref().is_some_and(|diff| diff.stage() != DiffStage::DiffRunning);
-    if !has_ended
-        && state
-            .diff(&subtask.view.task)
-            .is_some_and(|diff| diff.is_active() && diff.includes(&subtask.view.source))
-    {
+    let is_active = state
+        .diff(&subtask.view.task)
+        .is_some_and(|diff| diff.is_active() && diff.includes(&subtask.view.source));
+    if is_active && !has_ended {
         let advice = "Wait for the result, which `dmctl diff --status` shows.";
         lines.push(subtask.warning("diff", "has a running diff, which the switch stops", advice));
     }
+
     let Some(Verification {
         different,
         outdated,
@@ -305,6 +316,7 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
         lines.push(subtask.warning("diff", "has no result of a diff", COMPARE));
         return lines;
     };
+
     if with_equal_rows > 0 {
         let predicate = format!(
             "has {} with equal rows, but with other columns or indexes",
@@ -316,9 +328,12 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
         let line = if options.back { CheckedSubtask::warning } else { CheckedSubtask::blocker };
         lines.push(line(subtask, "diff", &predicate, advice));
     }
+
     if found_in_background > 0 {
         lines.push(background_line(subtask, found_in_background, options));
     }
+
+    // The lines above have reported a part of the different tables.
     let different = different.saturating_sub(with_equal_rows + found_in_background);
     if different > 0 {
         let predicate = format!("has {} in which the last diff found differences", count_tables(different));
@@ -326,6 +341,7 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
                       table on the target first.";
         lines.push(subtask.blocker("diff", &predicate, advice));
     }
+
     if healing > 0 {
         let predicate = format!("is still verifying {} after a change", count_tables(healing));
         lines.push(subtask.blocker("diff", &predicate, "Wait until `dmctl query-status` shows `synced`."));
@@ -337,6 +353,7 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
         );
         lines.push(subtask.blocker("diff", &predicate, COMPARE));
     }
+
     let outdated = outdated.saturating_sub(healing + with_changed_rules);
     for (count, problem) in [(outdated, "that may differ"), (never_verified, "that no diff has verified")] {
         if count > 0 {

@@ -38,6 +38,7 @@ fn describe_leftovers(ctx: &LeaderContext, cutover: &Cutover) -> Result<Vec<Cuto
     let config = TaskConfig::parse(&ctx.open_config(file)?)?;
     let meta_schema = config.subtasks.first().map_or("", |subtask| &subtask.meta_schema);
     let saved = TableName::new(meta_schema, format!("{}_triggers", status.task));
+
     let mut lines = Vec::new();
     for server in &status.servers {
         let address = &server.address;
@@ -51,6 +52,7 @@ fn describe_leftovers(ctx: &LeaderContext, cutover: &Cutover) -> Result<Vec<Cuto
                     .with_statements([restore_triggers_sql(&saved, server)]),
             );
         }
+
         // The pause ends when the side in charge is open.
         if (is_idle || status.pause_ms.is_none()) && !server.open_sql.is_empty() {
             let caveat =

@@ -18,6 +18,7 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 pub async fn get(ctx: LeaderContext, request: GetCutoverRequest) -> Result<GetCutoverResponse, HandlerError> {
     let task = &request.task;
     ctx.state(|state| check_task_known(state, task))?;
+
     let deadline = Instant::now() + MAX_WAIT.min(Duration::from_millis(request.wait_ms.into()));
     let mut applied = ctx.node.consensus.applied();
     let events = |state: &State| state.cutover_of(task).map_or(0, |cutover| cutover.status.timeline.len());
@@ -27,10 +28,12 @@ pub async fn get(ctx: LeaderContext, request: GetCutoverRequest) -> Result<GetCu
             () = sleep_until(deadline) => {}
         }
     }
+
     let marks = unconfirmed_marks(&ctx, task).await?;
     let proposed = ctx.leader.proposed_switches.lock().get(task).cloned();
     Ok(ctx.state(|state| {
-        let (cutover, now_ms) = (state.cutover_of(task), now_ms());
+        let cutover = state.cutover_of(task);
+        let now_ms = now_ms();
         let error = match &marks {
             Some(marks) => Some(unconfirmed_error(task, marks)),
             None => cutover.and_then(|cutover| cutover_stall(state, &ctx.leader.workers, cutover, now_ms)),

@@ -16,7 +16,7 @@ use super::{
     workers::{check_databases, check_queries, check_workers},
 };
 use crate::{
-    api::tasks::common::lock_task,
+    api::locks::lock_task,
     audit::{caller_display_name, switch_command},
     context::LeaderContext,
     handler_error::HandlerError,
@@ -32,21 +32,25 @@ pub async fn operate(
     ctx: LeaderContext,
     request: OperateCutoverRequest,
 ) -> Result<OperateCutoverResponse, HandlerError> {
-    let (task, mut options) = (request.task.clone(), request.options.clone().unwrap_or_default());
+    let task = request.task.clone();
+    let mut options = request.options.clone().unwrap_or_default();
     if let Some(problem) = request_problem(&request, &options) {
         return Err(invalid_request_error(&task, &problem).into());
     }
     options.timeout_ms = options.timeout().as_millis() as u64;
+
     let has_overrides =
         options.force || !options.allow.is_empty() || options.stop_writes() == StopWrites::Databases;
     ctx.require_cluster_version(if has_overrides { SWITCH_OVERRIDES_SINCE } else { CUTOVERS_SINCE })?;
     ctx.state(|state| check_task_known(state, &task))?;
+
     // `--finish --force` changes no server, and is the way out.
     let needs_record =
         !request.force && !matches!(request.op(), CutoverOp::Propose | CutoverOp::CheckQueries);
     if needs_record && let Some(marks) = unconfirmed_marks(&ctx, &task).await? {
         return Err(unconfirmed_error(&task, &marks).into());
     }
+
     let command = match request.op() {
         CutoverOp::Invalid => return Err(invalid_request_error(&task, "the operation is unknown").into()),
         CutoverOp::Check => return run_checklist(&ctx, &task, &options, true).await,
@@ -136,6 +140,7 @@ async fn run_checklist(
         response.checks.push(obstacle);
         return Ok(response);
     }
+
     if !options.force {
         response.checks = check_replication(ctx, &proposed, options).await?;
     }
@@ -143,7 +148,8 @@ async fn run_checklist(
     if with_databases {
         let checked = check_databases(ctx, &proposed).await;
         response.checks.extend(checked.checks);
-        (response.servers, response.plan_digest) = (checked.servers, checked.plan_digest);
+        response.servers = checked.servers;
+        response.plan_digest = checked.plan_digest;
     }
     Ok(response)
 }
@@ -160,12 +166,14 @@ async fn try_queries(
         let options = CutoverOptions { back, stop_writes: StopWrites::Manual.into(), ..Default::default() };
         (Cutover::proposed(state, task, &options), back)
     });
+
     if is_loading(ctx, &proposed) {
         return Err(Code::CutoverRejected
             .error(format!("task {task} has not finished its copy"))
             .with_workaround("Wait until it has.")
             .into());
     }
+
     let checks = check_queries(ctx, &proposed, queries).await?;
     if checks.is_empty() && is_switched {
         return Err(Code::TaskSwitched.error(format!("task {task} has switched without a way back")).into());
@@ -181,15 +189,20 @@ async fn start(
     seen_digest: &str,
 ) -> Result<OperateCutoverResponse, HandlerError> {
     let command = |digest: &str| {
-        let (task, options, plan_digest) = (task.to_owned(), Some(options.clone()), digest.to_owned());
-        Body::StartSwitch(StartSwitch { task, options, plan_digest })
+        Body::StartSwitch(StartSwitch {
+            task: task.to_owned(),
+            options: Some(options.clone()),
+            plan_digest: digest.to_owned(),
+        })
     };
+
     let _lock = lock_task(ctx, task).await?;
     // The switch of an interrupted attempt may have ended since, and must be neither rejected nor repeated.
     let is_retry = ctx.node.has_executed(ctx.call.id(), &command(seen_digest));
     if is_retry || ctx.state(|state| state.is_switching_with(task, options)) {
         return Ok(describe_switch(ctx, task, !is_retry));
     }
+
     let checked = run_checklist(ctx, task, options, seen_digest.is_empty()).await?;
     if let Some(blocker) = checked.checks.iter().find(|check| check.is_blocker()) {
         let dry_run = format!("dmctl {} --dry-run", switch_command(task, options));
@@ -198,6 +211,7 @@ async fn start(
             .with_workaround(format!("{} `{dry_run}` lists all blockers.", blocker.advice));
         return Ok(OperateCutoverResponse { result: false, msg: error.to_string(), ..checked });
     }
+
     let digest = if seen_digest.is_empty() { &checked.plan_digest } else { seen_digest };
     let started = commit(ctx, task, command(digest)).await?;
     Ok(OperateCutoverResponse { checks: checked.checks, servers: checked.servers, ..started })

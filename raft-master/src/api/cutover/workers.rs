@@ -38,6 +38,7 @@ pub fn check_objects_supported(ctx: &LeaderContext, config: &TaskConfig) -> Resu
     if config.subtasks.iter().all(|subtask| subtask.objects.is_empty()) {
         return Ok(());
     }
+
     let has_exclusions = config.subtasks.iter().any(|subtask| !subtask.exclude_objects.is_empty());
     ctx.require_cluster_version(if has_exclusions { EXCLUDED_OBJECTS_SINCE } else { CUTOVERS_SINCE })?;
     check_versions(ctx, Code::InvalidOperation, &format!("the key `objects` of task {}", config.name))
@@ -53,6 +54,7 @@ pub fn check_workers(ctx: &LeaderContext, proposed: &Cutover) -> Result<(), Erro
             .error(message)
             .with_workaround("Split the task into tasks with fewer sources."));
     }
+
     // A successor that does not know write barriers could not reopen the old side.
     reject_workers(ctx, Code::CutoverRejected, &format!("the cutover of task {task}"), |name| {
         ctx.leader
@@ -116,7 +118,8 @@ pub async fn check_queries(
 /// Returns what a later switch of a new task will need. `file` is the task's file.
 pub async fn preview_switch(
     ctx: &LeaderContext,
-    (task, file): (&str, &str),
+    task: &str,
+    file: &str,
     sources: &[SourceAccess],
     options: &CutoverOptions,
 ) -> Vec<CheckItem> {
@@ -132,12 +135,14 @@ pub async fn preview_switch(
         before_copy: true,
         ..Default::default()
     };
+
     let worker = sources.first().map_or("", |source| &source.worker);
     let cause = match send_check(ctx, worker, request).await {
         Ok(response) if response.checks.is_empty() => return response.items,
         Ok(_) => "the worker runs an earlier version".to_owned(),
         Err(error) => error.message.clone(),
     };
+
     let message = format!("the switch will be checked only after the copy: {cause}");
     vec![CheckItem {
         name: "cutover_servers".to_owned(),

@@ -6,7 +6,9 @@ use dm_proto::{
 };
 
 use super::selection::{normalise_tables, select_sources};
-use crate::{api::binlog::binlog_schema::call_worker, context::LeaderContext, handler_error::HandlerError};
+use crate::{
+    api::workers::subtask_request::call_worker, context::LeaderContext, handler_error::HandlerError,
+};
 
 /// Acknowledges the differences of the selected tables. Fails if none of them has one.
 pub async fn acknowledge(

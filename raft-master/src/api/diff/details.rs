@@ -28,7 +28,8 @@ pub async fn collect_tables(
 ) -> Result<(Vec<DiffProgress>, Vec<DiffTable>), Error> {
     let requests = stream::iter(reported).map(|reported| source_tables(ctx, task, reported, samples));
     let mut responses = requests.buffered(MAX_CONCURRENT_REQUESTS);
-    let (mut sources, mut merged) = (Vec::new(), MergedTables::default());
+    let mut sources = Vec::new();
+    let mut merged = MergedTables::default();
     while let Some((progress, tables)) = responses.try_next().await? {
         merged.add_source(&progress, tables);
         sources.push(progress);
@@ -43,12 +44,14 @@ async fn source_tables(
     reported: DiffProgress,
     samples: bool,
 ) -> Result<(DiffProgress, Vec<DiffTable>), Error> {
-    let (source, id) = (reported.source.clone(), reported.id);
+    let source = reported.source.clone();
+    let id = reported.id;
     let observed = ctx.state(|state| ObservedSource::capture(ctx, state, &source));
     let has_report = observed.is_some_and(|observed| reported_progress(&observed, task, id).is_some());
     if !has_report && reported.stage() == DiffStage::DiffRunning {
         return Ok((reported, Vec::new()));
     }
+
     let request =
         DiffDetailsRequest { source_id: source.clone(), task: task.to_owned(), id, samples, sql_page: None };
     let DiffDetailsResponse { progress, tables, .. } = fetch_details(ctx, request).await?;
@@ -71,13 +74,14 @@ pub async fn fetch_details(
     ctx: &LeaderContext,
     request: DiffDetailsRequest,
 ) -> Result<DiffDetailsResponse, Error> {
-    let (task, source) = (&request.task, &request.source_id);
+    let DiffDetailsRequest { task, source_id: source, .. } = &request;
     let request_error = |cause: &str| {
         Code::WorkerTimeout
             .error(format!("cannot fetch the diff of task {task} from the worker of source {source}"))
             .with_cause(cause)
             .with_workaround(RETRY_WHEN_WORKER_ONLINE)
     };
+
     let channel = wait_for_owner(ctx, source).await.map(|owner| owner.channel);
     let mut client = worker_client(channel.ok_or_else(|| request_error("no worker is connected"))?);
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;

@@ -17,7 +17,7 @@ use super::{
     selection::select_sources,
 };
 use crate::{
-    api::status::query_status::wait_for_first_reports,
+    api::workers::wait::wait_for_first_reports,
     context::LeaderContext,
     diff_status::{observe_diff, overall_stage},
     handler_error::HandlerError,
@@ -45,16 +45,20 @@ pub async fn get(ctx: LeaderContext, request: GetDiffRequest) -> Result<GetDiffR
             None => wait = Duration::ZERO,
         }
     };
-    let (sources, tables) = match request.tables || request.samples {
-        true => collect_tables(&ctx, task, progress, request.samples).await?,
-        false => (progress, Vec::new()),
+
+    let (sources, tables) = if request.tables || request.samples {
+        collect_tables(&ctx, task, progress, request.samples).await?
+    } else {
+        (progress, Vec::new())
     };
+
     // The tables can show the end before the workers' reports do. Until those arrive, the caller's next request
     // would attach to this result instead of starting a diff.
     if overall_stage(&sources) != DiffStage::DiffRunning {
         let ids: Vec<String> = sources.iter().map(|progress| progress.source.clone()).collect();
         wait_for_end(&ctx, task, diff.id, &ids, REPORT_TIMEOUT).await;
     }
+
     Ok(GetDiffResponse {
         result: true,
         msg: String::new(),
@@ -74,7 +78,8 @@ fn find_diff(state: &State, task: &str, sources: &[String]) -> Result<Option<Dif
     let Some(diff) = state.diff(task) else { return Ok(None) };
     if let Some(source) = sources.iter().find(|source| !diff.includes(source)) {
         let message = format!("the last diff of task {task} does not include source {source}");
-        let (task, source) = (shell_word(task), shell_word(source));
+        let task = shell_word(task);
+        let source = shell_word(source);
         return Err(Code::DiffRejected
             .error(message)
             .with_workaround(format!("Compare the source with `dmctl diff {task} -s {source}`.")));
@@ -92,7 +97,8 @@ pub async fn wait_for_end(
     timeout: Duration,
 ) -> Option<Vec<DiffProgress>> {
     let deadline = Instant::now() + timeout;
-    let (mut reports, mut assignments) = (ctx.leader.workers.changes(), ctx.leader.assignments.subscribe());
+    let mut reports = ctx.leader.workers.changes();
+    let mut assignments = ctx.leader.assignments.subscribe();
     loop {
         let progress = ctx.state(|state| {
             (state.diff(task)?.desired.id == id).then(|| observe_diff(ctx, state, task, id, sources))
@@ -121,6 +127,7 @@ pub async fn get_sql(
             .error(format!("diff {id} of task {task} has no script for source {source}: {reason}"))
             .with_workaround(format!("Create a script with `dmctl diff {word} --fix-sql fix.sql`."))
     };
+
     let diff = ctx.state(|state| find_diff(state, &task, &sources))?.filter(|diff| diff.desired.id == id);
     let diff = diff.ok_or_else(|| no_script("it is not the task's last diff"))?;
     if diff.desired.mode() != DiffMode::DiffFixSql {
@@ -131,6 +138,7 @@ pub async fn get_sql(
     if overall_stage(&progress) != DiffStage::DiffFinished {
         return Err(no_script("no worker reports that it has finished").into());
     }
+
     let request = DiffDetailsRequest { source_id: source, task, id, samples: false, sql_page: Some(page) };
     let details = fetch_details(&ctx, request).await?;
     Ok(GetDiffSqlResponse {

@@ -37,7 +37,9 @@ impl MergedTables {
             }
             match self.tables.get_mut(&table.table) {
                 Some(merged) => merge_table(merged, table),
-                None => drop(self.tables.insert(table.table.clone(), table)),
+                None => {
+                    self.tables.insert(table.table.clone(), table);
+                }
             }
         }
     }
@@ -47,18 +49,17 @@ impl MergedTables {
         for table in self.tables.values_mut() {
             table.source_tables.sort();
             table.source_tables.dedup();
-            match self.unlisted.as_ref().filter(|_| table.state() == DiffTableEqual) {
-                Some(unlisted) if unlisted.stage() == DiffStage::DiffRunning => {
-                    table.set_state(DiffTableRunning)
-                }
-                Some(unlisted) => {
-                    table.set_state(DiffTableNotCompared);
-                    table.reason = format!(
-                        "source {} was not compared and may have rows for this table",
-                        unlisted.source
-                    );
-                }
-                None => {}
+
+            let Some(unlisted) = &self.unlisted else { continue };
+            if table.state() != DiffTableEqual {
+                continue;
+            }
+            if unlisted.stage() == DiffStage::DiffRunning {
+                table.set_state(DiffTableRunning);
+            } else {
+                table.set_state(DiffTableNotCompared);
+                table.reason =
+                    format!("source {} was not compared and may have rows for this table", unlisted.source);
             }
         }
         self.tables.into_values().collect()
@@ -75,11 +76,13 @@ fn merge_table(merged: &mut DiffTable, part: DiffTable) {
     merged.different += part.different;
     merged.not_compared += part.not_compared;
     merged.repaired += part.repaired;
+
     if merged.reason.is_empty() {
         merged.reason = part.reason;
     } else if !merged.reason.contains(&part.reason) {
         merged.reason = format!("{}; {}", merged.reason, part.reason);
     }
+
     merged.source_tables.extend(part.source_tables);
     merged.sources.extend(part.sources);
     merged.samples.extend(part.samples);

@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{
     api::{
-        status::query_status::wait_for_first_reports,
-        tasks::common::{lock_task, wait_for_owners},
+        locks::lock_task,
+        workers::{owner::wait_for_owners, wait::wait_for_first_reports},
     },
     context::LeaderContext,
     diff_status::unrecorded_end,
@@ -62,6 +62,7 @@ async fn start(
         mode: request.mode,
         ..StartDiff::default()
     }))?;
+
     let sources = ctx.state(|state| select_sources(state, task, &request.sources))?;
     let previous = current_diff(ctx, task).await?.filter(Diff::is_active);
     match &previous {
@@ -69,6 +70,7 @@ async fn start(
         Some(diff) if !diff.automatic => return Err(other_diff_error(ctx, task, &diff.desired).into()),
         _ => check_start(ctx, task, &sources, &tables).await?,
     }
+
     let command = StartDiff {
         task: task.clone(),
         sources: request.sources.clone(),
@@ -77,12 +79,14 @@ async fn start(
         ..StartDiff::default()
     };
     ctx.propose(Body::StartDiff(command.clone())).await?;
+
     // The command of a retried call has no effect, and its diff may have been replaced since the first attempt.
     let diff = ctx.state(|state| state.diff(task).cloned());
     let Some(diff) = diff.filter(|diff| diff.matches(mode, &sources, &command.tables)) else {
         let error = Code::DiffRejected.error(format!("another command has replaced the diff of task {task}"));
         return Err(error.with_workaround("Start the diff again.").into());
     };
+
     let id = diff.desired.id;
     let attached = previous.is_some_and(|previous| previous.desired.id == id);
     info!(%task, id, ?mode, attached, "started a diff");
@@ -153,6 +157,7 @@ fn other_diff_error(ctx: &LeaderContext, task: &str, running: &DesiredDiff) -> E
     if !running.tables.is_empty() {
         flags = format!("{flags} --tables {}", shell_word(&running.tables.join(",")));
     }
+
     let word = shell_word(task);
     let attach = format!("dmctl diff {word}{flags}");
     Code::DiffRejected
@@ -173,6 +178,7 @@ async fn stop(
     let Some(Diff { desired, ended_at_ms: None, .. }) = diff else {
         return Ok(response(format!("task {task} has no running diff")));
     };
+
     let word = shell_word(task);
     if let Some(other) = desired.sources.iter().find(|source| !selected.contains(source)) {
         let message =
@@ -182,6 +188,7 @@ async fn stop(
             .with_workaround(format!("Run `dmctl diff {word} --stop`."))
             .into());
     }
+
     ctx.propose(Body::StopDiff(StopDiff { task: task.clone(), id })).await?;
     info!(%task, id, "stopping the diff");
     let timeout = STOP_TIMEOUT.min(ctx.node.settings.timing.rpc_timeout);

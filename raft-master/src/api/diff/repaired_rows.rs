@@ -5,7 +5,9 @@ use dm_proto::{
 };
 
 use super::selection::normalise_tables;
-use crate::{api::binlog::binlog_schema::call_worker, context::LeaderContext, handler_error::HandlerError};
+use crate::{
+    api::workers::subtask_request::call_worker, context::LeaderContext, handler_error::HandlerError,
+};
 
 /// Returns one page of one source's record.
 pub async fn get_repaired_rows(

@@ -21,9 +21,11 @@ pub fn check_diff_workers(
     let all_sources = state.tasks.get(task).into_iter().flat_map(|task| task.subtasks.keys());
     let files = all_sources.filter_map(|id| Some(id.len() + state.sources.get(id)?.config.len()));
     let subtask_bytes: usize = files.chain(sources.iter().chain(tables).map(String::len)).sum();
+
     let mut bytes_by_worker: BTreeMap<String, usize> = BTreeMap::new();
     for observed in sources.iter().filter_map(|id| ObservedSource::capture(ctx, state, id)) {
-        let (source, worker) = (observed.id, &observed.binding.worker);
+        let source = observed.id;
+        let worker = &observed.binding.worker;
         if observed.lacks_diff_support() {
             let message = format!(
                 "cannot compare task {task}: dm-worker {worker} of source {source} runs an earlier version \
@@ -31,6 +33,7 @@ pub fn check_diff_workers(
             );
             return Err(Code::DiffRejected.error(message).with_workaround("Upgrade the worker, then retry."));
         }
+
         let bytes = bytes_by_worker.entry(worker.clone()).or_default();
         *bytes += subtask_bytes;
         if *bytes > MAX_ASSIGNED_BYTES {
@@ -38,7 +41,8 @@ pub fn check_diff_workers(
                 "cannot compare so many sources of task {task} at once: dm-worker {worker} would receive \
                  more than {MAX_ASSIGNED_BYTES} bytes of configuration"
             );
-            let (task, source) = (shell_word(task), shell_word(source));
+            let task = shell_word(task);
+            let source = shell_word(source);
             let workaround = format!("Select fewer sources, as in `dmctl diff {task} -s {source}`.");
             return Err(Code::DiffRejected.error(message).with_workaround(workaround));
         }

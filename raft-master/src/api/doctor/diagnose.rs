@@ -22,7 +22,7 @@ use super::{
     standbys::check_standbys,
 };
 use crate::{
-    api::status::query_status::wait_for_first_reports, context::LeaderContext, handler_error::HandlerError,
+    api::workers::wait::wait_for_first_reports, context::LeaderContext, handler_error::HandlerError,
     leader::ServersBySource, master_monitor::probe_masters, node::now_ms, overview,
 };
 
@@ -33,8 +33,13 @@ const MASTER_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Limits the connections to targets, which many sources can share.
 const MAX_CONCURRENT_SOURCES: usize = 16;
 
-/// The findings, and a description of each object that was checked.
-type CheckOutcome = (Vec<Finding>, Vec<String>);
+/// What a part of the checks has found.
+#[derive(Default)]
+struct CheckOutcome {
+    findings: Vec<Finding>,
+    /// A description of each object that was checked.
+    examined: Vec<String>,
+}
 
 /// Runs `dmctl doctor` and returns the findings, the most severe first. An object that cannot be checked is
 /// also a finding.
@@ -42,20 +47,25 @@ pub async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<DiagnoseRe
     // A new leader has no worker reports yet.
     wait_for_first_reports(&ctx, &ctx.state(|state| state.sources.keys().cloned().collect())).await?;
     probe_masters(&ctx.node, MASTER_PROBE_TIMEOUT).await;
+
     let overview = overview::build_overview(&ctx).await;
     let (members, databases) = tokio::join!(check_members(&ctx, &overview), check_databases(&ctx, &overview));
     let unverified = overview.subtasks.iter().filter_map(unverified_finding).collect();
-    let mut findings = [overview.findings, members.0, databases.0, unverified].concat();
+    let mut findings = [overview.findings, members.findings, databases.findings, unverified].concat();
+
     // The overview has the results of the previous checks.
     findings.retain(|finding| finding.kind() != Some(FindingKind::StandbyAccess));
     let servers = ctx.servers();
     ctx.refresh_logins(&servers);
     findings.extend(ctx.state(|state| overview::standbys(&ctx, state, &servers).findings));
-    let mut examined = [members.1, databases.1].concat();
+
     // Tasks share sources and sources share targets, so findings can repeat. Keep the most severe copy.
     findings.sort_by_key(|finding| Reverse(finding.severity));
-    let (mut seen_findings, mut seen_objects) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen_findings = BTreeSet::new();
     findings.retain(|finding| seen_findings.insert((finding.summary.clone(), finding.cause.clone())));
+
+    let mut examined = [members.examined, databases.examined].concat();
+    let mut seen_objects = BTreeSet::new();
     examined.retain(|line| seen_objects.insert(line.clone()));
     Ok(DiagnoseResponse { result: true, msg: String::new(), findings, examined, now_ms: now_ms() })
 }
@@ -69,8 +79,10 @@ async fn check_members(ctx: &LeaderContext, overview: &GetOverviewResponse) -> C
         join_all(masters.map(|m| async move { (&m.name, ask::query_master(ctx, m).await) })),
         join_all(workers.map(|w| async move { (&w.name, ask::query_worker(ctx, &w.name).await) })),
     );
-    let (mut findings, mut examined, mut responders) =
-        (redundancy_findings(overview), Vec::new(), Vec::new());
+
+    let mut findings = redundancy_findings(overview);
+    let mut examined = Vec::new();
+    let mut responders = Vec::new();
     for (kind, responses) in [("master", masters), ("worker", workers)] {
         let mut names = Vec::new();
         for (name, response) in responses {
@@ -83,10 +95,12 @@ async fn check_members(ctx: &LeaderContext, overview: &GetOverviewResponse) -> C
                     .push(Finding { member: name.clone(), ..not_examined(&format!("{kind} {name}"), cause) }),
             }
         }
-        examined.extend((!names.is_empty()).then(|| format!("{kind}s: {}", format_name_list(names))));
+        if !names.is_empty() {
+            examined.push(format!("{kind}s: {}", format_name_list(names)));
+        }
     }
     findings.extend(process_findings(&responders));
-    (findings, examined)
+    CheckOutcome { findings, examined }
 }
 
 /// Has the owners check each source and the targets of its tasks, and then the standby workers.
@@ -100,7 +114,8 @@ async fn check_databases(ctx: &LeaderContext, overview: &GetOverviewResponse) ->
     }
     let responses: BTreeMap<_, _> =
         stream::iter(checks).buffer_unordered(MAX_CONCURRENT_SOURCES).collect().await;
-    let (mut findings, mut examined) = CheckOutcome::default();
+
+    let CheckOutcome { mut findings, mut examined } = CheckOutcome::default();
     let mut failed_by_cause: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let mut servers = ctx.servers();
     let mut usable = ServersBySource::new();
@@ -109,7 +124,9 @@ async fn check_databases(ctx: &LeaderContext, overview: &GetOverviewResponse) ->
             Ok(response) => {
                 let own = servers.remove(source).unwrap_or_default();
                 if response.findings.iter().any(is_failed_login) {
-                    own.iter().for_each(|server| ctx.leader.logins.forget_successes(server.login));
+                    for server in &own {
+                        ctx.leader.logins.forget_successes(server.login);
+                    }
                 } else {
                     usable.insert(source.to_owned(), own);
                 }
@@ -119,16 +136,17 @@ async fn check_databases(ctx: &LeaderContext, overview: &GetOverviewResponse) ->
             Err(cause) => failed_by_cause.entry(cause).or_default().push(source),
         }
     }
-    findings.extend(
-        failed_by_cause
-            .into_iter()
-            .map(|(cause, ids)| not_examined(&format!("source {}", format_name_list(ids)), cause)),
-    );
+
+    for (cause, ids) in failed_by_cause {
+        findings.push(not_examined(&format!("source {}", format_name_list(ids)), cause));
+    }
     // This order puts the sources before the targets.
     examined.sort();
 
     let standbys = check_all_standbys(ctx, &usable, deadline).await;
-    ([findings, standbys.0].concat(), [examined, standbys.1].concat())
+    findings.extend(standbys.findings);
+    examined.extend(standbys.examined);
+    CheckOutcome { findings, examined }
 }
 
 fn is_failed_login(finding: &Finding) -> bool {
@@ -168,7 +186,7 @@ async fn check_all_standbys(
     let findings = failed_by_cause.into_iter().map(|(cause, sources)| {
         not_examined(&format!("the standby workers of source {}", format_name_list(sources)), cause)
     });
-    (findings.collect(), examined)
+    CheckOutcome { findings: findings.collect(), examined }
 }
 
 /// Names what a subtask does not verify in the background.

@@ -30,6 +30,7 @@ pub fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
     if matches!(overview.masters.as_slice(), [only] if only.name == dm_proto::config::PRIVATE_NODE_NAME) {
         return findings;
     }
+
     let voters = overview.masters.iter().filter(|master| master.role != MasterRole::Learner.as_str());
     let masters = voters.clone().count();
     let online = voters.filter(|master| master.healthy).count();
@@ -45,6 +46,7 @@ pub fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
             "Add or remove a master to get an odd number.",
         ));
     }
+
     let workers: Vec<&str> = overview.workers.iter().filter(|w| w.online).map(|w| w.name.as_str()).collect();
     let summary = match workers.as_slice() {
         // If there are sources, the overview already has a finding for each.
@@ -52,12 +54,11 @@ pub fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
         [only] => Some(format!("only worker {only} is online, so its sources cannot fail over")),
         _ => None,
     };
-    let advice = spare_worker_advice(overview);
-    findings.extend(
-        summary.map(|summary| {
-            Finding::with_advice(Severity::Warning, FindingKind::NoSpareWorker, summary, advice)
-        }),
-    );
+    if let Some(summary) = summary {
+        let advice = spare_worker_advice(overview);
+        findings.push(Finding::with_advice(Severity::Warning, FindingKind::NoSpareWorker, summary, advice));
+    }
+
     if !overview.balance.is_empty() {
         let summary = "some workers have more sources than others".to_owned();
         let advice = "Rebalance the sources. Replication pauses briefly for each source that moves.";
@@ -112,6 +113,7 @@ pub fn process_findings(members: &[MemberResponse]) -> Vec<Finding> {
         let matching = members.iter().filter(|m| m.facts.as_ref().is_some_and(|facts| holds(m, facts)));
         Some(format_name_list(matching.map(|m| m.name.as_str()).collect())).filter(|names| !names.is_empty())
     };
+
     let mut findings: Vec<Finding> = mixed_versions_finding(members).into_iter().collect();
     if let Some(names) = matching(|_, facts| facts.certificate_expires_ms == 0 && !is_loopback(&facts.listen))
     {
@@ -133,6 +135,7 @@ pub fn process_findings(members: &[MemberResponse]) -> Vec<Finding> {
              master.",
         ));
     }
+
     for member in members {
         let own = member.facts.iter().flat_map(|facts| member_findings(member, facts));
         findings.extend(own.map(|finding| Finding { member: member.name.clone(), ..finding }));
@@ -146,13 +149,17 @@ fn mixed_versions_finding(members: &[MemberResponse]) -> Option<Finding> {
         let version = member.facts.as_ref().map_or("an earlier version", |facts| &facts.version);
         versions.entry(version).or_default().push(&member.name);
     }
+    if versions.len() < 2 {
+        return None;
+    }
+
     let groups: Vec<String> = versions
         .into_iter()
         .map(|(version, names)| format!("{version}: {}", format_name_list(names)))
         .collect();
     let summary = "the members run different versions".to_owned();
     let advice = "Finish the upgrade. A task that fails over to an older worker may stop.";
-    (groups.len() > 1).then(|| Finding {
+    Some(Finding {
         cause: groups.join("; "),
         ..Finding::with_advice(Severity::Warning, FindingKind::MixedVersions, summary, advice)
     })
@@ -161,7 +168,9 @@ fn mixed_versions_finding(members: &[MemberResponse]) -> Option<Finding> {
 /// Returns the findings about the certificate and the clock of one member.
 fn member_findings(member: &MemberResponse, facts: &ProcessFacts) -> Vec<Finding> {
     let subject = format!("{} {}", if member.is_master { "master" } else { "worker" }, member.name);
-    let ((before, after), mut findings) = (member.request_span_ms, Vec::new());
+    let (before, after) = member.request_span_ms;
+
+    let mut findings = Vec::new();
     findings.extend(certificate_expiry_finding(&subject, facts, after));
     if facts.certificate_stale {
         findings.push(Finding::with_advice(
@@ -172,6 +181,8 @@ fn member_findings(member: &MemberResponse, facts: &ProcessFacts) -> Vec<Finding
              the error, and fix the files.",
         ));
     }
+
+    // The member has read its clock at some time within the span of the request.
     let skew = before.saturating_sub(facts.now_ms).max(facts.now_ms.saturating_sub(after));
     if skew > CLOCK_TOLERANCE_MS {
         findings.push(Finding::with_advice(

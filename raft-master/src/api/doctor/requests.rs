@@ -7,14 +7,14 @@ use dm_proto::{
         GetMasterCfgRequest, GetOverviewResponse, MasterView, SourceView, Stage, SubtaskState,
         master_client::MasterClient,
     },
-    worker::{ExamineRequest, ExamineResponse, ExaminedTask, worker_session_client::WorkerSessionClient},
+    worker::{ExamineRequest, ExamineResponse, ExaminedTask},
 };
 use dm_state::State;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
 use super::members::MemberResponse;
-use crate::{api::forward::MAX_MESSAGE_BYTES, context::LeaderContext, leader::dial, node::now_ms};
+use crate::{api::workers::check::worker_client, context::LeaderContext, leader::dial, node::now_ms};
 
 /// The timeout for querying the process information of a member.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,17 +65,24 @@ pub async fn check_source(
     source: &SourceView,
     deadline: Instant,
 ) -> Result<ExamineResponse, String> {
-    let any = || overview.workers.iter().find(|worker| worker.online).map(|worker| &worker.name);
-    let worker = Some(&source.worker).filter(|name| !name.is_empty()).or_else(any);
-    let worker = worker.ok_or("no worker is online, and only workers connect to databases")?;
+    let worker = if source.worker.is_empty() {
+        let online = overview.workers.iter().find(|worker| worker.online);
+        &online.ok_or("no worker is online, and only workers connect to databases")?.name
+    } else {
+        &source.worker
+    };
     if Instant::now() >= deadline {
         return Err("the time limit was reached while other sources were being checked".to_owned());
     }
-    let response =
-        with_deadline(deadline, send_to_worker(ctx, worker, build_request(ctx, overview, source)?)).await;
-    response.map_err(|cause| format!("worker {worker}: {cause}"))?.ok_or_else(|| {
-        format!("worker {worker} runs an earlier version that does not support `dmctl doctor`")
-    })
+
+    let request = build_request(ctx, overview, source)?;
+    match with_deadline(deadline, send_to_worker(ctx, worker, request)).await {
+        Ok(Some(response)) => Ok(response),
+        Ok(None) => {
+            Err(format!("worker {worker} runs an earlier version that does not support `dmctl doctor`"))
+        }
+        Err(cause) => Err(format!("worker {worker}: {cause}")),
+    }
 }
 
 /// Builds the `doctor` request for a source, with the configuration and position of each unfinished task.
@@ -90,6 +97,7 @@ fn build_request(
     let stored = ctx
         .state(|state| Some(state.sources.get(id)?.config.clone()))
         .ok_or("the source was removed during the check")?;
+
     let mut tasks = Vec::new();
     for view in overview.subtasks.iter().filter(|view| view.source == *id && view.state() != Done) {
         // A switch creates triggers and enables events on the task's target.
@@ -101,20 +109,21 @@ fn build_request(
         let Some(stored) = ctx.state(|state| Some(state.subtask(&view.task, id)?.config.clone())) else {
             continue;
         };
+
         let behind = match view.state() {
             NotStarted | Starting | Loading => false,
             Replicating => view.lag_seconds.is_some_and(|lag| lag >= BEHIND_SECONDS),
             _ => true,
         };
-        let (position, gtid) = (view.position.clone(), view.gtid.clone());
         tasks.push(ExaminedTask {
             config: open(&stored)?,
             copies: view.load.is_some(),
             behind,
-            position,
-            gtid,
+            position: view.position.clone(),
+            gtid: view.gtid.clone(),
         });
     }
+
     let relay = source.relay.as_ref().is_some_and(|relay| relay.stage() == Stage::Running);
     Ok(ExamineRequest { source_id: id.clone(), source_config: open(&stored)?, tasks, relay })
 }
@@ -126,9 +135,7 @@ async fn send_to_worker(
     request: ExamineRequest,
 ) -> Result<Option<ExamineResponse>, String> {
     let channel = ctx.leader.workers.get(worker).and_then(|observation| observation.channel);
-    let mut client = WorkerSessionClient::new(channel.ok_or("the worker is not connected to the leader")?)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let mut client = worker_client(channel.ok_or("the worker is not connected to the leader")?);
     match client.examine(request).await {
         Ok(response) => Ok(Some(response.into_inner())),
         Err(status) if status.code() == Code::Unimplemented => Ok(None),

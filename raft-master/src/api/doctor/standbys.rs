@@ -53,8 +53,10 @@ pub async fn check_standbys(
     if let Some(error) = first_error {
         return Err(error);
     }
-    Ok((!checked.is_empty())
-        .then(|| format!("standby workers of source {source_id}: {}", format_name_list(checked))))
+    if checked.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(format!("standby workers of source {source_id}: {}", format_name_list(checked))))
 }
 
 /// Returns whether the owner has logged in to `server` after `since`. An owner of an earlier version has done so in the

@@ -1,6 +1,6 @@
-//! The commands that create, change, move and remove a source, and those for its relay log.
+//! The commands that check, create, change, move and remove a source, and those for its relay log.
 
-pub mod common;
+pub mod inspect_source;
 pub mod operate_source;
 pub mod relay;
 pub mod transfer_source;

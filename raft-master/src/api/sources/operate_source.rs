@@ -11,14 +11,15 @@ use futures::future::try_join_all;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{
-    common::{UNCHECKED_WARNING, find_worker_for_check, lock_sources},
-    transfer_source, update_source,
-};
+use super::{transfer_source, update_source};
 use crate::{
-    api::workers::{
-        check,
-        source_results::{source_failure, source_result, source_success},
+    api::{
+        locks::{lock_source, lock_sources},
+        workers::{
+            check::{self, UNCHECKED_WARNING},
+            owner::find_worker_for_check,
+            source_results::{source_failure, source_result, source_success},
+        },
     },
     context::LeaderContext,
     handler_error::HandlerError,
@@ -75,6 +76,7 @@ fn parse_sources(ctx: &LeaderContext, request: &OperateSourceRequest) -> Result<
             Ok(Some(id)) if ctx.state(|state| state.sources.contains_key(&id)) => source_exists_error(&id),
             _ => error,
         })?;
+
         if config.source_id.chars().any(char::is_control) {
             let message = format!("`source-id` {:?} must not contain control characters", config.source_id);
             return Err(Code::SourceConfigIdMissing.error(message));
@@ -85,9 +87,10 @@ fn parse_sources(ctx: &LeaderContext, request: &OperateSourceRequest) -> Result<
                 "Pass each source file once, and use a different `source-id` in each file.",
             ));
         }
-        let (id, warnings) = (config.source_id, config.warnings);
-        requested.push(NewSource { id, sealed: ctx.seal(&yaml), yaml, warnings });
+        let sealed = ctx.seal(&yaml);
+        requested.push(NewSource { id: config.source_id, yaml, sealed, warnings: config.warnings });
     }
+
     if requested.is_empty() {
         return Err(Error::new(
             Code::InvalidOperation,
@@ -110,66 +113,99 @@ async fn create_sources(
 ) -> Result<Vec<CommonWorkerResponse>, HandlerError> {
     let mut requested = parse_sources(ctx, request)?;
     let _lock = lock_sources(ctx).await?;
-    let mut missing = BTreeSet::new();
-    for source in &mut requested {
-        let stored =
-            ctx.state(|state| state.sources.get(&source.id).map(|s| (s.config.clone(), s.created_at_ms)));
-        match stored.map(|(config, at)| (source.is_stored_as(ctx, &config), config, at)) {
-            None => {
-                missing.insert(source.id.clone());
-            }
-            // An earlier attempt of this call may have created the source and lost its response.
-            Some((true, config, _)) if ctx.call.is_retry() => source.sealed = config.to_string(),
-            Some((true, _, at)) if ctx.leader.answered.is_retry(&retry_key(&source.id), at, now_ms()) => {}
-            Some(_) => {
-                return Err(source_exists_error(&source.id).into());
-            }
-        }
-    }
+    let missing = find_missing(ctx, &mut requested)?;
+
     let mut is_checked = true;
     if !missing.is_empty() {
-        let worker = find_worker_for_check(ctx, &request.worker_name).await?;
-        is_checked = worker.is_some();
-        let new = || requested.iter().filter(|source| missing.contains(&source.id));
-        let mut checked = match worker {
-            Some(worker) => {
-                let checks = new().map(|source| check::check_source(ctx, &worker, &source.id, &source.yaml));
-                try_join_all(checks).await?.into_iter()
-            }
-            None => Vec::new().into_iter(),
-        };
-        for source in requested.iter_mut().filter(|source| missing.contains(&source.id)) {
-            let Some(found) = checked.next() else {
-                source.warnings.push(UNCHECKED_WARNING.to_owned());
-                continue;
-            };
-            source.warnings.extend(found.warnings);
-            if let Some(flavor) = found.flavor {
-                // Store the flavor as DM does, so that `config source` shows it.
-                source.sealed = ctx.seal(&with_flavor(&source.yaml, flavor));
+        let new: Vec<&mut NewSource> =
+            requested.iter_mut().filter(|source| missing.contains(&source.id)).collect();
+        match find_worker_for_check(ctx, &request.worker_name).await? {
+            Some(worker) => check_new_sources(ctx, &worker, new).await?,
+            None => {
+                is_checked = false;
+                for source in new {
+                    source.warnings.push(UNCHECKED_WARNING.to_owned());
+                }
             }
         }
     }
-    // Commit existing sources again under the call's ID, so that an earlier attempt that is still in flight
-    // has no effect.
-    let (first, new): (Vec<&NewSource>, _) =
-        requested.iter().partition(|source| !missing.contains(&source.id));
-    for source in first.into_iter().filter(|_| ctx.call.is_retry()).chain(new) {
+
+    let (new, existing): (Vec<&NewSource>, _) =
+        requested.iter().partition(|source| missing.contains(&source.id));
+    if ctx.call.is_retry() {
+        // Commit existing sources again under the call's ID, so that an earlier attempt that is still in flight
+        // has no effect.
+        for source in existing {
+            store_source(ctx, source, &request.worker_name).await?;
+        }
+    }
+    for source in new {
         store_source(ctx, source, &request.worker_name).await?;
     }
+
     let mut rows = Vec::new();
     for source in &requested {
-        let mut row = match is_checked {
-            true => wait_until_bound(ctx, &source.id).await?,
-            false => source_result(true, NO_FREE_WORKER.into(), &source.id, ""),
+        let mut row = if is_checked {
+            wait_until_bound(ctx, &source.id).await?
+        } else {
+            source_result(true, NO_FREE_WORKER.into(), &source.id, "")
         };
-        let status_message = Some(row.msg).filter(|msg| !msg.is_empty());
-        row.msg = status_message.into_iter().chain(source.warnings.clone()).collect::<Vec<_>>().join("; ");
+        let mut messages = source.warnings.clone();
+        if !row.msg.is_empty() {
+            messages.insert(0, row.msg);
+        }
+        row.msg = messages.join("; ");
         rows.push(row);
-        let at = ctx.state(|state| state.sources.get(&source.id).map_or(0, |s| s.created_at_ms));
-        ctx.leader.answered.record(&retry_key(&source.id), at, now_ms());
+
+        let created_at_ms = ctx.state(|state| state.sources.get(&source.id).map_or(0, |s| s.created_at_ms));
+        ctx.leader.answered.record(&retry_key(&source.id), created_at_ms, now_ms());
     }
     Ok(rows)
+}
+
+/// Returns the IDs of the `requested` sources that are not stored yet. Fails if one is stored, unless the request is a
+/// retry of its creation.
+fn find_missing(ctx: &LeaderContext, requested: &mut [NewSource]) -> Result<BTreeSet<String>, Error> {
+    let mut missing = BTreeSet::new();
+    for source in requested {
+        let stored =
+            ctx.state(|state| state.sources.get(&source.id).map(|s| (s.config.clone(), s.created_at_ms)));
+        let Some((config, created_at_ms)) = stored else {
+            missing.insert(source.id.clone());
+            continue;
+        };
+        if !source.is_stored_as(ctx, &config) {
+            return Err(source_exists_error(&source.id));
+        }
+
+        if ctx.call.is_retry() {
+            // An earlier attempt of this call may have created the source and lost its response.
+            source.sealed = config.to_string();
+        } else if !ctx.leader.answered.is_retry(&retry_key(&source.id), created_at_ms, now_ms()) {
+            return Err(source_exists_error(&source.id));
+        }
+    }
+    Ok(missing)
+}
+
+/// Has `worker` check the `sources`, and adds the warnings and the detected flavor to each.
+async fn check_new_sources(
+    ctx: &LeaderContext,
+    worker: &str,
+    sources: Vec<&mut NewSource>,
+) -> Result<(), HandlerError> {
+    let checks: Vec<_> =
+        sources.iter().map(|source| check::check_source(ctx, worker, &source.id, &source.yaml)).collect();
+    let results = try_join_all(checks).await?;
+
+    for (source, found) in sources.into_iter().zip(results) {
+        source.warnings.extend(found.warnings);
+        if let Some(flavor) = found.flavor {
+            // Store the flavor as DM does, so that `config source` shows it.
+            source.sealed = ctx.seal(&with_flavor(&source.yaml, flavor));
+        }
+    }
+    Ok(())
 }
 
 /// Stores a source, and binds it to `worker` unless that is empty.
@@ -179,7 +215,7 @@ async fn store_source(ctx: &LeaderContext, source: &NewSource, worker: &str) -> 
     if worker.is_empty() {
         ctx.propose(body).await?;
     } else {
-        let _lock = transfer_source::lock_source(ctx, &source.id).await?;
+        let _lock = lock_source(ctx, &source.id).await?;
         let incarnation = transfer_source::wait_until_online(ctx, worker).await?;
         // Reserve the source before it exists, or the scheduler would choose a worker.
         let _reservation = ctx.leader.reserved.reserve(&source.id);
@@ -218,6 +254,7 @@ async fn wait_until_bound(
                 });
             }
         }
+
         let changed = async {
             tokio::select! { r = observed.changed() => r.is_ok(), r = applied.changed() => r.is_ok() }
         };
@@ -249,6 +286,7 @@ async fn remove_sources(
             )
             .into());
     }
+
     let mut rows = Vec::new();
     if ctx.call.is_retry() {
         // An earlier attempt may have removed the sources and lost its response.
@@ -261,12 +299,13 @@ async fn remove_sources(
         rows.extend(gone.iter().map(|id| source_success(id, "")));
         ids.retain(|id| !gone.contains(id));
     }
+
     for id in &ids {
-        let (known, tasks) = ctx.state(|state| {
+        let (exists, tasks) = ctx.state(|state| {
             let tasks: Vec<String> = state.tasks_of(id).map(|(name, _)| name.clone()).collect();
             (state.sources.contains_key(id), tasks)
         });
-        if !known {
+        if !exists {
             return Err(Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
                 .with_workaround("Check the ID with `dmctl operate-source show`.")
                 .into());
@@ -277,6 +316,7 @@ async fn remove_sources(
             return Err(Error::new(Code::SourceHasTasks, message).into());
         }
     }
+
     for id in &ids {
         let binding = ctx.binding(id);
         let removed = ctx.propose(Body::RemoveSource(RemoveSource { source_id: id.clone() })).await?;
@@ -304,12 +344,8 @@ async fn wait_until_released(
     let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
-        if ctx
-            .leader
-            .workers
-            .get(worker)
-            .is_none_or(|observation| observation.has_assignment(ctx.leader.term, index))
-        {
+        let observation = ctx.leader.workers.get(worker);
+        if observation.is_none_or(|observation| observation.has_assignment(ctx.leader.term, index)) {
             return source_success(source_id, worker);
         }
         if tokio::time::timeout_at(deadline, observed.changed()).await.is_err() {
@@ -327,12 +363,14 @@ async fn wait_until_released(
 /// Returns the worker of each requested source. Unknown and unbound sources come first.
 fn show_sources(ctx: &LeaderContext, request: &OperateSourceRequest) -> Vec<CommonWorkerResponse> {
     let (known, unknown): (Vec<_>, Vec<_>) = ctx.state(|state| {
-        let ids: Vec<String> = match request.source_id.is_empty() {
-            true => state.sources.keys().cloned().collect(),
-            false => request.source_id.clone(),
+        let ids: Vec<String> = if request.source_id.is_empty() {
+            state.sources.keys().cloned().collect()
+        } else {
+            request.source_id.clone()
         };
         ids.into_iter().partition(|id| state.sources.contains_key(id))
     });
+
     let mut bound = Vec::new();
     let mut rows: Vec<_> = unknown
         .iter()

@@ -45,6 +45,7 @@ pub async fn start_or_stop(
                 .into());
         }
     };
+
     let mut other_results = non_owner_results(&ctx, &request, stage)?;
     let mut sources = Vec::new();
     // A stop request that names only other workers leaves the owner's relay log running.
@@ -75,6 +76,7 @@ fn non_owner_results(
     } else {
         format!("the source is bound to {owner}")
     };
+
     let others = request.worker.iter().filter(|worker| **worker != owner);
     let rows = others.map(|worker| {
         if !ctx.state(|state| state.workers.contains_key(worker)) {
@@ -109,6 +111,7 @@ pub async fn pause_or_resume(
             return Ok(response);
         }
     };
+
     // As in DM, change nothing if any source has no relay log.
     for source in &request.sources {
         if let Err(error) = check_relay_enabled(&ctx, source) {
@@ -116,6 +119,7 @@ pub async fn pause_or_resume(
             return Ok(response);
         }
     }
+
     for source in &request.sources {
         response.sources.push(match set_relay_stage(&ctx, source, stage).await {
             Ok(row) => row,
@@ -135,11 +139,11 @@ fn check_relay_enabled(ctx: &LeaderContext, source: &str) -> Result<(), Error> {
         Some(desired) => desired.desired() != Stage::Stopped,
         None => SourceConfig::parse(&ctx.open_config(&config)?)?.relay.enable,
     };
-    match enabled {
-        true => Ok(()),
-        false => Err(Error::new(Code::RelayAbsent, format!("source {source} has no relay log"))
-            .with_workaround(format!("Run `dmctl start-relay -s {}` first.", shell_word(source)))),
+    if !enabled {
+        return Err(Error::new(Code::RelayAbsent, format!("source {source} has no relay log"))
+            .with_workaround(format!("Run `dmctl start-relay -s {}` first.", shell_word(source))));
     }
+    Ok(())
 }
 
 fn source_not_found(source: &str) -> Error {
@@ -157,9 +161,11 @@ async fn set_relay_stage(
     if !ctx.state(|state| state.sources.contains_key(source)) {
         return Err(source_not_found(source).into());
     }
+
     let set = SetRelay { source_id: source.to_owned(), stage: stage.into() };
     ctx.propose(Body::SetRelay(set)).await?;
     info!(%source, stage = stage.as_str_name(), "changed the desired stage of the relay log");
+
     let serial = ctx.state(|state| state.sources.get(source)?.relay.map(|r| r.resume_serial));
     let deadline = Instant::now() + REPORT_TIMEOUT;
     let mut observed = ctx.leader.workers.changes();
@@ -174,15 +180,15 @@ async fn set_relay_stage(
                 "",
             ));
         };
+
         let owner = ctx.owner(&binding);
         if let Some(report) = owner.as_ref().and_then(|o| o.source(source, binding.epoch))
-            && let Some(row) = relay_outcome(report.relay.as_ref(), stage, serial.unwrap_or_default())
+            && let Some(outcome) = relay_outcome(report.relay.as_ref(), stage, serial.unwrap_or_default())
         {
-            let row = row.map_or_else(
-                |e| source_failure(e, source, &binding.worker),
-                |()| source_success(source, &binding.worker),
-            );
-            return Ok(row);
+            return Ok(match outcome {
+                Ok(()) => source_success(source, &binding.worker),
+                Err(message) => source_failure(message, source, &binding.worker),
+            });
         }
         if timeout_at(deadline, observed.changed()).await.is_err() {
             let error = Error::new(Code::StageNotReached, "fail to get expected result");
@@ -229,7 +235,9 @@ async fn purge_source(
     let Some(Owner { binding, channel, sent_revision, .. }) = wait_for_owner(ctx, source).await else {
         return source_failure(format!("source {source} relevant worker-client not found"), source, "");
     };
-    let (worker, file) = (&binding.worker, &request.filename);
+
+    let worker = &binding.worker;
+    let file = &request.filename;
     let order = PurgeRelayOrder {
         authority: Some(ctx.leader.authority(sent_revision)),
         source_id: source.to_owned(),
@@ -252,6 +260,7 @@ async fn purge_source(
             worker,
         )
     };
+
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     match timeout(rpc_timeout, WorkerSessionClient::new(channel).purge_relay(order)).await {
         Ok(Ok(response)) => match response.into_inner().error {

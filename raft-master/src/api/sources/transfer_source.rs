@@ -13,20 +13,21 @@ use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
 use crate::{
-    api::workers::{
-        access::check_destination_access,
-        wait::{ExpectedReport, wait_for_reports},
+    api::{
+        locks::lock_source,
+        workers::{
+            access::check_destination_access,
+            wait::{ExpectedReport, wait_for_reports},
+        },
     },
     audit::caller_display_name,
     context::LeaderContext,
-    handler_error::{HandlerError, RETRY_AFTER_OTHER_OPERATION},
+    handler_error::HandlerError,
     history::AnnouncedMove,
-    leader::{Observation, OperationLock, Trigger, workers_too_old_error},
+    leader::{Observation, Trigger, workers_too_old_error},
     node::now_ms,
 };
 
-/// How long to wait for another operation on the source to finish.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the previous worker to drain. The worker abandons pending writes after 10 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for the subtasks to run on the new worker. The source has already moved by then.
@@ -38,21 +39,12 @@ pub async fn handle(
     ctx: LeaderContext,
     request: TransferSourceRequest,
 ) -> Result<TransferSourceResponse, HandlerError> {
-    let (source_id, worker) = (&request.source, &request.worker);
+    let TransferSourceRequest { source: source_id, worker, .. } = &request;
     let _lock = lock_source(&ctx, source_id).await?;
     let trigger = Trigger::Command(std::time::Instant::now());
     let incarnation = check_destination_worker(&ctx, source_id, worker, trigger).await?;
     let msg = move_source(&ctx, source_id, worker, incarnation, EventCause::Transferred).await?;
     Ok(TransferSourceResponse { result: true, msg })
-}
-
-/// Acquires the lock that serialises the moves of a source.
-pub async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<OperationLock, Error> {
-    let lock = ctx.leader.operations.lock(&format!("source {source_id}"), LOCK_TIMEOUT).await;
-    lock.ok_or_else(|| {
-        Error::new(Code::InvalidOperation, format!("another operation on source {source_id} is running"))
-            .with_workaround(RETRY_AFTER_OTHER_OPERATION)
-    })
 }
 
 /// Checks that `worker` is online, supports the source's checkpoint format, and can use the source and the targets
@@ -67,6 +59,7 @@ pub async fn check_destination_worker(
         let message = format!("source config with ID {source_id} not exists");
         return Err(Error::new(Code::SourceNotFound, message).into());
     }
+
     let incarnation = wait_until_online(ctx, worker).await?;
     if let Some(error) = ctx.state(|state| workers_too_old_error(state, source_id, &[worker.to_owned()])) {
         return Err(error.into());
@@ -92,6 +85,7 @@ pub async fn move_source(
     if ctx.binding(source_id).is_some_and(|b| b.worker == worker) {
         return Ok(String::new());
     }
+
     let reservation = ctx.leader.reserved.reserve(source_id);
     let previous = ctx.state(|state| state.sources.get(source_id).and_then(|s| s.binding.clone()));
     let started = Instant::now();
@@ -99,11 +93,13 @@ pub async fn move_source(
         source_id,
         AnnouncedMove { cause, who: caller_display_name(&ctx.call.caller.name), at_ms: now_ms() },
     );
+
     let drained = match &previous {
         Some(previous) => unbind_and_drain(ctx, source_id, previous).await?,
         None => true,
     };
     let drain_ms = started.elapsed().as_millis();
+
     let bind = Bind {
         source_id: source_id.to_owned(),
         worker: worker.to_owned(),
@@ -116,6 +112,7 @@ pub async fn move_source(
     ctx.node.metrics.bindings.inc();
     let previous = previous.map_or(String::new(), |b| b.worker);
     info!(source = %source_id, %worker, former = %previous, epoch, drained, drain_ms, "source is transferred");
+
     let mut notes = wait_for_subtasks(ctx, source_id).await?;
     if !drained {
         notes.insert(0, format!("dm-worker {previous} did not confirm that it has stopped; the target rejects any further writes \
@@ -136,16 +133,17 @@ pub(super) async fn wait_until_online(ctx: &LeaderContext, worker: &str) -> Resu
             let message = format!("dm-worker with name {worker} not exists");
             return Err(Error::new(Code::WorkerUnknown, message).into());
         };
+
         let condition = match incarnation {
             0 => Condition::Dead,
             _ => ctx.leader.workers.condition(worker, std::time::Instant::now()),
         };
-        let settled = match condition {
+        let is_offline = match condition {
             Condition::Live => return record_format(ctx, worker, incarnation).await.map(|()| incarnation),
             Condition::Unknown => timeout_at(deadline, observed.changed()).await.is_err(),
             Condition::Leaving | Condition::Released | Condition::Dead => true,
         };
-        if settled {
+        if is_offline {
             let message = format!("dm-worker with name {worker} is offline, so it cannot take over a source");
             return Err(Error::new(Code::WorkerOffline, message).into());
         }
@@ -176,6 +174,7 @@ async fn unbind_and_drain(
         // The scheduler has rebound the source. This error makes the whole call retry.
         return Err(HandlerError::Unknown(format!("source {source_id} was rebound concurrently")));
     }
+
     let mut observed = ctx.leader.workers.changes();
     let deadline = Instant::now() + DRAIN_TIMEOUT;
     loop {
@@ -184,6 +183,7 @@ async fn unbind_and_drain(
         if has_released(&observation, ctx.leader.term, committed.index, source_id) {
             return Ok(true);
         }
+
         // A lease expires without a notification, so poll as well.
         let tick = (Instant::now() + Duration::from_millis(100)).min(deadline);
         let _ = timeout_at(tick, observed.changed()).await;
@@ -211,6 +211,7 @@ async fn wait_for_subtasks(ctx: &LeaderContext, source_id: &str) -> Result<Vec<S
         };
         running.map(|(task, s)| (task.clone(), expected(s))).collect()
     });
+
     let waits = running.into_iter().map(|(task, expected)| async move {
         let rows =
             wait_for_reports(ctx, &task, vec![(source_id.to_owned(), expected)], RESTART_TIMEOUT).await?;

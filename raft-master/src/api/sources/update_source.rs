@@ -7,9 +7,16 @@ use dm_proto::{
 };
 use tracing::info;
 
-use super::common::{UNCHECKED_WARNING, find_worker_for_check, lock_sources};
 use crate::{
-    api::workers::{check, source_access::with_stored_secrets, source_results::source_result},
+    api::{
+        locks::lock_sources,
+        workers::{
+            check::{self, UNCHECKED_WARNING},
+            owner::find_worker_for_check,
+            source_access::with_stored_secrets,
+            source_results::source_result,
+        },
+    },
     context::LeaderContext,
     handler_error::HandlerError,
 };
@@ -26,6 +33,7 @@ pub async fn update(
 ) -> Result<Vec<CommonWorkerResponse>, HandlerError> {
     ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
     let _lock = lock_sources(ctx).await?;
+
     let mut rows = Vec::new();
     for yaml in &request.config {
         let id = SourceConfig::check_yaml(yaml)?.unwrap_or_default();
@@ -36,6 +44,7 @@ pub async fn update(
         let stored = ctx.open_config(&stored)?;
         let yaml = with_stored_secrets(ctx, yaml, &stored)?;
         let mut warnings = SourceConfig::parse(&yaml)?.warnings;
+
         let owner = ctx.binding(&id).filter(|b| !ctx.is_dead(b)).map(|b| b.worker);
         let owner = owner.unwrap_or_default();
         let yaml = match find_worker_for_check(ctx, &owner).await? {
@@ -49,6 +58,7 @@ pub async fn update(
                 yaml
             }
         };
+
         // Skip an unchanged file, or the tasks would reconnect unnecessarily.
         if !is_same_config(&yaml, &stored)? {
             let put = PutSource { source_id: id.clone(), config: ctx.seal(&yaml), replaces: true };

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_proto::{status::unconfirmed_sync_message, worker::SourceReport};
+use dm_state::Binding;
 use tokio::time::Instant;
 
 use crate::{context::LeaderContext, leader::LinkState, status::ObservedSource};
@@ -19,6 +20,24 @@ const MAX_REPORT_AGE: Duration = Duration::from_millis(1500);
 pub struct BinlogEnds {
     /// The request ID by source, or the state of the worker's session if no request could be sent.
     request_ids: BTreeMap<String, Result<u64, LinkState>>,
+}
+
+/// A request whose response has not arrived yet.
+struct PendingRequest<'a> {
+    source: &'a str,
+    binding: Binding,
+    id: u64,
+    deadline: Instant,
+}
+
+impl PendingRequest<'_> {
+    /// Returns whether the response has arrived, or the worker no longer has the source.
+    fn is_settled(&self, ctx: &LeaderContext) -> bool {
+        let Some(observation) = ctx.owner(&self.binding) else { return true };
+        observation
+            .source(self.source, self.binding.epoch)
+            .is_none_or(|report| answers_request(report, self.id))
+    }
 }
 
 impl BinlogEnds {
@@ -40,7 +59,8 @@ impl BinlogEnds {
     ) -> Self {
         let started = Instant::now();
         let mut observed = ctx.leader.workers.changes();
-        let (mut request_ids, mut pending) = (BTreeMap::new(), Vec::new());
+        let mut request_ids = BTreeMap::new();
+        let mut pending = Vec::new();
         for source in sources {
             let Some(binding) = ctx.binding(source).filter(|b| !ctx.is_dead(b)) else { continue };
             let Some(observation) = ctx.owner(&binding) else { continue };
@@ -49,29 +69,22 @@ impl BinlogEnds {
             if !report.subtasks.iter().any(|s| s.sync.is_some() && follows(&s.task)) {
                 continue;
             }
+
             let id = ctx.leader.workers.request_binlog_end(&observation, source);
             request_ids.insert(source.clone(), id.ok_or(observation.link));
             let report_age = observation.report.as_ref().map_or(Duration::MAX, |(_, at)| at.elapsed());
             let last_response_time = Duration::from_millis(report.end.as_ref().map_or(0, |end| end.took_ms));
             if let Some(id) = id {
-                pending.push((
-                    source,
-                    binding,
-                    id,
-                    started + response_timeout(report_age, last_response_time),
-                ));
+                let deadline = started + response_timeout(report_age, last_response_time);
+                pending.push(PendingRequest { source, binding, id, deadline });
             }
         }
+
         loop {
             observed.mark_unchanged();
             let now = Instant::now();
-            pending.retain(|(source, binding, id, deadline)| {
-                let answered = ctx.owner(binding).is_none_or(|observation| {
-                    observation.source(source, binding.epoch).is_none_or(|r| answers_request(r, *id))
-                });
-                !answered && now < *deadline
-            });
-            let Some(deadline) = pending.iter().map(|(.., deadline)| *deadline).min() else {
+            pending.retain(|request| !request.is_settled(ctx) && now < request.deadline);
+            let Some(deadline) = pending.iter().map(|request| request.deadline).min() else {
                 return Self { request_ids };
             };
             let _ = tokio::time::timeout_at(deadline, observed.changed()).await;
@@ -94,9 +107,10 @@ impl BinlogEnds {
             )),
             Some(Ok(id)) => {
                 let end = report.end.as_ref();
-                match answers_request(report, *id) && end.is_some_and(|end| end.error.is_empty()) {
-                    true => Ok(()),
-                    false => Err(unconfirmed_sync_message(source, end, age)),
+                if answers_request(report, *id) && end.is_some_and(|end| end.error.is_empty()) {
+                    Ok(())
+                } else {
+                    Err(unconfirmed_sync_message(source, end, age))
                 }
             }
         }

@@ -5,8 +5,10 @@ use dm_proto::{
     pb::{GetHistoryRequest, GetHistoryResponse, GetOverviewRequest, GetOverviewResponse},
 };
 
-use super::query_status::wait_for_first_reports;
-use crate::{context::LeaderContext, handler_error::HandlerError, node::now_ms, overview};
+use crate::{
+    api::workers::wait::wait_for_first_reports, context::LeaderContext, handler_error::HandlerError,
+    node::now_ms, overview,
+};
 
 /// Returns the overview, filtered by task and sources. It uses the workers' last reports and queries no
 /// database.
@@ -23,16 +25,19 @@ pub async fn get_overview(
     if let Some(id) = sources.iter().find(|id| !ctx.state(|state| state.sources.contains_key(*id))) {
         return Err(Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists")).into());
     }
+
     wait_for_first_reports(&ctx, &ctx.state(|state| state.sources.keys().cloned().collect())).await?;
     let mut response = overview::build_overview(&ctx).await;
     if task.is_empty() && sources.is_empty() {
         return Ok(response);
     }
+
     let is_task = |name: &str| task.is_empty() || name == task;
     let is_source = |id: &String| sources.is_empty() || sources.contains(id);
     response.subtasks.retain(|s| is_task(&s.task) && is_source(&s.source));
     response.locks.retain(|lock| is_task(&lock.task));
     response.cutovers.retain(|c| is_task(&c.task) || c.reverse_tasks.contains(&task));
+
     let subtasks = &response.subtasks;
     let is_selected =
         |id: &String| is_source(id) && (task.is_empty() || subtasks.iter().any(|s| s.source == *id));

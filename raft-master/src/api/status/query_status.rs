@@ -19,16 +19,13 @@ use tonic::Response;
 
 use super::binlog_ends::BinlogEnds;
 use crate::{
-    api::forward::Reply,
+    api::{forward::Reply, workers::wait::wait_for_first_reports},
     context::LeaderContext,
     handler_error::HandlerError,
     leader::{oversized_shards_message, workers_too_old_error},
     overview::hold_finding,
     status::ObservedSource,
 };
-
-/// How long a new leader waits for the first reports.
-const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the status of the selected sources and subtasks. The response metadata has the age of the oldest
 /// report used.
@@ -45,8 +42,10 @@ pub async fn handle(
             ));
         }
     };
+
     wait_for_first_reports(&ctx, &sources).await?;
     let ends = BinlogEnds::request(&ctx, &sources, &request.name).await;
+
     let mut oldest = Duration::ZERO;
     let mut rows = Vec::new();
     for source in &sources {
@@ -81,6 +80,7 @@ fn selected_sources(
         if !unknown.is_empty() {
             return Err(format!("sources [{}] haven't been added", unknown.join(" ")));
         }
+
         if !request.sources.is_empty() {
             return Ok(request.sources.iter().cloned().collect());
         }
@@ -98,28 +98,6 @@ fn selected_sources(
     })
 }
 
-/// Waits briefly until the live worker of each source has sent this leader a report. A timeout is not an
-/// error.
-pub async fn wait_for_first_reports(
-    ctx: &LeaderContext,
-    sources: &BTreeSet<String>,
-) -> Result<(), HandlerError> {
-    let deadline = tokio::time::Instant::now() + FIRST_REPORT_TIMEOUT;
-    let mut observed = ctx.leader.workers.changes();
-    loop {
-        observed.mark_unchanged();
-        let mut missing = false;
-        for id in sources {
-            let binding = ctx.binding(id).filter(|b| !ctx.is_dead(b));
-            missing |=
-                binding.is_some_and(|b| ctx.owner(&b).is_none_or(|observation| observation.report.is_none()));
-        }
-        if !missing || tokio::time::timeout_at(deadline, observed.changed()).await.is_err() {
-            return Ok(());
-        }
-    }
-}
-
 /// Returns the status of one source with its subtasks, and the age of the report. An empty `task` selects all
 /// tasks.
 fn source_status(
@@ -132,6 +110,7 @@ fn source_status(
         let tasks = state.tasks_of(source).map(|(name, _)| name.clone());
         tasks.filter(|name| task.is_empty() || name == task).collect()
     });
+
     let observed = ctx.state(|state| ObservedSource::capture(ctx, state, source));
     let (mut response, age) = match observed.filter(|observed| observed.is_alive) {
         Some(observed) => bound_status(ctx, ends, observed, task, task_names),
@@ -149,6 +128,7 @@ fn source_status(
             (response, Duration::ZERO)
         }
     };
+
     let is_stopped = |name: &String| {
         let stored = ctx.state(|s| s.tasks.get(name).and_then(|t| t.subtasks.get(source)).map(|s| s.desired));
         stored == Some(Stage::Stopped)
@@ -157,6 +137,7 @@ fn source_status(
         // Workers do not receive subtasks that were never started.
         status.set_stage(pb::Stage::Stopped);
     }
+
     for status in &response.sub_task_status {
         let hold = ctx.state(|state| state.subtask(&status.name, source).map(|subtask| subtask.hold));
         if let Some(found) = hold.and_then(|hold| hold_finding(&status.name, source, hold)) {
@@ -175,9 +156,10 @@ fn unbound_status(source: &str, task_names: Vec<String>) -> QueryStatusResponse 
              worker is offline."
         )
     });
-    let msg = match task_names.is_empty() {
-        true => "source not bound".to_owned(),
-        false => messages.collect::<Vec<_>>().join(" "),
+    let msg = if task_names.is_empty() {
+        "source not bound".to_owned()
+    } else {
+        messages.collect::<Vec<_>>().join(" ")
     };
     QueryStatusResponse {
         result: false,
@@ -200,7 +182,9 @@ fn bound_status(
     task_names: Vec<String>,
 ) -> (QueryStatusResponse, Duration) {
     let unconfirmed = ends.confirm(&mut observed);
-    let (source, binding, age) = (observed.id, &observed.binding, observed.report_age);
+    let source = observed.id;
+    let binding = &observed.binding;
+    let age = observed.report_age;
     let mut response = QueryStatusResponse {
         result: true,
         source_status: Some(SourceStatus {
@@ -211,6 +195,7 @@ fn bound_status(
         }),
         ..Default::default()
     };
+
     let mut tasks = task_names;
     if tasks.is_empty() && !task.is_empty() {
         tasks.push(task.to_owned());
@@ -229,6 +214,8 @@ fn bound_status(
             None => not_started_status(name, true),
         });
     }
+
+    // A later message replaces an earlier one.
     if tasks.is_empty() {
         response.msg = "no sub task started".into();
     }
@@ -247,6 +234,7 @@ fn bound_status(
         }
         Some(_) => {}
     }
+
     let error = observed.report().and_then(|s| s.error.as_ref());
     if let (Some(error), Some(status)) = (error, &mut response.source_status) {
         response.msg = Error::from(error.clone()).to_string();

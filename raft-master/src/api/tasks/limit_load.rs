@@ -19,7 +19,8 @@ pub async fn handle(
     request: LimitLoadRequest,
 ) -> Result<LimitLoadResponse, HandlerError> {
     ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
-    let (rows_per_second, bytes_per_second) = (request.rows_per_second, request.bytes_per_second);
+
+    let LimitLoadRequest { rows_per_second, bytes_per_second, .. } = request;
     let set = SetLoadLimit {
         task: request.task.clone(),
         sources: request.sources.clone(),
@@ -27,6 +28,7 @@ pub async fn handle(
     };
     ctx.propose(Body::SetLoadLimit(set)).await?;
     info!(task = %request.task, sources = ?request.sources, rows_per_second, bytes_per_second, "set the load rate limit");
+
     let sources: Vec<String> = ctx.state(|state| {
         let subtasks = state.tasks.get(&request.task).into_iter().flat_map(|t| t.subtasks.keys());
         let chosen = subtasks.filter(|id| request.sources.is_empty() || request.sources.contains(id));

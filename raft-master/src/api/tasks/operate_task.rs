@@ -9,9 +9,12 @@ use dm_proto::{
 use dm_state::Binding;
 use tracing::info;
 
-use super::common::{check_sources_enabled, lock_task};
+use super::common::check_sources_enabled;
 use crate::{
-    api::workers::wait::{ExpectedReport, wait_for_reports},
+    api::{
+        locks::lock_task,
+        workers::wait::{ExpectedReport, wait_for_reports},
+    },
     context::LeaderContext,
     handler_error::HandlerError,
 };
@@ -60,11 +63,13 @@ async fn operate(
             .with_workaround("Set `op` to `Pause`, `Resume`, `Stop` or `Delete`.")
             .into());
     }
+
     let _lock = lock_task(ctx, task).await?;
     if op == TaskOp::Resume {
         let resume = SetStage { task: task.clone(), stage: Stage::Running.into(), ..SetStage::default() };
         ctx.check_cutover_allows(&Body::SetStage(resume))?;
     }
+
     let stops = matches!(op, TaskOp::Stop | TaskOp::Delete);
     let mut request = request.clone();
     let mut rows = Vec::new();
@@ -83,6 +88,7 @@ async fn operate(
         }
         request.sources = remaining;
     }
+
     let sources = selected_sources(ctx, &request)?;
     let expected = match op {
         TaskOp::Pause => set_stage(ctx, task, &sources, Stage::Paused, 0).await?,
@@ -90,22 +96,32 @@ async fn operate(
             check_sources_enabled(ctx, task, &sources)?;
             set_stage(ctx, task, &sources, Stage::Running, safe_mode_until).await?
         }
-        _ => {
-            let forget = ctx.call.flag(FORGET_META);
-            if forget {
-                ctx.require_cluster_version(FORGET_META_MIN_VERSION)?;
-            }
-            let remove = RemoveSubtasks { task: task.clone(), sources: sources.clone(), forget };
-            let writers: Vec<Option<Binding>> = sources.iter().map(|id| sole_writer(ctx, task, id)).collect();
-            let index = ctx.propose(Body::RemoveSubtasks(remove)).await?.index;
-            let expected =
-                |(id, writer): (&String, _)| (id.clone(), ExpectedReport::Stopped { index, writer });
-            sources.iter().zip(writers).map(expected).collect()
-        }
+        _ => remove_subtasks(ctx, task, &sources).await?,
     };
     info!(%task, op = op.as_str_name(), ?sources, "committed a task operation");
+
     rows.extend(wait_for_reports(ctx, task, expected, ctx.node.settings.timing.rpc_timeout).await?);
     Ok(rows)
+}
+
+/// Commits the removal of the subtasks, and returns the report to wait for from each source.
+async fn remove_subtasks(
+    ctx: &LeaderContext,
+    task: &str,
+    sources: &[String],
+) -> Result<Vec<(String, ExpectedReport)>, HandlerError> {
+    let forget = ctx.call.flag(FORGET_META);
+    if forget {
+        ctx.require_cluster_version(FORGET_META_MIN_VERSION)?;
+    }
+
+    // The writers can be determined only while the subtasks exist.
+    let writers: Vec<Option<Binding>> = sources.iter().map(|id| sole_writer(ctx, task, id)).collect();
+    let remove = RemoveSubtasks { task: task.to_owned(), sources: sources.to_vec(), forget };
+    let index = ctx.propose(Body::RemoveSubtasks(remove)).await?.index;
+
+    let expected = |(id, writer): (&String, _)| (id.clone(), ExpectedReport::Stopped { index, writer });
+    Ok(sources.iter().zip(writers).map(expected).collect())
 }
 
 /// Splits the requested sources into those that still have the task and those that no longer do.
@@ -131,32 +147,32 @@ fn selected_sources(ctx: &LeaderContext, request: &OperateTaskRequest) -> Result
             format!("task {task} has no source or not exist, please check the task name and status");
         return Err(Error::new(Code::TaskNotFound, message).into());
     }
+
     let unknown: Vec<String> = request.sources.iter().filter(|id| !all.contains(id)).cloned().collect();
     if !unknown.is_empty() {
         let message = format!("sources [{}] need to be operate not exist for task {task}", unknown.join(" "));
         return Err(Error::new(Code::SubtasksNotFound, message).into());
     }
-    Ok(match request.sources.is_empty() {
-        true => all,
-        false => request.sources.clone(),
-    })
+    if request.sources.is_empty() { Ok(all) } else { Ok(request.sources.clone()) }
 }
 
 /// Returns the source's binding if its worker is certain to be the only writer of the subtask. Until its
 /// takeover, a previous owner that is cut off from the masters may still write.
 fn sole_writer(ctx: &LeaderContext, task: &str, source: &str) -> Option<Binding> {
     let binding = ctx.binding(source)?;
-    let created = ctx.state(|state| {
+    let has_meta_rows = ctx.state(|state| {
         let subtask = state.subtask(task, source);
         subtask.is_some_and(|s| s.meta == MetaStage::MetaCreated)
     });
     // No worker writes anything before the meta rows exist on the target.
-    let taken_over = !created || {
-        let observation = ctx.owner(&binding)?;
-        let report = observation.subtask(source, binding.epoch, task);
-        report.is_some_and(|r| matches!(r.stage(), Stage::Running | Stage::Paused | Stage::Finished))
-    };
-    taken_over.then_some(binding)
+    if !has_meta_rows {
+        return Some(binding);
+    }
+
+    let observation = ctx.owner(&binding)?;
+    let report = observation.subtask(source, binding.epoch, task)?;
+    let has_taken_over = matches!(report.stage(), Stage::Running | Stage::Paused | Stage::Finished);
+    has_taken_over.then_some(binding)
 }
 
 /// Commits the desired stage of the subtasks, and returns the report to wait for from each source.
@@ -170,6 +186,7 @@ async fn set_stage(
     let command =
         SetStage { task: task.to_owned(), sources: sources.to_vec(), stage: stage.into(), safe_mode_until };
     ctx.propose(Body::SetStage(command)).await?;
+
     Ok(ctx.state(|state| {
         let subtasks = state.tasks.get(task).map(|t| &t.subtasks);
         let expected = sources.iter().filter_map(|id| {

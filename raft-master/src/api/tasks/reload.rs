@@ -6,7 +6,7 @@ use dm_proto::{
 };
 
 use crate::{
-    api::{binlog::binlog_schema::call_worker, normalise_tables},
+    api::{diff::normalise_tables, workers::subtask_request::call_worker},
     context::LeaderContext,
     handler_error::HandlerError,
 };
@@ -23,14 +23,13 @@ pub async fn handle(ctx: LeaderContext, request: ReloadRequest) -> Result<Reload
 
 /// Checks and unquotes the table names of a request.
 pub fn reloaded_tables(request: &ReloadRequest) -> Result<Vec<String>, Error> {
-    normalise_tables(&request.task, &request.tables).ok().filter(|tables| !tables.is_empty()).ok_or_else(
-        || {
-            rejection(request, "the list of tables is empty, too long, or has an unqualified name")
-                .with_workaround(
-                    "Write each table as DATABASE.TABLE, or select a whole database as DATABASE.*.",
-                )
-        },
-    )
+    match normalise_tables(&request.task, &request.tables) {
+        Ok(tables) if !tables.is_empty() => Ok(tables),
+        _ => Err(rejection(request, "the list of tables is empty, too long, or has an unqualified name")
+            .with_workaround(
+                "Write each table as DATABASE.TABLE, or select a whole database as DATABASE.*.",
+            )),
+    }
 }
 
 /// Asks all sources first, so that a refusal by one of them changes nothing.
@@ -49,6 +48,7 @@ async fn reload(ctx: &LeaderContext, request: &ReloadRequest) -> Result<ReloadRe
         };
         call_worker(ctx, "reload", request)
     };
+
     let mut unmatched = entries.clone();
     let mut affected = Vec::new();
     let mut tables = Vec::new();
@@ -56,7 +56,9 @@ async fn reload(ctx: &LeaderContext, request: &ReloadRequest) -> Result<ReloadRe
         let (_, preview) =
             call(source, DefinitionOp::DefinitionPreviewReload).await.map_err(|failure| failure.msg)?;
         unmatched.retain(|entry| preview.unmatched.contains(entry));
-        affected.extend((!preview.reloaded.is_empty()).then_some(source));
+        if !preview.reloaded.is_empty() {
+            affected.push(source);
+        }
         tables.extend(preview.reloaded);
     }
     if !unmatched.is_empty() {
@@ -66,8 +68,12 @@ async fn reload(ctx: &LeaderContext, request: &ReloadRequest) -> Result<ReloadRe
             .with_workaround(advice)
             .to_string());
     }
+    if request.dry_run {
+        return Ok(ReloadResponse { result: true, msg: String::new(), tables });
+    }
+
     let mut msg = String::new();
-    for source in affected.into_iter().filter(|_| !request.dry_run) {
+    for source in affected {
         let (_, started) =
             call(source, DefinitionOp::DefinitionReload).await.map_err(|failure| failure.msg)?;
         ctx.record_audit(&format!("reload {task} {} on {source}", entries.join(","))).await;
@@ -79,16 +85,18 @@ async fn reload(ctx: &LeaderContext, request: &ReloadRequest) -> Result<ReloadRe
 /// Returns the sources of the request. Fails if one of them cannot reload now.
 fn select_sources(ctx: &LeaderContext, request: &ReloadRequest) -> Result<Vec<String>, Error> {
     let task = &request.task;
-    let sources: Vec<String> = match request.sources.is_empty() {
-        true => ctx.state(|state| {
+    let sources: Vec<String> = if request.sources.is_empty() {
+        ctx.state(|state| {
             state.sources.keys().filter(|source| state.subtask(task, source).is_some()).cloned().collect()
-        }),
-        false => request.sources.clone(),
+        })
+    } else {
+        request.sources.clone()
     };
     if sources.is_empty() {
         return Err(Error::new(Code::TaskNotFound, format!("task {task} does not exist"))
             .with_workaround("Check the task's name with `dmctl query-status`."));
     }
+
     for source in &sources {
         if ctx.state(|state| state.unsettled_cutover_on(source).is_some()) {
             let advice = format!(
@@ -98,6 +106,7 @@ fn select_sources(ctx: &LeaderContext, request: &ReloadRequest) -> Result<Vec<St
             return Err(rejection(request, &format!("a switch of source {source} is running"))
                 .with_workaround(advice));
         }
+
         let owner = ctx.binding(source).and_then(|binding| ctx.owner(&binding));
         if owner.is_some_and(|worker| worker.checkpoint_format < RELOAD_FORMAT) {
             let advice = "Upgrade the worker, which `dmctl list-member --worker` shows.";

@@ -13,14 +13,19 @@ use dm_state::{HISTORY_SINCE, SHARDS_SINCE, initial_stage};
 use tracing::info;
 
 use super::common::{
-    STORED_TASK_MIN_VERSION, check_sources_enabled, check_sources_exist, check_start_time, lock_task,
-    pre_check, start_recreates_subtask, stored_config, wait_for_owners,
+    STORED_TASK_MIN_VERSION, check_sources_enabled, check_sources_exist, check_start_time,
+    start_recreates_subtask, stored_config,
 };
 use crate::{
     api::{
-        checks::check_report::{self, ReportLimits},
+        checks::{
+            check_report::{self, ReportLimits},
+            pre_check::{StartOptions, pre_check},
+        },
         cutover::check_objects_supported,
+        locks::lock_task,
         workers::{
+            owner::wait_for_owners,
             source_results::{source_failure, source_success},
             wait::{ExpectedReport, wait_for_reports},
         },
@@ -68,9 +73,10 @@ async fn check_and_start(
     let config =
         TaskConfig::parse_submitted(&file).map_err(|error| prefer_task_exists_error(ctx, &file, error))?;
     let configured: BTreeSet<String> = config.sources().map(str::to_owned).collect();
-    let requested: BTreeSet<String> = match request.sources.is_empty() {
-        true => configured.clone(),
-        false => request.sources.iter().cloned().collect(),
+    let requested: BTreeSet<String> = if request.sources.is_empty() {
+        configured.clone()
+    } else {
+        request.sources.iter().cloned().collect()
     };
     let foreign: Vec<CommonWorkerResponse> = requested
         .difference(&configured)
@@ -80,16 +86,17 @@ async fn check_and_start(
         return Ok(StartOutcome { result: false, rows: foreign, warnings: Vec::new() });
     }
     check_start_time(&config, &request.start_time)?;
+
     let task = config.name.clone();
     let _lock = lock_task(ctx, &task).await?;
-    let (sources, remove_meta) = (requested.iter().cloned().collect(), request.remove_meta);
     ctx.check_cutover_allows(&Body::StartTask(StartTask {
         task: task.clone(),
-        sources,
-        remove_meta,
+        sources: requested.iter().cloned().collect(),
+        remove_meta: request.remove_meta,
         ..Default::default()
     }))?;
     check_sources_exist(ctx, &requested)?;
+
     if !request.stages.is_empty() {
         ctx.require_cluster_version(HISTORY_SINCE)?;
     }
@@ -104,6 +111,7 @@ async fn check_and_start(
     if !request.stored.is_empty() {
         check_unchanged(ctx, &task, &request.task)?;
     }
+
     let resets_position = request.remove_meta || !request.start_time.is_empty();
     // Any start recreates a subtask that was only stored. A paused subtask is recreated only if the stored
     // task is started from a new position.
@@ -116,6 +124,7 @@ async fn check_and_start(
     if request.stopped || replaces {
         ctx.require_cluster_version(STORED_TASK_MIN_VERSION)?;
     }
+
     let command = StartTask {
         task: task.clone(),
         config: ctx.seal(&file),
@@ -127,24 +136,28 @@ async fn check_and_start(
         safe_mode_until: safe_mode_end(request),
         ..initial
     };
-    if !is_retried_start(ctx, &command, is_recreated)? {
+    if is_retried_start(ctx, &command, is_recreated)? {
+        check_report::PASSED.clone_into(check_text);
+    } else {
         let owners = wait_for_owners(ctx, &requested).await?;
         check_objects_supported(ctx, &config)?;
-        let items = pre_check(ctx, &task, &file, (request.remove_meta, &request.start_time), &owners).await?;
+        let start = StartOptions { remove_meta: request.remove_meta, start_time: &request.start_time };
+        let items = pre_check(ctx, &task, &file, start, &owners).await?;
         let report = check_report::build_report(&items, ReportLimits::default());
         *check_text = report.text;
         if !report.passed {
             return Ok(StartOutcome { result: false, rows: Vec::new(), warnings: Vec::new() });
         }
+
         ctx.propose(Body::StartTask(command)).await?;
         info!(%task, sources = ?requested, stopped = request.stopped, "started the task");
-    } else {
-        check_report::PASSED.clone_into(check_text);
     }
+
     let (mut expected, created_at_ms) = expected_reports(ctx, &task, &requested);
     expected.retain(|(id, _)| running.contains(id));
     let mut rows = wait_for_reports(ctx, &task, expected, ctx.node.settings.timing.rpc_timeout).await?;
     rows.extend(idle.iter().map(|id| source_success(id, "")));
+
     for row in rows.iter_mut().filter(|row| row.result && row.msg.is_empty()) {
         row.msg = takeover_notice(ctx, &task, &row.source, resets_position);
     }
@@ -163,18 +176,19 @@ pub fn safe_mode_end(request: &StartTaskRequest) -> u64 {
 /// Replaces a masked-password `error` with an "already exists" error if the task exists. An import contains
 /// the files of all tasks, possibly without passwords, and skips existing tasks.
 fn prefer_task_exists_error(ctx: &LeaderContext, file: &str, error: Error) -> Error {
-    let name = TaskConfig::check_yaml(file).ok().flatten().filter(|_| is_redacted_password_error(&error));
-    match name.filter(|name| ctx.state(|state| state.tasks.contains_key(name))) {
-        Some(name) => Error::new(
-            Code::SubtaskExists,
-            format!("task {name} already exists, and its file lacks the password"),
-        )
+    let name = match TaskConfig::check_yaml(file) {
+        Ok(Some(name)) if is_redacted_password_error(&error) => name,
+        _ => return error,
+    };
+    if !ctx.state(|state| state.tasks.contains_key(&name)) {
+        return error;
+    }
+
+    Error::new(Code::SubtaskExists, format!("task {name} already exists, and its file lacks the password"))
         .with_workaround(
             "To replace the task, put the password into its file and run `stop-task` first. \
              Otherwise no action is needed.",
-        ),
-        None => error,
-    }
+        )
 }
 
 /// Returns a notice if this start took the task over from another cluster, otherwise an empty string.
@@ -183,14 +197,15 @@ fn takeover_notice(ctx: &LeaderContext, task: &str, source: &str, resets_positio
         let subtask = state.subtask(task, source);
         subtask.map(|s| s.adopts.clone()).unwrap_or_default()
     });
-    let how = if resets_position { "starts from scratch" } else { "resumes from that cluster's checkpoint" };
-    match adopts.is_empty() {
-        true => adopts,
-        false => format!(
-            "taken over from cluster {adopts}, which ran this task on the same target: the task {how}; if \
-             it is still running in that cluster, it stops there"
-        ),
+    if adopts.is_empty() {
+        return String::new();
     }
+
+    let how = if resets_position { "starts from scratch" } else { "resumes from that cluster's checkpoint" };
+    format!(
+        "taken over from cluster {adopts}, which ran this task on the same target: the task {how}; if \
+         it is still running in that cluster, it stops there"
+    )
 }
 
 /// Fails if the stored task was changed or removed while the call waited for the task lock.
@@ -199,6 +214,7 @@ fn check_unchanged(ctx: &LeaderContext, task: &str, file: &str) -> Result<(), Er
     if stored.as_deref() == Some(file) {
         return Ok(());
     }
+
     let message = format!("cannot start task {task}: another command changed or removed it concurrently");
     Err(Error::new(Code::InvalidOperation, message).with_workaround("Start the task again."))
 }
@@ -211,7 +227,7 @@ fn is_retried_start(
     command: &StartTask,
     is_recreated: impl Fn(Stage) -> bool,
 ) -> Result<bool, HandlerError> {
-    let (taken, same, at) = ctx.state(|state| {
+    let (taken, is_same_start, created_at_ms) = ctx.state(|state| {
         let subtasks = state.tasks.get(&command.task).map(|t| &t.subtasks);
         let existing =
             |id: &String| subtasks?.get(id).filter(|s| command.stopped || !is_recreated(s.desired));
@@ -219,20 +235,24 @@ fn is_retried_start(
             Some(all) if command.stopped => all.keys().cloned().collect(),
             _ => command.sources.iter().filter(|id| existing(id).is_some()).cloned().collect(),
         };
-        let same = command.sources.iter().all(|id| {
+        let is_same_start = command.sources.iter().all(|id| {
             existing(id).is_some_and(|s| {
                 *s.config == command.config
                     && s.has_same_start_point(command)
                     && (s.desired == Stage::Stopped) == (initial_stage(command, id) == Stage::Stopped)
             })
         });
-        let at = command.sources.iter().filter_map(existing).map(|s| s.created_at_ms).max().unwrap_or(0);
-        (taken, same, at)
+        let created_at_ms =
+            command.sources.iter().filter_map(existing).map(|s| s.created_at_ms).max().unwrap_or(0);
+        (taken, is_same_start, created_at_ms)
     });
+
     if taken.is_empty() {
         return Ok(false);
     }
-    if same && (ctx.call.is_retry() || ctx.leader.answered.is_retry(&command.task, at, now_ms())) {
+    if is_same_start
+        && (ctx.call.is_retry() || ctx.leader.answered.is_retry(&command.task, created_at_ms, now_ms()))
+    {
         return Ok(true);
     }
     let message =
@@ -254,7 +274,7 @@ fn expected_reports(ctx: &LeaderContext, task: &str, sources: &BTreeSet<String>)
                 ExpectedReport::Running { revision: s.revision, resume_serial: s.resume_serial },
             ))
         });
-        let at = sources.iter().filter_map(subtask).map(|s| s.created_at_ms).max().unwrap_or(0);
-        (waits.collect(), at)
+        let created_at_ms = sources.iter().filter_map(subtask).map(|s| s.created_at_ms).max().unwrap_or(0);
+        (waits.collect(), created_at_ms)
     })
 }

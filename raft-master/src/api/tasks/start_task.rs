@@ -23,6 +23,7 @@ pub async fn handle(
     if request.stored.is_empty() {
         return start_from_file(ctx, request).await;
     }
+
     let plan = plan_start(&ctx, &request)?;
     let mut response = StartTaskResponse { result: true, ..Default::default() };
     if !plan.start.is_empty() {
@@ -58,14 +59,16 @@ fn plan_start(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<StartPl
         let subtasks = state.tasks.get(task).map(|t| t.subtasks.iter());
         subtasks.into_iter().flatten().map(|(id, s)| (id.clone(), s.desired)).collect::<Vec<_>>()
     });
+
     let requested: BTreeSet<&String> = request.sources.iter().collect();
     if let Some(unknown) = requested.iter().find(|id| !stages.iter().any(|(known, _)| known == **id)) {
         let message = format!("sources [{unknown}] need to be operate not exist for task {task}");
         return Err(Error::new(Code::SubtasksNotFound, message));
     }
+
     let selected = stages.into_iter().filter(|(id, _)| requested.is_empty() || requested.contains(id));
     let resets_position = request.remove_meta || !request.start_time.is_empty();
-    let (begin, resume): (Vec<_>, Vec<_>) =
+    let (start, resume): (Vec<_>, Vec<_>) =
         selected.partition(|(_, stage)| start_recreates_subtask(*stage, resets_position));
     // An earlier attempt of this call may have started the subtasks.
     if resets_position && !ctx.call.is_retry() && !resume.is_empty() {
@@ -77,6 +80,7 @@ fn plan_start(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<StartPl
         return Err(Error::new(Code::InvalidOperation, message)
             .with_workaround(format!("Run `pause-task {}` first.", shell_word(task))));
     }
+
     let names = |part: Vec<(String, Stage)>| part.into_iter().map(|(id, _)| id).collect();
-    Ok(StartPlan { file: ctx.open_config(&config)?, start: names(begin), resume: names(resume) })
+    Ok(StartPlan { file: ctx.open_config(&config)?, start: names(start), resume: names(resume) })
 }

@@ -11,14 +11,16 @@ use dm_proto::{
 };
 use tracing::info;
 
-use super::common::{
-    STORED_TASK_MIN_VERSION, check_sources_exist, lock_task, pre_check, stored_config, wait_for_owners,
-};
+use super::common::{STORED_TASK_MIN_VERSION, check_sources_exist, stored_config};
 use crate::{
     api::{
-        checks::check_report::{self, ReportLimits},
+        checks::{
+            check_report::{self, ReportLimits},
+            pre_check::{StartOptions, pre_check},
+        },
         cutover::check_objects_supported,
-        workers::source_results::source_success,
+        locks::lock_task,
+        workers::{owner::wait_for_owners, source_results::source_success},
     },
     context::LeaderContext,
     handler_error::HandlerError,
@@ -59,10 +61,12 @@ async fn check_and_update(
         .with_workaround("Repeat the request without sources.")
         .into());
     }
+
     let file = ctx.resolve_config(&request.task)?;
     let task = TaskConfig::check_yaml(&file)?.unwrap_or_default();
     let _lock = lock_task(ctx, &task).await?;
     ctx.check_cutover_allows(&Body::StartTask(StartTask { task: task.clone(), ..Default::default() }))?;
+
     let stored = stored_config(ctx, &task)
         .ok_or_else(|| Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist")))?;
     let stored = ctx.open_config(&stored)?;
@@ -70,6 +74,7 @@ async fn check_and_update(
     let config = TaskConfig::parse_submitted(&file)?;
     let sources: BTreeSet<String> = config.sources().map(str::to_owned).collect();
     check_sources_exist(ctx, &sources)?;
+
     let running = ctx.state(|state| {
         let subtasks = state.tasks.get(&task).map(|t| t.subtasks.values());
         subtasks.into_iter().flatten().any(|s| s.desired == Stage::Running)
@@ -79,15 +84,17 @@ async fn check_and_update(
             .with_workaround(format!("Run `pause-task {}` first.", shell_word(&task)))
             .into());
     }
+
     let owners = wait_for_owners(ctx, &sources).await?;
     check_objects_supported(ctx, &config)?;
-    let items = pre_check(ctx, &task, &file, (false, ""), &owners).await?;
+    let items = pre_check(ctx, &task, &file, StartOptions::default(), &owners).await?;
     let report = check_report::build_report(&items, ReportLimits::default());
     response.check_result = report.text;
     if !report.passed {
         return Ok(None);
     }
     response.msg = config.warnings.join("; ");
+
     if is_same_config(&file, &stored)? {
         // Commit nothing, so that a paused task stays paused instead of becoming stopped.
         return Ok(Some(sources));

@@ -4,7 +4,7 @@
 use chrono::DateTime;
 use dm_proto::{
     config::ValidationMode,
-    error::{Code, shell_word},
+    error::{Code, Error, shell_word},
     pb::{
         self, GetValidationErrorRequest, GetValidationErrorResponse, GetValidationStatusRequest,
         GetValidationStatusResponse, OperateValidationErrorRequest, OperateValidationErrorResponse,
@@ -20,11 +20,11 @@ use tracing::info;
 
 use super::{
     resolve::add_resolve_results,
-    selection::{SelectedSource, select_tasks},
+    selection::{SelectedSource, SelectedTask, select_tasks},
     start_time::start_time_warnings,
 };
 use crate::{
-    api::{status::query_status::wait_for_first_reports, workers::source_results::source_success},
+    api::workers::{source_results::source_success, wait::wait_for_first_reports},
     context::LeaderContext,
     handler_error::HandlerError,
     status::ObservedSource,
@@ -40,6 +40,7 @@ pub async fn start(
 ) -> Result<StartValidationResponse, HandlerError> {
     let ctx = &ctx;
     ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
+
     let mode = request.mode.as_ref().map(|Mode::ModeValue(mode)| mode.as_str());
     if let Some(mode) = mode.filter(|mode| ValidationMode::parse(mode).is_none()) {
         return Err(Code::ValidatorModeInvalid
@@ -53,39 +54,16 @@ pub async fn start(
             .error(format!("`--start-time {time}` is not a time of the form `YYYY-MM-DD hh:mm:ss`"))
             .into());
     }
+
     let mut tasks = select_tasks(ctx, &request.task_name, &request.sources)?;
     if request.task_name.is_empty() {
         tasks.retain(|task| task.syncs);
     }
+    let changes_settings = mode.is_some() || time.is_some();
     for task in &tasks {
-        if !task.syncs {
-            let message = format!(
-                "cannot validate task {}: validation compares the rows in the binlog, which this task \
-                 does not replicate",
-                task.name
-            );
-            return Err(Code::InvalidOperation
-                .error(message)
-                .with_workaround(format!(
-                    "Compare the tables with `dmctl diff {}`. Validation requires the task mode `all`, \
-                     `incremental` or `load&sync`.",
-                    shell_word(&task.name)
-                ))
-                .into());
-        }
-        let running: Vec<&str> =
-            task.sources.iter().filter(|s| s.mode.is_some()).map(|s| s.id.as_str()).collect();
-        // An earlier attempt of this call may have started the validation.
-        if (mode.is_some() || time.is_some()) && !running.is_empty() && !ctx.call.is_retry() {
-            let message = format!(
-                "cannot change the mode or start time: validation of task {} is already running on {}",
-                task.name,
-                running.join(", ")
-            );
-            let remedy = format!("Run `dmctl validation stop {}` first.", shell_word(&task.name));
-            return Err(Code::ValidationRuns.error(message).with_workaround(remedy).into());
-        }
+        check_can_start(ctx, task, changes_settings)?;
     }
+
     let sources = match time {
         Some(time) => start_time_warnings(ctx, &tasks, time).await?,
         None => Vec::new(),
@@ -102,6 +80,36 @@ pub async fn start(
         info!(task = %task.name, ?mode, start_time = ?time, "started validation");
     }
     Ok(StartValidationResponse { result: true, msg: "success".to_owned(), sources })
+}
+
+/// Fails if `task` has no binlog to validate, or if the request `changes_settings` of a running validation.
+fn check_can_start(ctx: &LeaderContext, task: &SelectedTask, changes_settings: bool) -> Result<(), Error> {
+    if !task.syncs {
+        let message = format!(
+            "cannot validate task {}: validation compares the rows in the binlog, which this task \
+             does not replicate",
+            task.name
+        );
+        return Err(Code::InvalidOperation.error(message).with_workaround(format!(
+            "Compare the tables with `dmctl diff {}`. Validation requires the task mode `all`, \
+             `incremental` or `load&sync`.",
+            shell_word(&task.name)
+        )));
+    }
+
+    let running: Vec<&str> =
+        task.sources.iter().filter(|s| s.mode.is_some()).map(|s| s.id.as_str()).collect();
+    // An earlier attempt of this call may have started the validation.
+    if changes_settings && !running.is_empty() && !ctx.call.is_retry() {
+        let message = format!(
+            "cannot change the mode or start time: validation of task {} is already running on {}",
+            task.name,
+            running.join(", ")
+        );
+        let remedy = format!("Run `dmctl validation stop {}` first.", shell_word(&task.name));
+        return Err(Code::ValidationRuns.error(message).with_workaround(remedy));
+    }
+    Ok(())
 }
 
 /// Stops validation and keeps its results.
@@ -124,6 +132,7 @@ pub async fn stop(
                 .into());
         }
     }
+
     for task in tasks {
         let set = SetValidation {
             task: task.name.clone(),
@@ -149,6 +158,7 @@ pub async fn status(
             return Ok(GetValidationStatusResponse { msg, ..Default::default() });
         }
     };
+
     let ValidationReports { reports, unavailable } = last_reports(&ctx, &request.task_name).await?;
     let mut response = GetValidationStatusResponse {
         result: unavailable.is_empty(),
@@ -179,6 +189,7 @@ pub async fn list_errors(
             return Ok(GetValidationErrorResponse { msg, ..Default::default() });
         }
     };
+
     let ValidationReports { reports, unavailable } = last_reports(&ctx, &request.task_name).await?;
     let mut response =
         GetValidationErrorResponse { result: unavailable.is_empty(), msg: unavailable, ..Default::default() };
@@ -214,31 +225,38 @@ pub async fn operate_errors(
                 .into());
         }
     };
+
     let task = &request.task_name;
     let ValidationReports { reports, unavailable } = last_reports(ctx, task).await?;
     let mut done = OperateValidationErrorResponse { result: unavailable.is_empty(), msg: unavailable };
     if reports.is_empty() {
         return Ok(done);
     }
-    // `--all` does not include errors that are found later.
-    let last = reports.iter().map(|(_, report)| report.last_error).max().unwrap_or(0);
-    let (first, last) = match request.is_all_error {
-        _ if last == 0 && reports.iter().any(|(_, report)| report.error.is_some()) => {
-            let error = Code::ValidationWaits.error(format!(
-                "the validation errors of task {task} are unavailable because the task is not running"
-            ));
-            return Err(error.into());
+
+    let last_error = reports.iter().map(|(_, report)| report.last_error).max().unwrap_or(0);
+    if last_error == 0 && reports.iter().any(|(_, report)| report.error.is_some()) {
+        let error = Code::ValidationWaits.error(format!(
+            "the validation errors of task {task} are unavailable because the task is not running"
+        ));
+        return Err(error.into());
+    }
+
+    let (first, last) = if request.is_all_error {
+        if last_error == 0 {
+            return Ok(done);
         }
-        true if last == 0 => return Ok(done),
-        true => (1, last),
-        false if request.err_id == 0 || request.err_id > last => {
+        // `--all` does not include errors that are found later.
+        (1, last_error)
+    } else {
+        if request.err_id == 0 || request.err_id > last_error {
             let message = format!("task {task} has no validation error with ID {}", request.err_id);
             let remedy =
                 format!("Use an ID from the output of `dmctl validation show-error {}`.", shell_word(task));
             return Err(Code::RowErrorUnknown.error(message).with_workaround(remedy).into());
         }
-        false => (request.err_id, request.err_id),
+        (request.err_id, request.err_id)
     };
+
     let sources: Vec<String> =
         reports.into_iter().filter(|(_, r)| r.last_error > 0).map(|(source, _)| source).collect();
     let verdict = RowVerdict { id: 0, kind: kind.into(), first, last };
@@ -264,8 +282,10 @@ pub async fn update(
         let message = "specify exactly one of `--cutover-binlog-pos` and `--cutover-binlog-gtid`";
         return Err(Code::InvalidOperation.error(message).into());
     }
+
     let chosen = select_tasks(&ctx, &request.task_name, &request.sources)?;
     let sources: Vec<String> = chosen.into_iter().flat_map(|t| t.sources).map(|s| s.id).collect();
+
     let set = SetCutover {
         task: request.task_name.clone(),
         sources: sources.clone(),
@@ -273,6 +293,7 @@ pub async fn update(
         gtid: request.binlog_gtid.clone(),
     };
     ctx.propose(Body::SetCutover(set)).await?;
+
     let worker = |id: &str| ctx.binding(id).map(|b| b.worker).unwrap_or_default();
     let sources = sources.iter().map(|id| source_success(id, &worker(id))).collect();
     Ok(UpdateValidationResponse { result: true, msg: String::new(), sources })
@@ -295,7 +316,9 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<ValidationRepor
     let chosen = select_tasks(ctx, name, &[])?;
     let sources: Vec<SelectedSource> = chosen.into_iter().flat_map(|t| t.sources).collect();
     wait_for_first_reports(ctx, &sources.iter().map(|s| s.id.clone()).collect()).await?;
-    let (mut reports, mut unavailable) = (Vec::new(), String::new());
+
+    let mut reports = Vec::new();
+    let mut unavailable = String::new();
     for source in sources {
         let observed = ctx
             .state(|state| ObservedSource::capture(ctx, state, &source.id))
@@ -304,39 +327,44 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<ValidationRepor
             unavailable.push_str(&format!("{} relevant worker-client not found; ", source.id));
             continue;
         }
+
         let report =
             observed.as_ref().and_then(|observed| observed.subtask(name)).map(|subtask| subtask.report);
         let desired = ctx.state(|state| {
             let subtask = state.subtask(name, &source.id);
             subtask.and_then(|s| s.validation.clone())
         });
-        let known = desired.is_some();
-        let verdicts = desired.map(|w| w.verdicts).unwrap_or_default();
-        let stage = if source.mode.is_some() { Stage::Running } else { Stage::Stopped };
-        match (report.and_then(|r| r.validation.as_ref()), source.mode.or(known.then(String::new))) {
-            (Some(report), _) => reports.push((source.id.clone(), apply_pending_verdicts(report, &verdicts))),
-            (None, Some(mode)) => {
-                let error = Code::ValidationWaits.error(format!(
-                    "validation is waiting because task {name} is not replicating the binlog of source {}",
-                    source.id
-                ));
-                let report = ValidationReport {
-                    stage: stage.into(),
-                    mode,
-                    error: Some((&error).into()),
-                    ..ValidationReport::default()
-                };
-                reports.push((source.id.clone(), report));
-            }
-            (None, None) => {}
+
+        if let Some(report) = report.and_then(|r| r.validation.as_ref()) {
+            let verdicts = desired.map(|validation| validation.verdicts).unwrap_or_default();
+            reports.push((source.id.clone(), apply_pending_verdicts(report, &verdicts)));
+        } else if source.mode.is_some() || desired.is_some() {
+            let report = waiting_report(name, &source);
+            reports.push((source.id, report));
         }
     }
+
     if reports.is_empty() && unavailable.is_empty() {
         let message = format!("validator not found for task {name}");
         let remedy = format!("Run `dmctl validation start {}`.", shell_word(name));
         return Err(Code::ValidatorNotFound.error(message).with_workaround(remedy).into());
     }
     Ok(ValidationReports { reports, unavailable })
+}
+
+/// Stands in for the report of a validation that is configured, but whose worker has not reported on it.
+fn waiting_report(name: &str, source: &SelectedSource) -> ValidationReport {
+    let error = Code::ValidationWaits.error(format!(
+        "validation is waiting because task {name} is not replicating the binlog of source {}",
+        source.id
+    ));
+    let stage = if source.mode.is_some() { Stage::Running } else { Stage::Stopped };
+    ValidationReport {
+        stage: stage.into(),
+        mode: source.mode.clone().unwrap_or_default(),
+        error: Some((&error).into()),
+        ..ValidationReport::default()
+    }
 }
 
 /// Returns true if `text` has the form `YYYY-MM-DD hh:mm:ss`, with a space or `T` and an optional zone.
@@ -348,6 +376,7 @@ fn has_time_syntax(text: &str) -> bool {
         '?' => c == ' ' || c == 'T',
         other => c == other,
     });
+
     let digits = zone.get(1..).unwrap_or_default().replacen(':', "", 1);
     let offset =
         zone.starts_with(['+', '-']) && digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_digit());

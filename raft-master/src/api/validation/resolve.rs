@@ -29,8 +29,11 @@ pub async fn add_resolve_results(
     verdict: &RowVerdict,
     response: &mut OperateValidationErrorResponse,
 ) {
-    let (deadline, word) = (Instant::now() + RESULT_TIMEOUT, shell_word(task));
-    let (mut different, mut not_compared) = (0, 0);
+    let deadline = Instant::now() + RESULT_TIMEOUT;
+    let word = shell_word(task);
+
+    let mut different = 0;
+    let mut not_compared = 0;
     for source in sources {
         while matches!(progress(ctx, task, source, verdict), Progress::Comparing) && Instant::now() < deadline
         {
@@ -47,6 +50,7 @@ pub async fn add_resolve_results(
             )),
         }
     }
+
     if different + not_compared > 0 {
         let message = format!(
             "some validation errors of task {task} were not resolved (rows that still differ: {different}, rows \
@@ -69,6 +73,7 @@ fn progress(ctx: &LeaderContext, task: &str, source: &str, verdict: &RowVerdict)
             v.verdicts.iter().any(|other| RowVerdict { id: verdict.id, ..*other } == *verdict)
         })
     });
+
     let observed = ctx.state(|state| ObservedSource::capture(ctx, state, source));
     let Some(report) = observed.as_ref().and_then(|observed| observed.subtask(task)).map(|s| s.report) else {
         return Progress::NotRunning;
@@ -76,6 +81,7 @@ fn progress(ctx: &LeaderContext, task: &str, source: &str, verdict: &RowVerdict)
     if is_pending {
         return if report.stage() == Stage::Paused { Progress::NotRunning } else { Progress::Comparing };
     }
+
     // A worker of an earlier release resolves every error, and reports no result.
     let mut results = report.validation.iter().flat_map(|validation| &validation.resolve_results);
     Progress::Done(

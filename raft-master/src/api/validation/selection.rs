@@ -40,6 +40,7 @@ pub fn select_tasks(
         task.subtasks.retain(|id, _| sources.is_empty() || sources.contains(id));
     }
     known.retain(|(_, task)| !task.subtasks.is_empty());
+
     let exists = |id: &String| known.iter().any(|(_, task)| task.subtasks.contains_key(id));
     if known.is_empty() || !sources.iter().all(exists) {
         let of_task = if name.is_empty() { String::new() } else { format!("task name `{name}` and ") };
@@ -49,6 +50,7 @@ pub fn select_tasks(
             .with_workaround("Check the task and source names with `dmctl query-status`.")
             .into());
     }
+
     let mut chosen = Vec::new();
     for (name, stored) in known {
         let mut task = SelectedTask { name, syncs: true, sources: Vec::new() };

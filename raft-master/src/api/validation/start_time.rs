@@ -10,13 +10,10 @@ use futures::future::try_join_all;
 
 use super::selection::SelectedTask;
 use crate::{
-    api::{
-        tasks::common::owner_access,
-        workers::{
-            check::{CheckNotRun, first_failure, run_on_worker},
-            source_access::SourceAccess,
-            source_results::source_success,
-        },
+    api::workers::{
+        check::{CheckNotRun, first_failure, run_on_worker},
+        source_access::{SourceAccess, owner_access},
+        source_results::source_success,
     },
     context::LeaderContext,
 };
@@ -55,10 +52,12 @@ async fn check_source(
         }
         Err(CheckNotRun(error)) => Some(error),
     };
+
     let Some(error) = error else { return Ok(None) };
     if error.is(Code::StartTimeInvalid) {
         return Err(error);
     }
+
     let consequence = if error.is(Code::SourceLacksTransactions) {
         "the validation starts there, and earlier changes are not compared"
     } else if error.is(Code::StartTimeTooLate) {

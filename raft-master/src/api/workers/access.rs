@@ -61,9 +61,11 @@ pub async fn probe(
         Some(_) => check_target(ctx, worker, server).await?,
     };
     let Some(items) = items else { return Ok(Access::Unknown) };
+
     let is_rejection =
         items.iter().any(|item| is_failure(item) && REJECTED_PASSWORD.contains(&item.server_error));
     let failure = first_failure(&items).map(|error| LoginFailure { error, is_rejection });
+
     logins.record(server.login, (worker, incarnation), failure.clone(), Instant::now());
     Ok(failure.map_or(Access::Granted, Access::Failed))
 }
@@ -131,6 +133,7 @@ pub async fn check_destination_access(
             }
             return Err(error.annotate(format!("source {source_id}")));
         };
+
         let Some(owner) = ctx.binding(source_id).map(|binding| binding.worker) else { continue };
         // Running connections count even if a new login would fail, because the move would close them.
         if is_used_by_owner(ctx, server)

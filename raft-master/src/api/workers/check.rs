@@ -30,6 +30,7 @@ pub async fn wait_for_check<T>(
         let report = ctx.leader.workers.get(worker).and_then(|observation| observation.report);
         report.is_some_and(|(report, at)| report.runs_checks && at.elapsed() < rpc_timeout)
     };
+
     let mut check = std::pin::pin!(check);
     loop {
         match timeout(rpc_timeout, &mut check).await {
@@ -53,6 +54,7 @@ pub async fn run_on_worker(
             Error::new(Code::WorkerTimeout, message).with_workaround(RETRY_WHEN_WORKER_ONLINE),
         ));
     };
+
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     match wait_for_check(ctx, worker, worker_client(channel).check(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
@@ -121,6 +123,7 @@ pub async fn check_source(
     let is_reported =
         |flavor: &Flavor| items.iter().any(|i| i.name == FLAVOR_ITEM && i.message == flavor.as_str());
     let flavor = [Flavor::MySql, Flavor::MariaDb].into_iter().find(is_reported);
+
     let warnings = items.into_iter().filter(|item| item.state() == CheckState::Warning);
     let warnings = warnings.map(|item| format!("{}. {}", item.message, item.instruction)).collect();
     Ok(CheckedSource { warnings, flavor })
@@ -147,3 +150,6 @@ pub fn first_failure(items: &[CheckItem]) -> Option<Error> {
 pub fn is_failure(item: &CheckItem) -> bool {
     item.state() == CheckState::Failure
 }
+
+/// The warning for a source that no worker could check.
+pub const UNCHECKED_WARNING: &str = "no dm-worker is online, so the source is not checked yet";

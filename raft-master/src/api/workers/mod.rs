@@ -5,5 +5,6 @@ pub mod check;
 pub mod owner;
 pub mod source_access;
 pub mod source_results;
+pub mod subtask_request;
 pub mod tables;
 pub mod wait;

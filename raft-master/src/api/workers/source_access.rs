@@ -3,10 +3,10 @@ use dm_proto::{
     config::{SourceConfig, restore_secrets, with_stored_tls},
     error::{Code, Error},
 };
+use dm_state::Binding;
 
-use super::owner::wait_for_owner;
+use super::owner::{find_worker_for_check, wait_for_owner};
 use crate::{
-    api::sources::common::find_worker_for_check,
     context::LeaderContext,
     handler_error::{HandlerError, RETRY_WHEN_WORKER_ONLINE},
 };
@@ -27,6 +27,7 @@ impl SourceAccess {
         let config = stored_file(ctx, id)?.ok_or_else(|| {
             Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
         })?;
+
         let owner = wait_for_owner(ctx, id).await;
         let no_worker =
             || Code::SourcesUnbound.error(format!("cannot query source {id}: the source has no worker"));
@@ -35,11 +36,13 @@ impl SourceAccess {
 
     /// Returns the source of a submitted file, with its current worker or else any worker.
     pub async fn from_file(ctx: &LeaderContext, file: &str) -> Result<Self, HandlerError> {
-        let config = match stored_file(ctx, &SourceConfig::check_yaml(file)?.unwrap_or_default())? {
+        let submitted_id = SourceConfig::check_yaml(file)?.unwrap_or_default();
+        let config = match stored_file(ctx, &submitted_id)? {
             Some(stored) => with_stored_secrets(ctx, file, &stored)?,
             None => ctx.resolve_config(file)?,
         };
         let id = SourceConfig::parse(&config)?.source_id;
+
         let owner = ctx.binding(&id).filter(|binding| !ctx.is_dead(binding)).map(|binding| binding.worker);
         let worker = find_worker_for_check(ctx, &owner.unwrap_or_default()).await?.ok_or_else(|| {
             Code::WorkerTimeout
@@ -60,4 +63,13 @@ pub fn with_stored_secrets(ctx: &LeaderContext, file: &str, stored: &str) -> Res
     // An operator who edits the output of `config source` may not have the certificate files.
     let read = ctx.resolve_config(file).or_else(|_| ctx.resolve_config(&with_stored_tls(file, stored)?))?;
     restore_secrets(&read, stored)
+}
+
+/// Returns the stored sources of `owners` with their workers.
+pub fn owner_access(ctx: &LeaderContext, owners: &[(String, Binding)]) -> Result<Vec<SourceAccess>, Error> {
+    let access = |(id, binding): &(String, Binding)| {
+        let stored = ctx.state(|state| state.sources.get(id).map(|s| s.config.clone()).unwrap_or_default());
+        Ok(SourceAccess { id: id.clone(), config: ctx.open_config(&stored)?, worker: binding.worker.clone() })
+    };
+    owners.iter().map(access).collect()
 }

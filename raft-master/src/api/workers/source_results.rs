@@ -34,6 +34,7 @@ fn format_as_go_text(error: &ProcessError) -> String {
     if error.code != 0 {
         text.push_str(&format!("ErrCode:{} ", error.code));
     }
+
     let fields = [
         ("ErrClass", &error.class),
         ("ErrScope", &error.scope),

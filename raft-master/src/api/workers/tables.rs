@@ -26,6 +26,7 @@ pub async fn list(ctx: &LeaderContext, request: &OperateSchemaRequest, source: &
     if let Some(error) = response.error {
         return source_failure(Error::from(error).to_string(), source, &worker);
     }
+
     let list = match request.op() {
         SchemaOp::ListSchema if request.task.is_empty() => json!(response.schemas),
         SchemaOp::ListSchema => json!(response.tables.iter().map(|t| &t.schema).collect::<BTreeSet<_>>()),
@@ -56,6 +57,7 @@ pub async fn fetch_task_tables(
     if name.is_empty() || !ctx.state(|state| state.sources.contains_key(source)) {
         return fetch_tables(ctx, String::new(), source).await;
     }
+
     let missing = || {
         Error::new(Code::TaskNotFound, format!("task {name} has no source {source}"))
             .with_workaround("Check the task and source names with `query-status`.")
@@ -90,6 +92,7 @@ pub async fn list_on_worker(
             format!("cannot list the tables of source {source}: the request to dm-worker {worker} failed");
         Error::new(Code::WorkerTimeout, message).with_workaround(RETRY_WHEN_WORKER_ONLINE).with_cause(cause)
     };
+
     let channel = ctx.leader.workers.get(worker).and_then(|observation| observation.channel);
     let mut client = worker_client(channel.ok_or_else(|| request_error("not connected".to_owned()))?);
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;

@@ -1,5 +1,5 @@
 //! Waits until the workers' reports confirm a committed change.
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use dm_proto::{
     error::{Code, Error},
@@ -12,6 +12,9 @@ use tokio::time::Instant;
 
 use super::source_results::{source_failure, source_result, source_success, worker_errors};
 use crate::{context::LeaderContext, handler_error::HandlerError, leader::Observation};
+
+/// How long a new leader waits for the first reports.
+const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The report that confirms a change of one subtask.
 #[derive(Clone, Debug)]
@@ -75,6 +78,7 @@ async fn wait_for_source(
         let now = Instant::now();
         let binding = ctx.binding(source).filter(|b| !ctx.is_dead(b));
         let worker = binding.as_ref().map_or(String::new(), |b| b.worker.clone());
+
         match &binding {
             None => {
                 // A dead worker is replaced soon, if there is another one.
@@ -89,17 +93,19 @@ async fn wait_for_source(
             }
             Some(binding) => {
                 unbound_since = None;
-                if let Some(row) = ctx.owner(binding).and_then(|observation| {
-                    evaluate_report(&observation, ctx, task, source, binding, expected)
-                }) {
+                if let Some(observation) = ctx.owner(binding)
+                    && let Some(row) = evaluate_report(&observation, ctx, task, source, binding, expected)
+                {
                     return Ok(row);
                 }
             }
         }
+
         if now >= deadline {
             let error = Error::new(Code::StageNotReached, "fail to get expected result");
             return Ok(source_failure(error.to_string(), source, &worker));
         }
+
         // A lease expires without a notification, so poll as well.
         let tick = (now + Duration::from_millis(100)).min(deadline);
         let _ = tokio::time::timeout_at(tick, observed.changed()).await;
@@ -117,31 +123,32 @@ fn evaluate_report(
 ) -> Option<CommonWorkerResponse> {
     let report = observation.subtask(source, binding.epoch, task);
     let worker = &binding.worker;
+    let success = || source_success(source, worker);
+    let warning = |text: String| source_result(true, text, source, worker);
+
     match expected {
         ExpectedReport::Stopped { index, writer } => {
             if !observation.has_assignment(ctx.leader.term, *index) {
                 return None;
             }
-            if let Some(report) = report.filter(|r| !r.released) {
-                let unsettled = report.stage() == Stage::Stopping && !report.errors.is_empty();
-                return unsettled
-                    .then(|| source_result(true, commit_in_doubt_warning(&report.errors), source, worker));
+            if let Some(report) = report
+                && !report.released
+            {
+                let is_in_doubt = report.stage() == Stage::Stopping && !report.errors.is_empty();
+                return is_in_doubt.then(|| warning(commit_in_doubt_warning(&report.errors)));
             }
-            Some(match writer.as_ref() == Some(binding) {
-                true => source_success(source, worker),
-                false => source_result(true, previous_writer_warning(writer.as_ref()), source, worker),
-            })
+            if writer.as_ref() == Some(binding) {
+                Some(success())
+            } else {
+                Some(warning(previous_writer_warning(writer.as_ref())))
+            }
         }
         ExpectedReport::Running { revision, resume_serial } => {
             let report =
                 report.filter(|r| r.task_revision == *revision && r.resume_serial >= *resume_serial)?;
             match report.stage() {
-                Stage::Running | Stage::Finished if report.errors.is_empty() => {
-                    Some(source_success(source, worker))
-                }
-                Stage::Running | Stage::Finished => {
-                    Some(source_result(true, worker_errors(&report.errors).to_string(), source, worker))
-                }
+                Stage::Running | Stage::Finished if report.errors.is_empty() => Some(success()),
+                Stage::Running | Stage::Finished => Some(warning(worker_errors(&report.errors).to_string())),
                 Stage::Paused if !report.errors.is_empty() => {
                     Some(source_failure(worker_errors(&report.errors).to_string(), source, worker))
                 }
@@ -149,16 +156,17 @@ fn evaluate_report(
             }
         }
         ExpectedReport::Received { revision, resume_serial } => {
-            let taken = report.filter(|r| r.task_revision == *revision && r.resume_serial >= *resume_serial);
-            taken.map(|_| source_success(source, worker))
+            let is_received =
+                report.is_some_and(|r| r.task_revision == *revision && r.resume_serial >= *resume_serial);
+            is_received.then(success)
         }
         ExpectedReport::Paused { revision } => {
             let report = report.filter(|r| r.task_revision == *revision)?;
-            let paused = matches!(report.stage(), Stage::Paused | Stage::Finished);
-            paused.then(|| match report.errors.is_empty() {
-                true => source_success(source, worker),
-                false => source_result(true, worker_errors(&report.errors).to_string(), source, worker),
-            })
+            match report.stage() {
+                Stage::Paused | Stage::Finished if report.errors.is_empty() => Some(success()),
+                Stage::Paused | Stage::Finished => Some(warning(worker_errors(&report.errors).to_string())),
+                _ => None,
+            }
         }
     }
 }
@@ -178,4 +186,25 @@ fn previous_writer_warning(writer: Option<&Binding>) -> String {
         "stopped, but {who} of this source could not be notified: if its process is still running, it may \
          keep writing to the target until a master reaches it or `master-loss-grace` expires"
     )
+}
+
+/// Waits briefly until the live worker of each source has sent this leader a report. A timeout is not an
+/// error.
+pub async fn wait_for_first_reports(
+    ctx: &LeaderContext,
+    sources: &BTreeSet<String>,
+) -> Result<(), HandlerError> {
+    let deadline = Instant::now() + FIRST_REPORT_TIMEOUT;
+    let mut observed = ctx.leader.workers.changes();
+    loop {
+        observed.mark_unchanged();
+        let lacks_report = |id: &String| {
+            let binding = ctx.binding(id).filter(|b| !ctx.is_dead(b));
+            binding.is_some_and(|b| ctx.owner(&b).is_none_or(|observation| observation.report.is_none()))
+        };
+        let is_missing = sources.iter().any(lacks_report);
+        if !is_missing || tokio::time::timeout_at(deadline, observed.changed()).await.is_err() {
+            return Ok(());
+        }
+    }
 }

@@ -160,11 +160,11 @@ impl Client {
     ) -> Result<Vec<QueryStatusResponse>, ApiError> {
         let request = QueryStatusListRequest { name: task.to_owned(), sources };
         let response = self.service.query_status(self.request(request)).await?.into_inner();
-        match response.result {
-            true => Ok(response.sources),
+        if !response.result {
             // The query fails only if the source or task does not exist.
-            false => Err(not_found(&response.msg)),
+            return Err(not_found(&response.msg));
         }
+        Ok(response.sources)
     }
 
     /// Runs `binlog-schema` for one source and returns its output.

@@ -92,9 +92,9 @@ async fn get_cluster_info(
 async fn update_cluster_info(
     client: Client,
     _: Parameters,
-    body: OptionalBody<ClusterTopology>,
+    OptionalBody(topology): OptionalBody<ClusterTopology>,
 ) -> Result<Found<GetClusterInfoResponse>, ApiError> {
-    let text = to_yaml(&body.0)?;
+    let text = to_yaml(&topology)?;
     operate_topology(&client, DocumentOp::PutDocument, text).await
 }
 
@@ -104,7 +104,8 @@ async fn list_masters(
     _: NoBody,
 ) -> Result<Found<List<ClusterMaster>>, ApiError> {
     let request = ListMemberRequest { leader: true, master: true, ..Default::default() };
-    let (mut leader, mut all) = (String::new(), Vec::new());
+    let mut leader = String::new();
+    let mut all = Vec::new();
     for section in client.members(request).await? {
         match section.member {
             Some(Member::Leader(found)) => leader = found.name,
@@ -112,6 +113,7 @@ async fn list_masters(
             _ => {}
         }
     }
+
     let masters = all.into_iter().map(|master| ClusterMaster {
         leader: master.name == leader,
         alive: master.alive,
@@ -157,7 +159,7 @@ async fn remove_member(client: &Client, kind: dm_proto::MemberKind, name: &str) 
 
 async fn remove_master(client: Client, parameters: Parameters, _: NoBody) -> Result<Removed, ApiError> {
     let name = parameters.path_value("master-name");
-    let known = list_masters(client.clone(), Parameters::default(), NoBody).await?.0;
+    let Found(known) = list_masters(client.clone(), Parameters::default(), NoBody).await?;
     if !known.data.iter().any(|master| master.name == name) {
         return Err(not_found(&format!("dm-master with name {name} not exists")));
     }

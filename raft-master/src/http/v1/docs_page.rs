@@ -16,59 +16,59 @@ pub fn render_docs_page(document: &Value) -> String {
     );
     for (path, item) in document["paths"].as_object().into_iter().flatten() {
         for (method, operation) in item.as_object().into_iter().flatten() {
-            let (method, path) = (method.to_uppercase(), escape_html(path));
-            // Writing into a string does not fail.
-            let _ = write!(
-                page,
-                "<h3><code>{method} /api/v1{path}</code></h3><p>{}</p><table>",
-                escaped_string(&operation["summary"])
-            );
-            for parameter in operation["parameters"].as_array().into_iter().flatten() {
-                let description = format!(
-                    "{} {}",
-                    type_html(&parameter["schema"]),
-                    escaped_string(&parameter["description"])
-                );
-                write_table_row(
-                    &mut page,
-                    &format!("{} ({})", escaped_string(&parameter["name"]), escaped_string(&parameter["in"])),
-                    &description,
-                );
-            }
-            if !operation["requestBody"].is_null() {
-                write_table_row(&mut page, "body", &body_type_html(&operation["requestBody"]));
-            }
-            for (status, response) in operation["responses"].as_object().into_iter().flatten() {
-                write_table_row(
-                    &mut page,
-                    status,
-                    &format!("{} {}", body_type_html(response), escaped_string(&response["description"])),
-                );
-            }
-            page.push_str("</table>");
+            write_operation(&mut page, method, path, operation);
         }
     }
+
     page.push_str("<h2>Types</h2>");
     for (name, schema) in document["components"]["schemas"].as_object().into_iter().flatten() {
-        let name = escape_html(name);
-        let _ = write!(
-            page,
-            "<h3 id=\"{name}\">{name}</h3><p>{}</p><table>",
-            escaped_string(&schema["description"])
-        );
-        let required = schema["required"].as_array();
-        for (field, schema) in schema["properties"].as_object().into_iter().flatten() {
-            let needed = required.is_some_and(|all| all.iter().any(|name| name == field));
-            let star = if needed { "*" } else { "" };
-            write_table_row(
-                &mut page,
-                &format!("{}{star}", escape_html(field)),
-                &format!("{} {}", type_html(schema), escaped_string(&schema["description"])),
-            );
-        }
-        page.push_str("</table>");
+        write_type(&mut page, name, schema);
     }
     page
+}
+
+/// Appends the section of one operation: its parameters, its request body and its responses.
+fn write_operation(page: &mut String, method: &str, path: &str, operation: &Value) {
+    let method = method.to_uppercase();
+    let path = escape_html(path);
+    // Writing into a string does not fail.
+    let _ = write!(
+        page,
+        "<h3><code>{method} /api/v1{path}</code></h3><p>{}</p><table>",
+        escaped_string(&operation["summary"])
+    );
+
+    for parameter in operation["parameters"].as_array().into_iter().flatten() {
+        let name = format!("{} ({})", escaped_string(&parameter["name"]), escaped_string(&parameter["in"]));
+        let description =
+            format!("{} {}", type_html(&parameter["schema"]), escaped_string(&parameter["description"]));
+        write_table_row(page, &name, &description);
+    }
+    if !operation["requestBody"].is_null() {
+        write_table_row(page, "body", &body_type_html(&operation["requestBody"]));
+    }
+    for (status, response) in operation["responses"].as_object().into_iter().flatten() {
+        let description =
+            format!("{} {}", body_type_html(response), escaped_string(&response["description"]));
+        write_table_row(page, status, &description);
+    }
+    page.push_str("</table>");
+}
+
+/// Appends the section of one named type. Its required fields have a star.
+fn write_type(page: &mut String, name: &str, schema: &Value) {
+    let name = escape_html(name);
+    let _ =
+        write!(page, "<h3 id=\"{name}\">{name}</h3><p>{}</p><table>", escaped_string(&schema["description"]));
+
+    let required = schema["required"].as_array();
+    for (field, schema) in schema["properties"].as_object().into_iter().flatten() {
+        let is_required = required.is_some_and(|all| all.iter().any(|name| name == field));
+        let star = if is_required { "*" } else { "" };
+        let description = format!("{} {}", type_html(schema), escaped_string(&schema["description"]));
+        write_table_row(page, &format!("{}{star}", escape_html(field)), &description);
+    }
+    page.push_str("</table>");
 }
 
 fn write_table_row(page: &mut String, name: &str, description: &str) {

@@ -85,6 +85,7 @@ impl Operations {
     ) {
         let item = self.paths.entry(path).or_insert_with(|| json!({}));
         item[method.as_str().to_lowercase()] = described;
+
         let Ok(filter) = MethodFilter::try_from(method) else { return };
         let serve = move |State(client): State<Arc<Client>>, request: Request| {
             let handler = handler.clone();
@@ -115,6 +116,7 @@ impl Operations {
             json!({ "name": name, "in": "path", "required": true, "schema": schema })
         });
         let parameters: Vec<Value> = in_path.chain(info.query.iter().map(|q| q.describe())).collect();
+
         let content = |schema: Value| json!({ "application/json": { "schema": schema } });
         let mut responses = Map::new();
         let mut success = json!({ "description": "Done." });
@@ -122,6 +124,7 @@ impl Operations {
             success["content"] = content(schema.to_value());
         }
         responses.insert(status.as_u16().to_string(), success);
+
         let error = content(self.schemas.subschema_for::<ErrorWithMessage>().to_value());
         for status in [400, 503].iter().chain(info.errors) {
             let description = match status {
@@ -134,6 +137,7 @@ impl Operations {
             };
             responses.insert(status.to_string(), json!({ "description": description, "content": error }));
         }
+
         let tag = path.split('/').nth(1).unwrap_or_default();
         let mut operation = json!({
             "operationId": info.id,
@@ -182,6 +186,7 @@ async fn serve(
         let message = cross_origin_message(&parts);
         return Err(ApiError { status: StatusCode::FORBIDDEN, code: 0, message });
     }
+
     let parameters = Parameters::from_request(&mut parts, query).await?;
     let body = read_body(body).await?;
     let json = parts.headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok());
@@ -193,6 +198,7 @@ async fn serve(
             "a request with a body requires the header `Content-Type: application/json`",
         ));
     }
+
     let ignored = RefCell::default();
     let handling = handler(client.for_request(parts.extensions), parameters, &body, &ignored);
     *unknown = ignored.into_inner();
@@ -202,11 +208,15 @@ async fn serve(
 /// Builds a Kubernetes-style `Warning` header that lists the first few ignored fields. Returns `None` if
 /// there are none.
 fn unknown_fields_warning(unknown: &[String]) -> Option<HeaderValue> {
+    if unknown.is_empty() {
+        return None;
+    }
+
     let names: Vec<String> = unknown.iter().take(8).map(|n| n.chars().take(96).collect()).collect();
-    let names =
-        names.join(", ").replace(|c: char| !c.is_ascii_graphic() && c != ' ' || "\"\\".contains(c), "?");
+    let is_unsafe_in_header = |c: char| !c.is_ascii_graphic() && c != ' ' || "\"\\".contains(c);
+    let names = names.join(", ").replace(is_unsafe_in_header, "?");
     let text = format!("299 - \"unknown fields were ignored: {names}\"");
-    HeaderValue::try_from(text).ok().filter(|_| !unknown.is_empty())
+    HeaderValue::try_from(text).ok()
 }
 
 async fn read_body(body: Body) -> Result<axum::body::Bytes, ApiError> {

@@ -89,8 +89,11 @@ impl Parameters {
         let query = parts.extract::<axum::extract::Query<Vec<(String, String)>>>().await;
         let axum::extract::Query(query) =
             query.map_err(|rejection| ApiError::bad_request(rejection.body_text()))?;
+
         let parameters = Self { path, query };
-        known.iter().try_for_each(|query| query.check(&parameters.query_values(query.name())))?;
+        for query in known {
+            query.check(&parameters.query_values(query.name()))?;
+        }
         Ok(parameters)
     }
 

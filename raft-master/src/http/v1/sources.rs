@@ -32,6 +32,7 @@ pub fn register(operations: &mut Operations) {
         info_for("createSource", "Creates a source.", &[], &[404, 409, 501]),
         create_source,
     );
+
     const LIST_QUERY: &[Query] = &[
         WITH_STATUS,
         Query::Flag("enable_relay", "List only the sources with this value of `enable_relay`."),
@@ -42,12 +43,14 @@ pub fn register(operations: &mut Operations) {
         info_for("listSources", "Lists sources.", LIST_QUERY, &[]),
         list_sources,
     );
+
     operations.add(
         Method::GET,
         source_path,
         info_for("getSource", "Shows a source.", &[WITH_STATUS], &[404]),
         get_source,
     );
+
     let summary = "Updates a source. Its tasks use the new configuration immediately.";
     operations.add(
         Method::PUT,
@@ -55,6 +58,7 @@ pub fn register(operations: &mut Operations) {
         info_for("updateSource", summary, &[], &[404, 409, 501]),
         update_source,
     );
+
     const DELETE_QUERY: &[Query] = &[Query::Flag("force", "Remove the source from its tasks first.")];
     operations.add(
         Method::DELETE,
@@ -62,6 +66,7 @@ pub fn register(operations: &mut Operations) {
         info_for("deleteSource", "Removes a source.", DELETE_QUERY, &[404, 409]),
         delete_source,
     );
+
     let path = "/sources/{source-name}/status";
     operations.add(
         Method::GET,
@@ -69,6 +74,7 @@ pub fn register(operations: &mut Operations) {
         info_for("getSourceStatus", "Shows the status of a source.", &[], &[404]),
         get_source_status,
     );
+
     let path = "/sources/{source-name}/enable";
     let summary = "Resumes all tasks on a source.";
     operations.add(
@@ -77,6 +83,7 @@ pub fn register(operations: &mut Operations) {
         info_for("enableSource", summary, &[], &[404, 409, 501]),
         enable_source,
     );
+
     let path = "/sources/{source-name}/disable";
     let summary = "Pauses all tasks on a source.";
     operations.add(
@@ -85,6 +92,7 @@ pub fn register(operations: &mut Operations) {
         info_for("disableSource", summary, &[], &[404, 409, 501]),
         disable_source,
     );
+
     let path = "/sources/{source-name}/transfer";
     let summary = "Transfers a source to another worker.";
     operations.add(
@@ -93,6 +101,7 @@ pub fn register(operations: &mut Operations) {
         info_for("transferSource", summary, &[], &[404, 409]),
         transfer_source,
     );
+
     let path = "/sources/{source-name}/relay/enable";
     let summary = "Enables the relay log on the worker that serves the source.";
     operations.add(Method::POST, path, info_for("enableRelay", summary, &[], &[404, 409]), enable_relay);
@@ -102,6 +111,7 @@ pub fn register(operations: &mut Operations) {
     let path = "/sources/{source-name}/relay/purge";
     let summary = "Removes files of the relay log that no task needs.";
     operations.add(Method::POST, path, info_for("purgeRelay", summary, &[], &[404, 409]), purge_relay);
+
     let path = "/sources/{source-name}/schemas";
     operations.add(
         Method::GET,
@@ -136,10 +146,12 @@ async fn add_tasks_and_status(
     with_status: bool,
 ) -> Result<Vec<Source>, ApiError> {
     let tasks = client.tasks().await?;
-    let rows = match with_status && !sources.is_empty() {
-        true => client.status("", sources.iter().map(|s| s.source_name.clone()).collect()).await?,
-        false => Vec::new(),
+    let rows = if with_status && !sources.is_empty() {
+        client.status("", sources.iter().map(|s| s.source_name.clone()).collect()).await?
+    } else {
+        Vec::new()
     };
+
     for source in &mut sources {
         let name = &source.source_name;
         let source_tasks = tasks.iter().filter(|(_, task)| task.sources().any(|id| id == name));
@@ -175,13 +187,14 @@ async fn get_source(client: Client, parameters: Parameters, _: NoBody) -> Result
 async fn update_source(
     client: Client,
     parameters: Parameters,
-    body: Body<UpdateSourceRequest>,
+    Body(UpdateSourceRequest { source, .. }): Body<UpdateSourceRequest>,
 ) -> Result<Found<Source>, ApiError> {
-    let (name, source) = (parameters.path_value("source-name"), body.0.source);
+    let name = parameters.path_value("source-name");
     let stored = client.source_file(name).await?;
     if source.source_name != name {
         return Err(ApiError::name_mismatch(name, &source.source_name));
     }
+
     let file = source_file(&source, Some(&stored))?;
     client.operate_source(SourceOp::UpdateSource, vec![file], Vec::new(), None).await?;
     if source.enable != source_json(&stored)?.enable {
@@ -195,13 +208,9 @@ async fn tasks_on(client: &Client, source: &str, started_only: bool) -> Result<V
     let rows = client.status("", vec![source.to_owned()]).await?;
     let tasks = rows.into_iter().flat_map(|row| row.sub_task_status);
     // Only a cutover finishes the sync unit, and such a task cannot be resumed.
-    let selected = tasks.filter(|status| {
-        !started_only
-            || !matches!(
-                (status.stage(), status.unit()),
-                (Stage::Stopped, _) | (Stage::Finished, UnitType::Sync)
-            )
-    });
+    let cannot_resume =
+        |stage, unit| matches!((stage, unit), (Stage::Stopped, _) | (Stage::Finished, UnitType::Sync));
+    let selected = tasks.filter(|status| !started_only || !cannot_resume(status.stage(), status.unit()));
     Ok(selected.map(|status| status.name).collect())
 }
 
@@ -235,10 +244,13 @@ async fn set_source_enabled(client: &Client, name: &str, enable: bool) -> Result
     if source.enable != enable {
         source.enable = enable;
         // Omitted fields keep their stored values.
-        (source.password, source.purge, source.relay_config) = (None, None, None);
+        source.password = None;
+        source.purge = None;
+        source.relay_config = None;
         let file = source_file(&source, Some(&stored))?;
         client.operate_source(SourceOp::UpdateSource, vec![file], Vec::new(), None).await?;
     }
+
     let op = if enable { TaskOp::Resume } else { TaskOp::Pause };
     for task in tasks_on(client, name, true).await? {
         client.operate_task(op, &task, vec![name.to_owned()], false).await?;
@@ -257,11 +269,11 @@ async fn disable_source(client: Client, parameters: Parameters, _: NoBody) -> Re
 async fn transfer_source(
     client: Client,
     parameters: Parameters,
-    body: Body<WorkerNameRequest>,
+    Body(body): Body<WorkerNameRequest>,
 ) -> Result<Done, ApiError> {
     let request = TransferSourceRequest {
         source: parameters.path_value("source-name").to_owned(),
-        worker: body.0.worker_name,
+        worker: body.worker_name,
     };
     let response = client.service.transfer_source(client.request(request)).await?.into_inner();
     check_response(response.result, &response.msg, &[]).map(|()| Done)
@@ -286,45 +298,42 @@ async fn operate_relay(
 async fn enable_relay(
     client: Client,
     parameters: Parameters,
-    body: OptionalBody<EnableRelayRequest>,
+    OptionalBody(body): OptionalBody<EnableRelayRequest>,
 ) -> Result<Done, ApiError> {
-    let (file, gtid, dir) = (&body.0.relay_binlog_name, &body.0.relay_binlog_gtid, &body.0.relay_dir);
-    if file.is_some() || gtid.is_some() || dir.is_some() {
+    let EnableRelayRequest { relay_binlog_name, relay_binlog_gtid, relay_dir, worker_name_list, .. } = body;
+    if relay_binlog_name.is_some() || relay_binlog_gtid.is_some() || relay_dir.is_some() {
         let stored = client.source_file(parameters.path_value("source-name")).await?;
         let mut source = source_json(&stored)?;
         // Omitted fields keep their stored values.
-        (source.password, source.purge) = (None, None);
-        source.relay_config = Some(RelayConfig {
-            enable_relay: Some(true),
-            relay_binlog_name: file.clone(),
-            relay_binlog_gtid: gtid.clone(),
-            relay_dir: dir.clone(),
-        });
+        source.password = None;
+        source.purge = None;
+        source.relay_config =
+            Some(RelayConfig { enable_relay: Some(true), relay_binlog_name, relay_binlog_gtid, relay_dir });
         let file = source_file(&source, Some(&stored))?;
         client.operate_source(SourceOp::UpdateSource, vec![file], Vec::new(), None).await?;
     }
-    operate_relay(&client, &parameters, RelayOpV2::StartRelayV2, body.0.worker_name_list).await
+    operate_relay(&client, &parameters, RelayOpV2::StartRelayV2, worker_name_list).await
 }
 
 async fn disable_relay(
     client: Client,
     parameters: Parameters,
-    body: OptionalBody<DisableRelayRequest>,
+    OptionalBody(body): OptionalBody<DisableRelayRequest>,
 ) -> Result<Done, ApiError> {
-    operate_relay(&client, &parameters, RelayOpV2::StopRelayV2, body.0.worker_name_list).await
+    operate_relay(&client, &parameters, RelayOpV2::StopRelayV2, body.worker_name_list).await
 }
 
 async fn purge_relay(
     client: Client,
     parameters: Parameters,
-    body: Body<PurgeRelayRequest>,
+    Body(body): Body<PurgeRelayRequest>,
 ) -> Result<Done, ApiError> {
     let source = parameters.path_value("source-name").to_owned();
     client.source_file(&source).await?;
     let request = PurgeWorkerRelayRequest {
         sources: vec![source],
-        filename: body.0.relay_binlog_name,
-        sub_dir: body.0.relay_dir.unwrap_or_default(),
+        filename: body.relay_binlog_name,
+        sub_dir: body.relay_dir.unwrap_or_default(),
         ..Default::default()
     };
     let response = client.service.purge_worker_relay(client.request(request)).await?.into_inner();

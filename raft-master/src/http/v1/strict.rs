@@ -93,7 +93,8 @@ impl<'de> Deserializer<'de> for StrictDeserializer<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let (field, unknown) = (self.field.clone(), self.unknown);
+        let field = self.field.clone();
+        let unknown = self.unknown;
         self.read(|value| match value {
             Value::Array(items) => {
                 let item = |value| StrictDeserializer { value, field: field.clone(), siblings: &[], unknown };

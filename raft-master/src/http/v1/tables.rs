@@ -117,7 +117,9 @@ async fn list_migrate_targets(
             ApiError::bad_request(format!("query parameter `{key}` is not a valid regular expression"))
         })
     };
-    let (schema, table) = (pattern("schema_pattern")?, pattern("table_pattern")?);
+    let schema = pattern("schema_pattern")?;
+    let table = pattern("table_pattern")?;
+
     let mut found: Vec<TaskMigrateTarget> =
         fetch_list(&client, &parameters, SchemaOp::ListMigrateTargets).await?;
     found.retain(|t| schema.is_match(&t.source_schema) && table.is_match(&t.source_table));
@@ -149,6 +151,7 @@ async fn set_table_structure(
             "`sql_content` is missing: set it to the CREATE TABLE statement of the table",
         ));
     }
+
     let request = OperateSchemaRequest {
         schema,
         flush: options.flush.unwrap_or(true),

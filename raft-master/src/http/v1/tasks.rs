@@ -35,6 +35,7 @@ pub fn register(operations: &mut Operations) {
         info_for("createTask", summary, &[], &[404, 409, 501]),
         create_task,
     );
+
     const LIST_QUERY: &[Query] = &[
         WITH_STATUS,
         Query::Choice("stage", "List only the tasks with a subtask in this stage.", STAGES),
@@ -47,6 +48,7 @@ pub fn register(operations: &mut Operations) {
         info_for("getTask", "Shows a task.", &[WITH_STATUS], &[404]),
         get_task,
     );
+
     let summary = "Updates a task that is not running. When started, the task resumes from its checkpoint.";
     operations.add(
         Method::PUT,
@@ -54,6 +56,7 @@ pub fn register(operations: &mut Operations) {
         info_for("updateTask", summary, &[], &[404, 409, 501]),
         update_task,
     );
+
     const DELETE_QUERY: &[Query] = &[
         Query::Flag("force", "Delete the task even if it is running."),
         Query::Flag("keep_meta", "Keep the checkpoint, so that a new task with this name resumes from it."),
@@ -64,6 +67,7 @@ pub fn register(operations: &mut Operations) {
         info_for("deleteTask", "Removes a task.", DELETE_QUERY, &[404, 409]),
         delete_task,
     );
+
     let path = "/tasks/{task-name}/status";
     operations.add(
         Method::GET,
@@ -71,6 +75,7 @@ pub fn register(operations: &mut Operations) {
         info_for("getTaskStatus", "Shows the status of a task.", &[SOURCES], &[404]),
         get_task_status,
     );
+
     let path = "/tasks/{task-name}/start";
     operations.add(
         Method::POST,
@@ -78,6 +83,7 @@ pub fn register(operations: &mut Operations) {
         info_for("startTask", "Starts or resumes a task.", &[], &[404, 409, 501]),
         start_task,
     );
+
     let path = "/tasks/{task-name}/stop";
     operations.add(Method::POST, path, info_for("stopTask", "Pauses a task.", &[], &[404, 409]), pause_task);
 }
@@ -86,9 +92,8 @@ pub fn register(operations: &mut Operations) {
 async fn create_task(
     client: Client,
     _: Parameters,
-    body: Body<TaskRequest>,
+    Body(TaskRequest { task, .. }): Body<TaskRequest>,
 ) -> Result<Created<OperateTaskResponse>, ApiError> {
-    let task = body.0.task;
     let request = pb::StartTaskRequest { task: task_file(&task)?, stopped: true, ..Default::default() };
     let response = client.service.start_task(client.request(request)).await?.into_inner();
     check_task_response(response.result, &response.msg, &response.check_result, &response.sources)?;
@@ -119,13 +124,14 @@ fn check_task_response(
 async fn update_task(
     client: Client,
     parameters: Parameters,
-    body: Body<TaskRequest>,
+    Body(TaskRequest { task, .. }): Body<TaskRequest>,
 ) -> Result<Found<OperateTaskResponse>, ApiError> {
-    let (name, task) = (parameters.path_value("task-name"), body.0.task);
+    let name = parameters.path_value("task-name");
     client.task(name).await?;
     if task.name != name {
         return Err(ApiError::name_mismatch(name, &task.name));
     }
+
     let file = client.changed_task_file(name, &task).await?;
     let request = UpdateTaskRequest { task: file, sources: Vec::new() };
     let response = client.service.update_task(client.request(request)).await?.into_inner();
@@ -148,15 +154,18 @@ async fn list_tasks(
     parameters: Parameters,
     _: NoBody,
 ) -> Result<Found<List<Task>>, ApiError> {
-    let (with_status, sources) =
-        (parameters.flag("with_status") == Some(true), parameters.list("source_name_list"));
+    let with_status = parameters.flag("with_status") == Some(true);
+    let sources = parameters.list("source_name_list");
     let mut tasks = client.tasks().await?;
     tasks.retain(|_, task| sources.is_empty() || task.sources().any(|id| sources.iter().any(|s| s == id)));
+
     let stage = parameters.text("stage");
-    let mut found = match with_status || stage.is_some() {
-        true => statuses_by_task(&client.status("", Vec::new()).await?),
-        false => BTreeMap::new(),
+    let mut found = if with_status || stage.is_some() {
+        statuses_by_task(&client.status("", Vec::new()).await?)
+    } else {
+        BTreeMap::new()
     };
+
     let listed = tasks.iter().filter_map(|(name, config)| {
         let statuses = found.remove(name).unwrap_or_default();
         let has_stage = |s: &SubTaskStatus| stage.is_none_or(|stage| format!("{:?}", s.stage) == stage);
@@ -182,7 +191,8 @@ async fn get_task_status(
     parameters: Parameters,
     _: NoBody,
 ) -> Result<Found<List<SubTaskStatus>>, ApiError> {
-    let (name, sources) = (parameters.path_value("task-name"), parameters.list("source_name_list"));
+    let name = parameters.path_value("task-name");
+    let sources = parameters.list("source_name_list");
     let mut found =
         statuses_by_task(&client.status(name, Vec::new()).await?).remove(name).unwrap_or_default();
     found.retain(|status| sources.is_empty() || sources.contains(&status.source_name));
@@ -201,6 +211,7 @@ async fn delete_task(client: Client, parameters: Parameters, _: NoBody) -> Resul
             format!("cannot delete task {name} while it is running: stop it first, or pass `force=true`");
         return Err(dm_proto::error::Code::InvalidOperation.error(message).into());
     }
+
     let forget = parameters.flag("keep_meta") != Some(true);
     client.operate_task(TaskOp::Delete, name, Vec::new(), forget).await?;
     Ok(Removed)
@@ -215,6 +226,7 @@ async fn start_task(
     if name.is_empty() {
         return Err(task_not_found(name));
     }
+
     let OptionalBody(options) = body;
     let safe_mode = match options.safe_mode_time_duration.as_deref().unwrap_or_default() {
         "" => Duration::ZERO,
@@ -222,12 +234,13 @@ async fn start_task(
             ApiError::bad_request("`safe_mode_time_duration` must be a duration, such as `10s`")
         })?,
     };
+
     let request = pb::StartTaskRequest {
         stored: name.to_owned(),
         sources: options.source_name_list.unwrap_or_default(),
         remove_meta: options.remove_meta.unwrap_or(false),
         start_time: options.start_time.unwrap_or_default(),
-        safe_mode_seconds: safe_mode.as_secs().max((!safe_mode.is_zero()).into()),
+        safe_mode_seconds: if safe_mode.is_zero() { 0 } else { safe_mode.as_secs().max(1) },
         ..Default::default()
     };
     let response = client.service.start_task(client.request(request)).await?.into_inner();
@@ -239,9 +252,9 @@ async fn start_task(
 async fn pause_task(
     client: Client,
     parameters: Parameters,
-    body: OptionalBody<StopTaskRequest>,
+    OptionalBody(body): OptionalBody<StopTaskRequest>,
 ) -> Result<Done, ApiError> {
-    let sources = body.0.source_name_list.unwrap_or_default();
+    let sources = body.source_name_list.unwrap_or_default();
     client
         .operate_task(TaskOp::Pause, parameters.path_value("task-name"), sources, false)
         .await

@@ -1,7 +1,7 @@
 //! The `/tasks/templates` and `/tasks/converters` endpoints.
 use axum::http::Method;
 use dm_proto::{
-    config::{TaskConfig, redact_secrets as hidden, without_secrets},
+    config::{TaskConfig, redact_secrets, without_secrets},
     error::Code,
     pb::{DocumentOp, OperateDocumentRequest, master_server::Master},
 };
@@ -24,7 +24,9 @@ use super::{
 /// Registers the template and converter endpoints.
 pub fn register(operations: &mut Operations) {
     let info_for = |id, summary, errors| OperationInfo { id, summary, query: &[], errors };
-    let (all, one) = ("/tasks/templates", "/tasks/templates/{task-name}");
+    let all = "/tasks/templates";
+    let one = "/tasks/templates/{task-name}";
+
     let summary = "Converts a task between JSON and a task file.";
     operations.add(
         Method::POST,
@@ -65,15 +67,16 @@ pub fn register(operations: &mut Operations) {
 async fn convert_task(
     _: Client,
     _: Parameters,
-    body: Body<ConverterTaskRequest>,
+    Body(body): Body<ConverterTaskRequest>,
 ) -> Result<Created<ConverterTaskResponse>, ApiError> {
-    let (file, from_file) = match (body.0.task, body.0.task_config_file.filter(|file| !file.is_empty())) {
+    let (file, from_file) = match (body.task, body.task_config_file.filter(|file| !file.is_empty())) {
         (_, Some(file)) => (file, true),
         (Some(task), None) => (task_file(&task)?, false),
         (None, None) => {
             return Err(ApiError::bad_request("the request must contain `task` or `task_config_file`"));
         }
     };
+
     let config = TaskConfig::parse_submitted(&without_secrets(&file)?)?;
     let lost = if from_file { unsupported_settings(&config)? } else { Vec::new() };
     if !lost.is_empty() {
@@ -83,7 +86,7 @@ async fn convert_task(
         );
         return Err(ApiError::bad_request(message));
     }
-    Ok(Created(ConverterTaskResponse { task: task_json(&config), task_config_file: hidden(&file)? }))
+    Ok(Created(ConverterTaskResponse { task: task_json(&config), task_config_file: redact_secrets(&file)? }))
 }
 
 /// Converts a task file to JSON without its secrets.
@@ -103,6 +106,7 @@ async fn store_template(client: &Client, op: DocumentOp, task: &Task) -> Result<
             file = patch_task_file(task, stored)?;
         }
     }
+
     let templates = client.operate_document(op, TEMPLATE, &task.name, file).await?;
     template_or_not_found(templates.get(&task.name), &task.name)
 }
@@ -116,21 +120,25 @@ fn template_or_not_found(file: Option<&String>, name: &str) -> Result<Task, ApiE
     parse_template(file.ok_or_else(missing)?)
 }
 
-async fn create_template(client: Client, _: Parameters, body: Body<Task>) -> Result<Created<Task>, ApiError> {
-    store_template(&client, DocumentOp::CreateDocument, &body.0).await.map(Created)
+async fn create_template(
+    client: Client,
+    _: Parameters,
+    Body(task): Body<Task>,
+) -> Result<Created<Task>, ApiError> {
+    store_template(&client, DocumentOp::CreateDocument, &task).await.map(Created)
 }
 
 async fn update_template(
     client: Client,
     parameters: Parameters,
-    body: Body<Task>,
+    Body(task): Body<Task>,
 ) -> Result<Found<Task>, ApiError> {
     let name = parameters.path_value("task-name");
     get_template(client.clone(), parameters.clone(), NoBody).await?;
-    if body.0.name != name {
-        return Err(ApiError::name_mismatch(name, &body.0.name));
+    if task.name != name {
+        return Err(ApiError::name_mismatch(name, &task.name));
     }
-    store_template(&client, DocumentOp::UpdateDocument, &body.0).await.map(Found)
+    store_template(&client, DocumentOp::UpdateDocument, &task).await.map(Found)
 }
 
 async fn list_templates(client: Client, _: Parameters, _: NoBody) -> Result<Found<List<Task>>, ApiError> {
@@ -155,7 +163,7 @@ async fn delete_template(client: Client, parameters: Parameters, _: NoBody) -> R
 async fn import_templates(
     client: Client,
     _: Parameters,
-    body: OptionalBody<TaskTemplateRequest>,
+    OptionalBody(body): OptionalBody<TaskTemplateRequest>,
 ) -> Result<Accepted<TaskTemplateResponse>, ApiError> {
     let mut outcome = TaskTemplateResponse::default();
     for name in client.tasks().await?.into_keys() {
@@ -164,7 +172,7 @@ async fn import_templates(
             kind: TEMPLATE.to_owned(),
             name: name.clone(),
             text: String::new(),
-            overwrite: body.0.overwrite,
+            overwrite: body.overwrite,
         };
         let response = client.service.operate_document(client.request(request)).await?.into_inner();
         match check_response(response.result, &response.msg, &[]) {

@@ -49,6 +49,7 @@ fn parse_error<E>(_: E) -> Error {
 pub fn source_json(file: &str) -> Result<Source, Error> {
     let file: SourceFile =
         serde_saphyr::from_str_with_options(file, dm_proto::config::yaml_options()).map_err(parse_error)?;
+
     let filled = |text: Option<String>| text.filter(|t| !t.is_empty());
     let relay = RelayConfig {
         enable_relay: Some(file.enable_relay.unwrap_or(false)),
@@ -62,6 +63,7 @@ pub fn source_json(file: &str) -> Result<Source, Error> {
         expires: file.purge.expires.or(Some(0)),
         remain_space: file.purge.remain_space.or(Some(15)),
     };
+
     Ok(Source {
         source_name: file.source_id,
         host: file.from.host,
@@ -86,16 +88,14 @@ pub fn source_json(file: &str) -> Result<Source, Error> {
 pub fn source_file(source: &Source, stored: Option<&str>) -> Result<String, Error> {
     let desired = source_tree(source);
     let Some(stored) = stored else { return to_yaml(&desired) };
+
     let current = source_tree(&source_json(stored)?);
     let mut file =
         match serde_json::to_value(dm_proto::config::parse_yaml_tree(stored)?).map_err(parse_error)? {
             Value::Object(file) => file,
             _ => Map::new(),
         };
-    match apply_changes(&mut file, &current, &desired) {
-        true => to_yaml(&file),
-        false => Ok(stored.to_owned()),
-    }
+    if apply_changes(&mut file, &current, &desired) { to_yaml(&file) } else { Ok(stored.to_owned()) }
 }
 
 /// Writes the values that differ between `current` and `desired` to `file`. Returns true if `file` changed.
@@ -129,6 +129,7 @@ fn source_tree(source: &Source) -> Map<String, Value> {
         Flavor::Unknown => None,
     };
     set_if_some(&mut file, "flavor", source.flavor.and_then(flavor));
+
     let mut from = Map::new();
     from.insert("host".into(), source.host.clone().into());
     from.insert("port".into(), source.port.into());
@@ -136,6 +137,7 @@ fn source_tree(source: &Source) -> Map<String, Value> {
     set_if_some(&mut from, "password", source.password.clone());
     set_if_some(&mut from, "security", source.security.as_ref().and_then(security_section));
     file.insert("from".into(), from.into());
+
     if let Some(given) = &source.purge {
         let mut purge = Map::new();
         set_if_some(&mut purge, "interval", given.interval);

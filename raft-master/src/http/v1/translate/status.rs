@@ -22,19 +22,21 @@ pub fn subtask_statuses(row: &QueryStatusResponse) -> Vec<SubTaskStatus> {
 /// Returns the error text for a started subtask whose source has no worker.
 fn no_worker_error(row: &QueryStatusResponse, status: &pb::SubTaskStatus, source: &str) -> Option<String> {
     let is_blocked = !row.result && status.stage() != pb::Stage::Stopped;
-    is_blocked.then(|| {
-        let message =
-            format!("task {} is not running: no online dm-worker serves source {source}", status.name);
-        let workaround = "Find the offline worker with `dmctl list-member --worker` and start it.";
-        Code::SourcesUnbound.error(message).with_workaround(workaround).to_string()
-    })
+    if !is_blocked {
+        return None;
+    }
+
+    let message = format!("task {} is not running: no online dm-worker serves source {source}", status.name);
+    let workaround = "Find the offline worker with `dmctl list-member --worker` and start it.";
+    Some(Code::SourcesUnbound.error(message).with_workaround(workaround).to_string())
 }
 
 /// Extracts the status of the source from its `query-status` entry.
 pub fn source_status(row: &QueryStatusResponse) -> SourceStatus {
     let (source_name, worker_name) = source_and_worker(row);
     let result = row.source_status.as_ref().and_then(|s| s.result.as_ref());
-    let found = format_errors(result).or_else(|| Some(row.msg.clone()).filter(|_| !row.result));
+    let rejection = if row.result { None } else { Some(row.msg.clone()) };
+    let found = format_errors(result).or(rejection);
     let relay = row.source_status.as_ref().and_then(|s| s.relay_status.as_ref());
     SourceStatus { source_name, worker_name, relay_status: relay.map(relay_status), error_msg: found }
 }
@@ -59,13 +61,16 @@ fn source_and_worker(row: &QueryStatusResponse) -> (String, String) {
 }
 
 fn subtask_status(status: &pb::SubTaskStatus, source: &str, worker: &str) -> SubTaskStatus {
-    let (mut load, mut sync, mut dump) = (None, None, None);
+    let mut load = None;
+    let mut sync = None;
+    let mut dump = None;
     match &status.status {
         Some(Detail::Load(s)) => load = Some(load_status(s)),
         Some(Detail::Sync(s)) => sync = Some(sync_status(s)),
         Some(Detail::Dump(s)) => dump = Some(dump_status(s)),
         _ => {}
     }
+
     SubTaskStatus {
         name: status.name.clone(),
         source_name: source.to_owned(),

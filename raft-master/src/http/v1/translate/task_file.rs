@@ -10,12 +10,37 @@ use crate::http::v1::schema::{ShardMode, Task, TaskSourceConf, TaskTableMigrateR
 /// The name of the unit blocks, which all sources share.
 const SHARED_BLOCK_NAME: &str = "global";
 
-/// The keys of each unit: its top-level section, its key in a source entry, and the key for the number of
-/// connections in a source entry and in a block.
-pub(super) const UNIT_KEYS: [(&str, &str, &str, &str); 3] = [
-    ("mydumpers", "mydumper", "mydumper-thread", "threads"),
-    ("loaders", "loader", "loader-thread", "pool-size"),
-    ("syncers", "syncer", "syncer-thread", "worker-count"),
+/// The keys with which a task file configures one unit.
+pub(super) struct UnitKeys {
+    /// The top-level section that has the unit's named blocks.
+    pub section: &'static str,
+    /// The key of an inline block in a source entry.
+    pub unit: &'static str,
+    /// The key for the number of connections in a source entry.
+    pub source_threads: &'static str,
+    /// The key for the number of connections in a block.
+    pub block_threads: &'static str,
+}
+
+pub(super) const UNIT_KEYS: [UnitKeys; 3] = [
+    UnitKeys {
+        section: "mydumpers",
+        unit: "mydumper",
+        source_threads: "mydumper-thread",
+        block_threads: "threads",
+    },
+    UnitKeys {
+        section: "loaders",
+        unit: "loader",
+        source_threads: "loader-thread",
+        block_threads: "pool-size",
+    },
+    UnitKeys {
+        section: "syncers",
+        unit: "syncer",
+        source_threads: "syncer-thread",
+        block_threads: "worker-count",
+    },
 ];
 
 /// Converts a JSON task to a task file. The caller validates the result like any other file.
@@ -37,10 +62,12 @@ pub(super) fn task_tree(task: &Task) -> Result<Map<String, Value>, Error> {
             ));
         }
     }
+
     let mut sections = RuleSections::default();
     let confs = task.source_config.source_conf.iter().enumerate();
     let instances: Result<Vec<Value>, Error> =
         confs.map(|(index, conf)| sections.add_instance(task, index + 1, conf).map(Value::from)).collect();
+
     let mut file = Map::new();
     file.insert("name".into(), task.name.clone().into());
     file.insert("task-mode".into(), json!(task.task_mode));
@@ -54,6 +81,7 @@ pub(super) fn task_tree(task: &Task) -> Result<Map<String, Value>, Error> {
     set_if_some(&mut file, "definers", task.definers.as_ref().map(|definers| json!(definers)));
     set_if_some(&mut file, "exclude-objects", task.exclude_objects.as_ref().map(|names| json!(names)));
     set_if_some(&mut file, "objects", task.objects.clone().filter(|groups| !groups.is_empty()));
+
     file.insert("target-database".into(), target_section(task));
     file.insert("mysql-instances".into(), instances?.into());
     file.insert("routes".into(), sections.routes.into());
@@ -77,7 +105,10 @@ fn target_section(task: &Task) -> Value {
 
 /// Adds the sections `mydumpers`, `loaders` and `syncers` to `file`.
 fn add_unit_sections(task: &Task, file: &mut Map<String, Value>) {
-    let (mut dump, mut load, mut sync) = (Map::new(), Map::new(), Map::new());
+    let mut dump = Map::new();
+    let mut load = Map::new();
+    let mut sync = Map::new();
+
     let logical = task.source_config.full_migrate_conf.as_ref().and_then(|full| full.on_duplicate_logical);
     load.insert("on-duplicate-logical".into(), json!(logical.unwrap_or(task.on_duplicate)));
     if let Some(full) = &task.source_config.full_migrate_conf {
@@ -96,11 +127,13 @@ fn add_unit_sections(task: &Task, file: &mut Map<String, Value>) {
         set_if_some(&mut load, "compress-kv-pairs", full.compress_kv_pairs.clone());
         set_if_some(&mut load, "pd-addr", full.pd_addr.clone());
     }
+
     if let Some(incremental) = &task.source_config.incr_migrate_conf {
         set_if_some(&mut sync, "worker-count", incremental.repl_threads);
         set_if_some(&mut sync, "batch", incremental.repl_batch);
         set_if_some(&mut sync, "safe-mode", incremental.safe_mode);
     }
+
     for (section, block) in [("mydumpers", dump), ("loaders", load), ("syncers", sync)] {
         file.insert(section.into(), json!({ SHARED_BLOCK_NAME: block }));
     }
@@ -124,8 +157,10 @@ impl RuleSections {
         conf: &TaskSourceConf,
     ) -> Result<Map<String, Value>, Error> {
         let rules = task.table_migrate_rule.iter().filter(|r| r.source.source_name == conf.source_name);
-        let (mut routes, mut filters) = (Vec::new(), Vec::new());
-        let (mut schemas, mut tables) = (BTreeSet::new(), Vec::new());
+        let mut routes = Vec::new();
+        let mut filters = Vec::new();
+        let mut schemas = BTreeSet::new();
+        let mut tables = Vec::new();
         for (index, rule) in rules.enumerate() {
             let suffix = format!("{number}.{}", index + 1);
             let table = if rule.source.table.is_empty() { "*" } else { &rule.source.table };
@@ -143,6 +178,7 @@ impl RuleSections {
                 filters.push(name);
             }
         }
+
         let mut instance = Map::new();
         instance.insert("source-id".into(), conf.source_name.clone().into());
         if !tables.is_empty() {
@@ -155,6 +191,7 @@ impl RuleSections {
         for unit in ["mydumper", "loader", "syncer"] {
             instance.insert(format!("{unit}-config-name"), SHARED_BLOCK_NAME.into());
         }
+
         let mut meta = Map::new();
         set_if_some(&mut meta, "binlog-name", conf.binlog_name.clone().filter(|t| !t.is_empty()));
         set_if_some(&mut meta, "binlog-pos", conf.binlog_pos);
@@ -179,10 +216,12 @@ impl RuleSections {
 fn route_block(rule: &TaskTableMigrateRule, table: &str) -> Result<Option<Value>, Error> {
     let Some(target) = &rule.target else { return Ok(None) };
     let filled = |text: &Option<String>| text.clone().filter(|t| !t.is_empty());
-    let (schema, to_table) = (filled(&target.schema), filled(&target.table));
+    let schema = filled(&target.schema);
+    let to_table = filled(&target.table);
     if schema.is_none() && to_table.is_none() {
         return Ok(None);
     }
+
     let from = &rule.source.schema;
     let is_name = !from.starts_with('~') && !from.contains(['*', '?', '[']);
     let Some(schema) = schema.or_else(|| is_name.then(|| from.clone())) else {
@@ -192,6 +231,7 @@ fn route_block(rule: &TaskTableMigrateRule, table: &str) -> Result<Option<Value>
              pattern.",
         ));
     };
+
     let mut route = Map::new();
     route.insert("schema-pattern".into(), from.clone().into());
     // A route without a table pattern also applies to the schema itself.
@@ -211,6 +251,7 @@ fn filter_block(task: &Task, rule: &TaskTableMigrateRule, table: &str, name: &st
             .error(message)
             .with_workaround("Define the filter in the task's `binlog_filter_rule`, or correct the name."));
     };
+
     let mut filter = Map::new();
     filter.insert("schema-pattern".into(), rule.source.schema.clone().into());
     set_if_some(&mut filter, "table-pattern", (!rule.source.table.is_empty()).then_some(table));

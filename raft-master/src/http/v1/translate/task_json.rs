@@ -17,6 +17,7 @@ pub fn task_json(config: &TaskConfig) -> Task {
     let rules = config.subtasks.iter().flat_map(|s| migrate_rules(s, &mut filters)).collect();
     let checks = Some(config.ignore_checks.iter().cloned().collect::<Vec<_>>());
     let objects: Vec<_> = first.objects.iter().map(|group| group.as_str().to_owned()).collect();
+
     Task {
         name: config.name.clone(),
         task_mode: task_mode_json(config.mode),
@@ -63,6 +64,7 @@ fn table_patterns(subtask: &SubtaskConfig) -> Vec<TablePattern> {
     if !list.do_tables.is_empty() {
         return list.do_tables.clone();
     }
+
     // A rule for the schema itself has no table.
     let of_schema = |schema: &str| {
         let routes = subtask.routes.iter().map(|r| (&r.schema_pattern, &r.table_pattern));
@@ -73,6 +75,7 @@ fn table_patterns(subtask: &SubtaskConfig) -> Vec<TablePattern> {
         schema: schema.to_owned(),
         table: if of_schema(schema) { "" } else { "*" }.to_owned(),
     };
+
     match list.do_dbs.as_slice() {
         // An empty list of rules also selects all tables.
         [] if subtask.routes.is_empty() && subtask.filters.is_empty() => Vec::new(),
@@ -137,10 +140,15 @@ fn register_filter(
     let some = |list: &Vec<String>| Some(list.clone()).filter(|l| !l.is_empty());
     let rule =
         TaskBinLogFilterRule { ignore_event: some(&filter.events), ignore_sql: some(&filter.sql_patterns) };
+
     let mut parts = filter.name.rsplitn(3, '.');
     let suffix = [parts.next(), parts.next()];
     let numbered = suffix.iter().flatten().all(|p| p.parse::<usize>().is_ok());
-    let short = parts.next().filter(|_| numbered).unwrap_or(&filter.name);
+    let short = match parts.next() {
+        Some(stem) if numbered => stem,
+        _ => &filter.name,
+    };
+
     let free = filter_rules.get(short).is_none_or(|known| *known == rule);
     let name = if free { short } else { &filter.name };
     filter_rules.insert(name.to_owned(), rule);

@@ -9,7 +9,7 @@ use dm_proto::{
 use serde_json::{Map, Value, json};
 
 use super::{
-    task_file::{RuleSections, UNIT_KEYS, task_tree},
+    task_file::{RuleSections, UNIT_KEYS, UnitKeys, task_tree},
     task_json::task_json,
     to_yaml,
     unsupported::unsupported_rules,
@@ -45,6 +45,7 @@ pub fn patch_task_file(task: &Task, stored: &str) -> Result<String, Error> {
     if desired == current {
         return Ok(stored.to_owned());
     }
+
     let mut file = match serde_json::to_value(dm_proto::config::parse_yaml_tree(stored)?) {
         Ok(Value::Object(file)) => file,
         _ => {
@@ -54,7 +55,9 @@ pub fn patch_task_file(task: &Task, stored: &str) -> Result<String, Error> {
         }
     };
     rename_deprecated_lists(&mut file);
-    let (before, after) = (task_tree(&current)?, task_tree(&desired)?);
+
+    let before = task_tree(&current)?;
+    let after = task_tree(&desired)?;
     let used = referenced_blocks(&file);
     patch_top_level(&mut file, &before, &after);
     patch_instances(&mut file, &config, &current, &desired, &after)?;
@@ -74,12 +77,14 @@ fn reconcile_on_duplicate(current: &Task, desired: &mut Task) {
 
 /// Renames the deprecated `black-white-list` to `block-allow-list`, unless the latter is set.
 fn rename_deprecated_lists(file: &mut Tree) {
-    let (old, new) = ("black-white-list", "block-allow-list");
+    let old = "black-white-list";
+    let new = "block-allow-list";
     if file.get(new).and_then(Value::as_object).is_none_or(Map::is_empty)
         && let Some(lists) = file.remove(old)
     {
         file.insert(new.to_owned(), lists);
     }
+
     let instances = file.get_mut("mysql-instances").and_then(Value::as_array_mut);
     for instance in instances.into_iter().flatten().filter_map(Value::as_object_mut) {
         if instance.get(new).and_then(Value::as_str).is_none_or(str::is_empty)
@@ -116,7 +121,7 @@ fn patch_top_level(file: &mut Tree, before: &Tree, after: &Tree) {
     for (key, value) in changed_entries(before, after) {
         match key.as_str() {
             "mysql-instances" | "routes" | "filters" | "block-allow-list" => {}
-            section if UNIT_KEYS.iter().any(|(unit, ..)| *unit == section) => {}
+            section if UNIT_KEYS.iter().any(|keys| keys.section == section) => {}
             "target-database" => patch_target(file, &before[key], &after[key]),
             key => {
                 set_or_remove(file, key, value);
@@ -139,8 +144,10 @@ fn patch_target(file: &mut Tree, before: &Value, after: &Value) {
     for (key, value) in changed_entries(before, after).filter(|(key, _)| *key != "session") {
         set_or_remove(stored, key, value);
     }
+
     let session = |tree: &Tree| tree.get("session").and_then(Value::as_object).cloned().unwrap_or_default();
-    let (before, after) = (session(before), session(after));
+    let before = session(before);
+    let after = session(after);
     let mut updated = session(stored);
     for (key, value) in changed_entries(&before, &after) {
         updated.retain(|name, _| !name.eq_ignore_ascii_case(key));
@@ -195,17 +202,20 @@ fn patch_instances(
 ) -> Result<(), Error> {
     let stored = file.get("mysql-instances").and_then(Value::as_array).cloned().unwrap_or_default();
     let generated = after.get("mysql-instances").and_then(Value::as_array).cloned().unwrap_or_default();
+
     let mut sections = RuleSections::default();
     let mut updated: Vec<Value> = Vec::new();
     for (conf, generated) in desired.source_config.source_conf.iter().zip(generated) {
         let id = conf.source_name.as_str();
-        let (before, now) = (SourceSettings::from_task(current, id), SourceSettings::from_task(desired, id));
+        let before = SourceSettings::from_task(current, id);
+        let now = SourceSettings::from_task(desired, id);
         let Some(mut instance) =
             stored.iter().find(|i| instance_source_id(i) == id).and_then(Value::as_object).cloned()
         else {
             updated.push(new_instance(&mut sections, file, desired, conf, stored.first())?.into());
             continue;
         };
+
         if !before.same_rules(&now) {
             let lost = config.subtask(id).map(|s| unsupported_rules(&s)).unwrap_or_default();
             if !lost.is_empty() {
@@ -221,6 +231,7 @@ fn patch_instances(
         }
         updated.push(instance.into());
     }
+
     file.insert("mysql-instances".into(), updated.into());
     for (section, blocks) in sections.into_blocks() {
         if blocks.is_empty() {
@@ -245,8 +256,8 @@ fn new_instance(
     first: Option<&Value>,
 ) -> Result<Tree, Error> {
     let mut instance = sections.add_instance(desired, unused_block_number(file, sections), conf)?;
-    for (_, unit, thread, _) in UNIT_KEYS {
-        for key in [format!("{unit}-config-name"), unit.to_owned(), thread.to_owned()] {
+    for UnitKeys { unit, source_threads, .. } in UNIT_KEYS {
+        for key in [format!("{unit}-config-name"), unit.to_owned(), source_threads.to_owned()] {
             set_or_remove(&mut instance, &key, first.and_then(|first| first.get(&key)));
         }
     }
@@ -266,61 +277,90 @@ fn unused_block_number(file: &Tree, sections: &RuleSections) -> usize {
 /// Applies changed dump, load and sync settings. JSON has one value for all sources, so this fails if the
 /// sources differ in a changed setting.
 fn patch_units(file: &mut Tree, config: &TaskConfig, before: &Tree, after: &Tree) -> Result<(), Error> {
-    let unit_block = |tree: &Tree, section: &str| {
-        let block = tree.get(section).and_then(|blocks| blocks.as_object()?.values().next()?.as_object());
-        block.cloned().unwrap_or_default()
-    };
-    for (section, unit, thread, threads) in UNIT_KEYS {
-        let (before, after) = (unit_block(before, section), unit_block(after, section));
+    for keys in &UNIT_KEYS {
+        let before = unit_block(before, keys.section);
+        let after = unit_block(after, keys.section);
         for (key, value) in changed_entries(&before, &after) {
-            for subtask in &config.subtasks {
-                let alone = TaskConfig { subtasks: vec![subtask.clone()], ..config.clone() };
-                if unit_block(&task_tree(&task_json(&alone))?, section).get(key) != before.get(key) {
-                    let lost = format!(
-                        "`{key}` in `{section}`, which has a different value for source {}",
-                        subtask.source_id
-                    );
-                    return Err(lossy_change_error(&format!("`{key}`"), &lost));
-                }
-            }
-            let instances =
+            check_sources_agree(config, keys.section, key, before.get(key))?;
+
+            let mut instances =
                 file.get("mysql-instances").and_then(Value::as_array).cloned().unwrap_or_default();
-            let changed = instances.into_iter().map(|mut instance| {
-                let name = instance.get(format!("{unit}-config-name")).and_then(Value::as_str);
-                let name = name.filter(|name| !name.is_empty()).map(str::to_owned);
-                let slot = match &name {
-                    Some(name) => file.get_mut(section).and_then(|blocks| blocks.get_mut(name)),
-                    None => instance.as_object_mut().map(|i| i.entry(unit).or_insert(Value::Null)),
-                };
-                if let Some(block) = slot {
-                    if !block.is_object() {
-                        *block = json!({});
-                    }
-                    if let Some(block) = block.as_object_mut() {
-                        match (block.get_mut(key), value) {
-                            // JSON has only `--consistency`. The other arguments select tables and rows.
-                            (Some(Value::String(stored)), Some(Value::String(argument)))
-                                if key == "extra-args" =>
-                            {
-                                if !stored.ends_with(argument) {
-                                    *stored = format!("{stored} {argument}");
-                                }
-                            }
-                            _ => set_or_remove(block, key, value),
-                        }
-                    }
-                }
-                if let Some(instance) = instance.as_object_mut().filter(|_| key == threads) {
-                    // The per-source setting would override the block.
-                    instance.remove(thread);
-                }
-                instance
-            });
-            let changed: Vec<Value> = changed.collect();
-            file.insert("mysql-instances".into(), changed.into());
+            for instance in &mut instances {
+                patch_unit_of_instance(file, instance, keys, key, value);
+            }
+            file.insert("mysql-instances".into(), instances.into());
         }
     }
     Ok(())
+}
+
+/// Returns the only block in a unit's `section` of a generated file.
+fn unit_block(tree: &Tree, section: &str) -> Tree {
+    let block = tree.get(section).and_then(|blocks| blocks.as_object()?.values().next()?.as_object());
+    block.cloned().unwrap_or_default()
+}
+
+/// Fails unless the setting `key` has the value `shown` for every source.
+fn check_sources_agree(
+    config: &TaskConfig,
+    section: &str,
+    key: &str,
+    shown: Option<&Value>,
+) -> Result<(), Error> {
+    for subtask in &config.subtasks {
+        let alone = TaskConfig { subtasks: vec![subtask.clone()], ..config.clone() };
+        if unit_block(&task_tree(&task_json(&alone))?, section).get(key) != shown {
+            let lost = format!(
+                "`{key}` in `{section}`, which has a different value for source {}",
+                subtask.source_id
+            );
+            return Err(lossy_change_error(&format!("`{key}`"), &lost));
+        }
+    }
+    Ok(())
+}
+
+/// Sets or removes `key` in the block that a `mysql-instances` entry uses: a named block of `file`, or an inline one.
+fn patch_unit_of_instance(
+    file: &mut Tree,
+    instance: &mut Value,
+    keys: &UnitKeys,
+    key: &str,
+    value: Option<&Value>,
+) {
+    let name = instance.get(format!("{}-config-name", keys.unit)).and_then(Value::as_str);
+    let name = name.filter(|name| !name.is_empty()).map(str::to_owned);
+    let block = match &name {
+        Some(name) => file.get_mut(keys.section).and_then(|blocks| blocks.get_mut(name)),
+        None => instance.as_object_mut().map(|instance| instance.entry(keys.unit).or_insert(Value::Null)),
+    };
+    if let Some(block) = block {
+        patch_block(block, key, value);
+    }
+
+    // The per-source setting would override the block.
+    if key == keys.block_threads
+        && let Some(instance) = instance.as_object_mut()
+    {
+        instance.remove(keys.source_threads);
+    }
+}
+
+fn patch_block(block: &mut Value, key: &str, value: Option<&Value>) {
+    if !block.is_object() {
+        *block = json!({});
+    }
+    let Some(block) = block.as_object_mut() else { return };
+
+    match (block.get_mut(key), value) {
+        // JSON has only `--consistency`. The other arguments select tables and rows.
+        (Some(Value::String(stored)), Some(Value::String(argument))) if key == "extra-args" => {
+            if !stored.ends_with(argument) {
+                *stored = format!("{stored} {argument}");
+            }
+        }
+        _ => set_or_remove(block, key, value),
+    }
 }
 
 /// Returns the error for a change of `what` that would drop the settings in `lost`.

@@ -19,6 +19,7 @@ pub fn unsupported_settings(config: &TaskConfig) -> Result<Vec<&'static str>, Er
         names.extend(unsupported_rules(subtask));
         names.extend(lost_settings(subtask, back));
     }
+
     let mut seen = std::collections::BTreeSet::new();
     names.retain(|name| seen.insert(*name));
     Ok(names)
@@ -33,8 +34,11 @@ fn flagged_names<const N: usize>(found: [(&'static str, bool); N]) -> impl Itera
 /// `expression-filter`.
 pub fn unsupported_rules(subtask: &SubtaskConfig) -> Vec<&'static str> {
     let BlockAllowConfig { name: _, do_dbs, ignore_dbs, do_tables, ignore_tables } = &subtask.block_allow;
-    let schemas = do_tables.iter().all(|t| do_dbs.is_empty() || do_dbs.contains(&t.schema));
-    let (mut extracts, mut unlisted, mut other) = (false, !schemas, false);
+    let has_listed_schemas = do_tables.iter().all(|t| do_dbs.is_empty() || do_dbs.contains(&t.schema));
+
+    let mut extracts = false;
+    let mut unlisted = !has_listed_schemas;
+    let mut has_other_action = false;
     for RouteConfig { name: _, schema_pattern, table_pattern, target_schema: _, target_table, extract } in
         &subtask.routes
     {
@@ -46,13 +50,14 @@ pub fn unsupported_rules(subtask: &SubtaskConfig) -> Vec<&'static str> {
     for FilterConfig { name: _, schema_pattern, table_pattern, events: _, sql_patterns: _, action } in
         &subtask.filters
     {
-        other |= *action != FilterAction::Ignore;
+        has_other_action |= *action != FilterAction::Ignore;
         unlisted |= !is_listed(subtask, schema_pattern, table_pattern.as_deref());
     }
+
     let found = [
         ("ignore-dbs, ignore-tables", !ignore_dbs.is_empty() || !ignore_tables.is_empty()),
         ("extract-table, extract-schema, extract-source", extracts),
-        ("filters with an action other than Ignore", other),
+        ("filters with an action other than Ignore", has_other_action),
         ("routes or filters for tables that have no entry in the block-allow-list", unlisted),
     ];
     flagged_names(found).collect()
@@ -98,6 +103,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         adapts_readers: _,
         is_restored,
     } = subtask;
+
     // Secrets are never shown.
     let Endpoint { host, port, user, password: _, tls: _ } = target;
     let common = [
@@ -123,6 +129,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
             [("shadow-table-rules", *shadow != back.shadow), ("trash-table-rules", *trash != back.trash)];
         names.extend(flagged_names(found));
     }
+
     let MydumperConfig { threads, rows, statement_size_bytes, file_bytes, consistency, condition, tables } =
         mydumper;
     names.extend(flagged_names([
@@ -134,6 +141,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("where", *condition != back.mydumper.condition),
         ("tables in `extra-args`", *tables != back.mydumper.tables),
     ]));
+
     let LoaderConfig {
         pool_size,
         on_duplicate,
@@ -160,6 +168,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("target-replicas", *target_replicas != other.target_replicas),
         ("different `dir` per source", *dir != other.dir),
     ]));
+
     let SyncerConfig {
         worker_count,
         batch,
@@ -179,6 +188,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("different `safe-mode` per source", *safe_mode != other.safe_mode),
         ("strict", *strict != other.strict),
     ]));
+
     // JSON has no validator settings at all.
     names.extend(flagged_names([("validators", *validator != ValidatorConfig::default())]));
     names

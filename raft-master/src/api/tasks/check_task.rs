@@ -7,11 +7,15 @@ use dm_proto::{
     pb::{CheckTaskRequest, CheckTaskResponse},
 };
 
-use super::check_report::{self, ReportLimits};
+use super::common::{check_sources_exist, check_start_time};
 use crate::{
     api::{
+        checks::{
+            check_report::{self, CheckReport, ReportLimits},
+            pre_check::{StartOptions, pre_check},
+        },
         cutover::check_objects_supported,
-        tasks::common::{check_sources_exist, check_start_time, pre_check, wait_for_owners},
+        workers::owner::wait_for_owners,
     },
     context::LeaderContext,
     handler_error::HandlerError,
@@ -34,14 +38,17 @@ pub async fn handle(
     let sources: BTreeSet<String> = config.sources().map(str::to_owned).collect();
     check_sources_exist(ctx, &sources)?;
     check_start_time(&config, &request.start_time)?;
+
     let owners = wait_for_owners(ctx, &sources).await?;
     check_objects_supported(ctx, &config)?;
-    let items = pre_check(ctx, &config.name, &file, (false, &request.start_time), &owners).await?;
+    let start = StartOptions { remove_meta: false, start_time: &request.start_time };
+    let items = pre_check(ctx, &config.name, &file, start, &owners).await?;
     let limits = ReportLimits { errors: request.err_cnt, warnings: request.warn_cnt };
     let report = check_report::build_report(&items, limits);
+
     let mut msg = report.text;
-    if report.omitted != (0, 0) {
-        let (errors, warnings) = report.omitted;
+    let CheckReport { omitted_errors: errors, omitted_warnings: warnings, .. } = report;
+    if errors > 0 || warnings > 0 {
         msg.push_str(&format!(
             "\n{errors} more errors and {warnings} more warnings are not shown: `--error -1 --warn -1` shows all"
         ));

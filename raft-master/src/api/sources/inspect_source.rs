@@ -6,12 +6,14 @@ use dm_proto::{
     worker::CheckRequest,
 };
 
-use super::inspect_task::{to_check_line, warning_line};
 use crate::{
-    api::workers::{
-        check::{CheckNotRun, is_failure, run_on_worker},
-        source_access::SourceAccess,
-        tables::list_on_worker,
+    api::{
+        checks::check_lines::{to_check_line, warning_line},
+        workers::{
+            check::{CheckNotRun, is_failure, run_on_worker},
+            source_access::SourceAccess,
+            tables::list_on_worker,
+        },
     },
     context::LeaderContext,
     handler_error::HandlerError,
@@ -26,6 +28,7 @@ pub async fn handle(
         "" => SourceAccess::stored(&ctx, &request.source).await?,
         file => SourceAccess::from_file(&ctx, file).await?,
     };
+
     let check = CheckRequest {
         source_id: source.id.clone(),
         source_config: source.config.clone(),
@@ -38,11 +41,13 @@ pub async fn handle(
         server: checked.source,
         ..Default::default()
     };
+
     if response.result || response.server.is_some() {
         let listed = list_on_worker(&ctx, &source, String::new()).await?;
         response.lines.extend(listed.error.map(|error| warning_line("databases", error.message)));
         response.databases = listed.schemas;
     }
+
     response.lines.sort_by_key(|line| Reverse(line.state()));
     Ok(response)
 }

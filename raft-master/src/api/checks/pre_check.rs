@@ -1,0 +1,85 @@
+//! Runs the pre-check of a task on the workers of all its sources, and combines their results.
+use dm_proto::{
+    config::TaskConfig,
+    worker::{CheckItem, CheckRequest},
+};
+use dm_state::Binding;
+use futures::future::try_join_all;
+
+use super::{
+    loop_candidates::loop_candidates,
+    shard_check::{check_counters, check_shards},
+    shared_rules,
+};
+use crate::{
+    api::workers::{
+        check::{self, CheckNotRun},
+        source_access::{SourceAccess, owner_access},
+    },
+    context::LeaderContext,
+    handler_error::HandlerError,
+};
+
+/// The options of `start-task` that affect its pre-check.
+#[derive(Clone, Copy, Default)]
+pub struct StartOptions<'a> {
+    pub remove_meta: bool,
+    /// Empty unless the task starts at a time.
+    pub start_time: &'a str,
+}
+
+/// Runs the pre-check of the task file `task` concurrently on the worker of each source in `owners`, and
+/// merges the results. Failed checks are returned as items; an error means that a worker could not run them.
+pub async fn pre_check(
+    ctx: &LeaderContext,
+    name: &str,
+    task: &str,
+    start: StartOptions<'_>,
+    owners: &[(String, Binding)],
+) -> Result<Vec<CheckItem>, HandlerError> {
+    pre_check_on(ctx, name, task, start, &owner_access(ctx, owners)?).await
+}
+
+/// Runs [`pre_check`] on sources that need not be stored.
+pub async fn pre_check_on(
+    ctx: &LeaderContext,
+    name: &str,
+    task: &str,
+    start: StartOptions<'_>,
+    sources: &[SourceAccess],
+) -> Result<Vec<CheckItem>, HandlerError> {
+    let StartOptions { remove_meta, start_time } = start;
+    let running = &loop_candidates(ctx, name, sources);
+    let checks = sources.iter().map(|SourceAccess { id, config, worker }| async move {
+        let removes_meta = remove_meta || ctx.state(|state| state.removes_meta(name, id));
+        let request = CheckRequest {
+            source_id: id.clone(),
+            source_config: config.clone(),
+            task_config: task.to_owned(),
+            begins_anew: removes_meta || !start_time.is_empty(),
+            start_time: start_time.to_owned(),
+            running: running.clone(),
+            ..CheckRequest::default()
+        };
+        let response = check::run_on_worker(ctx, worker, request).await;
+        response.map_err(|CheckNotRun(error)| HandlerError::Refused(error))
+    });
+    let responses = try_join_all(checks).await?;
+
+    let mut items = Vec::new();
+    let mut shards = Vec::new();
+    let mut counters = Vec::new();
+    for (source, response) in sources.iter().zip(responses) {
+        items.extend(response.items);
+        shards.extend(response.shards.into_iter().map(|shard| (source.id.as_str(), shard)));
+        counters.extend(response.counters.into_iter().map(|counter| (source.id.as_str(), counter)));
+    }
+
+    // Each worker has seen only the shards of its own source.
+    let merges_tables = !shards.is_empty() || !counters.is_empty();
+    if merges_tables && let Some(subtask) = TaskConfig::parse(task)?.subtasks.first() {
+        items.extend(check_shards(subtask, &shards));
+        items.extend(check_counters(subtask, &counters));
+    }
+    Ok(shared_rules::merge_rule_warnings(items))
+}
