@@ -1,5 +1,5 @@
-//! Finds the cutover of a task or a source, and the subtasks for which a cutover waits.
-use dm_proto::pb::CutoverStage;
+//! Finds the cutover of a task or a source, and the subtasks that a cutover waits for, pauses or resumes.
+use dm_proto::{pb::CutoverStage, worker::Stage};
 
 use crate::{
     cutover::{Channel, Cutover},
@@ -38,5 +38,19 @@ impl Cutover {
             channels.retain(|c| state.subtask(&c.task, &c.source_id).is_some() && !self.has_ended(&c.task));
         }
         channels
+    }
+}
+
+/// Pauses or resumes the subtasks of `channels` that exist.
+pub(crate) fn set_desired(state: &mut State, channels: &[Channel], stage: Stage) {
+    for channel in channels {
+        if let Some(subtask) = state.subtask_mut(&channel.task, &channel.source_id)
+            && subtask.desired != stage
+        {
+            subtask.set_desired(stage);
+            if stage == Stage::Running {
+                subtask.resume_serial += 1;
+            }
+        }
     }
 }

@@ -5,7 +5,7 @@ use dm_proto::{
 };
 
 use crate::{
-    apply::set_desired,
+    cutover_lookup::set_desired,
     diff::DIFFS_SINCE,
     holds::{HOLDS_SINCE, hold_cutovers, hold_subtasks},
     state::State,

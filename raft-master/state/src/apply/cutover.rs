@@ -8,6 +8,7 @@ use dm_proto::{
 use super::{diff::stop_diff, sources, tasks};
 use crate::{
     cutover::{Channel, Cutover},
+    cutover_lookup::set_desired,
     incompatible::Incompatible,
     outcome::{code, done, refused},
     state::State,
@@ -278,20 +279,6 @@ fn start_opposite_direction(state: &mut State, cutover: &Cutover, step: &Cutover
 
         if let Some(subtask) = state.subtask_mut(&start.task, &source_id) {
             subtask.start_position = switch_position(cutover, step, &key);
-        }
-    }
-}
-
-/// Pauses or resumes the subtasks of `channels` that exist.
-pub(crate) fn set_desired(state: &mut State, channels: &[Channel], stage: Stage) {
-    for channel in channels {
-        if let Some(subtask) = state.subtask_mut(&channel.task, &channel.source_id)
-            && subtask.desired != stage
-        {
-            subtask.set_desired(stage);
-            if stage == Stage::Running {
-                subtask.resume_serial += 1;
-            }
         }
     }
 }

@@ -12,7 +12,6 @@ mod tasks;
 mod validation;
 mod workers;
 
-pub(crate) use cutover::set_desired;
 pub use cutover::{accepts_step, switch_obstacle};
 pub use cutover_conflicts::cutover_conflict;
 pub use tasks::initial_stage;
