@@ -1,7 +1,7 @@
 //! Checksums at the end of events.
 
 use crate::error::{DecodeError, DecodeErrorKind};
-use crate::header::{EventHeader, HEADER_LEN, header_flags};
+use crate::header::{EventHeader, HEADER_LEN, header_flags, type_code};
 
 /// Size of a checksum in bytes.
 pub(crate) const CHECKSUM_LEN: usize = 4;
@@ -48,9 +48,10 @@ pub(crate) fn verify<'a>(event: &'a [u8], header: &EventHeader) -> Result<&'a [u
             DecodeErrorKind::Truncated { wanted: CHECKSUM_LEN as u64, left: 0 },
         ));
     };
+
     let mut computed = crc32fast::hash(rest);
     if computed != stored
-        && header.type_code == crate::header::type_code::FORMAT_DESCRIPTION
+        && header.type_code == type_code::FORMAT_DESCRIPTION
         && header.flags & header_flags::BINLOG_IN_USE != 0
     {
         // The server sets the in-use flag without updating the checksum.
@@ -61,6 +62,7 @@ pub(crate) fn verify<'a>(event: &'a [u8], header: &EventHeader) -> Result<&'a [u
         hasher.update(&rest[HEADER_LEN..]);
         computed = hasher.finalize();
     }
+
     if computed == stored {
         Ok(rest)
     } else {

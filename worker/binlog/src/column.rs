@@ -4,6 +4,43 @@ use crate::error::DecodeError;
 use crate::flavor::Flavor;
 use crate::reader::Reader;
 
+/// The servers' codes for column types (`enum_field_types`).
+pub(crate) mod field_type {
+    pub const TINY: u8 = 1;
+    pub const SHORT: u8 = 2;
+    pub const LONG: u8 = 3;
+    pub const FLOAT: u8 = 4;
+    pub const DOUBLE: u8 = 5;
+    pub const NULL: u8 = 6;
+    pub const TIMESTAMP: u8 = 7;
+    pub const LONGLONG: u8 = 8;
+    pub const INT24: u8 = 9;
+    pub const DATE: u8 = 10;
+    pub const TIME: u8 = 11;
+    pub const DATETIME: u8 = 12;
+    pub const YEAR: u8 = 13;
+    pub const NEWDATE: u8 = 14;
+    pub const VARCHAR: u8 = 15;
+    pub const BIT: u8 = 16;
+    pub const TIMESTAMP2: u8 = 17;
+    pub const DATETIME2: u8 = 18;
+    pub const TIME2: u8 = 19;
+    pub const BLOB_COMPRESSED: u8 = 140;
+    pub const VARCHAR_COMPRESSED: u8 = 141;
+    pub const VECTOR: u8 = 242;
+    pub const JSON: u8 = 245;
+    pub const NEWDECIMAL: u8 = 246;
+    pub const ENUM: u8 = 247;
+    pub const SET: u8 = 248;
+    pub const TINY_BLOB: u8 = 249;
+    pub const MEDIUM_BLOB: u8 = 250;
+    pub const LONG_BLOB: u8 = 251;
+    pub const BLOB: u8 = 252;
+    pub const VAR_STRING: u8 = 253;
+    pub const STRING: u8 = 254;
+    pub const GEOMETRY: u8 = 255;
+}
+
 /// A column's storage type, with the parameters that are needed to decode its values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ColumnType {
@@ -116,90 +153,93 @@ pub enum ColumnType {
 impl ColumnType {
     /// Reads the metadata of one column from a table map. Returns the column type and the raw metadata.
     pub(crate) fn read(type_code: u8, meta: &mut Reader<'_>) -> Result<(Self, u16), DecodeError> {
+        use field_type::*;
+
         let at = meta.offset();
         let invalid = |what| Err(DecodeError::invalid(at, what));
-        let length_bytes = |m: &mut Reader<'_>| -> Result<u8, DecodeError> {
-            match m.u8()? {
-                n @ 1..=4 => Ok(n),
-                _ => Err(DecodeError::invalid(at, "length prefix size of a BLOB column")),
-            }
+        let read_length_bytes = |meta: &mut Reader<'_>| match meta.u8()? {
+            n @ 1..=4 => Ok(n),
+            _ => Err(DecodeError::invalid(at, "length prefix size of a BLOB column")),
         };
-        let fsp = |m: &mut Reader<'_>| -> Result<u8, DecodeError> {
-            match m.u8()? {
-                n @ 0..=6 => Ok(n),
-                _ => Err(DecodeError::invalid(at, "fractional seconds precision")),
-            }
+        let read_fsp = |meta: &mut Reader<'_>| match meta.u8()? {
+            n @ 0..=6 => Ok(n),
+            _ => Err(DecodeError::invalid(at, "fractional seconds precision")),
         };
-        let kind = match type_code {
-            6 => Self::Null,
-            1 => Self::Tiny,
-            2 => Self::Short,
-            9 => Self::Int24,
-            3 => Self::Long,
-            8 => Self::LongLong,
-            4 => {
-                return match meta.u8()? {
-                    4 => Ok((Self::Float, 4)),
-                    _ => invalid("size of FLOAT"),
-                };
+
+        match type_code {
+            NULL => Ok((Self::Null, 0)),
+            TINY => Ok((Self::Tiny, 0)),
+            SHORT => Ok((Self::Short, 0)),
+            INT24 => Ok((Self::Int24, 0)),
+            LONG => Ok((Self::Long, 0)),
+            LONGLONG => Ok((Self::LongLong, 0)),
+            FLOAT => match meta.u8()? {
+                4 => Ok((Self::Float, 4)),
+                _ => invalid("size of FLOAT"),
+            },
+            DOUBLE => match meta.u8()? {
+                8 => Ok((Self::Double, 8)),
+                _ => invalid("size of DOUBLE"),
+            },
+            NEWDECIMAL => {
+                let [precision, scale] = meta.array::<2>()?;
+                if precision == 0 || precision > 65 || scale > precision {
+                    return invalid("precision of DECIMAL");
+                }
+                Ok((Self::Decimal { precision, scale }, u16::from_be_bytes([precision, scale])))
             }
-            5 => {
-                return match meta.u8()? {
-                    8 => Ok((Self::Double, 8)),
-                    _ => invalid("size of DOUBLE"),
-                };
-            }
-            13 => Self::Year,
-            10 | 14 => Self::Date,
-            7 => Self::OldTimestamp,
-            11 => Self::OldTime,
-            12 => Self::OldDateTime,
-            17 => return fsp(meta).map(|n| (Self::Timestamp { fsp: n }, u16::from(n))),
-            18 => return fsp(meta).map(|n| (Self::DateTime { fsp: n }, u16::from(n))),
-            19 => return fsp(meta).map(|n| (Self::Time { fsp: n }, u16::from(n))),
-            15 => return meta.u16().map(|n| (Self::VarChar { max_bytes: n }, n)),
-            141 => return meta.u16().map(|n| (Self::VarCharCompressed { max_bytes: n }, n)),
-            16 => {
+            BIT => {
                 let [odd, bytes] = meta.array::<2>()?;
                 let bits = u32::from(bytes) * 8 + u32::from(odd);
                 if odd > 7 || !(1..=64).contains(&bits) {
                     return invalid("size of BIT");
                 }
-                return Ok((Self::Bit { bits: bits as u8 }, u16::from_be_bytes([odd, bytes])));
+                Ok((Self::Bit { bits: bits as u8 }, u16::from_be_bytes([odd, bytes])))
             }
-            246 => {
-                let [precision, scale] = meta.array::<2>()?;
-                if precision == 0 || precision > 65 || scale > precision {
-                    return invalid("precision of DECIMAL");
-                }
-                return Ok((Self::Decimal { precision, scale }, u16::from_be_bytes([precision, scale])));
+
+            YEAR => Ok((Self::Year, 0)),
+            DATE | NEWDATE => Ok((Self::Date, 0)),
+            TIMESTAMP => Ok((Self::OldTimestamp, 0)),
+            TIME => Ok((Self::OldTime, 0)),
+            DATETIME => Ok((Self::OldDateTime, 0)),
+            TIMESTAMP2 => read_fsp(meta).map(|fsp| (Self::Timestamp { fsp }, fsp.into())),
+            DATETIME2 => read_fsp(meta).map(|fsp| (Self::DateTime { fsp }, fsp.into())),
+            TIME2 => read_fsp(meta).map(|fsp| (Self::Time { fsp }, fsp.into())),
+
+            VARCHAR => meta.u16().map(|n| (Self::VarChar { max_bytes: n }, n)),
+            VARCHAR_COMPRESSED => meta.u16().map(|n| (Self::VarCharCompressed { max_bytes: n }, n)),
+            ENUM | SET | VAR_STRING | STRING => Self::read_fixed_string(meta),
+
+            TINY_BLOB | MEDIUM_BLOB | LONG_BLOB | BLOB => {
+                read_length_bytes(meta).map(|n| (Self::Blob { length_bytes: n }, n.into()))
             }
-            249..=252 => return length_bytes(meta).map(|n| (Self::Blob { length_bytes: n }, u16::from(n))),
-            140 => {
-                return length_bytes(meta).map(|n| (Self::BlobCompressed { length_bytes: n }, u16::from(n)));
+            BLOB_COMPRESSED => {
+                read_length_bytes(meta).map(|n| (Self::BlobCompressed { length_bytes: n }, n.into()))
             }
-            245 => return length_bytes(meta).map(|n| (Self::Json { length_bytes: n }, u16::from(n))),
-            255 => return length_bytes(meta).map(|n| (Self::Geometry { length_bytes: n }, u16::from(n))),
-            242 => return length_bytes(meta).map(|n| (Self::Vector { length_bytes: n }, u16::from(n))),
-            247 | 248 | 253 | 254 => {
-                let [real, low] = meta.array::<2>()?;
-                let raw = u16::from_be_bytes([real, low]);
-                // Lengths above 255 hide their upper two bits, inverted, in the type byte (bug 37426).
-                let (real, len) = if real & 0x30 == 0x30 {
-                    (real, u16::from(low))
-                } else {
-                    (real | 0x30, u16::from(low) | (u16::from((real & 0x30) ^ 0x30) << 4))
-                };
-                return match real {
-                    247 if matches!(low, 1 | 2) => Ok((Self::Enum { bytes: low }, raw)),
-                    248 if matches!(low, 1..=8) => Ok((Self::Set { bytes: low }, raw)),
-                    253 | 254 => Ok((Self::Char { max_bytes: len }, raw)),
-                    _ => invalid("string type"),
-                };
-            }
-            other => return Err(DecodeError::unsupported(at, "column type", u64::from(other))),
-        };
-        Ok((kind, 0))
+            JSON => read_length_bytes(meta).map(|n| (Self::Json { length_bytes: n }, n.into())),
+            GEOMETRY => read_length_bytes(meta).map(|n| (Self::Geometry { length_bytes: n }, n.into())),
+            VECTOR => read_length_bytes(meta).map(|n| (Self::Vector { length_bytes: n }, n.into())),
+
+            other => Err(DecodeError::unsupported(at, "column type", u64::from(other))),
+        }
+    }
+
+    /// Reads the metadata of a CHAR, ENUM or SET column, whose first byte has the real type.
+    fn read_fixed_string(meta: &mut Reader<'_>) -> Result<(Self, u16), DecodeError> {
+        let at = meta.offset();
+        let [first, low] = meta.array::<2>()?;
+        let raw = u16::from_be_bytes([first, low]);
+
+        // Lengths above 255 hide their upper two bits, inverted, in the type byte (bug 37426).
+        let real_type = first | 0x30;
+        let max_bytes = u16::from(low) | (u16::from((first & 0x30) ^ 0x30) << 4);
+
+        match real_type {
+            field_type::ENUM if matches!(low, 1 | 2) => Ok((Self::Enum { bytes: low }, raw)),
+            field_type::SET if matches!(low, 1..=8) => Ok((Self::Set { bytes: low }, raw)),
+            field_type::VAR_STRING | field_type::STRING => Ok((Self::Char { max_bytes }, raw)),
+            _ => Err(DecodeError::invalid(at, "string type")),
+        }
     }
 
     /// Returns whether the type has a bit in the SIGNEDNESS field of the table map.

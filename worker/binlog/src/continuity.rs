@@ -113,8 +113,8 @@ impl StreamContinuity {
         let start = end.wrapping_sub(header.event_size);
         let omitted_bytes = start.wrapping_sub(self.next);
 
-        let is_encryption_header =
-            std::mem::take(&mut self.follows_format) && omitted_bytes <= START_ENCRYPTION_BYTES;
+        let is_encryption_header = self.follows_format && omitted_bytes <= START_ENCRYPTION_BYTES;
+        self.follows_format = false;
         if omitted_bytes != 0 && !is_encryption_header {
             let gap = self.gap_to(&self.file, start);
             if self.omitted_gtids.is_none() || continues_transaction(header) {
@@ -139,8 +139,11 @@ impl StreamContinuity {
             Ok((_, Event::MariaGtid(event))) => Some(event.gtid),
             _ => None,
         };
-        let missing =
-            self.last_gtid.as_ref().zip(gtid.as_ref()).and_then(|(last, next)| skipped_gtid(last, next));
+
+        let missing = match (&self.last_gtid, &gtid) {
+            (Some(last), Some(next)) => skipped_gtid(last, next),
+            _ => None,
+        };
         self.last_gtid = gtid;
         match (self.requested_gap.take(), missing) {
             (Some(gap), Some(missing)) if !omitted.contains(&missing) => Err(gap),
@@ -176,6 +179,7 @@ impl StreamContinuity {
         let Ok((_, Event::Rotate(rotate))) = self.decoder.decode(event) else { return Ok(()) };
         let file = String::from_utf8_lossy(rotate.file).into_owned();
         let start = rotate.position as u32;
+
         if header.next_position().is_some() {
             self.check_position(header)?;
             self.file_end = FileEnd::Rotated(file);
@@ -187,14 +191,21 @@ impl StreamContinuity {
         if file == self.file {
             return if start == self.next || self.omitted_gtids.is_some() { Ok(()) } else { Err(gap) };
         }
-        match std::mem::replace(&mut self.file_end, FileEnd::Open) {
-            _ if self.file.is_empty() => {}
-            _ if goes_back(&self.file, &file) => return Err(gap),
-            _ if self.omitted_gtids.is_some() => {}
-            FileEnd::Rotated(announced) if announced != file => return Err(gap),
-            FileEnd::Rotated(_) | FileEnd::Complete => {}
-            FileEnd::Open => self.unexplained_end = Some(gap),
+
+        let previous_end = std::mem::replace(&mut self.file_end, FileEnd::Open);
+        let is_first_file = self.file.is_empty();
+        if !is_first_file && goes_back(&self.file, &file) {
+            return Err(gap);
         }
+        // A server that omits transactions may omit entire files.
+        if !is_first_file && self.omitted_gtids.is_none() {
+            match previous_end {
+                FileEnd::Rotated(announced) if announced != file => return Err(gap),
+                FileEnd::Rotated(_) | FileEnd::Complete => {}
+                FileEnd::Open => self.unexplained_end = Some(gap),
+            }
+        }
+
         self.file = file;
         self.next = start;
         Ok(())
@@ -249,7 +260,8 @@ fn skipped_gtid(last: &Gtid, next: &Gtid) -> Option<Gtid> {
 
 /// Returns whether `next` is an earlier file of the same sequence, as after a reset of the binlog.
 fn goes_back(file: &str, next: &str) -> bool {
-    matches!((split_file_name(file), split_file_name(next)), (Some((a, m)), Some((b, n))) if a == b && n < m)
+    let Some((base, number)) = split_file_name(file) else { return false };
+    split_file_name(next).is_some_and(|(next_base, next_number)| next_base == base && next_number < number)
 }
 
 #[cfg(test)]

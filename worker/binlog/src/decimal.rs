@@ -24,17 +24,20 @@ pub struct Decimal<'a> {
 
 impl<'a> Decimal<'a> {
     /// Reads and checks a value of `DECIMAL(precision, scale)`.
-    pub(crate) fn read(r: &mut Reader<'a>, precision: u8, scale: u8) -> Result<Self, DecodeError> {
-        let at = r.offset();
+    pub(crate) fn read(reader: &mut Reader<'a>, precision: u8, scale: u8) -> Result<Self, DecodeError> {
+        let at = reader.offset();
         if precision > 81 || scale > precision {
             return Err(DecodeError::invalid(at, "precision of DECIMAL"));
         }
-        let (int, frac) = (usize::from(precision - scale), usize::from(scale));
+
+        let int = usize::from(precision - scale);
+        let frac = usize::from(scale);
         let len = int / 9 * 4 + DIGIT_BYTES[int % 9] + frac / 9 * 4 + DIGIT_BYTES[frac % 9];
-        let value = Self { raw: r.take(len)?, precision, scale };
-        let mut ok = true;
-        value.for_each_group(|digits, group| ok &= group < POWERS_OF_TEN[digits]);
-        if ok { Ok(value) } else { Err(DecodeError::invalid(at, "digits of DECIMAL")) }
+        let value = Self { raw: reader.take(len)?, precision, scale };
+
+        let mut is_valid = true;
+        value.for_each_group(|digits, group| is_valid &= group < POWERS_OF_TEN[digits]);
+        if is_valid { Ok(value) } else { Err(DecodeError::invalid(at, "digits of DECIMAL")) }
     }
 
     pub fn is_negative(&self) -> bool {
@@ -45,7 +48,9 @@ impl<'a> Decimal<'a> {
     #[inline]
     fn for_each_group(&self, mut f: impl FnMut(usize, u32)) {
         let mask = if self.is_negative() { 0xFFu8 } else { 0 };
-        let (int, frac) = (usize::from(self.precision - self.scale), usize::from(self.scale));
+        let int = usize::from(self.precision - self.scale);
+        let frac = usize::from(self.scale);
+
         let mut pos = 0;
         let mut group = |digits: usize| {
             if digits == 0 {
@@ -59,9 +64,11 @@ impl<'a> Decimal<'a> {
             }
             f(digits, value);
         };
+
         group(int % 9);
-        (0..int / 9).for_each(|_| group(9));
-        (0..frac / 9).for_each(|_| group(9));
+        for _ in 0..int / 9 + frac / 9 {
+            group(9);
+        }
         group(frac % 9);
     }
 
@@ -71,26 +78,28 @@ impl<'a> Decimal<'a> {
         if self.is_negative() {
             out.push(b'-');
         }
+
         let start = out.len();
-        let mut done = 0usize;
-        let mut leading = true;
+        let mut digits_seen = 0usize;
+        let mut skips_zeros = true;
         self.for_each_group(|digits, value| {
-            if done == int {
+            if digits_seen == int {
                 if out.len() == start {
                     out.push(b'0');
                 }
                 out.push(b'.');
-                leading = false;
+                skips_zeros = false;
             }
             for k in (0..digits).rev() {
                 let digit = (value / POWERS_OF_TEN[k] % 10) as u8;
-                if !(leading && digit == 0) {
-                    leading = false;
+                if !(skips_zeros && digit == 0) {
+                    skips_zeros = false;
                     out.push(b'0' + digit);
                 }
             }
-            done += digits;
+            digits_seen += digits;
         });
+
         if out.len() == start {
             out.push(b'0');
         }

@@ -14,9 +14,9 @@ use crate::event_query::QueryEvent;
 use crate::flavor::Flavor;
 use crate::fragments::Fragment;
 use crate::gtid::MySqlGtidSet;
-use crate::header::{EventHeader, HEADER_LEN, header_flags, type_code as code};
+use crate::header::{EVENT_SIZE_OFFSET, EventHeader, HEADER_LEN, header_flags, type_code as code};
 use crate::reader::Reader;
-use crate::rows::{self, RowsEvent};
+use crate::rows::{RowsEvent, RowsFormat, RowsHead};
 use crate::table_map::TableMap;
 
 /// The maximum number of table maps in one statement, and in the cache. A full cache is cleared.
@@ -76,6 +76,7 @@ impl Decoder {
         if header.type_code == code::FORMAT_DESCRIPTION {
             return self.decode_format_description(bytes, header).map(|event| (header, event));
         }
+
         let event = self.verify_and_strip_checksum(bytes, &header)?;
         let mut reader = Reader::with_base(&event[HEADER_LEN..], HEADER_LEN);
         self.decode_body(&header, &mut reader).map(|event| (header, event))
@@ -130,6 +131,7 @@ impl Decoder {
             checksum::verify(bytes, &header)?;
         }
         debug_assert_eq!(reader.remaining(), CHECKSUM_LEN);
+
         self.checksum = Some(format.checksum);
         self.statement_tables.clear();
         Ok(Event::Format(format))
@@ -139,12 +141,12 @@ impl Decoder {
     fn decode_body<'a>(
         &mut self,
         header: &EventHeader,
-        r: &mut Reader<'a>,
+        reader: &mut Reader<'a>,
     ) -> Result<Event<'a>, DecodeError> {
         let mariadb = self.flavor == Flavor::MariaDb;
         Ok(match header.type_code {
             code::ROTATE => {
-                let rotate = RotateEvent::decode(r)?;
+                let rotate = RotateEvent::decode(reader)?;
                 self.statement_tables.clear();
                 if !header.is_artificial() && header.timestamp != 0 {
                     self.table_map_cache.clear();
@@ -152,42 +154,44 @@ impl Decoder {
                 Event::Rotate(rotate)
             }
             code::STOP => Event::Stop,
-            code::QUERY => Event::Query(QueryEvent::decode(r, 0, false)?),
-            code::MARIA_QUERY_COMPRESSED if mariadb => Event::Query(QueryEvent::decode(r, 0, true)?),
+            code::QUERY => Event::Query(QueryEvent::decode(reader, 0, false)?),
+            code::MARIA_QUERY_COMPRESSED if mariadb => Event::Query(QueryEvent::decode(reader, 0, true)?),
             code::EXECUTE_LOAD_QUERY => {
-                Event::LoadQuery(QueryEvent::decode(r, LOAD_QUERY_EXTRA_BYTES, false)?)
+                Event::LoadQuery(QueryEvent::decode(reader, LOAD_QUERY_EXTRA_BYTES, false)?)
             }
-            code::BEGIN_LOAD_QUERY | code::APPEND_BLOCK | code::DELETE_FILE => Event::LoadFile(r.rest()),
-            code::XID => Event::Xid(r.u64()?),
-            code::XA_PREPARE => Event::XaPrepare(XaPrepare::decode(r)?),
-            code::TABLE_MAP => Event::TableMap(self.decode_table_map(r)?),
-            code::GTID => Event::Gtid(MySqlGtidEvent::decode(r, false)?),
-            code::GTID_TAGGED => Event::Gtid(MySqlGtidEvent::decode_tagged(r)?),
-            code::ANONYMOUS_GTID => Event::AnonymousGtid(MySqlGtidEvent::decode(r, true)?),
-            code::PREVIOUS_GTIDS => Event::PreviousGtids(MySqlGtidSet::decode(r)?),
-            code::MARIA_GTID if mariadb => Event::MariaGtid(MariaGtidEvent::decode(r, header.server_id)?),
-            code::MARIA_GTID_LIST if mariadb => Event::MariaGtidList(MariaGtidList::decode(r)?),
+            code::BEGIN_LOAD_QUERY | code::APPEND_BLOCK | code::DELETE_FILE => Event::LoadFile(reader.rest()),
+            code::XID => Event::Xid(reader.u64()?),
+            code::XA_PREPARE => Event::XaPrepare(XaPrepare::decode(reader)?),
+            code::TABLE_MAP => Event::TableMap(self.decode_table_map(reader)?),
+            code::GTID => Event::Gtid(MySqlGtidEvent::decode(reader, false)?),
+            code::GTID_TAGGED => Event::Gtid(MySqlGtidEvent::decode_tagged(reader)?),
+            code::ANONYMOUS_GTID => Event::AnonymousGtid(MySqlGtidEvent::decode(reader, true)?),
+            code::PREVIOUS_GTIDS => Event::PreviousGtids(MySqlGtidSet::decode(reader)?),
+            code::MARIA_GTID if mariadb => {
+                Event::MariaGtid(MariaGtidEvent::decode(reader, header.server_id)?)
+            }
+            code::MARIA_GTID_LIST if mariadb => Event::MariaGtidList(MariaGtidList::decode(reader)?),
             code::MARIA_BINLOG_CHECKPOINT if mariadb => {
-                let len = r.u32()?;
-                Event::MariaCheckpoint(r.take_u64(u64::from(len))?)
+                let len = reader.u32()?;
+                Event::MariaCheckpoint(reader.take_u64(u64::from(len))?)
             }
-            code::MARIA_ANNOTATE_ROWS if mariadb => Event::Annotate(r.rest()),
-            code::MARIA_PARTIAL_ROW_DATA if mariadb => Event::Fragment(Fragment::decode(r)?),
-            code::HEARTBEAT => Event::Heartbeat(r.rest()),
+            code::MARIA_ANNOTATE_ROWS if mariadb => Event::Annotate(reader.rest()),
+            code::MARIA_PARTIAL_ROW_DATA if mariadb => Event::Fragment(Fragment::decode(reader)?),
+            code::HEARTBEAT => Event::Heartbeat(reader.rest()),
             code::ROWS_QUERY => {
-                r.u8()?;
-                Event::RowsQuery(r.rest())
+                reader.u8()?;
+                Event::RowsQuery(reader.rest())
             }
-            code::INTVAR => Event::IntVar(IntVar::decode(r)?),
-            code::RAND => Event::Rand(RandEvent::decode(r)?),
-            code::USER_VAR => Event::UserVar(UserVar::decode(r)?),
-            code::TRANSACTION_PAYLOAD => Event::Payload(PayloadEvent::decode(r, self.checksum)?),
-            code::INCIDENT => Event::Incident(IncidentEvent::decode(r)?),
-            other if rows::classify(other).is_some() => self.decode_rows(other, r)?,
+            code::INTVAR => Event::IntVar(IntVar::decode(reader)?),
+            code::RAND => Event::Rand(RandEvent::decode(reader)?),
+            code::USER_VAR => Event::UserVar(UserVar::decode(reader)?),
+            code::TRANSACTION_PAYLOAD => Event::Payload(PayloadEvent::decode(reader, self.checksum)?),
+            code::INCIDENT => Event::Incident(IncidentEvent::decode(reader)?),
+            other if RowsFormat::of_type(other).is_some() => self.decode_rows(other, reader)?,
             other => Event::Unknown {
                 type_code: other,
                 ignorable: header.flags & header_flags::IGNORABLE != 0,
-                body: r.rest(),
+                body: reader.rest(),
             },
         })
     }
@@ -202,10 +206,11 @@ impl Decoder {
     }
 
     /// Decodes a TABLE_MAP event, or finds it in the cache, and registers it for the current statement.
-    fn decode_table_map(&mut self, r: &mut Reader<'_>) -> Result<Arc<TableMap>, DecodeError> {
-        let start = r.offset();
-        let raw = r.rest();
+    fn decode_table_map(&mut self, reader: &mut Reader<'_>) -> Result<Arc<TableMap>, DecodeError> {
+        let start = reader.offset();
+        let raw = reader.rest();
         let id = Reader::with_base(raw, start).uint_le(6)?;
+
         let map = match self.table_map_cache.get(&id) {
             Some((bytes, map)) if **bytes == *raw => Arc::clone(map),
             _ => {
@@ -217,6 +222,7 @@ impl Decoder {
                 map
             }
         };
+
         if self.statement_tables.len() >= MAX_TABLE_MAPS {
             return Err(DecodeError::invalid(start, "statement: it has table maps for too many tables"));
         }
@@ -226,15 +232,18 @@ impl Decoder {
 
     /// Decodes a row event with its table map. Forgets the statement's table maps if the event ends the
     /// statement.
-    fn decode_rows<'a>(&mut self, type_code: u8, r: &mut Reader<'a>) -> Result<Event<'a>, DecodeError> {
-        let at = r.offset();
-        let head = RowsEvent::decode_head(r)?;
-        let event = match self.statement_tables.get(&head.0) {
-            Some(table) => Event::Rows(RowsEvent::decode(r, type_code, head, Arc::clone(table))?),
-            None if head.0 == DUMMY_TABLE_ID => Event::Unknown { type_code, ignorable: true, body: r.rest() },
-            None => return Err(DecodeError::new(at, DecodeErrorKind::NoTableMap(head.0))),
+    fn decode_rows<'a>(&mut self, type_code: u8, reader: &mut Reader<'a>) -> Result<Event<'a>, DecodeError> {
+        let at = reader.offset();
+        let head = RowsHead::decode(reader)?;
+        let event = match self.statement_tables.get(&head.table_id) {
+            Some(table) => Event::Rows(RowsEvent::decode(reader, type_code, head, Arc::clone(table))?),
+            None if head.table_id == DUMMY_TABLE_ID => {
+                Event::Unknown { type_code, ignorable: true, body: reader.rest() }
+            }
+            None => return Err(DecodeError::new(at, DecodeErrorKind::NoTableMap(head.table_id))),
         };
-        if rows::ends_statement(head.1) {
+
+        if head.ends_statement() {
             self.statement_tables.clear();
         }
         Ok(event)
@@ -246,7 +255,7 @@ fn parse_header_and_check_size(bytes: &[u8]) -> Result<EventHeader, DecodeError>
     let header = EventHeader::parse(bytes)?;
     if header.event_size as usize != bytes.len() || bytes.len() < HEADER_LEN {
         return Err(DecodeError::invalid(
-            9,
+            EVENT_SIZE_OFFSET,
             "event size: the size in the header differs from the number of bytes received",
         ));
     }

@@ -4,6 +4,22 @@ use crate::error::DecodeError;
 use crate::gtid::{Gtid, Sid, Tag};
 use crate::reader::Reader;
 
+/// The ids of the fields in a tagged GTID event.
+mod field {
+    pub const FLAGS: u64 = 0;
+    pub const UUID: u64 = 1;
+    pub const GNO: u64 = 2;
+    pub const TAG: u64 = 3;
+    pub const LAST_COMMITTED: u64 = 4;
+    pub const SEQUENCE_NUMBER: u64 = 5;
+    pub const IMMEDIATE_COMMIT_TIME: u64 = 6;
+    pub const ORIGINAL_COMMIT_TIME: u64 = 7;
+    pub const TRANSACTION_LENGTH: u64 = 8;
+    pub const IMMEDIATE_SERVER_VERSION: u64 = 9;
+    pub const ORIGINAL_SERVER_VERSION: u64 = 10;
+    pub const COMMIT_GROUP_TICKET: u64 = 11;
+}
+
 /// The beginning of a transaction on MySQL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MySqlGtidEvent {
@@ -27,28 +43,31 @@ pub struct MySqlGtidEvent {
 impl MySqlGtidEvent {
     /// Decodes the fixed GTID event format of MySQL 5.6 to 8.2, which later versions still use for untagged
     /// GTIDs. The trailing fields are optional, because they were added over time.
-    pub(crate) fn decode(r: &mut Reader<'_>, anonymous: bool) -> Result<Self, DecodeError> {
-        let flags = r.u8()?;
-        let sid: Sid = r.array()?;
-        let gno = r.u64()?;
+    pub(crate) fn decode(reader: &mut Reader<'_>, anonymous: bool) -> Result<Self, DecodeError> {
+        let flags = reader.u8()?;
+        let sid: Sid = reader.array()?;
+        let gno = reader.u64()?;
         let mut event = Self::empty(flags);
         if !anonymous {
             event.gtid = Some(Gtid::MySql { sid, tag: Tag::NONE, gno });
         }
+
         const LOGICAL_CLOCK: u8 = 2;
-        if r.is_empty() || r.u8()? != LOGICAL_CLOCK {
+        if reader.is_empty() || reader.u8()? != LOGICAL_CLOCK {
             return Ok(event);
         }
-        event.last_committed = r.u64()?;
-        event.sequence_number = r.u64()?;
-        if r.remaining() >= 7 {
+        event.last_committed = reader.u64()?;
+        event.sequence_number = reader.u64()?;
+
+        if reader.remaining() >= 7 {
             // If the top bit is set, the original commit time follows. Otherwise it equals the immediate
             // commit time.
-            let raw = r.uint_le(7)?;
+            let raw = reader.uint_le(7)?;
             event.immediate_commit_us = raw & !(1 << 55);
-            event.original_commit_us = if raw >> 55 != 0 { r.uint_le(7)? } else { event.immediate_commit_us };
-            if !r.is_empty() {
-                event.transaction_length = r.lenenc()?;
+            event.original_commit_us =
+                if raw >> 55 != 0 { reader.uint_le(7)? } else { event.immediate_commit_us };
+            if !reader.is_empty() {
+                event.transaction_length = reader.lenenc()?;
             }
         }
         Ok(event)
@@ -56,10 +75,10 @@ impl MySqlGtidEvent {
 
     /// Decodes a tagged GTID event. It consists of a version, a size, the id of the last mandatory field, and
     /// numbered fields.
-    pub(crate) fn decode_tagged(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = r.offset();
-        let start = r.remaining();
-        let version = r.u8()?;
+    pub(crate) fn decode_tagged(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let at = reader.offset();
+        let start = reader.remaining();
+        let version = reader.u8()?;
         if version >> 1 != 1 {
             return Err(DecodeError::unsupported(
                 at,
@@ -67,43 +86,49 @@ impl MySqlGtidEvent {
                 u64::from(version >> 1),
             ));
         }
-        let size = r.varlen()?;
-        let last_needed = r.varlen()?;
-        let used = (start - r.remaining()) as u64;
-        let fields_at = r.offset();
+
+        let size = reader.varlen()?;
+        let last_needed = reader.varlen()?;
+        let used = (start - reader.remaining()) as u64;
+        let fields_at = reader.offset();
         let len =
             size.checked_sub(used).ok_or_else(|| DecodeError::invalid(at, "size of a tagged GTID event"))?;
-        let mut f = Reader::with_base(r.take_u64(len)?, fields_at);
+        let mut fields = Reader::with_base(reader.take_u64(len)?, fields_at);
+
         let mut event = Self::empty(0);
-        let (mut sid, mut gno, mut tag, mut original): (Option<Sid>, u64, Tag, Option<u64>) =
-            (None, 0, Tag::NONE, None);
-        while !f.is_empty() {
-            let at = f.offset();
+        let mut sid: Option<Sid> = None;
+        let mut gno = 0;
+        let mut tag = Tag::NONE;
+        let mut original_commit_us = None;
+        while !fields.is_empty() {
+            let at = fields.offset();
             let invalid = |what| DecodeError::invalid(at, what);
             let positive = |n: i64| u64::try_from(n).map_err(|_| invalid("negative number in a GTID event"));
-            match f.varlen()? {
-                0 => event.flags = f.varlen()? as u8,
-                1 => {
+            match fields.varlen()? {
+                field::FLAGS => event.flags = fields.varlen()? as u8,
+                field::UUID => {
                     let mut bytes = [0u8; 16];
                     for byte in &mut bytes {
-                        *byte =
-                            u8::try_from(f.varlen()?).map_err(|_| invalid("server UUID in a GTID event"))?;
+                        *byte = u8::try_from(fields.varlen()?)
+                            .map_err(|_| invalid("server UUID in a GTID event"))?;
                     }
                     sid = Some(bytes);
                 }
-                2 => gno = positive(f.varlen_signed()?)?,
-                3 => {
-                    let len = f.varlen()?;
-                    let text = std::str::from_utf8(f.take_u64(len)?).map_err(|_| invalid("GTID tag"))?;
+                field::GNO => gno = positive(fields.varlen_signed()?)?,
+                field::TAG => {
+                    let len = fields.varlen()?;
+                    let text = std::str::from_utf8(fields.take_u64(len)?).map_err(|_| invalid("GTID tag"))?;
                     tag = Tag::new(text).map_err(|_| invalid("GTID tag"))?;
                 }
-                4 => event.last_committed = positive(f.varlen_signed()?)?,
-                5 => event.sequence_number = positive(f.varlen_signed()?)?,
-                6 => event.immediate_commit_us = f.varlen()?,
-                7 => original = Some(f.varlen()?),
-                8 => event.transaction_length = f.varlen()?,
-                9..=11 => {
-                    f.varlen()?;
+                field::LAST_COMMITTED => event.last_committed = positive(fields.varlen_signed()?)?,
+                field::SEQUENCE_NUMBER => event.sequence_number = positive(fields.varlen_signed()?)?,
+                field::IMMEDIATE_COMMIT_TIME => event.immediate_commit_us = fields.varlen()?,
+                field::ORIGINAL_COMMIT_TIME => original_commit_us = Some(fields.varlen()?),
+                field::TRANSACTION_LENGTH => event.transaction_length = fields.varlen()?,
+                field::IMMEDIATE_SERVER_VERSION
+                | field::ORIGINAL_SERVER_VERSION
+                | field::COMMIT_GROUP_TICKET => {
+                    fields.varlen()?;
                 }
                 // An unknown field has no length, so the rest cannot be read. The rest may be skipped if the
                 // server marked it as optional.
@@ -111,9 +136,10 @@ impl MySqlGtidEvent {
                 other => return Err(DecodeError::unsupported(at, "GTID field", other)),
             }
         }
+
         let sid =
             sid.ok_or_else(|| DecodeError::invalid(fields_at, "GTID event: the server UUID is missing"))?;
-        event.original_commit_us = original.unwrap_or(event.immediate_commit_us);
+        event.original_commit_us = original_commit_us.unwrap_or(event.immediate_commit_us);
         event.gtid = Some(Gtid::MySql { sid, tag, gno });
         Ok(event)
     }

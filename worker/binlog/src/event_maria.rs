@@ -63,25 +63,33 @@ impl MariaGtidEvent {
     }
 
     /// Decodes the event body. `server` is the server id from the event header.
-    pub(crate) fn decode(r: &mut Reader<'_>, server: u32) -> Result<Self, DecodeError> {
-        let seq = r.u64()?;
-        let domain = r.u32()?;
-        let flags = r.u8()?;
-        let commit_id = if flags & maria_flags::GROUP_COMMIT_ID != 0 { Some(r.u64()?) } else { None };
+    pub(crate) fn decode(reader: &mut Reader<'_>, server: u32) -> Result<Self, DecodeError> {
+        let seq = reader.u64()?;
+        let domain = reader.u32()?;
+        let flags = reader.u8()?;
+
+        let commit_id = if flags & maria_flags::GROUP_COMMIT_ID != 0 { Some(reader.u64()?) } else { None };
         let xid = if flags & (maria_flags::PREPARED_XA | maria_flags::COMPLETED_XA) != 0 {
-            let format_id = r.u32()? as i32;
-            let (gtrid, bqual) = (usize::from(r.u8()?), usize::from(r.u8()?));
-            Some(MariaXid { format_id, gtrid: r.take(gtrid)?.into(), bqual: r.take(bqual)?.into() })
+            let format_id = reader.u32()? as i32;
+            let gtrid_len = usize::from(reader.u8()?);
+            let bqual_len = usize::from(reader.u8()?);
+            Some(MariaXid {
+                format_id,
+                gtrid: reader.take(gtrid_len)?.into(),
+                bqual: reader.take(bqual_len)?.into(),
+            })
         } else {
             None
         };
+
         // Padding of older servers reads as no flags.
-        let flags_extra = if r.is_empty() { 0 } else { r.u8()? };
+        let flags_extra = if reader.is_empty() { 0 } else { reader.u8()? };
         if flags_extra & maria_flags::EXTRA_MULTI_ENGINE != 0 {
-            r.u8()?;
+            reader.u8()?;
         }
         let second_half = maria_flags::EXTRA_COMMIT_ALTER | maria_flags::EXTRA_ROLLBACK_ALTER;
-        let start_alter_seq = if flags_extra & second_half != 0 { Some(r.u64()?) } else { None };
+        let start_alter_seq = if flags_extra & second_half != 0 { Some(reader.u64()?) } else { None };
+
         let gtid = Gtid::MariaDb { domain, server, seq };
         Ok(Self { gtid, flags, flags_extra, commit_id, xid, start_alter_seq })
     }
@@ -108,11 +116,14 @@ impl MariaGtidList {
         pos
     }
 
-    pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let head = r.u32()?;
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        // The first four bytes have the flags in their top four bits, and the count in the others.
+        let head = reader.u32()?;
+        let count = head & 0x0FFF_FFFF;
+
         let mut gtids = Vec::new();
-        for _ in 0..head & 0x0FFF_FFFF {
-            gtids.push(Gtid::MariaDb { domain: r.u32()?, server: r.u32()?, seq: r.u64()? });
+        for _ in 0..count {
+            gtids.push(Gtid::MariaDb { domain: reader.u32()?, server: reader.u32()?, seq: reader.u64()? });
         }
         Ok(Self { flags: (head >> 28) as u8, gtids })
     }

@@ -11,7 +11,9 @@ use crate::decoder::Decoder;
 use crate::error::{DecodeError, DecodeErrorKind};
 use crate::event::{Event, PayloadEvent};
 use crate::flavor::Flavor;
-use crate::header::{EventHeader, HEADER_LEN, type_code as code};
+use crate::header::{
+    EVENT_SIZE_OFFSET, EventHeader, HEADER_LEN, LOG_POS_OFFSET, TYPE_CODE_OFFSET, type_code as code,
+};
 
 /// Values of [`PayloadEvent::compression`].
 const ZSTD: u64 = 0;
@@ -77,11 +79,13 @@ impl<'a> PayloadEvent<'a> {
                 return Err(DecodeError::unsupported(HEADER_LEN, "transaction compression algorithm", other));
             }
         };
+
         let remaining = match (self.compression, self.uncompressed_size) {
             // An uncompressed payload omits the size.
             (NONE, 0) => data_bytes,
             (_, size) => size,
         };
+
         Ok(PayloadReader {
             source: PayloadData { data, zstd },
             decoder: Decoder::new(Flavor::MySql),
@@ -104,25 +108,29 @@ impl PayloadReader<'_> {
         self.buffer.clear();
         if self.remaining == 0 {
             self.fill(1)?;
-            return match self.buffer.len() {
-                0 => Ok(None),
-                _ => Err(DecodeError::invalid(
-                    0,
-                    "compressed transaction: it is larger than its declared size",
-                )),
-            };
+            if self.buffer.is_empty() {
+                return Ok(None);
+            }
+            return Err(DecodeError::invalid(
+                0,
+                "compressed transaction: it is larger than its declared size",
+            ));
         }
+
         self.fill(HEADER_LEN as u64)?;
         let mut header = EventHeader::parse(&self.buffer)?;
         let size = u64::from(header.event_size);
         if size > self.max_event_bytes {
-            return Err(DecodeError::new(9, DecodeErrorKind::TooLarge { size, limit: self.max_event_bytes }));
+            return Err(DecodeError::new(
+                EVENT_SIZE_OFFSET,
+                DecodeErrorKind::TooLarge { size, limit: self.max_event_bytes },
+            ));
         }
-        let body = size.checked_sub(HEADER_LEN as u64);
-        let body = body
-            .filter(|_| size <= self.remaining)
-            .ok_or_else(|| DecodeError::invalid(9, "size of an event in a compressed transaction"))?;
-        self.fill(body)?;
+        if size < HEADER_LEN as u64 || size > self.remaining {
+            return Err(invalid_size_error());
+        }
+
+        self.fill(size - HEADER_LEN as u64)?;
         if (self.buffer.len() as u64) < size {
             let left = self.buffer.len();
             return Err(DecodeError::new(left, DecodeErrorKind::Truncated { wanted: size, left }));
@@ -130,8 +138,13 @@ impl PayloadReader<'_> {
         self.remaining -= size;
         if !is_allowed_in_payload(header.type_code) {
             let kind = u64::from(header.type_code);
-            return Err(DecodeError::unsupported(4, "event in a compressed transaction: type", kind));
+            return Err(DecodeError::unsupported(
+                TYPE_CODE_OFFSET,
+                "event in a compressed transaction: type",
+                kind,
+            ));
         }
+
         header.log_pos = self.outer.log_pos;
         self.rewrite_as_stream_event(&mut header)?;
         let end = size as usize;
@@ -150,12 +163,11 @@ impl PayloadReader<'_> {
     /// appends a checksum if the stream has checksums.
     fn rewrite_as_stream_event(&mut self, header: &mut EventHeader) -> Result<(), DecodeError> {
         if self.checksum == ChecksumAlgorithm::Crc32 {
-            let size = header.event_size.checked_add(4);
-            header.event_size =
-                size.ok_or_else(|| DecodeError::invalid(9, "size of an event in a compressed transaction"))?;
+            header.event_size = header.event_size.checked_add(4).ok_or_else(invalid_size_error)?;
         }
-        self.buffer[9..13].copy_from_slice(&header.event_size.to_le_bytes());
-        self.buffer[13..17].copy_from_slice(&header.log_pos.to_le_bytes());
+        self.buffer[EVENT_SIZE_OFFSET..][..4].copy_from_slice(&header.event_size.to_le_bytes());
+        self.buffer[LOG_POS_OFFSET..][..4].copy_from_slice(&header.log_pos.to_le_bytes());
+
         if self.checksum == ChecksumAlgorithm::Crc32 {
             let crc = crc32fast::hash(&self.buffer);
             self.buffer.extend_from_slice(&crc.to_le_bytes());
@@ -180,6 +192,10 @@ fn is_allowed_in_payload(type_code: u8) -> bool {
             | code::HEARTBEAT
             | code::HEARTBEAT_V2
     )
+}
+
+fn invalid_size_error() -> DecodeError {
+    DecodeError::invalid(EVENT_SIZE_OFFSET, "size of an event in a compressed transaction")
 }
 
 fn decompression_error(error: &dyn std::fmt::Display) -> DecodeError {
@@ -212,6 +228,7 @@ impl Read for PayloadData<'_> {
             if len > 0 || buf.is_empty() {
                 return Ok(len);
             }
+
             let sum = frame.get_checksum_from_data();
             if sum.is_some() && sum != frame.get_calculated_checksum() {
                 return Err(io::Error::other("the checksum of a zstd frame does not match"));

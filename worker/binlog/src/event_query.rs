@@ -60,6 +60,33 @@ pub struct StatusVars<'a> {
     pub unknown: Option<u8>,
 }
 
+/// The codes of the status variables, which the servers name with the prefix `Q_`. Those from 128 on are MariaDB's.
+mod status_code {
+    pub const FLAGS2: u8 = 0;
+    pub const SQL_MODE: u8 = 1;
+    pub const CATALOG: u8 = 2;
+    pub const AUTO_INCREMENT: u8 = 3;
+    pub const CHARSET: u8 = 4;
+    pub const TIME_ZONE: u8 = 5;
+    pub const CATALOG_NZ: u8 = 6;
+    pub const LC_TIME_NAMES: u8 = 7;
+    pub const CHARSET_DATABASE: u8 = 8;
+    pub const TABLE_MAP_FOR_UPDATE: u8 = 9;
+    pub const MASTER_DATA_WRITTEN: u8 = 10;
+    pub const INVOKER: u8 = 11;
+    pub const UPDATED_DB_NAMES: u8 = 12;
+    pub const MICROSECONDS: u8 = 13;
+    pub const EXPLICIT_DEFAULTS_FOR_TIMESTAMP: u8 = 16;
+    pub const DDL_LOGGED_WITH_XID: u8 = 17;
+    pub const DEFAULT_COLLATION_FOR_UTF8MB4: u8 = 18;
+    pub const SQL_REQUIRE_PRIMARY_KEY: u8 = 19;
+    pub const DEFAULT_TABLE_ENCRYPTION: u8 = 20;
+    pub const HRNOW: u8 = 128;
+    pub const XID: u8 = 129;
+    pub const GTID_FLAGS3: u8 = 130;
+    pub const CHARACTER_SET_COLLATIONS: u8 = 131;
+}
+
 /// MariaDB's number of the character set utf8mb4.
 const UTF8MB4: u16 = 45;
 
@@ -93,25 +120,28 @@ impl<'a> QueryEvent<'a> {
     /// Decodes the body of a QUERY event, skipping `extra_len` bytes after the post-header. `compressed`
     /// selects MariaDB's QUERY_COMPRESSED_EVENT.
     pub(crate) fn decode(
-        r: &mut Reader<'a>,
+        reader: &mut Reader<'a>,
         extra_len: usize,
         compressed: bool,
     ) -> Result<Self, DecodeError> {
-        let thread_id = r.u32()?;
-        let exec_secs = r.u32()?;
-        let schema_len = usize::from(r.u8()?);
-        let error_code = r.u16()?;
-        let vars_len = usize::from(r.u16()?);
-        r.take(extra_len)?;
-        let vars_at = r.offset();
-        let vars = StatusVars::decode(&mut Reader::with_base(r.take(vars_len)?, vars_at))?;
-        let schema = r.take(schema_len)?;
-        let at = r.offset();
-        if r.u8()? != 0 {
+        let thread_id = reader.u32()?;
+        let exec_secs = reader.u32()?;
+        let schema_len = usize::from(reader.u8()?);
+        let error_code = reader.u16()?;
+        let vars_len = usize::from(reader.u16()?);
+        reader.take(extra_len)?;
+
+        let vars_at = reader.offset();
+        let vars = StatusVars::decode(&mut Reader::with_base(reader.take(vars_len)?, vars_at))?;
+
+        let schema = reader.take(schema_len)?;
+        let at = reader.offset();
+        if reader.u8()? != 0 {
             return Err(DecodeError::invalid(at, "terminator of the database name"));
         }
-        let at = r.offset();
-        let text = r.rest();
+
+        let at = reader.offset();
+        let text = reader.rest();
         let query = if compressed { Cow::Owned(inflate_body(text, at)?) } else { Cow::Borrowed(text) };
         Ok(Self { thread_id, exec_secs, error_code, schema, query, vars })
     }
@@ -120,84 +150,91 @@ impl<'a> QueryEvent<'a> {
 /// Decompresses the compressed part of MariaDB's `*_COMPRESSED` events: a byte (0x80, method in bits 4 to
 /// 6, size of the length in bits 0 to 2), the length big-endian, a zlib stream.
 pub(crate) fn inflate_body(data: &[u8], base: usize) -> Result<Vec<u8>, DecodeError> {
-    let mut r = Reader::with_base(data, base);
-    let head = r.u8()?;
-    let (method, len_bytes) = ((head & 0x70) >> 4, usize::from(head & 7));
+    let mut reader = Reader::with_base(data, base);
+    let head = reader.u8()?;
+    let method = (head & 0x70) >> 4;
+    let len_bytes = usize::from(head & 7);
     if head & 0x88 != 0x80 || method != 0 || !(1..=4).contains(&len_bytes) {
         return Err(DecodeError::unsupported(base, "event compression", u64::from(head)));
     }
-    let len = r.uint_be(len_bytes)?;
-    let at = r.offset();
-    let body = r.rest();
+
+    let len = reader.uint_be(len_bytes)?;
+    let at = reader.offset();
+    let body = reader.rest();
     inflate(flate2::read::ZlibDecoder::new(body), len, body.len(), at)
 }
 
 impl<'a> StatusVars<'a> {
     /// Decodes the status variables of a QUERY event. A variable's code determines its size, so decoding
     /// stops at the first unknown code, as it does on a native replica.
-    fn decode(r: &mut Reader<'a>) -> Result<Self, DecodeError> {
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        use status_code::*;
+
         let mut vars = Self::default();
-        while !r.is_empty() {
-            match r.u8()? {
-                0 => vars.flags2 = Some(r.u32()?),
-                1 => vars.sql_mode = Some(r.u64()?),
-                2 => {
-                    let len = usize::from(r.u8()?);
-                    r.take(len + 1)?;
+        while !reader.is_empty() {
+            match reader.u8()? {
+                FLAGS2 => vars.flags2 = Some(reader.u32()?),
+                SQL_MODE => vars.sql_mode = Some(reader.u64()?),
+                CATALOG => {
+                    let len = usize::from(reader.u8()?);
+                    reader.take(len + 1)?;
                 }
-                3 => vars.auto_increment = Some((r.u16()?, r.u16()?)),
-                4 => {
-                    vars.charset_client = Some(r.u16()?);
-                    vars.collation_connection = Some(r.u16()?);
-                    vars.collation_server = Some(r.u16()?);
+                AUTO_INCREMENT => vars.auto_increment = Some((reader.u16()?, reader.u16()?)),
+                CHARSET => {
+                    vars.charset_client = Some(reader.u16()?);
+                    vars.collation_connection = Some(reader.u16()?);
+                    vars.collation_server = Some(reader.u16()?);
                 }
-                5 => vars.time_zone = Some(read_short_string(r)?),
-                6 => {
-                    read_short_string(r)?;
+                TIME_ZONE => vars.time_zone = Some(read_short_string(reader)?),
+                CATALOG_NZ => {
+                    read_short_string(reader)?;
                 }
-                7 => vars.lc_time_names = Some(r.u16()?),
-                8 => vars.charset_database = Some(r.u16()?),
-                9 => {
-                    r.u64()?;
+                LC_TIME_NAMES => vars.lc_time_names = Some(reader.u16()?),
+                CHARSET_DATABASE => vars.charset_database = Some(reader.u16()?),
+                TABLE_MAP_FOR_UPDATE => {
+                    reader.u64()?;
                 }
-                10 => {
-                    r.u32()?;
+                MASTER_DATA_WRITTEN => {
+                    reader.u32()?;
                 }
-                11 => {
-                    read_short_string(r)?;
-                    read_short_string(r)?;
+                INVOKER => {
+                    read_short_string(reader)?;
+                    read_short_string(reader)?;
                 }
-                12 => {
+                UPDATED_DB_NAMES => {
                     const OVER_MAX_DBS: u8 = 254;
                     vars.lists_updated_databases = true;
-                    let count = r.u8()?;
+                    let count = reader.u8()?;
                     if count != OVER_MAX_DBS {
                         for _ in 0..count {
-                            r.nul_terminated()?;
+                            reader.nul_terminated()?;
                         }
                     }
                 }
-                13 | 128 => vars.microseconds = Some(r.uint_le(3)? as u32),
-                16 => vars.explicit_defaults_for_timestamp = Some(r.u8()? != 0),
-                17 | 129 => vars.ddl_xid = Some(r.u64()?),
-                18 => vars.default_collation_for_utf8mb4 = Some(r.u16()?),
-                19 => vars.sql_require_primary_key = Some(r.u8()? != 0),
-                20 => {
-                    r.u8()?;
+                MICROSECONDS | HRNOW => vars.microseconds = Some(reader.uint_le(3)? as u32),
+                EXPLICIT_DEFAULTS_FOR_TIMESTAMP => {
+                    vars.explicit_defaults_for_timestamp = Some(reader.u8()? != 0)
                 }
-                130 => {
+                DDL_LOGGED_WITH_XID | XID => vars.ddl_xid = Some(reader.u64()?),
+                DEFAULT_COLLATION_FOR_UTF8MB4 => vars.default_collation_for_utf8mb4 = Some(reader.u16()?),
+                SQL_REQUIRE_PRIMARY_KEY => vars.sql_require_primary_key = Some(reader.u8()? != 0),
+                DEFAULT_TABLE_ENCRYPTION => {
+                    reader.u8()?;
+                }
+                GTID_FLAGS3 => {
                     // MariaDB's Q_GTID_FLAGS3 has flags and, when a two-phase ALTER ends, the sequence number
                     // of its start.
-                    let flags = r.u8()?;
+                    let flags = reader.u8()?;
                     if flags & 0x0C != 0 {
-                        r.u64()?;
+                        reader.u64()?;
                     }
                 }
-                131 => {
+                CHARACTER_SET_COLLATIONS => {
                     // MariaDB's `character_set_collations` pairs a character set, identified by its built-in
                     // default collation, with its current default collation.
-                    for _ in 0..r.u8()? {
-                        let (charset, collation) = (r.u16()?, r.u16()?);
+                    for _ in 0..reader.u8()? {
+                        let charset = reader.u16()?;
+                        let collation = reader.u16()?;
                         if charset == UTF8MB4 {
                             vars.default_collation_for_utf8mb4 = Some(collation);
                         }
@@ -214,7 +251,7 @@ impl<'a> StatusVars<'a> {
 }
 
 /// Reads a string with a one-byte length prefix.
-fn read_short_string<'a>(r: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
-    let len = usize::from(r.u8()?);
-    r.take(len)
+fn read_short_string<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
+    let len = usize::from(reader.u8()?);
+    reader.take(len)
 }

@@ -2,13 +2,13 @@
 
 use crate::checksum::{CHECKSUM_LEN, ChecksumAlgorithm};
 use crate::error::DecodeError;
-use crate::header::{EventHeader, HEADER_LEN};
+use crate::header::{EVENT_SIZE_OFFSET, EventHeader, HEADER_LEN};
 use crate::reader::Reader;
 
 /// The flag of the first fragment, which has the size of the complete event.
 const HAS_SIZE: u8 = 1;
 /// The bytes of an event header that hold the event size.
-const EVENT_SIZE_FIELD: std::ops::Range<usize> = 9..13;
+const EVENT_SIZE_FIELD: std::ops::Range<usize> = EVENT_SIZE_OFFSET..EVENT_SIZE_OFFSET + 4;
 
 /// One fragment of a row event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,10 +24,12 @@ pub struct Fragment<'a> {
 }
 
 impl<'a> Fragment<'a> {
-    pub(crate) fn decode(r: &mut Reader<'a>) -> Result<Self, DecodeError> {
-        let (total, number, flags) = (r.u32()?, r.u32()?, r.u8()?);
-        let size = if flags & HAS_SIZE != 0 { Some(r.u64()?) } else { None };
-        Ok(Self { total, number, size, bytes: r.rest() })
+    pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        let total = reader.u32()?;
+        let number = reader.u32()?;
+        let flags = reader.u8()?;
+        let size = if flags & HAS_SIZE != 0 { Some(reader.u64()?) } else { None };
+        Ok(Self { total, number, size, bytes: reader.rest() })
     }
 }
 
@@ -74,17 +76,20 @@ impl FragmentAssembler {
         max_bytes: u64,
     ) -> Result<Option<Vec<u8>>, DecodeError> {
         let invalid = |what| Err(DecodeError::invalid(HEADER_LEN, what));
-        if let Some(size) = fragment.size.filter(|_| fragment.number == 1 && self.next == 0) {
+        if fragment.number == 1
+            && !self.has_partial_event()
+            && let Some(size) = fragment.size
+        {
             if size > max_bytes {
                 return invalid("fragmented row event: it exceeds the maximum event size");
             }
             *self = Self { next: 1, total: fragment.total, size, bytes: Vec::new() };
         }
+
         let received = self.bytes.len() as u64 + fragment.bytes.len() as u64;
-        if self.next == 0
-            || (fragment.number, fragment.total) != (self.next, self.total)
-            || received > self.size
-        {
+        let is_expected =
+            self.has_partial_event() && fragment.number == self.next && fragment.total == self.total;
+        if !is_expected || received > self.size {
             return invalid("fragmented row event: a fragment does not continue the previous fragment");
         }
         self.bytes.extend_from_slice(fragment.bytes);
@@ -92,16 +97,19 @@ impl FragmentAssembler {
             self.next += 1;
             return Ok(None);
         }
+
         let Self { size, mut bytes, .. } = std::mem::take(self);
         if received != size {
             return invalid("fragmented row event: part of the event is missing");
         }
         let header = EventHeader::parse(&bytes)?;
+
         // The event's own checksum may have been omitted, because each fragment has one.
         let has_checksum = checksum == Some(ChecksumAlgorithm::Crc32);
         if has_checksum && u64::from(header.event_size) == size && ends_with_checksum(&bytes) {
             return Ok(Some(bytes));
         }
+
         let length = size + if has_checksum { CHECKSUM_LEN as u64 } else { 0 };
         let (Ok(length), Some(size_field)) = (u32::try_from(length), bytes.get_mut(EVENT_SIZE_FIELD)) else {
             return invalid("size of a fragmented row event");

@@ -39,9 +39,14 @@ impl GtidTracker {
         match event {
             Event::PreviousGtids(set) => self.set.union(&GtidSet::MySql(set.clone())),
             Event::MariaGtidList(list) => self.set.union(&GtidSet::MariaDb(list.position())),
-            Event::Gtid(gtid) => (self.current_gtid, self.in_transaction) = (gtid.gtid.clone(), false),
-            Event::MariaGtid(gtid) => {
-                (self.current_gtid, self.in_transaction) = (Some(gtid.gtid.clone()), !gtid.is_standalone());
+            Event::Gtid(event) => {
+                self.current_gtid = event.gtid.clone();
+                self.in_transaction = false;
+            }
+            // MariaDB logs no BEGIN after its GTID event.
+            Event::MariaGtid(event) => {
+                self.current_gtid = Some(event.gtid.clone());
+                self.in_transaction = !event.is_standalone();
             }
             Event::Query(query) => {
                 let is = |word: &str| query.query.eq_ignore_ascii_case(word.as_bytes());

@@ -5,6 +5,10 @@ use crate::reader::Reader;
 
 /// Size of the common header in bytes.
 pub const HEADER_LEN: usize = 19;
+/// The offsets of fields in the common header.
+pub(crate) const TYPE_CODE_OFFSET: usize = 4;
+pub(crate) const EVENT_SIZE_OFFSET: usize = 9;
+pub(crate) const LOG_POS_OFFSET: usize = 13;
 
 /// Event type codes (`mysql::binlog::event::Log_event_type`, MariaDB `Log_event_type`).
 #[allow(missing_docs)]
@@ -88,14 +92,14 @@ pub struct EventHeader {
 impl EventHeader {
     /// Parses the header in the first 19 bytes of an event.
     pub fn parse(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut r = Reader::new(bytes);
+        let mut reader = Reader::new(bytes);
         Ok(Self {
-            timestamp: r.u32()?,
-            type_code: r.u8()?,
-            server_id: r.u32()?,
-            event_size: r.u32()?,
-            log_pos: r.u32()?,
-            flags: r.u16()?,
+            timestamp: reader.u32()?,
+            type_code: reader.u8()?,
+            server_id: reader.u32()?,
+            event_size: reader.u32()?,
+            log_pos: reader.u32()?,
+            flags: reader.u16()?,
         })
     }
 
@@ -118,11 +122,17 @@ impl EventHeader {
     /// `binlog_legacy_event_pos=OFF` (the default since 11.4). The end is then computed from `previous_end`,
     /// the end position of the previous event.
     pub fn end_position_low_bits(&self, previous_end: u64) -> Option<u32> {
+        if let Some(end) = self.next_position() {
+            return Some(end);
+        }
+
         // The format description and START_ENCRYPTION events at the start of a file are also sent when a
         // stream starts later in the file.
-        let resent = previous_end <= 4 || self.type_code == type_code::MARIA_START_ENCRYPTION;
-        let computed = || (previous_end as u32).wrapping_add(self.event_size);
-        self.next_position().or_else(|| (!resent && !self.is_artificial()).then(computed))
+        let is_resent = previous_end <= 4 || self.type_code == type_code::MARIA_START_ENCRYPTION;
+        if is_resent || self.is_artificial() {
+            return None;
+        }
+        Some((previous_end as u32).wrapping_add(self.event_size))
     }
 }
 

@@ -7,7 +7,7 @@
 use std::io::Write;
 
 use crate::error::DecodeError;
-use crate::jsonb_container::{JsonElements, RawJsonValue};
+use crate::jsonb_container::{JsonElements, RawJsonValue, json_type};
 use crate::jsonb_opaque::write_opaque;
 use crate::jsonb_string::{string_length, write_quoted};
 use crate::reader::Reader;
@@ -29,7 +29,8 @@ pub fn jsonb_to_text(data: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> 
 }
 
 /// Returns the JSON text of a binary JSON document; see [`jsonb_to_text`].
-pub fn jsonb_to_string(data: &[u8]) -> Result<String, DecodeError> {
+#[cfg(test)]
+fn jsonb_to_string(data: &[u8]) -> Result<String, DecodeError> {
     let mut out = Vec::with_capacity(data.len() + data.len() / 2);
     jsonb_to_text(data, &mut out)?;
     String::from_utf8(out).map_err(|e| DecodeError::invalid(e.utf8_error().valid_up_to(), "UTF-8 in JSON"))
@@ -51,31 +52,32 @@ impl<'o> JsonPrinter<'o> {
     /// Prints a binary JSON value that is nested `depth` levels deep.
     pub(crate) fn write_value(&mut self, stored: RawJsonValue<'_>, depth: u32) -> Result<(), DecodeError> {
         let RawJsonValue { kind, body, base } = stored;
-        let mut r = Reader::with_base(body, base);
+        let mut reader = Reader::with_base(body, base);
         if self.out.len() > self.limit {
             return Err(DecodeError::invalid(base, "JSON document: its values overlap"));
         }
+
         match kind {
-            0x00..=0x03 => self.write_container(stored, depth),
-            0x04 => self.write_literal(r.u8()?, base),
-            0x05 => self.write_number(r.u16()? as i16),
-            0x06 => self.write_number(r.u16()?),
-            0x07 => self.write_number(r.u32()? as i32),
-            0x08 => self.write_number(r.u32()?),
-            0x09 => self.write_number(r.u64()? as i64),
-            0x0A => self.write_number(r.u64()?),
-            0x0B => self.write_double(f64::from_le_bytes(r.array()?), base),
-            0x0C => {
-                let len = string_length(&mut r)?;
-                let text = r.take_u64(len)?;
+            _ if stored.is_container() => self.write_container(stored, depth),
+            json_type::LITERAL => self.write_literal(reader.u8()?, base),
+            json_type::INT16 => self.write_number(reader.u16()? as i16),
+            json_type::UINT16 => self.write_number(reader.u16()?),
+            json_type::INT32 => self.write_number(reader.u32()? as i32),
+            json_type::UINT32 => self.write_number(reader.u32()?),
+            json_type::INT64 => self.write_number(reader.u64()? as i64),
+            json_type::UINT64 => self.write_number(reader.u64()?),
+            json_type::DOUBLE => self.write_double(f64::from_le_bytes(reader.array()?), base),
+            json_type::STRING => {
+                let len = string_length(&mut reader)?;
+                let text = reader.take_u64(len)?;
                 write_quoted(self.out, text);
                 Ok(())
             }
-            0x0F => {
-                let field_type = r.u8()?;
-                let len = string_length(&mut r)?;
-                let at = r.offset();
-                write_opaque(self.out, field_type, r.take_u64(len)?, at)
+            json_type::OPAQUE => {
+                let field_type = reader.u8()?;
+                let len = string_length(&mut reader)?;
+                let at = reader.offset();
+                write_opaque(self.out, field_type, reader.take_u64(len)?, at)
             }
             other => Err(DecodeError::unsupported(base, "JSON type", u64::from(other))),
         }
@@ -86,35 +88,33 @@ impl<'o> JsonPrinter<'o> {
         if depth >= MAX_DEPTH {
             return Err(DecodeError::invalid(stored.base, "JSON document: it is nested too deeply"));
         }
+
         let mut elements = JsonElements::open(stored)?;
-        let object = elements.is_object();
-        self.write_opening_bracket(object);
-        let mut first = true;
-        while let Some((key, element)) = elements.advance()? {
-            self.write_element_prefix(&mut first, key);
-            self.write_value(element, depth + 1)?;
+        let is_object = elements.is_object();
+        self.write_bracket(if is_object { b'{' } else { b'[' });
+        let mut index = 0;
+        while let Some(element) = elements.advance()? {
+            self.write_element_prefix(index, element.key);
+            self.write_value(element.value, depth + 1)?;
+            index += 1;
         }
-        self.write_closing_bracket(object);
+        self.write_bracket(if is_object { b'}' } else { b']' });
         Ok(())
     }
 
-    pub(crate) fn write_opening_bracket(&mut self, object: bool) {
-        self.out.push(if object { b'{' } else { b'[' });
+    pub(crate) fn write_bracket(&mut self, bracket: u8) {
+        self.out.push(bracket);
     }
 
-    /// Prints the comma before an element, unless it is the first, and then its key, if it has one.
-    pub(crate) fn write_element_prefix(&mut self, first: &mut bool, key: Option<&[u8]>) {
-        if !std::mem::take(first) {
+    /// Prints the comma before the element with this index, unless it is the first, and then its key, if it has one.
+    pub(crate) fn write_element_prefix(&mut self, index: usize, key: Option<&[u8]>) {
+        if index > 0 {
             self.out.extend_from_slice(b", ");
         }
         if let Some(key) = key {
             write_quoted(self.out, key);
             self.out.extend_from_slice(b": ");
         }
-    }
-
-    pub(crate) fn write_closing_bracket(&mut self, object: bool) {
-        self.out.push(if object { b'}' } else { b']' });
     }
 
     /// Prints `null`, `true` or `false`. `base` is the offset to report for an invalid `code`.
@@ -149,7 +149,11 @@ pub fn push_json_double(out: &mut Vec<u8>, value: f64) {
     let mut buffer = ryu::Buffer::new();
     let magnitude = value.abs();
     let text = buffer.format_finite(magnitude);
-    out.extend(value.is_sign_negative().then_some(b'-'));
+    if value.is_sign_negative() {
+        out.push(b'-');
+    }
+
+    // In two ranges, the server chooses another notation than `ryu`.
     if (1e15..1e16).contains(&magnitude) && value.fract() == 0.0 {
         out.extend_from_slice(format!("{magnitude:e}").as_bytes());
     } else if (1e-15..1e-4).contains(&magnitude)

@@ -3,6 +3,24 @@
 use crate::error::DecodeError;
 use crate::reader::Reader;
 
+/// The type bytes of binary JSON. A small container has offsets of two bytes, and a large one of four.
+pub(crate) mod json_type {
+    pub const SMALL_OBJECT: u8 = 0x00;
+    pub const LARGE_OBJECT: u8 = 0x01;
+    pub const SMALL_ARRAY: u8 = 0x02;
+    pub const LARGE_ARRAY: u8 = 0x03;
+    pub const LITERAL: u8 = 0x04;
+    pub const INT16: u8 = 0x05;
+    pub const UINT16: u8 = 0x06;
+    pub const INT32: u8 = 0x07;
+    pub const UINT32: u8 = 0x08;
+    pub const INT64: u8 = 0x09;
+    pub const UINT64: u8 = 0x0A;
+    pub const DOUBLE: u8 = 0x0B;
+    pub const STRING: u8 = 0x0C;
+    pub const OPAQUE: u8 = 0x0F;
+}
+
 /// An undecoded value inside a binary JSON document.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RawJsonValue<'a> {
@@ -17,8 +35,15 @@ pub(crate) struct RawJsonValue<'a> {
 impl RawJsonValue<'_> {
     /// Returns whether the value is an object or an array.
     pub(crate) fn is_container(&self) -> bool {
-        self.kind <= 0x03
+        self.kind <= json_type::LARGE_ARRAY
     }
+}
+
+/// A member of an object, or a cell of an array.
+pub(crate) struct JsonElement<'a> {
+    /// `None` in an array.
+    pub key: Option<&'a [u8]>,
+    pub value: RawJsonValue<'a>,
 }
 
 /// The elements of an object or array.
@@ -38,20 +63,23 @@ impl<'a> JsonElements<'a> {
     pub(crate) fn open(stored: RawJsonValue<'a>) -> Result<Self, DecodeError> {
         let RawJsonValue { kind, body, base } = stored;
         let (object, width) = match kind {
-            0x00 => (true, 2),
-            0x01 => (true, 4),
-            0x02 => (false, 2),
-            0x03 => (false, 4),
+            json_type::SMALL_OBJECT => (true, 2),
+            json_type::LARGE_OBJECT => (true, 4),
+            json_type::SMALL_ARRAY => (false, 2),
+            json_type::LARGE_ARRAY => (false, 4),
             other => return Err(DecodeError::unsupported(base, "JSON container", u64::from(other))),
         };
-        let mut r = Reader::with_base(body, base);
-        let remaining = r.uint_le(width)?;
-        let size = r.uint_le(width)?;
-        let at = r.offset();
+
+        let mut reader = Reader::with_base(body, base);
+        let remaining = reader.uint_le(width)?;
+        let size = reader.uint_le(width)?;
+        let at = reader.offset();
         let body = usize::try_from(size)
             .ok()
             .and_then(|n| body.get(..n))
             .ok_or_else(|| DecodeError::invalid(at, "size of a JSON container"))?;
+
+        // The key entries follow the count and the size, and the value entries follow the key entries.
         let mut keys = Reader::with_base(body, base);
         keys.take(2 * width)?;
         let mut values = keys;
@@ -65,15 +93,14 @@ impl<'a> JsonElements<'a> {
         self.object
     }
 
-    /// Returns the next element, with its key if the container is an object, or `None` at the end.
-    #[allow(clippy::type_complexity)]
-    pub(crate) fn advance(&mut self) -> Result<Option<(Option<&'a [u8]>, RawJsonValue<'a>)>, DecodeError> {
+    /// Returns the next element, or `None` at the end.
+    pub(crate) fn advance(&mut self) -> Result<Option<JsonElement<'a>>, DecodeError> {
         if self.remaining == 0 {
             return Ok(None);
         }
         self.remaining -= 1;
         let key = if self.object { Some(self.read_key()?) } else { None };
-        Ok(Some((key, self.read_value_entry()?)))
+        Ok(Some(JsonElement { key, value: self.read_value_entry()? }))
     }
 
     /// Reads the next key entry of an object and returns the key to which it points.
@@ -91,15 +118,22 @@ impl<'a> JsonElements<'a> {
         let kind = self.values.u8()?;
         let at = self.values.offset();
         let raw = self.values.take(self.width)?;
-        let inlined = matches!(kind, 0x04..=0x06) || (self.width == 4 && matches!(kind, 0x07 | 0x08));
-        if inlined {
+        let is_inlined = match kind {
+            json_type::LITERAL | json_type::INT16 | json_type::UINT16 => true,
+            json_type::INT32 | json_type::UINT32 => self.width == 4,
+            _ => false,
+        };
+        if is_inlined {
             return Ok(RawJsonValue { kind, body: raw, base: at });
         }
+
         let offset = raw.iter().rev().fold(0u64, |n, b| (n << 8) | u64::from(*b));
+        let invalid = || DecodeError::invalid(at, "offset of a JSON value");
         // An offset into the header would let a container hold itself.
-        let body = slice_from(self.body, offset)
-            .filter(|_| offset >= 2 * self.width as u64)
-            .ok_or_else(|| DecodeError::invalid(at, "offset of a JSON value"))?;
+        if offset < 2 * self.width as u64 {
+            return Err(invalid());
+        }
+        let body = slice_from(self.body, offset).ok_or_else(invalid)?;
         Ok(RawJsonValue { kind, body, base: self.base + offset as usize })
     }
 }

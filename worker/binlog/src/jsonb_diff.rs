@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use crate::error::DecodeError;
 use crate::jsonb::{JsonPrinter, MAX_DEPTH};
-use crate::jsonb_container::{JsonElements, RawJsonValue};
+use crate::jsonb_container::{JsonElement, JsonElements, RawJsonValue, json_type};
 use crate::jsonb_path::{self, PathLeg};
 use crate::reader::Reader;
 
@@ -23,28 +23,30 @@ const REMOVE: u8 = 2;
 pub fn changed_json_to_text(before: &[u8], diffs: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let total = before.len().saturating_add(diffs.len());
     // Empty input is the JSON `null`.
-    let (kind, body) = before.split_first().unwrap_or((&0x04, &[0]));
+    let (kind, body) = before.split_first().unwrap_or((&json_type::LITERAL, &[0]));
     let mut root = JsonNode::Stored(RawJsonValue { kind: *kind, body, base: 1 });
     // A document has fewer elements than bytes, unless its values overlap, which the server never writes.
     let mut budget = total;
-    let mut r = Reader::new(diffs);
-    while !r.is_empty() {
-        let at = r.offset();
-        let operation = r.u8()?;
-        let len = r.lenenc()?;
-        let path_at = r.offset();
-        let path = jsonb_path::parse(r.take_u64(len)?, path_at)?;
+
+    let mut reader = Reader::new(diffs);
+    while !reader.is_empty() {
+        let at = reader.offset();
+        let operation = reader.u8()?;
+        let len = reader.lenenc()?;
+        let path_at = reader.offset();
+        let path = jsonb_path::parse(reader.take_u64(len)?, path_at)?;
         let (last, parents) = path
             .split_last()
             .ok_or_else(|| DecodeError::invalid(path_at, "path in a partial JSON update"))?;
+
         let mut parent = &mut root;
         for leg in parents {
             parent = parent.child(leg, &mut budget, path_at)?;
         }
         match operation {
-            REPLACE => *parent.child(last, &mut budget, path_at)? = read_diff_value(&mut r)?,
+            REPLACE => *parent.child(last, &mut budget, path_at)? = read_diff_value(&mut reader)?,
             INSERT => {
-                let value = read_diff_value(&mut r)?;
+                let value = read_diff_value(&mut reader)?;
                 parent.insert(last, value, &mut budget, path_at)?;
             }
             REMOVE => parent.remove(last, &mut budget, path_at)?,
@@ -53,14 +55,15 @@ pub fn changed_json_to_text(before: &[u8], diffs: &[u8], out: &mut Vec<u8>) -> R
             }
         }
     }
+
     root.print(&mut JsonPrinter::new(out, total), 0)
 }
 
 /// Reads the value of a diff: a length, a type byte and the binary JSON data.
-fn read_diff_value<'a>(r: &mut Reader<'a>) -> Result<JsonNode<'a>, DecodeError> {
-    let len = r.lenenc()?;
-    let at = r.offset();
-    let (kind, body) = r
+fn read_diff_value<'a>(reader: &mut Reader<'a>) -> Result<JsonNode<'a>, DecodeError> {
+    let len = reader.lenenc()?;
+    let at = reader.offset();
+    let (kind, body) = reader
         .take_u64(len)?
         .split_first()
         .ok_or_else(|| DecodeError::invalid(at, "partial JSON update: the new value is missing"))?;
@@ -84,19 +87,22 @@ impl<'a> JsonNode<'a> {
         if !stored.is_container() {
             return Ok(());
         }
+
         let base = stored.base;
         let mut elements = JsonElements::open(*stored)?;
-        let (mut members, mut cells) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut cells = Vec::new();
         let object = elements.is_object();
-        while let Some((key, element)) = elements.advance()? {
+        while let Some(JsonElement { key, value }) = elements.advance()? {
             *budget = budget
                 .checked_sub(1)
                 .ok_or_else(|| DecodeError::invalid(base, "JSON document: its values overlap"))?;
             match key {
-                Some(key) => members.push((Cow::Borrowed(key), Self::Stored(element))),
-                None => cells.push(Self::Stored(element)),
+                Some(key) => members.push((Cow::Borrowed(key), Self::Stored(value))),
+                None => cells.push(Self::Stored(value)),
             }
         }
+
         *self = if object { Self::Object(members) } else { Self::Array(cells) };
         Ok(())
     }
@@ -169,24 +175,24 @@ impl<'a> JsonNode<'a> {
         if depth > MAX_DEPTH {
             return Err(DecodeError::invalid(0, "JSON document: it is nested too deeply"));
         }
-        let mut first = true;
+
         match self {
             Self::Stored(stored) => printer.write_value(*stored, depth)?,
             Self::Object(members) => {
-                printer.write_opening_bracket(true);
-                for (key, node) in members {
-                    printer.write_element_prefix(&mut first, Some(key));
+                printer.write_bracket(b'{');
+                for (index, (key, node)) in members.iter().enumerate() {
+                    printer.write_element_prefix(index, Some(key));
                     node.print(printer, depth + 1)?;
                 }
-                printer.write_closing_bracket(true);
+                printer.write_bracket(b'}');
             }
             Self::Array(cells) => {
-                printer.write_opening_bracket(false);
-                for node in cells {
-                    printer.write_element_prefix(&mut first, None);
+                printer.write_bracket(b'[');
+                for (index, node) in cells.iter().enumerate() {
+                    printer.write_element_prefix(index, None);
                     node.print(printer, depth + 1)?;
                 }
-                printer.write_closing_bracket(false);
+                printer.write_bracket(b']');
             }
         }
         Ok(())

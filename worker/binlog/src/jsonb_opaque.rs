@@ -1,9 +1,11 @@
 //! Opaque values inside binary JSON: SQL types that JSON itself does not have.
 
+use crate::column::field_type::{DATE, DATETIME, NEWDECIMAL, TIME, TIMESTAMP};
 use crate::decimal::Decimal;
 use crate::error::DecodeError;
 use crate::jsonb_string::write_quoted;
 use crate::reader::Reader;
+use crate::temporal::checked_micros;
 use crate::value::Value;
 
 /// Appends an opaque value as the server prints it: DECIMAL as a number, temporal values as strings
@@ -14,27 +16,14 @@ pub(crate) fn write_opaque(
     data: &[u8],
     offset: usize,
 ) -> Result<(), DecodeError> {
-    let mut r = Reader::with_base(data, offset);
+    let mut reader = Reader::with_base(data, offset);
     match field_type {
-        246 => {
-            let [precision, scale] = r.array::<2>()?;
-            Decimal::read(&mut r, precision, scale)?.write_text(out);
+        NEWDECIMAL => {
+            let [precision, scale] = reader.array::<2>()?;
+            Decimal::read(&mut reader, precision, scale)?.write_text(out);
         }
-        7 | 10 | 11 | 12 => {
-            let packed = r.u64()? as i64;
-            let negative = packed < 0;
-            let abs = packed.unsigned_abs();
-            let micros = crate::temporal::checked_micros(&r, (abs & 0xFF_FFFF) as u32)?;
-            let hms = abs >> 24;
-            let (mi, s) = (((hms >> 6) & 63) as u8, (hms & 63) as u8);
-            let ymd = hms >> 17;
-            let (y, mo, d) = ((ymd >> 5) / 13, ((ymd >> 5) % 13) as u8, (ymd & 31) as u8);
-            let y = u16::try_from(y).map_err(|_| DecodeError::invalid(offset, "JSON date"))?;
-            let value = match field_type {
-                10 => Value::Date { y, m: mo, d },
-                11 => Value::Time { negative, h: ((hms >> 12) & 0x3FF) as u16, m: mi, s, micros, fsp: 6 },
-                _ => Value::DateTime { y, mo, d, h: ((hms >> 12) & 31) as u8, mi, s, micros, fsp: 6 },
-            };
+        TIMESTAMP | DATE | TIME | DATETIME => {
+            let value = read_packed_temporal(&mut reader, field_type)?;
             out.push(b'"');
             value.write_text(out)?;
             out.push(b'"');
@@ -46,6 +35,33 @@ pub(crate) fn write_opaque(
         }
     }
     Ok(())
+}
+
+/// Reads a temporal value in the server's packed form of 64 bits. From the lowest bit, these have the microseconds
+/// (24 bits), the second (6), the minute (6), the hour (5), the day (5), and `year * 13 + month`. The hours of a TIME
+/// have 10 bits.
+fn read_packed_temporal(reader: &mut Reader<'_>, field_type: u8) -> Result<Value<'static>, DecodeError> {
+    let at = reader.offset();
+    let packed = reader.u64()? as i64;
+    let magnitude = packed.unsigned_abs();
+    let micros = checked_micros(reader, (magnitude & 0xFF_FFFF) as u32)?;
+
+    let hms = magnitude >> 24;
+    let s = (hms & 63) as u8;
+    let mi = ((hms >> 6) & 63) as u8;
+
+    let ymd = hms >> 17;
+    let d = (ymd & 31) as u8;
+    let mo = ((ymd >> 5) % 13) as u8;
+    let y = u16::try_from((ymd >> 5) / 13).map_err(|_| DecodeError::invalid(at, "JSON date"))?;
+
+    Ok(match field_type {
+        DATE => Value::Date { y, m: mo, d },
+        TIME => {
+            Value::Time { negative: packed < 0, h: ((hms >> 12) & 0x3FF) as u16, m: mi, s, micros, fsp: 6 }
+        }
+        _ => Value::DateTime { y, mo, d, h: ((hms >> 12) & 31) as u8, mi, s, micros, fsp: 6 },
+    })
 }
 
 /// Appends `data` in Base64. Like the server, it breaks the line after every 76 characters, but not at the

@@ -29,42 +29,47 @@ impl PathLeg<'_> {
 
 /// Parses a JSON path without wildcards into its legs. `base` is the offset to report in an error.
 pub(crate) fn parse(path: &[u8], base: usize) -> Result<Vec<PathLeg<'_>>, DecodeError> {
-    let wrong = || DecodeError::invalid(base, "path in a partial JSON update");
-    let mut rest = path.strip_prefix(b"$").ok_or_else(wrong)?;
+    let invalid = || DecodeError::invalid(base, "path in a partial JSON update");
+    let mut rest = path.strip_prefix(b"$").ok_or_else(invalid)?;
     let mut legs = Vec::new();
-    while let Some((head, tail)) = rest.split_first() {
-        let leg;
-        (leg, rest) = match head {
-            b'[' => {
-                let end = tail.iter().position(|b| *b == b']').ok_or_else(wrong)?;
-                (parse_array_index(&tail[..end]).ok_or_else(wrong)?, &tail[end + 1..])
-            }
-            b'.' => match tail.strip_prefix(b"\"") {
-                Some(quoted) => {
-                    let (name, rest) = unquote(quoted).ok_or_else(wrong)?;
-                    (PathLeg::Member(name), rest)
-                }
-                None => {
-                    let end = tail.iter().position(|b| matches!(b, b'.' | b'[')).unwrap_or(tail.len());
-                    let (name, rest) = tail.split_at(end);
-                    if name.is_empty() || name.contains(&b'*') {
-                        return Err(wrong());
-                    }
-                    (PathLeg::Member(Cow::Borrowed(name)), rest)
-                }
-            },
-            _ => return Err(wrong()),
-        };
+    while !rest.is_empty() {
+        let (leg, after) = split_first_leg(rest).ok_or_else(invalid)?;
         legs.push(leg);
+        rest = after;
     }
     Ok(legs)
+}
+
+/// Returns the leg at the start of `text` and the text after it, or `None` if the leg is malformed.
+fn split_first_leg(text: &[u8]) -> Option<(PathLeg<'_>, &[u8])> {
+    match text {
+        [b'[', tail @ ..] => {
+            let end = tail.iter().position(|b| *b == b']')?;
+            Some((parse_array_index(&tail[..end])?, &tail[end + 1..]))
+        }
+        [b'.', b'"', quoted @ ..] => {
+            let (name, rest) = unquote(quoted)?;
+            Some((PathLeg::Member(name), rest))
+        }
+        [b'.', tail @ ..] => {
+            let end = tail.iter().position(|b| matches!(b, b'.' | b'[')).unwrap_or(tail.len());
+            let (name, rest) = tail.split_at(end);
+            if name.is_empty() || name.contains(&b'*') {
+                return None;
+            }
+            Some((PathLeg::Member(Cow::Borrowed(name)), rest))
+        }
+        _ => None,
+    }
 }
 
 /// Parses the text between the brackets of a JSON path: `N`, `last` or `last-N`.
 fn parse_array_index<'a>(text: &[u8]) -> Option<PathLeg<'a>> {
     let number = |digits: &[u8]| {
-        let plain = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
-        std::str::from_utf8(digits).ok().filter(|_| plain)?.parse::<usize>().ok()
+        if !digits.iter().all(u8::is_ascii_digit) {
+            return None;
+        }
+        std::str::from_utf8(digits).ok()?.parse::<usize>().ok()
     };
     match text.strip_prefix(b"last") {
         None => number(text).map(PathLeg::Cell),
@@ -80,6 +85,7 @@ fn unquote(text: &[u8]) -> Option<(Cow<'_, [u8]>, &[u8])> {
     if text[plain] == b'"' {
         return Some((Cow::Borrowed(&text[..plain]), &text[plain + 1..]));
     }
+
     let mut out = text[..plain].to_vec();
     let mut rest = &text[plain..];
     loop {
@@ -100,8 +106,10 @@ fn unquote(text: &[u8]) -> Option<(Cow<'_, [u8]>, &[u8])> {
                     b'u' => {
                         // The server escapes control characters only: no surrogates.
                         let digits = std::str::from_utf8(rest.get(..4)?).ok()?;
-                        let plain = digits.bytes().all(|b| b.is_ascii_hexdigit());
-                        let code = u32::from_str_radix(digits, 16).ok().filter(|_| plain)?;
+                        if !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
+                            return None;
+                        }
+                        let code = u32::from_str_radix(digits, 16).ok()?;
                         out.extend_from_slice(char::from_u32(code)?.encode_utf8(&mut [0; 4]).as_bytes());
                         rest = &rest[4..];
                     }

@@ -4,11 +4,11 @@ use crate::error::DecodeError;
 use crate::reader::Reader;
 
 /// Reads the length of a string: seven bits per byte, lowest first, at most five bytes.
-pub(crate) fn string_length(r: &mut Reader<'_>) -> Result<u64, DecodeError> {
-    let at = r.offset();
+pub(crate) fn string_length(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
+    let at = reader.offset();
     let mut len = 0u64;
     for i in 0..5 {
-        let byte = r.u8()?;
+        let byte = reader.u8()?;
         len |= u64::from(byte & 0x7F) << (7 * i);
         if byte & 0x80 == 0 {
             return Ok(len);

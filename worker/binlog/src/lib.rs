@@ -1,10 +1,4 @@
-//! Pure binlog decoding for MySQL and MariaDB: events, row images, GTID sets.
-//!
-//! Nothing here opens a socket, a file or a clock: bytes go in, values come out. Input is never
-//! trusted: every read is bounds-checked, every error carries the offset in the event, and no
-//! length found in the input is used to allocate before it has been checked.
-//!
-//! Start at [`Decoder`]; it turns one whole event (header, body, checksum) into an [`Event`].
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod checksum;
 mod column;
@@ -21,7 +15,7 @@ mod event_query;
 mod event_small;
 mod flavor;
 mod fragments;
-pub mod gtid;
+mod gtid;
 mod gtid_tracker;
 mod header;
 mod jsonb;
@@ -65,7 +59,7 @@ pub use fragments::{Fragment, FragmentAssembler};
 pub use gtid::{Gtid, GtidParseError, GtidSet, MariaDbGtidPos, MySqlGtidSet, Sid, Tag};
 pub use gtid_tracker::GtidTracker;
 pub use header::{EventHeader, HEADER_LEN, header_flags, type_code};
-pub use jsonb::{jsonb_to_string, jsonb_to_text, push_json_double};
+pub use jsonb::{jsonb_to_text, push_json_double};
 pub use jsonb_diff::changed_json_to_text;
 pub use payload_parts::PayloadParts;
 pub use position::{BinlogLocation, BinlogPosition, file_number, split_file_name};

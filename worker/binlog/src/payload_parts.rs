@@ -6,7 +6,7 @@ use crate::checksum::ChecksumAlgorithm;
 use crate::error::{DecodeError, DecodeErrorKind};
 use crate::event::PayloadEvent;
 use crate::event_hash::EventHasher;
-use crate::header::{EventHeader, HEADER_LEN, type_code};
+use crate::header::{EVENT_SIZE_OFFSET, EventHeader, HEADER_LEN, TYPE_CODE_OFFSET, type_code};
 use crate::reader::Reader;
 
 /// The progress through one event.
@@ -31,20 +31,22 @@ impl PayloadParts {
     /// # Errors
     /// Fails if the fields before the data are corrupt or incomplete.
     pub fn begin(first: &[u8], checksum: Option<ChecksumAlgorithm>) -> Result<Option<Self>, DecodeError> {
-        if first.get(4) != Some(&type_code::TRANSACTION_PAYLOAD) {
+        if first.get(TYPE_CODE_OFFSET) != Some(&type_code::TRANSACTION_PAYLOAD) {
             return Ok(None);
         }
         let header = EventHeader::parse(first)?;
         if first.len() >= header.event_size as usize {
             return Ok(None);
         }
+
         let mut reader = Reader::with_base(&first[HEADER_LEN..], HEADER_LEN);
         let (event, size) = PayloadEvent::decode_fields(&mut reader, checksum)?;
         let start = reader.offset() as u64;
         let data = start..start.saturating_add(size);
         if data.end.saturating_add(event.checksum.size() as u64) != u64::from(header.event_size) {
-            return Err(DecodeError::invalid(9, "size of a compressed transaction"));
+            return Err(DecodeError::invalid(EVENT_SIZE_OFFSET, "size of a compressed transaction"));
         }
+
         Ok(Some(Self {
             header,
             event,
@@ -64,13 +66,16 @@ impl PayloadParts {
         let index_of = |offset: u64| offset.saturating_sub(self.received).min(part.len() as u64) as usize;
         let start = index_of(self.data.start);
         let (checked, trailer) = part.split_at(index_of(self.data.end));
+
         self.received += part.len() as u64;
         if self.received > u64::from(self.header.event_size) {
-            return Err(DecodeError::invalid(9, "size of a compressed transaction"));
+            return Err(DecodeError::invalid(EVENT_SIZE_OFFSET, "size of a compressed transaction"));
         }
+
         self.hasher.update(part);
         self.crc.update(checked);
         self.stored_crc.extend_from_slice(trailer);
+        // The conversion succeeds once all four bytes of the checksum have arrived.
         if let Ok(stored) = self.stored_crc.as_slice().try_into().map(u32::from_le_bytes) {
             let computed = self.crc.clone().finalize();
             if stored != computed {

@@ -77,7 +77,10 @@ impl BinlogPosition {
     /// Parses `file:pos`, which [`fmt::Display`] writes, and `(file, pos)`, the form of [`Self::text`].
     pub fn parse(text: &str) -> Option<Self> {
         let inner = text.strip_prefix('(').and_then(|text| text.strip_suffix(')'));
-        let (file, pos) = inner.map_or_else(|| text.rsplit_once(':'), |inner| inner.rsplit_once(", "))?;
+        let (file, pos) = match inner {
+            Some(inner) => inner.rsplit_once(", ")?,
+            None => text.rsplit_once(':')?,
+        };
         Some(Self::new(file, pos.parse().ok()?))
     }
 }

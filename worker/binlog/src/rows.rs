@@ -30,6 +30,56 @@ pub enum RowsKind {
     Delete,
 }
 
+/// The properties of a row event that follow from its type code.
+#[derive(Clone, Copy)]
+pub(crate) struct RowsFormat {
+    kind: RowsKind,
+    /// Whether the event has the extra data of version 2.
+    is_version2: bool,
+    is_compressed: bool,
+}
+
+impl RowsFormat {
+    /// Returns `None` unless the type code is that of a row event.
+    pub(crate) fn of_type(type_code: u8) -> Option<Self> {
+        let v1 = |kind| Self { kind, is_version2: false, is_compressed: false };
+        let v2 = |kind| Self { kind, is_version2: true, is_compressed: false };
+        let compressed = |format| Self { is_compressed: true, ..format };
+        Some(match type_code {
+            code::WRITE_ROWS_V1 => v1(RowsKind::Write),
+            code::UPDATE_ROWS_V1 => v1(RowsKind::Update),
+            code::DELETE_ROWS_V1 => v1(RowsKind::Delete),
+            code::WRITE_ROWS => v2(RowsKind::Write),
+            code::UPDATE_ROWS | code::PARTIAL_UPDATE_ROWS => v2(RowsKind::Update),
+            code::DELETE_ROWS => v2(RowsKind::Delete),
+            code::MARIA_WRITE_ROWS_COMPRESSED_V1 => compressed(v1(RowsKind::Write)),
+            code::MARIA_UPDATE_ROWS_COMPRESSED_V1 => compressed(v1(RowsKind::Update)),
+            code::MARIA_DELETE_ROWS_COMPRESSED_V1 => compressed(v1(RowsKind::Delete)),
+            code::MARIA_WRITE_ROWS_COMPRESSED => compressed(v2(RowsKind::Write)),
+            code::MARIA_UPDATE_ROWS_COMPRESSED => compressed(v2(RowsKind::Update)),
+            code::MARIA_DELETE_ROWS_COMPRESSED => compressed(v2(RowsKind::Delete)),
+            _ => return None,
+        })
+    }
+}
+
+/// The fields at the start of a row event's body, which can be read without the table map.
+#[derive(Clone, Copy)]
+pub(crate) struct RowsHead {
+    pub table_id: u64,
+    flags: u16,
+}
+
+impl RowsHead {
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { table_id: reader.uint_le(6)?, flags: reader.u16()? })
+    }
+
+    pub(crate) fn ends_statement(self) -> bool {
+        self.flags & STMT_END != 0
+    }
+}
+
 /// A row event. Its values are decoded only when the caller iterates over the rows.
 #[derive(Debug, Clone)]
 pub struct RowsEvent<'a> {
@@ -65,29 +115,25 @@ impl<'a> RowsEvent<'a> {
     pub fn decode_with_table_map(event: &'a [u8], table: Arc<TableMap>) -> Result<Self, DecodeError> {
         let header = EventHeader::parse(event)?;
         let mut body = Reader::with_base(event.get(HEADER_LEN..).unwrap_or_default(), HEADER_LEN);
-        let head = Self::decode_head(&mut body)?;
+        let head = RowsHead::decode(&mut body)?;
         Self::decode(&mut body, header.type_code, head, table)
-    }
-
-    /// Reads the table id and the flags at the start of a row event's body.
-    pub(crate) fn decode_head(r: &mut Reader<'a>) -> Result<(u64, u16), DecodeError> {
-        Ok((r.uint_le(6)?, r.u16()?))
     }
 
     /// Decodes the body of a row event after `head`, the table id and flags. Errors in the row data are
     /// deferred until the rows are read, because the caller may not need this table.
     pub(crate) fn decode(
-        r: &mut Reader<'a>,
+        reader: &mut Reader<'a>,
         type_code: u8,
-        head: (u64, u16),
+        head: RowsHead,
         table: Arc<TableMap>,
     ) -> Result<Self, DecodeError> {
-        let (kind, version2, compressed) = classify(type_code)
-            .ok_or_else(|| DecodeError::unsupported(r.offset(), "row event type", u64::from(type_code)))?;
+        let format = RowsFormat::of_type(type_code).ok_or_else(|| {
+            DecodeError::unsupported(reader.offset(), "row event type", u64::from(type_code))
+        })?;
         let mut event = Self {
-            kind,
-            table_id: head.0,
-            flags: head.1,
+            kind: format.kind,
+            table_id: head.table_id,
+            flags: head.flags,
             table,
             columns_before: None,
             columns_after: None,
@@ -97,39 +143,42 @@ impl<'a> RowsEvent<'a> {
             decompressed: None,
             deferred_error: None,
         };
-        event.deferred_error = event.locate_images(r, version2, compressed).err();
+        event.deferred_error = event.locate_images(reader, format).err();
         Ok(event)
     }
 
     /// Reads the column bitmaps and records where the row images start, without decoding them.
-    fn locate_images(
-        &mut self,
-        r: &mut Reader<'a>,
-        version2: bool,
-        compressed: bool,
-    ) -> Result<(), DecodeError> {
+    fn locate_images(&mut self, reader: &mut Reader<'a>, format: RowsFormat) -> Result<(), DecodeError> {
         if let Some(error) = &self.table.columns_error {
             return Err(error.clone());
         }
-        if version2 {
-            let at = r.offset();
-            let extra = usize::from(r.u16()?);
-            r.take(extra.checked_sub(2).ok_or_else(|| DecodeError::invalid(at, "extra row data"))?)?;
+
+        if format.is_version2 {
+            let at = reader.offset();
+            let extra = usize::from(reader.u16()?);
+            reader.take(extra.checked_sub(2).ok_or_else(|| DecodeError::invalid(at, "extra row data"))?)?;
         }
-        let at = r.offset();
+
+        let at = reader.offset();
         let columns = self.table.columns.len();
-        if r.lenenc()? != columns as u64 {
+        if reader.lenenc()? != columns as u64 {
             return Err(DecodeError::invalid(at, "column count: the row event and its table map differ"));
         }
-        let first = ColumnSet::read(r, columns)?;
-        let (before, after) = match self.kind {
-            RowsKind::Write => (None, Some(first)),
-            RowsKind::Delete => (Some(first), None),
-            RowsKind::Update => (Some(first), Some(ColumnSet::read(r, columns)?)),
-        };
-        (self.data_offset, self.data) = (r.offset(), r.rest());
-        self.decompressed = compressed.then(OnceLock::new);
-        (self.columns_before, self.columns_after) = (before, after);
+        let first = ColumnSet::read(reader, columns)?;
+        match self.kind {
+            RowsKind::Write => self.columns_after = Some(first),
+            RowsKind::Delete => self.columns_before = Some(first),
+            RowsKind::Update => {
+                self.columns_after = Some(ColumnSet::read(reader, columns)?);
+                self.columns_before = Some(first);
+            }
+        }
+
+        self.data_offset = reader.offset();
+        self.data = reader.rest();
+        if format.is_compressed {
+            self.decompressed = Some(OnceLock::new());
+        }
         Ok(())
     }
 
@@ -172,9 +221,11 @@ impl<'a> RowsEvent<'a> {
                 Err(error) => (Reader::with_base(&[], 0), Some(error.clone())),
             },
         };
-        let (before, after) = (self.columns_before.as_ref(), self.columns_after.as_ref());
         let error = self.deferred_error.clone().or(error);
-        RowCursor::new(reader, &self.table, (before, after), self.partial, hints, error)
+
+        let before = self.columns_before.as_ref();
+        let after = self.columns_after.as_ref();
+        RowCursor::new(reader, &self.table, before, after, self.partial, hints, error)
     }
 
     /// Returns an iterator that allocates each row separately. It ends after the first error.
@@ -191,29 +242,4 @@ impl<'a> RowsEvent<'a> {
             step.transpose()
         })
     }
-}
-
-/// Returns, for a row event type, its kind, whether it has the extra data of version 2, and whether it is
-/// compressed. Returns `None` for other event types.
-pub(crate) fn classify(type_code: u8) -> Option<(RowsKind, bool, bool)> {
-    Some(match type_code {
-        code::WRITE_ROWS_V1 => (RowsKind::Write, false, false),
-        code::UPDATE_ROWS_V1 => (RowsKind::Update, false, false),
-        code::DELETE_ROWS_V1 => (RowsKind::Delete, false, false),
-        code::WRITE_ROWS => (RowsKind::Write, true, false),
-        code::UPDATE_ROWS | code::PARTIAL_UPDATE_ROWS => (RowsKind::Update, true, false),
-        code::DELETE_ROWS => (RowsKind::Delete, true, false),
-        code::MARIA_WRITE_ROWS_COMPRESSED_V1 => (RowsKind::Write, false, true),
-        code::MARIA_UPDATE_ROWS_COMPRESSED_V1 => (RowsKind::Update, false, true),
-        code::MARIA_DELETE_ROWS_COMPRESSED_V1 => (RowsKind::Delete, false, true),
-        code::MARIA_WRITE_ROWS_COMPRESSED => (RowsKind::Write, true, true),
-        code::MARIA_UPDATE_ROWS_COMPRESSED => (RowsKind::Update, true, true),
-        code::MARIA_DELETE_ROWS_COMPRESSED => (RowsKind::Delete, true, true),
-        _ => return None,
-    })
-}
-
-/// Returns whether a row event with these flags ends its statement.
-pub(crate) fn ends_statement(flags: u16) -> bool {
-    flags & STMT_END != 0
 }

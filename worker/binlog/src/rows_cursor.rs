@@ -51,7 +51,8 @@ impl<'r> RowCursor<'r> {
     pub(crate) fn new(
         reader: Reader<'r>,
         table: &'r TableMap,
-        (before, after): (Option<&'r ColumnSet>, Option<&'r ColumnSet>),
+        before: Option<&'r ColumnSet>,
+        after: Option<&'r ColumnSet>,
         partial: bool,
         hints: &[ColumnHint],
         error: Option<DecodeError>,
@@ -69,12 +70,15 @@ impl<'r> RowCursor<'r> {
                 }
             })
             .collect();
+
         let image = |set: Option<&ColumnSet>| set.map(|_| Vec::with_capacity(table.columns.len()));
         let row = Row { before: image(before), after: image(after) };
+
         // With minimal images MySQL logs `INSERT INTO t () VALUES ()` without any column. It rejects a statement that
         // would add a second row of this kind to the event.
         let empty_row =
             reader.is_empty() && before.is_none() && after.is_some_and(|set| set.present_count() == 0);
+
         let visible =
             hints.iter().position(|hint| hint.hidden).unwrap_or(usize::MAX).min(table.columns.len());
         Self { reader, plan, visible, before, after, partial, empty_row, row, error }
@@ -85,13 +89,15 @@ impl<'r> RowCursor<'r> {
         if let Some(error) = &self.error {
             return Err(error.clone());
         }
-        if std::mem::take(&mut self.empty_row) {
+        if self.empty_row {
+            self.empty_row = false;
             self.row.after = Some(vec![None; self.visible]);
             return Ok(Some(&self.row));
         }
         if self.reader.is_empty() {
             return Ok(None);
         }
+
         let at = self.reader.offset();
         if let (Some(set), Some(values)) = (self.before, self.row.before.as_mut()) {
             read_image(&mut self.reader, &self.plan, set, values)?;
@@ -108,6 +114,7 @@ impl<'r> RowCursor<'r> {
             // A row without columns takes no bytes, so the remaining bytes cannot be rows.
             return Err(DecodeError::invalid(at, "row event: it has row data but no columns"));
         }
+
         for image in [&mut self.row.before, &mut self.row.after].into_iter().flatten() {
             image.truncate(self.visible);
         }

@@ -16,8 +16,8 @@ pub struct ColumnSet {
 
 impl ColumnSet {
     /// Reads the bitmap of present columns for a table with `columns` columns.
-    pub(crate) fn read(r: &mut Reader<'_>, columns: usize) -> Result<Self, DecodeError> {
-        let bits: Box<[u8]> = r.take(columns.div_ceil(8))?.into();
+    pub(crate) fn read(reader: &mut Reader<'_>, columns: usize) -> Result<Self, DecodeError> {
+        let bits: Box<[u8]> = reader.take(columns.div_ceil(8))?.into();
         let mut set = Self { bits, columns, present: 0 };
         set.present = (0..columns).filter(|i| set.contains(*i)).count();
         Ok(set)
@@ -52,26 +52,27 @@ pub(crate) struct ColumnPlan {
 /// of a NULL bitmap for the present columns and their values.
 #[inline]
 pub(crate) fn read_image<'r>(
-    r: &mut Reader<'r>,
+    reader: &mut Reader<'r>,
     plan: &[ColumnPlan],
     set: &ColumnSet,
     values: &mut Vec<Option<Value<'r>>>,
 ) -> Result<(), DecodeError> {
     values.clear();
-    let nulls = r.take(set.present_count().div_ceil(8))?;
-    let mut index = 0usize;
+    let nulls = reader.take(set.present_count().div_ceil(8))?;
     let full = set.is_full();
+
+    let mut present_index = 0usize;
     for (i, column) in plan.iter().enumerate() {
         if !full && !set.contains(i) {
             values.push(None);
             continue;
         }
-        let null = nulls[index / 8] & (1 << (index % 8)) != 0;
-        index += 1;
+        let null = nulls[present_index / 8] & (1 << (present_index % 8)) != 0;
+        present_index += 1;
         values.push(Some(if null {
             Value::Null
         } else {
-            read_value(r, column.kind, column.unsigned, column.old_decimals)?
+            read_value(reader, column.kind, column.unsigned, column.old_decimals)?
         }));
     }
     Ok(())

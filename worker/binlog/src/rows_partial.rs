@@ -15,51 +15,55 @@ const PARTIAL_JSON: u64 = 1;
 /// `before`. The image consists of the row options, a bitmap of partial columns, a NULL bitmap and the
 /// values.
 pub(crate) fn read_partial_image<'r>(
-    r: &mut Reader<'r>,
+    reader: &mut Reader<'r>,
     plan: &[ColumnPlan],
     set: &ColumnSet,
     before: &[Option<Value<'r>>],
     values: &mut Vec<Option<Value<'r>>>,
 ) -> Result<(), DecodeError> {
     values.clear();
-    let at = r.offset();
-    let options = r.lenenc()?;
+    let at = reader.offset();
+    let options = reader.lenenc()?;
     if options & !PARTIAL_JSON != 0 {
         return Err(DecodeError::unsupported(at, "row options", options));
     }
+
     let is_json = |column: &ColumnPlan| matches!(column.kind, ColumnType::Json { .. });
-    let bits = match options {
+    let partial_bits = match options {
         0 => &[][..],
         // The bitmap has one bit for each JSON column of the table, even if the column is not in the image.
-        _ => r.take(plan.iter().filter(|c| is_json(c)).count().div_ceil(8))?,
+        _ => reader.take(plan.iter().filter(|c| is_json(c)).count().div_ceil(8))?,
     };
     let bit = |bits: &[u8], i: usize| bits.get(i / 8).is_some_and(|b| b & (1 << (i % 8)) != 0);
-    let nulls = r.take(set.present_count().div_ceil(8))?;
-    let (mut index, mut json) = (0usize, 0usize);
+    let nulls = reader.take(set.present_count().div_ceil(8))?;
+
+    let mut present_index = 0;
+    let mut json_index = 0;
     for (i, column) in plan.iter().enumerate() {
         let mut partial = false;
         if is_json(column) {
-            partial = bit(bits, json);
-            json += 1;
+            partial = bit(partial_bits, json_index);
+            json_index += 1;
         }
         if !set.contains(i) {
             values.push(None);
             continue;
         }
-        let null = bit(nulls, index);
-        index += 1;
+
+        let null = bit(nulls, present_index);
+        present_index += 1;
         values.push(Some(if null {
             Value::Null
         } else if partial {
-            let at = r.offset();
-            let len = r.u32()?;
-            let diffs = r.take_u64(u64::from(len))?;
+            let at = reader.offset();
+            let len = reader.u32()?;
+            let diffs = reader.take_u64(u64::from(len))?;
             match before.get(i) {
                 Some(Some(Value::Json(before))) => Value::ChangedJson { before, diffs },
                 _ => return Err(DecodeError::new(at, DecodeErrorKind::PartialWithoutBefore(i))),
             }
         } else {
-            read_value(r, column.kind, column.unsigned, column.old_decimals)?
+            read_value(reader, column.kind, column.unsigned, column.old_decimals)?
         }));
     }
     Ok(())

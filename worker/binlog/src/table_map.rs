@@ -44,28 +44,32 @@ impl TableMap {
 
     /// Decodes the body of a TABLE_MAP event. Errors in the columns or the optional metadata are stored in
     /// the result instead of being returned.
-    pub(crate) fn decode(r: &mut Reader<'_>, flavor: Flavor) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(reader: &mut Reader<'_>, flavor: Flavor) -> Result<Self, DecodeError> {
         let mut map = Self {
-            table_id: r.uint_le(6)?,
-            flags: r.u16()?,
-            schema: read_name(r)?,
-            table: read_name(r)?,
+            table_id: reader.uint_le(6)?,
+            flags: reader.u16()?,
+            schema: read_name(reader)?,
+            table: read_name(reader)?,
             columns: Box::default(),
             primary_key: None,
             columns_error: None,
             metadata_error: None,
         };
-        match read_columns(r) {
+
+        match read_columns(reader) {
             Ok(columns) => map.columns = columns,
             Err(error) => {
                 map.columns_error = Some(error);
                 return Ok(map);
             }
         }
-        match table_metadata::read(r, &mut map.columns, flavor) {
+
+        match table_metadata::read(reader, &mut map.columns, flavor) {
             Ok(key) => map.primary_key = key,
             Err(error) => {
-                map.columns.iter_mut().for_each(ColumnMeta::clear_optional_metadata);
+                for column in &mut map.columns {
+                    column.clear_optional_metadata();
+                }
                 map.metadata_error = Some(error);
             }
         }
@@ -74,17 +78,19 @@ impl TableMap {
 }
 
 /// Reads the type, the type metadata and the nullability of each column in a table map.
-fn read_columns(r: &mut Reader<'_>) -> Result<Box<[ColumnMeta]>, DecodeError> {
-    let at = r.offset();
-    let count = r.lenenc()?;
+fn read_columns(reader: &mut Reader<'_>) -> Result<Box<[ColumnMeta]>, DecodeError> {
+    let at = reader.offset();
+    let count = reader.lenenc()?;
     if count > MAX_COLUMNS {
         return Err(DecodeError::invalid(at, "column count in the table map"));
     }
-    let types = r.take_u64(count)?;
-    let meta_len = r.lenenc()?;
-    let meta_at = r.offset();
-    let mut meta = Reader::with_base(r.take_u64(meta_len)?, meta_at);
-    let nulls = r.take(types.len().div_ceil(8))?;
+
+    let types = reader.take_u64(count)?;
+    let meta_len = reader.lenenc()?;
+    let meta_at = reader.offset();
+    let mut meta = Reader::with_base(reader.take_u64(meta_len)?, meta_at);
+    let nulls = reader.take(types.len().div_ceil(8))?;
+
     let mut columns = Vec::with_capacity(types.len());
     for (i, &type_code) in types.iter().enumerate() {
         let (kind, raw) = ColumnType::read(type_code, &mut meta)?;
@@ -95,11 +101,11 @@ fn read_columns(r: &mut Reader<'_>) -> Result<Box<[ColumnMeta]>, DecodeError> {
 }
 
 /// Reads a database or table name, which has a one-byte length and a terminating NUL.
-fn read_name(r: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
-    let len = usize::from(r.u8()?);
-    let bytes = r.take(len)?;
-    let at = r.offset();
-    match r.u8()? {
+fn read_name(reader: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
+    let len = usize::from(reader.u8()?);
+    let bytes = reader.take(len)?;
+    let at = reader.offset();
+    match reader.u8()? {
         0 => Ok(bytes.into()),
         _ => Err(DecodeError::invalid(at, "terminator of a database or table name")),
     }

@@ -5,6 +5,23 @@ use crate::error::DecodeError;
 use crate::flavor::Flavor;
 use crate::reader::Reader;
 
+/// The types of the optional fields.
+mod field_code {
+    pub const SIGNEDNESS: u8 = 1;
+    pub const DEFAULT_CHARSET: u8 = 2;
+    pub const COLUMN_CHARSET: u8 = 3;
+    pub const COLUMN_NAME: u8 = 4;
+    pub const SET_STR_VALUE: u8 = 5;
+    pub const ENUM_STR_VALUE: u8 = 6;
+    pub const GEOMETRY_TYPE: u8 = 7;
+    pub const SIMPLE_PRIMARY_KEY: u8 = 8;
+    pub const PRIMARY_KEY_WITH_PREFIX: u8 = 9;
+    pub const ENUM_AND_SET_DEFAULT_CHARSET: u8 = 10;
+    pub const ENUM_AND_SET_COLUMN_CHARSET: u8 = 11;
+    pub const COLUMN_VISIBILITY: u8 = 12;
+    pub const VECTOR_DIMENSIONALITY: u8 = 13;
+}
+
 /// One column of a primary key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyPart {
@@ -17,29 +34,32 @@ pub struct KeyPart {
 /// Reads the optional metadata of a table map into `columns`, and returns the primary key if it was logged.
 /// Skips unknown field types, which newer servers may add.
 pub(crate) fn read(
-    r: &mut Reader<'_>,
+    reader: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
     flavor: Flavor,
 ) -> Result<Option<Box<[KeyPart]>>, DecodeError> {
+    use field_code::*;
+
     let mut key = None;
-    let character = |kind: ColumnType| kind.has_charset(flavor);
-    while !r.is_empty() {
-        let field_type = r.u8()?;
-        let len = r.lenenc()?;
-        let at = r.offset();
-        let mut field = Reader::with_base(r.take_u64(len)?, at);
+    let has_charset = |kind: ColumnType| kind.has_charset(flavor);
+    while !reader.is_empty() {
+        let field_type = reader.u8()?;
+        let len = reader.lenenc()?;
+        let at = reader.offset();
+        let mut field = Reader::with_base(reader.take_u64(len)?, at);
+
         match field_type {
-            1 => read_signedness(&mut field, columns)?,
-            2 => read_default_charset(&mut field, columns, character)?,
-            3 => read_column_charsets(&mut field, columns, character)?,
-            4 => {
+            SIGNEDNESS => read_signedness(&mut field, columns)?,
+            DEFAULT_CHARSET => read_default_charset(&mut field, columns, has_charset)?,
+            COLUMN_CHARSET => read_column_charsets(&mut field, columns, has_charset)?,
+            COLUMN_NAME => {
                 for column in columns.iter_mut() {
                     column.name = Some(read_lenenc_string(&mut field)?);
                 }
             }
-            5 => read_labels(&mut field, columns, |k| matches!(k, ColumnType::Set { .. }))?,
-            6 => read_labels(&mut field, columns, |k| matches!(k, ColumnType::Enum { .. }))?,
-            7 => {
+            SET_STR_VALUE => read_labels(&mut field, columns, |k| matches!(k, ColumnType::Set { .. }))?,
+            ENUM_STR_VALUE => read_labels(&mut field, columns, |k| matches!(k, ColumnType::Enum { .. }))?,
+            GEOMETRY_TYPE => {
                 for column in columns.iter_mut().filter(|c| matches!(c.kind, ColumnType::Geometry { .. })) {
                     if field.is_empty() {
                         break;
@@ -47,17 +67,23 @@ pub(crate) fn read(
                     column.geometry_type = Some(read_lenenc_u16(&mut field)?);
                 }
             }
-            8 => key = Some(read_primary_key(&mut field, columns.len(), false)?),
-            9 => key = Some(read_primary_key(&mut field, columns.len(), true)?),
-            10 => read_default_charset(&mut field, columns, ColumnType::is_enum_or_set)?,
-            11 => read_column_charsets(&mut field, columns, ColumnType::is_enum_or_set)?,
-            12 => {
+            SIMPLE_PRIMARY_KEY | PRIMARY_KEY_WITH_PREFIX => {
+                let has_prefixes = field_type == PRIMARY_KEY_WITH_PREFIX;
+                key = Some(read_primary_key(&mut field, columns.len(), has_prefixes)?);
+            }
+            ENUM_AND_SET_DEFAULT_CHARSET => {
+                read_default_charset(&mut field, columns, ColumnType::is_enum_or_set)?
+            }
+            ENUM_AND_SET_COLUMN_CHARSET => {
+                read_column_charsets(&mut field, columns, ColumnType::is_enum_or_set)?
+            }
+            COLUMN_VISIBILITY => {
                 let bits = field.rest();
                 for (i, column) in columns.iter_mut().enumerate() {
                     column.visible = msb_bit(bits, i);
                 }
             }
-            13 => {
+            VECTOR_DIMENSIONALITY => {
                 for column in columns.iter_mut().filter(|c| matches!(c.kind, ColumnType::Vector { .. })) {
                     let at = field.offset();
                     let n = field.lenenc()?;
@@ -100,6 +126,7 @@ fn read_default_charset(
     for column in &mut chosen {
         column.charset = Some(default);
     }
+
     while !field.is_empty() {
         let at = field.offset();
         let index = field.lenenc()?;
@@ -122,14 +149,15 @@ fn read_column_charsets(
     for column in columns.iter_mut().filter(|c| applies_to(c.kind)) {
         column.charset = Some(read_lenenc_u16(field)?);
     }
+
     // If entries are left over, any collation may have been assigned to the wrong column.
-    match field.is_empty() {
-        true => Ok(()),
-        false => Err(DecodeError::invalid(
+    if !field.is_empty() {
+        return Err(DecodeError::invalid(
             field.offset(),
             "character set metadata: it has more entries than there are character columns",
-        )),
+        ));
     }
+    Ok(())
 }
 
 /// Reads the ENUM or SET labels of each column that `applies_to` selects.

@@ -20,26 +20,27 @@ fn unpack_hms(packed: u64) -> (u16, u8, u8) {
 /// Reads a TIME value: a signed 24-bit number followed by the fraction, offset to be positive. Both are read
 /// as one number, so that a negative fraction borrows correctly.
 #[inline]
-pub(crate) fn read_time<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
+pub(crate) fn read_time<'a>(reader: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
     let n = fraction_bytes(fsp);
-    let raw = r.uint_be(3 + n)? as i64 - (0x80_0000i64 << (8 * n));
+    let raw = reader.uint_be(3 + n)? as i64 - (0x80_0000i64 << (8 * n));
     let abs = raw.unsigned_abs();
     let (h, m, s) = unpack_hms(abs >> (8 * n));
     let micros = (abs & ((1u64 << (8 * n)) - 1)) as u32 * FRACTION_UNIT_MICROS[n];
-    Ok(Value::Time { negative: raw < 0, h, m, s, micros: checked_micros(r, micros)?, fsp })
+    Ok(Value::Time { negative: raw < 0, h, m, s, micros: checked_micros(reader, micros)?, fsp })
 }
 
 /// Reads a DATETIME value: the sign (1 bit), `year * 13 + month` (17), day (5), hour (5), minute (6), second
 /// (6) and the fraction.
 #[inline]
-pub(crate) fn read_datetime<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
-    let at = r.offset();
+pub(crate) fn read_datetime<'a>(reader: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
+    let at = reader.offset();
     let n = fraction_bytes(fsp);
-    let packed = r.uint_be(5)?;
-    let micros = r.uint_be(n)? as u32 * FRACTION_UNIT_MICROS[n];
+    let packed = reader.uint_be(5)?;
+    let micros = reader.uint_be(n)? as u32 * FRACTION_UNIT_MICROS[n];
     if packed < 0x80_0000_0000 {
         return Err(DecodeError::invalid(at, "sign of DATETIME"));
     }
+
     let packed = packed - 0x80_0000_0000;
     let (h, mi, s) = unpack_hms(packed & 0x1_FFFF);
     let ymd = packed >> 17;
@@ -51,34 +52,34 @@ pub(crate) fn read_datetime<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>
         h: h as u8,
         mi,
         s,
-        micros: checked_micros(r, micros)?,
+        micros: checked_micros(reader, micros)?,
         fsp,
     })
 }
 
 /// Reads a TIMESTAMP value: big-endian Unix seconds, followed by the fraction.
 #[inline]
-pub(crate) fn read_timestamp<'a>(r: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
+pub(crate) fn read_timestamp<'a>(reader: &mut Reader<'a>, fsp: u8) -> Result<Value<'a>, DecodeError> {
     let n = fraction_bytes(fsp);
-    let secs = r.uint_be(4)? as u32;
-    let micros = r.uint_be(n)? as u32 * FRACTION_UNIT_MICROS[n];
-    Ok(Value::Timestamp { secs, micros: checked_micros(r, micros)?, fsp })
+    let secs = reader.uint_be(4)? as u32;
+    let micros = reader.uint_be(n)? as u32 * FRACTION_UNIT_MICROS[n];
+    Ok(Value::Timestamp { secs, micros: checked_micros(reader, micros)?, fsp })
 }
 
 /// Returns `micros` if it is less than one second, and otherwise an error at the reader's offset.
 #[inline]
-pub(crate) fn checked_micros(r: &Reader<'_>, micros: u32) -> Result<u32, DecodeError> {
+pub(crate) fn checked_micros(reader: &Reader<'_>, micros: u32) -> Result<u32, DecodeError> {
     if micros < 1_000_000 {
         Ok(micros)
     } else {
-        Err(DecodeError::invalid(r.offset(), "fraction of a second"))
+        Err(DecodeError::invalid(reader.offset(), "fraction of a second"))
     }
 }
 
 /// Reads a DATE value from 3 little-endian bytes: year (15 bits), month (4) and day (5).
 #[inline]
-pub(crate) fn read_date<'a>(r: &mut Reader<'a>) -> Result<Value<'a>, DecodeError> {
-    let raw = r.uint_le(3)?;
+pub(crate) fn read_date<'a>(reader: &mut Reader<'a>) -> Result<Value<'a>, DecodeError> {
+    let raw = reader.uint_le(3)?;
     Ok(Value::Date { y: (raw >> 9) as u16, m: ((raw >> 5) & 15) as u8, d: (raw & 31) as u8 })
 }
 

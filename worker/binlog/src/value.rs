@@ -108,14 +108,15 @@ pub(crate) const MAX_INFLATED_BYTES: u64 = 1 << 30;
 /// Decompresses [`Value::CompressedBytes`]: a byte (method, raw-deflate flag, size of the length), the
 /// length big-endian, the compressed data (MariaDB `field_comp.cc`).
 pub fn inflate_column(bytes: &[u8]) -> Result<Vec<u8>, DecodeError> {
-    let mut r = Reader::new(bytes);
-    let head = r.u8()?;
+    let mut reader = Reader::new(bytes);
+    let head = reader.u8()?;
     if head >> 4 != 8 {
         return Err(DecodeError::unsupported(0, "column compression method", u64::from(head >> 4)));
     }
-    let len = r.uint_be(usize::from(head & 7))?;
-    let at = r.offset();
-    let data = r.rest();
+
+    let len = reader.uint_be(usize::from(head & 7))?;
+    let at = reader.offset();
+    let data = reader.rest();
     if head & 8 == 0 {
         inflate(flate2::read::ZlibDecoder::new(data), len, data.len(), at)
     } else {
@@ -137,6 +138,7 @@ pub(crate) fn inflate(
             "the declared size of {len} bytes is too large for {compressed} compressed bytes"
         )));
     }
+
     let mut out = Vec::with_capacity(len as usize);
     decoder.by_ref().take(len + 1).read_to_end(&mut out).map_err(|e| fail(e.to_string()))?;
     if out.len() as u64 != len {

@@ -16,16 +16,16 @@ fn widen_integer<'a>(raw: u64, bits: u32, unsigned: bool) -> Value<'a> {
 /// Reads a CHAR or VARCHAR value. Its length prefix has two bytes if the column can hold more than 255 bytes,
 /// and one byte otherwise.
 #[inline]
-fn read_string<'a>(r: &mut Reader<'a>, max_bytes: u16) -> Result<&'a [u8], DecodeError> {
-    let len = if max_bytes < 256 { usize::from(r.u8()?) } else { usize::from(r.u16()?) };
-    r.take(len)
+fn read_string<'a>(reader: &mut Reader<'a>, max_bytes: u16) -> Result<&'a [u8], DecodeError> {
+    let len = if max_bytes < 256 { usize::from(reader.u8()?) } else { usize::from(reader.u16()?) };
+    reader.take(len)
 }
 
 /// Reads a value whose length prefix has `length_bytes` bytes.
 #[inline]
-fn read_blob<'a>(r: &mut Reader<'a>, length_bytes: u8) -> Result<&'a [u8], DecodeError> {
-    let len = r.uint_le(usize::from(length_bytes))?;
-    r.take_u64(len)
+fn read_blob<'a>(reader: &mut Reader<'a>, length_bytes: u8) -> Result<&'a [u8], DecodeError> {
+    let len = reader.uint_le(usize::from(length_bytes))?;
+    reader.take_u64(len)
 }
 
 /// Wraps the stored bytes of a MariaDB COMPRESSED column as a value. Method 0 in the first byte means that
@@ -42,44 +42,44 @@ fn maybe_compressed(bytes: &[u8]) -> Value<'_> {
 /// temporal column in the format before MySQL 5.6.
 #[inline]
 pub(crate) fn read_value<'a>(
-    r: &mut Reader<'a>,
+    reader: &mut Reader<'a>,
     kind: ColumnType,
     unsigned: bool,
     old_decimals: u8,
 ) -> Result<Value<'a>, DecodeError> {
     Ok(match kind {
         ColumnType::Null => Value::Null,
-        ColumnType::Tiny => widen_integer(u64::from(r.u8()?), 8, unsigned),
-        ColumnType::Short => widen_integer(u64::from(r.u16()?), 16, unsigned),
-        ColumnType::Int24 => widen_integer(r.uint_le(3)?, 24, unsigned),
-        ColumnType::Long => widen_integer(u64::from(r.u32()?), 32, unsigned),
-        ColumnType::LongLong => widen_integer(r.u64()?, 64, unsigned),
-        ColumnType::Float => Value::Float(f32::from_le_bytes(r.array()?)),
-        ColumnType::Double => Value::Double(f64::from_le_bytes(r.array()?)),
-        ColumnType::Decimal { precision, scale } => Value::Decimal(Decimal::read(r, precision, scale)?),
-        ColumnType::Year => match r.u8()? {
+        ColumnType::Tiny => widen_integer(u64::from(reader.u8()?), 8, unsigned),
+        ColumnType::Short => widen_integer(u64::from(reader.u16()?), 16, unsigned),
+        ColumnType::Int24 => widen_integer(reader.uint_le(3)?, 24, unsigned),
+        ColumnType::Long => widen_integer(u64::from(reader.u32()?), 32, unsigned),
+        ColumnType::LongLong => widen_integer(reader.u64()?, 64, unsigned),
+        ColumnType::Float => Value::Float(f32::from_le_bytes(reader.array()?)),
+        ColumnType::Double => Value::Double(f64::from_le_bytes(reader.array()?)),
+        ColumnType::Decimal { precision, scale } => Value::Decimal(Decimal::read(reader, precision, scale)?),
+        ColumnType::Year => match reader.u8()? {
             0 => Value::Year(0),
             n => Value::Year(1900 + u16::from(n)),
         },
-        ColumnType::Date => temporal::read_date(r)?,
-        ColumnType::OldTime => old_temporal::read_time(r, old_decimals)?,
-        ColumnType::OldDateTime => old_temporal::read_datetime(r, old_decimals)?,
-        ColumnType::OldTimestamp => old_temporal::read_timestamp(r, old_decimals)?,
-        ColumnType::Time { fsp } => temporal::read_time(r, fsp)?,
-        ColumnType::DateTime { fsp } => temporal::read_datetime(r, fsp)?,
-        ColumnType::Timestamp { fsp } => temporal::read_timestamp(r, fsp)?,
+        ColumnType::Date => temporal::read_date(reader)?,
+        ColumnType::OldTime => old_temporal::read_time(reader, old_decimals)?,
+        ColumnType::OldDateTime => old_temporal::read_datetime(reader, old_decimals)?,
+        ColumnType::OldTimestamp => old_temporal::read_timestamp(reader, old_decimals)?,
+        ColumnType::Time { fsp } => temporal::read_time(reader, fsp)?,
+        ColumnType::DateTime { fsp } => temporal::read_datetime(reader, fsp)?,
+        ColumnType::Timestamp { fsp } => temporal::read_timestamp(reader, fsp)?,
         ColumnType::VarChar { max_bytes } | ColumnType::Char { max_bytes } => {
-            Value::Bytes(read_string(r, max_bytes)?)
+            Value::Bytes(read_string(reader, max_bytes)?)
         }
-        ColumnType::Blob { length_bytes } => Value::Bytes(read_blob(r, length_bytes)?),
-        ColumnType::Json { length_bytes } => Value::Json(read_blob(r, length_bytes)?),
-        ColumnType::Geometry { length_bytes } => Value::Geometry(read_blob(r, length_bytes)?),
-        ColumnType::Vector { length_bytes } => Value::Vector(read_blob(r, length_bytes)?),
-        ColumnType::Bit { bits } => Value::Bit(r.uint_be(usize::from(bits).div_ceil(8))?),
-        ColumnType::Enum { bytes } => Value::Enum(r.uint_le(usize::from(bytes))? as u16),
-        ColumnType::Set { bytes } => Value::Set(r.uint_le(usize::from(bytes))?),
-        ColumnType::VarCharCompressed { max_bytes } => maybe_compressed(read_string(r, max_bytes)?),
-        ColumnType::BlobCompressed { length_bytes } => maybe_compressed(read_blob(r, length_bytes)?),
+        ColumnType::Blob { length_bytes } => Value::Bytes(read_blob(reader, length_bytes)?),
+        ColumnType::Json { length_bytes } => Value::Json(read_blob(reader, length_bytes)?),
+        ColumnType::Geometry { length_bytes } => Value::Geometry(read_blob(reader, length_bytes)?),
+        ColumnType::Vector { length_bytes } => Value::Vector(read_blob(reader, length_bytes)?),
+        ColumnType::Bit { bits } => Value::Bit(reader.uint_be(usize::from(bits).div_ceil(8))?),
+        ColumnType::Enum { bytes } => Value::Enum(reader.uint_le(usize::from(bytes))? as u16),
+        ColumnType::Set { bytes } => Value::Set(reader.uint_le(usize::from(bytes))?),
+        ColumnType::VarCharCompressed { max_bytes } => maybe_compressed(read_string(reader, max_bytes)?),
+        ColumnType::BlobCompressed { length_bytes } => maybe_compressed(read_blob(reader, length_bytes)?),
     })
 }
 

@@ -17,11 +17,13 @@ use crate::{directory::RelayDir, error::RelayError};
 pub fn remove_abandoned(base: &Path, keep: &[String], min_age: Duration) -> Result<(), RelayError> {
     let Ok(entries) = fs::read_dir(base) else { return Ok(()) };
     let cutoff = SystemTime::now().checked_sub(min_age).unwrap_or(SystemTime::UNIX_EPOCH);
+
     for path in entries.flatten().map(|entry| entry.path()).filter(|path| RelayDir::is_relay_dir(path)) {
         let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
         if keep.iter().any(|n| n == name) || last_modified(&path) > cutoff {
             continue;
         }
+
         // Opening fails for a relay log that is in use or has a newer format, so such a log is kept.
         if let Ok(relay_dir) = RelayDir::open(&path) {
             fs::remove_dir_all(relay_dir.path()).map_err(RelayError::io("remove", &path))?;

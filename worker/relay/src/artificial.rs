@@ -10,12 +10,14 @@ fn build_event(type_code: u8, log_pos: u32, flags: u16, body: &[u8], checksum: C
     let tail = if checksum == ChecksumAlgorithm::Crc32 { CHECKSUM_BYTES } else { 0 };
     let size = HEADER_LEN + body.len() + tail;
     let mut out = Vec::with_capacity(size);
+    // The header has the timestamp, the type, the server id, the size, the position and the flags.
     out.extend_from_slice(&[0; 4]);
     out.push(type_code);
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(&(size as u32).to_le_bytes());
     out.extend_from_slice(&log_pos.to_le_bytes());
     out.extend_from_slice(&flags.to_le_bytes());
+
     out.extend_from_slice(body);
     if tail > 0 {
         out.extend_from_slice(&crc32fast::hash(&out).to_le_bytes());
@@ -41,6 +43,7 @@ pub(crate) fn format_description_without_position(format: &Bytes) -> Bytes {
     if let Some(pos) = out.get_mut(13..17) {
         pos.fill(0);
     }
+
     // A format description always has a checksum field, even if checksums are off.
     let end = out.len().saturating_sub(CHECKSUM_BYTES);
     let sum = crc32fast::hash(&out[..end]).to_le_bytes();

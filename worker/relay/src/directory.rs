@@ -40,6 +40,7 @@ impl RelayDir {
         created.map_err(RelayError::io("create", path))?;
         // Check the format before anything is written, purged or removed.
         check_format(path)?;
+
         let file = path.join(LOCK_FILE);
         let lock = File::create(&file).map_err(RelayError::io("create", &file))?;
         match lock.try_lock() {
@@ -76,12 +77,14 @@ impl RelayDir {
         let mut subdirs = self.list_subdirs()?;
         let number = subdirs.last().map_or(0, |last| file_number(last)) + 1;
         let name = name::subdir_name(server, number);
+
         let dir = self.path.join(&name);
         if dir.exists() {
             // An earlier attempt created the directory but did not write the index.
             fs::remove_dir_all(&dir).map_err(RelayError::io("remove", &dir))?;
         }
         fs::create_dir(&dir).map_err(RelayError::io("create", &dir))?;
+
         subdirs.push(name.clone());
         self.write_index(&subdirs)?;
         Ok(name)

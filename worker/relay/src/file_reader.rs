@@ -67,6 +67,7 @@ impl BinlogFileReader {
         if self.buffer.len() < size {
             return Ok(None);
         }
+
         self.pos += size as u64;
         self.unread_event_bytes = rest;
         Ok(Some(self.buffer.split_to(size).freeze()))
@@ -80,17 +81,19 @@ impl BinlogFileReader {
         if self.buffer.len() < HEADER_LEN {
             return Ok(None);
         }
+
         let header =
             EventHeader::parse(&self.buffer).map_err(RelayError::corrupt_event(&self.name, self.pos))?;
         let size = header.event_size as usize;
-        if (HEADER_LEN..=MAX_EVENT_BYTES).contains(&size) {
-            let is_split = header.type_code == type_code::TRANSACTION_PAYLOAD && size > MAX_UNSPLIT_BYTES;
-            return Ok(Some(if is_split { NextPart::split_from(size) } else { NextPart { size, rest: 0 } }));
+        if !(HEADER_LEN..=MAX_EVENT_BYTES).contains(&size) {
+            return Err(RelayError::Corrupt(format!(
+                "the relay log event at ({}, {}) has an invalid size of {size} bytes",
+                self.name, self.pos
+            )));
         }
-        Err(RelayError::Corrupt(format!(
-            "the relay log event at ({}, {}) has an invalid size of {size} bytes",
-            self.name, self.pos
-        )))
+
+        let is_split = header.type_code == type_code::TRANSACTION_PAYLOAD && size > MAX_UNSPLIT_BYTES;
+        Ok(Some(if is_split { NextPart::split_from(size) } else { NextPart { size, rest: 0 } }))
     }
 
     /// Reads more of the file into the buffer, but not beyond offset `end`. Returns `false` if nothing is
@@ -103,6 +106,7 @@ impl BinlogFileReader {
         if wanted == 0 {
             return Ok(false);
         }
+
         self.buffer.resize(buffered + wanted, 0);
         let read = self.file.read_at(&mut self.buffer[buffered..], at);
         self.buffer.truncate(buffered + read.as_ref().map_or(0, |n| *n));

@@ -1,11 +1,4 @@
-//! The relay log: a byte-for-byte copy of a source's binlog on the worker's disk, in DM's layout.
-//!
-//! One [`RelayWriter`] appends the source's events and makes them durable. Any number of [`RelayReader`]s
-//! follow it and return the stream that the source would have sent. Each subdirectory holds one continuous
-//! binlog history of one server: after a reconnection, nothing is appended until the source has sent the last
-//! stored event again, and a reader never crosses into another subdirectory.
-//!
-//! This crate does not connect to the source.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod abandoned;
 mod artificial;

@@ -16,6 +16,7 @@ use crate::{
     directory::RelayDir,
     error::RelayError,
     file_reader::{BinlogFileReader, FIRST_EVENT_POS},
+    meta::RelayMeta,
 };
 
 /// Whether the relay log can serve readers.
@@ -105,8 +106,11 @@ impl RelayLog {
 
     /// Sets whether the relay log can serve readers, and wakes the readers if the value has changed.
     pub fn set_availability(&self, availability: RelayAvailability) {
-        self.head
-            .send_if_modified(|head| std::mem::replace(&mut head.availability, availability) != availability);
+        self.head.send_if_modified(|head| {
+            let has_changed = head.availability != availability;
+            head.availability = availability;
+            has_changed
+        });
     }
 
     /// Returns the event that starts at position `at` in the binlog of `server`. Returns `None` if the event
@@ -123,7 +127,9 @@ impl RelayLog {
         if head.availability != RelayAvailability::Streaming || head.server != server {
             return Ok(None);
         }
-        let (log, at) = (Arc::clone(self), at.clone());
+
+        let log = Arc::clone(self);
+        let at = at.clone();
         run_blocking(move || log.read_event(&head, &at)).await
     }
 
@@ -138,8 +144,10 @@ impl RelayLog {
             return Ok(None);
         }
         let BinlogPosition { file, pos } = at;
-        let path = self.dir.path().join(&head.subdir).join(file);
+        let path = self.file_path(head, file);
         let size = self.durable_size(head, file)?;
+
+        // The file's first event has its creation time and its checksum algorithm.
         let Some(format) = BinlogFileReader::open(&path, FIRST_EVENT_POS)?.next_event(size)? else {
             return Ok(None);
         };
@@ -147,6 +155,7 @@ impl RelayLog {
             EventHeader::parse(&format).map_err(RelayError::corrupt_event(file, FIRST_EVENT_POS))?.timestamp;
         let mut decoder = Decoder::new(self.flavor);
         decoder.observe_format_description(&format);
+
         let mut events = BinlogFileReader::open(&path, *pos)?;
         let Some(first) = events.next_event(size)? else { return Ok(None) };
         let header = EventHeader::parse(&first).map_err(RelayError::corrupt_event(file, *pos))?;
@@ -154,6 +163,7 @@ impl RelayLog {
         if header.log_pos != (*pos as u32).wrapping_add(header.event_size) {
             return Ok(None);
         }
+
         let checksum = decoder.checksum();
         let mut hasher = EventHasher::new(&header, checksum);
         hasher.update(&first);
@@ -178,18 +188,24 @@ impl RelayLog {
     pub(crate) fn is_intact(&self, head: &RelayHead, file: &str) -> Result<bool, RelayError> {
         let files = self.dir.list_files(&head.subdir)?;
         let Some(found) = files.iter().find(|found| found.name == file) else { return Ok(false) };
+
         let is_complete = if head.end.file == file {
             found.size >= head.end.pos
         } else {
             self.final_size(head, file)?.is_none_or(|size| size == found.size)
         };
-        Ok(is_complete && !self.damaged.lock().contains(&self.dir.path().join(&head.subdir).join(file)))
+        Ok(is_complete && !self.damaged.lock().contains(&self.file_path(head, file)))
     }
 
     /// Returns the size that a file had when the next one began, unless an earlier release has written it.
     pub(crate) fn final_size(&self, head: &RelayHead, file: &str) -> Result<Option<u64>, RelayError> {
-        let meta = crate::meta::RelayMeta::read(&self.dir.path().join(&head.subdir))?;
+        let meta = RelayMeta::read(&self.dir.path().join(&head.subdir))?;
         Ok(meta.and_then(|meta| meta.file_sizes.get(file).copied()))
+    }
+
+    /// Returns the path of a binlog file in the subdirectory of `head`.
+    fn file_path(&self, head: &RelayHead, file: &str) -> PathBuf {
+        self.dir.path().join(&head.subdir).join(file)
     }
 
     /// Keeps readers out of a file, so that they get its events from the source.
@@ -202,7 +218,7 @@ impl RelayLog {
         if head.end.file == file {
             return Ok(head.end.pos);
         }
-        let path = self.dir.path().join(&head.subdir).join(file);
+        let path = self.file_path(head, file);
         std::fs::metadata(&path).map(|m| m.len()).map_err(RelayError::io("read", &path))
     }
 
@@ -226,11 +242,11 @@ impl RelayLog {
     /// no such event.
     fn gtids_before(&self, head: &RelayHead, file: &str) -> Result<Option<GtidSet>, RelayError> {
         let end = self.durable_size(head, file)?;
-        let mut events =
-            BinlogFileReader::open(&self.dir.path().join(&head.subdir).join(file), FIRST_EVENT_POS)?;
+        let mut events = BinlogFileReader::open(&self.file_path(head, file), FIRST_EVENT_POS)?;
         let mut decoder = Decoder::new(self.flavor);
         while let Some(bytes) = events.next_event(end)? {
-            match decoder.decode(&bytes).map_err(RelayError::corrupt_event(file, events.pos()))?.1 {
+            let (_, event) = decoder.decode(&bytes).map_err(RelayError::corrupt_event(file, events.pos()))?;
+            match event {
                 Event::PreviousGtids(set) => return Ok(Some(GtidSet::MySql(set))),
                 Event::MariaGtidList(list) => return Ok(Some(GtidSet::MariaDb(list.position()))),
                 // The ignorable event is the `START_ENCRYPTION_EVENT` of an encrypted binlog.

@@ -9,7 +9,8 @@ pub(crate) fn parse(file: &str) -> Option<(&str, u64)> {
 
 /// Returns whether `next` is the binlog file that directly follows `file`.
 pub(crate) fn is_next_file(file: &str, next: &str) -> bool {
-    matches!((parse(file), parse(next)), (Some((a, m)), Some((b, n))) if a == b && n == m + 1)
+    let Some((base, number)) = parse(file) else { return false };
+    parse(next).is_some_and(|(next_base, next_number)| next_base == base && next_number == number + 1)
 }
 
 /// Returns the name of the binlog file that directly follows `file`.

@@ -65,6 +65,15 @@ pub struct PurgeSummary {
     pub bytes: u64,
 }
 
+/// The place of a file in the relay log. Older files sort first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct FileOrder {
+    /// The position of the file's subdirectory in the index file.
+    subdir_index: usize,
+    /// The sequence number in the file's name.
+    number: u64,
+}
+
 impl RelayLog {
     /// Returns the size and the free space of the file system that contains the relay log.
     ///
@@ -103,6 +112,8 @@ impl RelayLog {
     /// files left.
     fn purge_blocking(&self, policy: &PurgePolicy, needed: &[StartAt]) -> Result<PurgeSummary, RelayError> {
         let head = self.head();
+
+        // Find the first file to keep: in the current subdirectory, in those of previous servers, and by the policy.
         let mut first_needed = head.end.file_number();
         for at in needed {
             let file = self.oldest_needed_file(&head, at)?;
@@ -114,30 +125,33 @@ impl RelayLog {
             PurgePolicy::Before { subdir, file } => Some(self.locate_file(&subdirs, subdir, file)?),
             _ => None,
         };
+
         let now = SystemTime::now();
         let mut purged = PurgeSummary::default();
         for (index, subdir) in subdirs.iter().enumerate() {
             let is_current = *subdir == head.subdir || (head.subdir.is_empty() && index + 1 == subdirs.len());
             let mut remove_subdir = !is_current;
             for file in self.dir.list_files(subdir)? {
-                let number = file_number(&file.name);
+                let order = FileOrder { subdir_index: index, number: file_number(&file.name) };
                 let selected = match policy {
-                    PurgePolicy::Before { .. } => limit.is_some_and(|limit| (index, number) < limit),
+                    PurgePolicy::Before { .. } => limit.is_some_and(|limit| order < limit),
                     PurgePolicy::OlderThan(age) => is_older_than(&file, now, *age),
                     PurgePolicy::KeepFree(bytes) => self.disk_space()?.available < *bytes,
                 };
-                let is_needed = (is_current && number >= first_needed)
-                    || first_previous.is_some_and(|first| (index, number) >= first);
+                let is_needed = (is_current && order.number >= first_needed)
+                    || first_previous.is_some_and(|first| order >= first);
                 if !selected || is_needed {
                     remove_subdir = false;
                     break;
                 }
+
                 let path = self.dir.path().join(subdir).join(&file.name);
                 std::fs::remove_file(&path).map_err(RelayError::io("remove", &path))?;
                 info!(file = %path.display(), bytes = file.size, "purged a relay log file");
                 purged.files += 1;
                 purged.bytes += file.size;
             }
+
             if !remove_subdir {
                 break;
             }
@@ -146,41 +160,41 @@ impl RelayLog {
         Ok(purged)
     }
 
-    /// Returns the index in `subdirs` and the sequence number of the oldest file of a previous server that a stream needs,
-    /// because the current subdirectory begins after its start.
+    /// Returns the oldest file of a previous server that a stream needs, because the current subdirectory begins after
+    /// its start.
     fn first_needed_previous_file(
         &self,
         head: &RelayHead,
         subdirs: &[String],
         needed: &[StartAt],
-    ) -> Result<Option<(usize, u64)>, RelayError> {
+    ) -> Result<Option<FileOrder>, RelayError> {
         let mut files = Vec::new();
         for at in needed {
             if let StartAt::Gtid(set) = at
                 && self.start_file_for_gtids(head, set)?.is_none()
                 && let Some(start) = self.find_previous_start(&head.server, set)?
+                && let Some(subdir_index) = subdirs.iter().position(|subdir| *subdir == start.head.subdir)
             {
-                let index = subdirs.iter().position(|subdir| *subdir == start.head.subdir);
-                files.extend(index.map(|index| (index, file_number(&start.file))));
+                files.push(FileOrder { subdir_index, number: file_number(&start.file) });
             }
         }
         Ok(files.into_iter().min())
     }
 
-    /// Returns the index in `subdirs` of the newest subdirectory that contains `file`, and the file's
-    /// sequence number. A non-empty `only_subdir` restricts the search.
+    /// Finds `file` in the newest subdirectory that contains it. A non-empty `only_subdir` restricts the search.
     fn locate_file(
         &self,
         subdirs: &[String],
         only_subdir: &str,
         file: &str,
-    ) -> Result<(usize, u64), RelayError> {
+    ) -> Result<FileOrder, RelayError> {
         for (index, subdir) in subdirs.iter().enumerate().rev() {
             let eligible = only_subdir.is_empty() || subdir == only_subdir;
             if eligible && self.dir.list_files(subdir)?.iter().any(|f| f.name == file) {
-                return Ok((index, file_number(file)));
+                return Ok(FileOrder { subdir_index: index, number: file_number(file) });
             }
         }
+
         let location = if only_subdir.is_empty() { String::new() } else { format!(" in {only_subdir}") };
         Err(RelayError::FileNotFound(format!("{file}{location}")))
     }

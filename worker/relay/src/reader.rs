@@ -33,7 +33,9 @@ impl RelayLog {
         if head.availability != RelayAvailability::Streaming || head.server != server {
             return Ok(None);
         }
-        let (log, at) = (Arc::clone(self), at.clone());
+
+        let log = Arc::clone(self);
+        let at = at.clone();
         run_blocking(move || {
             let position = match at {
                 StartAt::Position(position) => Some(position),
@@ -42,21 +44,29 @@ impl RelayLog {
                     .map(|file| BinlogPosition::new(file, FIRST_EVENT_POS)),
             };
             let Some(at) = position else { return Ok(None) };
-            // Leave it to the source to reject a position that is not an event boundary.
-            let is_event_start = || match log.read_event(&head, &at) {
-                Err(RelayError::Corrupt(_)) => Ok(false),
-                event => event.map(|event| event.is_some()),
-            };
-            let stored = log.contains_position(&head, &at)?
-                && (at.pos == FIRST_EVENT_POS
-                    || at.pos == log.durable_size(&head, &at.file)?
-                    || is_event_start()?);
-            if !stored {
+            if !log.can_start_at(&head, &at)? {
                 return Ok(None);
             }
             RelayReader::open(log, head, &at).map(Some)
         })
         .await
+    }
+
+    /// Returns whether `at` is the start or the end of a stored file, or the start of an event in it.
+    fn can_start_at(&self, head: &RelayHead, at: &BinlogPosition) -> Result<bool, RelayError> {
+        if !self.contains_position(head, at)? {
+            return Ok(false);
+        }
+        if at.pos == FIRST_EVENT_POS || at.pos == self.durable_size(head, &at.file)? {
+            return Ok(true);
+        }
+
+        match self.read_event(head, at) {
+            Ok(event) => Ok(event.is_some()),
+            // Leave it to the source to reject a position that is not an event boundary.
+            Err(RelayError::Corrupt(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Opens a reader that continues after `event`, which the caller has just read directly from the source
@@ -76,7 +86,9 @@ impl RelayLog {
         if head.availability != RelayAvailability::Streaming || head.server != server || ahead {
             return Ok(None);
         }
-        let (log, end) = (Arc::clone(self), end.clone());
+
+        let log = Arc::clone(self);
+        let end = end.clone();
         let begin = BinlogPosition::new(&end.file, end.pos.saturating_sub(event.len() as u64));
         run_blocking(move || match log.read_event(&head, &begin)? {
             // An event has only the lower 32 bits of its position, which are ambiguous in a larger file.
@@ -206,10 +218,12 @@ impl RelayReader {
             if let Some(event) = self.preamble.pop_front() {
                 return Ok(event);
             }
+
             let head = self.head.borrow_and_update().clone();
             if head.subdir != self.subdir {
                 return Err(RelayError::Unavailable("the source's binlog history has changed"));
             }
+
             let mut events = self
                 .events
                 .take()
@@ -224,22 +238,26 @@ impl RelayReader {
                 }
                 return Ok(event);
             }
-            let writing = head.end.file == self.file;
-            let written = head.end.pos;
-            let (read, back) = run_blocking(move || {
-                let end = if writing { written } else { events.file_size()? };
+
+            // The buffer has no complete event, so read more of the file, but nothing that is not yet durable.
+            let is_being_written = head.end.file == self.file;
+            let durable_end = head.end.pos;
+            let (has_read, events) = run_blocking(move || {
+                let end = if is_being_written { durable_end } else { events.file_size()? };
                 Ok((events.fill_buffer(end)?, events))
             })
             .await?;
-            let pos = back.pos();
-            self.events = Some(back);
-            if read {
+            let pos = events.pos();
+            self.events = Some(events);
+            if has_read {
                 continue;
             }
-            if !writing {
+
+            // The reader is at the end of the file, or has caught up with the writer.
+            if !is_being_written {
                 self.open_next_file(&head, pos)?;
-            } else if pos < written {
-                return Err(self.truncation_error(pos, written));
+            } else if pos < durable_end {
+                return Err(self.truncation_error(pos, durable_end));
             } else if self.head.borrow().availability == RelayAvailability::Inactive {
                 return Err(RelayError::Unavailable("the relay is paused, is stopped or has failed"));
             } else if timeout(HEARTBEAT_INTERVAL, self.head.changed()).await.is_err() {

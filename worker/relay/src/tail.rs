@@ -39,11 +39,13 @@ pub(crate) fn recover_tail(dir: &Path, flavor: Flavor) -> Result<Option<(Tail, G
             std::fs::remove_file(&path).map_err(RelayError::io("remove", &path))?;
             continue;
         };
+
         if tail.end != file.size {
             warn!(file = %path.display(), size = file.size, whole = tail.end, "truncating the incomplete end of the relay log");
             let truncated = OpenOptions::new().write(true).open(&path).and_then(|f| f.set_len(tail.end));
             truncated.map_err(RelayError::io("truncate", &path))?;
         }
+
         // The previous process may not have flushed these events, and they are about to count as durable.
         fsync_path(&path)?;
         return Ok(Some((tail, gtids)));
@@ -63,6 +65,7 @@ fn scan_valid_events(
     let mut gtids = GtidTracker::new(flavor);
     let mut tail: Option<Tail> = None;
     let end = events.file_size()?;
+
     let mut verifier = EventVerifier::default();
     // An error marks the end of the valid part of the file.
     while let Ok(Some(event)) = events.next_event(end)
@@ -70,8 +73,10 @@ fn scan_valid_events(
     {
         let Some(hash) = hash else { continue };
         let start = events.pos() - u64::from(header.event_size);
+
         let is_format = header.type_code == type_code::FORMAT_DESCRIPTION
             && decoder.observe_format_description(&event).is_some();
+        // A file has exactly one format description, which is its first event.
         let created = match (&tail, is_format) {
             (None, true) => header.timestamp,
             (Some(tail), false) => tail.created,
@@ -83,6 +88,7 @@ fn scan_valid_events(
         if header.end_position_low_bits(start) != Some(events.pos() as u32) {
             break;
         }
+
         gtids.observe(&mut decoder, &header, &event);
         tail = Some(Tail { file: name.to_owned(), created, start, end: events.pos(), hash });
     }

@@ -3,6 +3,7 @@ use dm_binlog::{DecodeError, Decoder, EventHeader, PayloadParts, hash_event};
 
 use crate::{error::RelayError, file_reader::FIRST_EVENT_POS};
 
+/// The state of an event whose parts are arriving.
 #[derive(Debug, Default)]
 pub(crate) struct EventVerifier {
     incomplete: Option<PayloadParts>,
@@ -27,6 +28,7 @@ impl EventVerifier {
             let header = decoder.verify(part)?;
             return Ok((header, Some(hash_event(&header, part, decoder.checksum()))));
         };
+
         parts.push(part)?;
         let header = parts.header;
         let complete = self.incomplete.take_if(|parts| parts.is_complete());

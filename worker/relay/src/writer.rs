@@ -36,6 +36,8 @@ const MAGIC: &[u8] = b"\xFEbin";
 const META_WRITE_INTERVAL: Duration = Duration::from_secs(30);
 /// After a flush, the write buffer shrinks to this capacity.
 const RETAINED_BUFFER_BYTES: usize = 4 << 20;
+/// A larger gap between two events counts as a wrong order.
+const MAX_GAP_BYTES: u32 = 1 << 30;
 
 /// The single writer of a [`RelayLog`].
 #[derive(Debug)]
@@ -79,25 +81,41 @@ impl RelayWriter {
     /// Fails on an I/O error.
     pub fn open(log: Arc<RelayLog>, server: &str, uuid: &str) -> Result<Self, RelayError> {
         let flavor = log.flavor;
-        let last = log.dir.list_subdirs()?.pop();
-        let dir = |name: &String| log.dir.path().join(name);
-        let meta = last.as_ref().map(|name| RelayMeta::read(&dir(name))).transpose()?.flatten();
-        let is_same_server = meta.as_ref().is_some_and(|meta| meta.server == server);
-        // MariaDB keeps the name of its subdirectory if only its port or its network card changes. It continues the files
-        // if it repeats their last event. Any other server's files get a subdirectory of their own.
-        let has_same_name = last.as_deref().and_then(name::parse).is_some_and(|(base, _)| base == uuid);
-        let last = if is_same_server || (meta.is_some() && has_same_name) { last } else { None };
-        let found = last.as_ref().map(|name| recover_tail(&dir(name), flavor)).transpose()?.flatten();
-        // The files of two servers can begin alike.
-        let found = found.filter(|(tail, _)| is_same_server || tail.start > FIRST_EVENT_POS);
-        let (tail, gtids) =
-            found.map_or((None, GtidTracker::new(flavor)), |(tail, gtids)| (Some(tail), gtids));
+        let mut subdir = String::new();
+        let mut tail = None;
+        let mut gtids = GtidTracker::new(flavor);
+        let mut file_sizes = BTreeMap::new();
+
+        if let Some(newest) = log.dir.list_subdirs()?.pop()
+            && let Some(meta) = RelayMeta::read(&log.dir.path().join(&newest))?
+        {
+            let is_same_server = meta.server == server;
+            // MariaDB keeps the name of its subdirectory if only its port or its network card changes. It continues the
+            // files if it repeats their last event. Any other server's files get a subdirectory of their own.
+            let has_same_name = name::parse(&newest).is_some_and(|(base, _)| base == uuid);
+            let recovered = if is_same_server || has_same_name {
+                recover_tail(&log.dir.path().join(&newest), flavor)?
+            } else {
+                None
+            };
+
+            // The files of two servers can begin alike.
+            if let Some((last_event, stored_gtids)) = recovered
+                && (is_same_server || last_event.start > FIRST_EVENT_POS)
+            {
+                subdir = newest;
+                tail = Some(last_event);
+                gtids = stored_gtids;
+            }
+            file_sizes = meta.file_sizes;
+        }
+
         Ok(Self {
             server: server.to_owned(),
             uuid: uuid.to_owned(),
-            subdir: last.filter(|_| tail.is_some()).unwrap_or_default(),
+            subdir,
             gtids,
-            file_sizes: meta.map(|meta| meta.file_sizes).unwrap_or_default(),
+            file_sizes,
             file: None,
             buffer: Vec::new(),
             meta_written: Instant::now(),
@@ -116,7 +134,8 @@ impl RelayWriter {
     /// Ends the current stream, and returns whether the writer can take another. After an error, or in the middle of an
     /// event, the writer must be reopened, which truncates the file.
     pub fn end_stream(&mut self) -> bool {
-        self.failed |= std::mem::take(&mut self.verifier).is_inside_event();
+        self.failed |= self.verifier.is_inside_event();
+        self.verifier = EventVerifier::default();
         !self.failed
     }
 
@@ -133,6 +152,7 @@ impl RelayWriter {
         self.event_start = None;
         self.stream_file.clear();
         self.verified = self.tail.is_none();
+
         let tail = self.tail.as_ref()?;
         Some(StartAt::at_or_before(BinlogPosition::new(&tail.file, tail.start)))
     }
@@ -181,15 +201,24 @@ impl RelayWriter {
         if is_first {
             self.event_start = self.begin_event(&header, part)?;
         }
-        if self.event_start.zip(self.tail.as_ref()).is_some_and(|(begin, tail)| begin >= tail.end) {
+
+        // An event that begins before the end of the tail is stored already.
+        if let Some(begin) = self.event_start
+            && let Some(tail) = &self.tail
+            && begin >= tail.end
+        {
             self.buffer.extend_from_slice(part);
         }
+
+        // The hash arrives with the last part. A new event then becomes the tail, and a repeated tail is compared.
         let Some(hash) = hash else { return Ok(None) };
         let Some((begin, tail)) = self.event_start.take().zip(self.tail.as_mut()) else {
             return Ok(Some(header));
         };
         if begin >= tail.end {
-            (tail.start, tail.end, tail.hash) = (begin, self.stream_pos, hash);
+            tail.start = begin;
+            tail.end = self.stream_pos;
+            tail.hash = hash;
             self.gtids.observe(&mut self.decoder, &header, part);
         } else if begin == tail.start && !self.verified {
             if tail.hash != hash {
@@ -212,11 +241,13 @@ impl RelayWriter {
             _ if header.is_artificial() => return Ok(None),
             _ => {}
         }
+
         let Some(end) = header.end_position_low_bits(self.stream_pos) else { return Ok(None) };
         let size = u64::from(header.event_size);
         let gap = end.wrapping_sub(header.event_size).wrapping_sub(self.stream_pos as u32);
         let begin = self.stream_pos + u64::from(gap);
         self.stream_pos = begin + size;
+
         let Some(tail) = &self.tail else {
             return Err(RelayError::Corrupt(format!(
                 "binlog file {} does not begin with a format description event",
@@ -229,34 +260,40 @@ impl RelayWriter {
         if !self.verified {
             return Err(diverged_error(tail, "the source has no event at that position"));
         }
+
         if gap > 0 {
             let checksum = self.decoder.checksum().unwrap_or(ChecksumAlgorithm::None);
-            let filler = artificial::filler_event(u64::from(gap), begin, checksum);
-            let out_of_order = || {
-                RelayError::Corrupt(format!(
+            let filler = if gap < MAX_GAP_BYTES {
+                artificial::filler_event(u64::from(gap), begin, checksum)
+            } else {
+                None
+            };
+            let Some(filler) = filler else {
+                return Err(RelayError::Corrupt(format!(
                     "the source sent binlog events out of order: position ({}, {begin}) followed offset {}",
                     tail.file, tail.end
-                ))
+                )));
             };
-            self.buffer.extend_from_slice(&filler.filter(|_| gap < 1 << 30).ok_or_else(out_of_order)?);
+            self.buffer.extend_from_slice(&filler);
         }
         Ok(Some(begin))
     }
 
     /// Sets the file and offset of the stream from an artificial ROTATE event.
     fn handle_rotate(&mut self, event: &Bytes) -> Result<(), RelayError> {
-        let decoded = self
+        let (_, decoded) = self
             .decoder
             .decode(event)
             .map_err(RelayError::corrupt_event(&self.stream_file, self.stream_pos))?;
-        if let Event::Rotate(rotate) = decoded.1 {
+        if let Event::Rotate(rotate) = decoded {
             let file = String::from_utf8_lossy(rotate.file).into_owned();
             if name::parse(&file).is_none() {
                 return Err(RelayError::Corrupt(format!(
                     "the source sent the invalid binlog file name `{file}`"
                 )));
             }
-            (self.stream_file, self.stream_pos) = (file, rotate.position);
+            self.stream_file = file;
+            self.stream_pos = rotate.position;
         }
         Ok(())
     }
@@ -265,7 +302,9 @@ impl RelayWriter {
     /// otherwise starts a new file.
     fn handle_format_description(&mut self, header: &EventHeader, event: &Bytes) -> Result<(), RelayError> {
         self.decoder.decode(event).map_err(RelayError::corrupt_event(&self.stream_file, self.stream_pos))?;
+        // The event has no position if the stream starts later in the file.
         let begins = header.next_position().is_some();
+
         if let Some(tail) = self.tail.as_ref().filter(|t| t.file == self.stream_file) {
             if tail.created != header.timestamp {
                 return Err(diverged_error(tail, "the source's file has a different creation time"));
@@ -276,17 +315,17 @@ impl RelayWriter {
             }
             return Ok(());
         }
-        match &self.tail {
-            Some(tail) if !self.verified => {
-                return Err(diverged_error(tail, "the source sent a different file"));
-            }
-            _ if !begins => {
-                return Err(RelayError::Corrupt(format!(
-                    "cannot start a relay log file: the source's stream begins in the middle of binlog file {}",
-                    self.stream_file
-                )));
-            }
-            _ => {}
+
+        if let Some(tail) = &self.tail
+            && !self.verified
+        {
+            return Err(diverged_error(tail, "the source sent a different file"));
+        }
+        if !begins {
+            return Err(RelayError::Corrupt(format!(
+                "cannot start a relay log file: the source's stream begins in the middle of binlog file {}",
+                self.stream_file
+            )));
         }
         self.begin_file(header, event)
     }
@@ -306,11 +345,13 @@ impl RelayWriter {
             self.file_sizes.retain(|name, _| kept.iter().any(|file| file.name == *name));
             self.file_sizes.insert(tail.file.clone(), tail.end);
         }
+
         let path = self.subdir_path().join(&self.stream_file);
         self.file = Some(File::create(&path).map_err(RelayError::io("create", &path))?);
         self.buffer.extend_from_slice(MAGIC);
         self.buffer.extend_from_slice(event);
         self.stream_pos = FIRST_EVENT_POS + event.len() as u64;
+
         self.tail = Some(Tail {
             file: self.stream_file.clone(),
             created: header.timestamp,
@@ -344,6 +385,7 @@ impl RelayWriter {
     /// periodically updates `relay.meta`.
     fn write_and_publish(&mut self) -> Result<(), RelayError> {
         let Some(tail) = &self.tail else { return Ok(()) };
+
         if !self.buffer.is_empty() {
             self.log.ensure_free_space(self.buffer.len() as u64)?;
             let path = self.subdir_path().join(&tail.file);
@@ -360,18 +402,22 @@ impl RelayWriter {
             self.buffer.clear();
             self.buffer.shrink_to(RETAINED_BUFFER_BYTES);
         }
+
         if self.verified {
             self.log.head.send_if_modified(|head| {
-                let before = (head.end.pos, head.availability);
+                let has_changed =
+                    head.end.pos != tail.end || head.availability != RelayAvailability::Streaming;
                 if head.end.file != tail.file || head.subdir != self.subdir || head.server != self.server {
                     head.subdir.clone_from(&self.subdir);
                     head.server.clone_from(&self.server);
                     head.end = BinlogPosition::new(&tail.file, 0);
                 }
-                (head.end.pos, head.availability) = (tail.end, RelayAvailability::Streaming);
-                before != (head.end.pos, head.availability)
+                head.end.pos = tail.end;
+                head.availability = RelayAvailability::Streaming;
+                has_changed
             });
         }
+
         if self.meta_written.elapsed() >= META_WRITE_INTERVAL {
             self.write_meta()?;
         }

@@ -13,7 +13,7 @@ use crate::{
     config::Password,
     error::{ReplicationError, ReplicationErrorKind},
     handshake::{ServerHandshake, split_at_nul},
-    packet::PacketStream,
+    packet::{PacketStream, status},
 };
 
 const CACHING_SHA2: &str = "caching_sha2_password";
@@ -25,13 +25,11 @@ const SHA256: &str = dm_dial::SHA256_PASSWORD;
 /// The number of server packets after which authentication is abandoned.
 const MAX_ROUNDS: usize = 12;
 
-/// First byte of the server's packets while authenticating.
-mod answer {
-    pub const OK: u8 = 0x00;
-    pub const MORE: u8 = 0x01;
-    pub const SWITCH: u8 = 0xFE;
-    pub const ERR: u8 = 0xFF;
-}
+/// The data with which the two SHA-256 plugins continue the exchange.
+const SHA256_REQUEST_PUBLIC_KEY: u8 = 0x01;
+const CACHING_SHA2_REQUEST_PUBLIC_KEY: u8 = 0x02;
+const FAST_AUTH_SUCCEEDED: u8 = 0x03;
+const PERFORM_FULL_AUTH: u8 = 0x04;
 
 /// Sends the handshake response and continues the exchange until the server accepts or rejects the login.
 /// `timeout` applies to each read and write.
@@ -51,41 +49,41 @@ pub(crate) async fn authenticate(
         dm_dial::prepare_ssl_request(greeting.capabilities, &mut response)?;
     }
     packets.write(&response, timeout).await?;
+
     for _ in 0..MAX_ROUNDS {
         let packet = packets.read(timeout).await?;
         match packet.split_first() {
-            Some((&answer::OK, _)) => return Ok(()),
-            Some((&answer::ERR, _)) => return Err(ReplicationError::from_packet(&packet)),
-            Some((&answer::SWITCH, rest)) => {
+            Some((&status::OK, _)) => return Ok(()),
+            Some((&status::ERR, _)) => return Err(ReplicationError::from_packet(&packet)),
+            Some((&status::AUTH_SWITCH, rest)) => {
                 (plugin, nonce) = parse_auth_switch(rest)?;
                 let auth_data = match plugin {
                     SHA256 if packets.is_secure() || password.as_bytes().is_empty() => {
                         [password.as_bytes(), &[0]].concat()
                     }
                     // Request the server's public key to encrypt the password.
-                    SHA256 => vec![0x01],
+                    SHA256 => vec![SHA256_REQUEST_PUBLIC_KEY],
                     plugin => scramble(plugin, &nonce, password)?,
                 };
                 packets.write(&auth_data, timeout).await?;
             }
-            Some((&answer::MORE, rest)) if plugin == CACHING_SHA2 => match rest {
-                // Fast authentication succeeded, and an OK packet follows.
-                [0x03] => {}
+            Some((&status::AUTH_MORE_DATA, rest)) if plugin == CACHING_SHA2 => match rest {
+                // An OK packet follows.
+                [FAST_AUTH_SUCCEEDED] => {}
                 // Full authentication needs the password itself, which may be sent unencrypted only over TLS.
-                [0x04] if packets.is_secure() => {
+                [PERFORM_FULL_AUTH] if packets.is_secure() => {
                     packets.write(&[password.as_bytes(), &[0]].concat(), timeout).await?;
                 }
-                // Without TLS, request the server's public key.
-                [0x04] => packets.write(&[0x02], timeout).await?,
+                [PERFORM_FULL_AUTH] => packets.write(&[CACHING_SHA2_REQUEST_PUBLIC_KEY], timeout).await?,
                 key => packets.write(&encrypt_password(password, &nonce, key)?, timeout).await?,
             },
-            Some((&answer::MORE, key)) if plugin == SHA256 => {
+            Some((&status::AUTH_MORE_DATA, key)) if plugin == SHA256 => {
                 packets.write(&encrypt_password(password, &nonce, key)?, timeout).await?;
             }
             // The packet contains the salt of the password. The first server versions sent it without the
             // status byte.
             Some((&first, rest)) if plugin == PARSEC => {
-                let salt = if first == answer::MORE { rest } else { &packet[..] };
+                let salt = if first == status::AUTH_MORE_DATA { rest } else { &packet[..] };
                 packets.write(&parsec_response(password, &nonce, salt)?, timeout).await?;
             }
             _ => {
@@ -95,6 +93,7 @@ pub(crate) async fn authenticate(
             }
         }
     }
+
     Err(ReplicationError::protocol(
         "authentication with the source did not finish within the maximum number of round trips",
     ))
@@ -114,6 +113,7 @@ fn parse_auth_switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), Replicati
     let Some((name, data)) = split_at_nul(packet) else {
         return Err(unsupported("mysql_old_password"));
     };
+
     // A trailing zero byte may be part of the nonce or a terminator, so rely on the plugin's nonce length.
     let (plugin, length) = match name {
         b"caching_sha2_password" => (CACHING_SHA2, 20),
@@ -136,6 +136,7 @@ fn scramble(plugin: &str, nonce: &[u8], password: &Password) -> Result<Vec<u8>, 
         PARSEC => return Ok(Vec::new()),
         _ => {}
     }
+
     let nonce: &[u8; 20] = nonce.try_into().map_err(|_| {
         ReplicationError::protocol("the authentication nonce from the source is not 20 bytes long")
     })?;

@@ -6,8 +6,13 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use crate::{
-    auth::authenticate, config::ReplicationConfig, error::ReplicationError, handshake::ServerHandshake,
-    packet::PacketStream, result_set,
+    auth::authenticate,
+    config::ReplicationConfig,
+    error::ReplicationError,
+    handshake::ServerHandshake,
+    packet::{PacketStream, status},
+    result_set,
+    socket::Socket,
 };
 
 /// One row of a text result; `None` is NULL.
@@ -29,7 +34,7 @@ impl Connection {
     pub async fn open(config: &ReplicationConfig) -> Result<Self, ReplicationError> {
         let io_timeout = config.connect_timeout;
         let open = async {
-            let stream = crate::socket::Socket::connect(&config.host, config.port).await.map_err(|e| {
+            let stream = Socket::connect(&config.host, config.port).await.map_err(|e| {
                 ReplicationError::lost(format!("cannot connect to {}:{}: {e}", config.host, config.port))
             })?;
 
@@ -39,10 +44,12 @@ impl Connection {
             if let Some(tls) = &config.tls {
                 packets = packets.upgrade_to_tls(&greeting, tls, &config.host, io_timeout).await?;
             }
+
             authenticate(&mut packets, &greeting, &config.user, &config.password, io_timeout).await?;
             packets.mark_authenticated();
             Ok(Self { packets, greeting, io_timeout })
         };
+
         match timeout(io_timeout, open).await {
             Ok(result) => result,
             Err(_) => {
@@ -84,8 +91,8 @@ impl Connection {
         self.packets.send_command(command, self.io_timeout).await?;
         let answer = self.packets.read(self.io_timeout).await?;
         match answer.first() {
-            Some(0x00) => Ok(()),
-            Some(0xFF) => Err(ReplicationError::from_packet(&answer)),
+            Some(&status::OK) => Ok(()),
+            Some(&status::ERR) => Err(ReplicationError::from_packet(&answer)),
             _ => Err(ReplicationError::protocol(
                 "the source sent an unexpected response to a replication command",
             )),

@@ -5,19 +5,21 @@
 
 use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, GtidSet, GtidTracker, split_file_name, type_code};
 
-use crate::client::BinlogClient;
 use crate::config::{ReplicationConfig, StartAt};
+use crate::connection::Connection;
 use crate::error::{RecoveryAction, ReplicationError};
+use crate::event_stream::EventStream;
 
-/// Opens a stream of the files after the event at `truncated`. Returns the stream's own `error` unless the server has
-/// discarded that event's transaction, because a damaged file and a wrong start position cause the same error.
-pub(crate) async fn open_next_file(
-    config: ReplicationConfig,
-    truncated: BinlogPosition,
+/// Returns the start of a stream of the files after the event at `truncated`. Returns the stream's own `error` unless
+/// the server has discarded that event's transaction, because a damaged file and a wrong start position cause the same
+/// error.
+pub(crate) async fn start_after(
+    config: &ReplicationConfig,
+    truncated: &BinlogPosition,
     error: ReplicationError,
-) -> Result<BinlogClient, ReplicationError> {
-    match find_next_start(&config, &truncated).await {
-        Ok(Some(start)) => BinlogClient::connect(&ReplicationConfig { start, ..config }).await,
+) -> Result<StartAt, ReplicationError> {
+    match find_next_start(config, truncated).await {
+        Ok(Some(start)) => Ok(start),
         Err(lost) if lost.recovery_action() == RecoveryAction::Retry => Err(lost),
         // The server also rejects the request for a next file that does not exist.
         Ok(None) | Err(_) => Err(error),
@@ -31,11 +33,13 @@ async fn find_next_start(
 ) -> Result<Option<StartAt>, ReplicationError> {
     let Some((base, number)) = split_file_name(&truncated.file) else { return Ok(None) };
     let next_file = format!("{base}.{:06}", number.saturating_add(1));
+
     let Some(mut committed) = read_gtids_at_startup(config, &next_file).await? else { return Ok(None) };
     let Some(readable) = read_gtids_before(config, truncated).await? else { return Ok(None) };
     if !committed.is_subset_of(&readable) {
         return Ok(None);
     }
+
     Ok(Some(match &config.start {
         // Some domain starts in a later file, so the server must keep omitting its transactions.
         StartAt::Gtid(requested) if !requested.is_subset_of(&committed) => {
@@ -51,10 +55,11 @@ async fn read_gtids_at_startup(
     config: &ReplicationConfig,
     file: &str,
 ) -> Result<Option<GtidSet>, ReplicationError> {
-    let mut client = open_file(config, file).await?;
+    let mut stream = open_file(config, file).await?;
     let mut decoder = Decoder::new(Flavor::MariaDb);
+
     let gtids = loop {
-        let bytes = client.read_event(|_| false).await?;
+        let bytes = stream.read_event(|_| false).await?;
         match decoder.decode(&bytes).map(|(_, event)| event) {
             Ok(Event::MariaGtidList(list)) => break Some(GtidSet::MariaDb(list.position())),
             Ok(Event::Format(format)) if format.created != 0 => {}
@@ -63,7 +68,8 @@ async fn read_gtids_at_startup(
             _ => break None,
         }
     };
-    client.close().await;
+
+    stream.close().await;
     Ok(gtids)
 }
 
@@ -73,12 +79,13 @@ async fn read_gtids_before(
     config: &ReplicationConfig,
     truncated: &BinlogPosition,
 ) -> Result<Option<GtidSet>, ReplicationError> {
-    let mut client = open_file(config, &truncated.file).await?;
+    let mut stream = open_file(config, &truncated.file).await?;
     let mut decoder = Decoder::new(Flavor::MariaDb);
     let mut gtids = GtidTracker::new(Flavor::MariaDb);
+
     let mut files = 0;
     while files <= 1 {
-        let bytes = match client.read_event(|_| false).await {
+        let bytes = match stream.read_event(|_| false).await {
             Ok(bytes) => bytes,
             Err(error) if error.truncated_event().as_ref() == Some(truncated) => return Ok(Some(gtids.set)),
             Err(error) => return Err(error),
@@ -88,14 +95,18 @@ async fn read_gtids_before(
         if header.type_code == type_code::HEARTBEAT {
             break;
         }
-        files += u32::from(decoder.observe_format_description(&bytes).is_some());
+        if decoder.observe_format_description(&bytes).is_some() {
+            files += 1;
+        }
         gtids.observe(&mut decoder, &header, &bytes);
     }
-    client.close().await;
+
+    stream.close().await;
     Ok(None)
 }
 
-async fn open_file(config: &ReplicationConfig, file: &str) -> Result<BinlogClient, ReplicationError> {
-    BinlogClient::connect(&ReplicationConfig { start: StartAt::beginning_of_file(file), ..config.clone() })
-        .await
+async fn open_file(config: &ReplicationConfig, file: &str) -> Result<EventStream, ReplicationError> {
+    let config = ReplicationConfig { start: StartAt::beginning_of_file(file), ..config.clone() };
+    let conn = Connection::open(&config).await?;
+    EventStream::request(conn, &config).await
 }

@@ -43,6 +43,7 @@ fn session_statements(config: &ReplicationConfig) -> Vec<String> {
         format!("SET @master_heartbeat_period={period}, @source_heartbeat_period={period}"),
         format!("SET @slave_uuid='{uuid}', @replica_uuid='{uuid}'"),
     ];
+
     if config.flavor == Flavor::MariaDb {
         // Capability 4 declares support for MariaDB's GTID events, which the server would otherwise rewrite.
         sql.push("SET @mariadb_slave_capability=4".to_owned());
@@ -94,8 +95,10 @@ fn dump_command(config: &ReplicationConfig) -> Result<Vec<u8>, ReplicationError>
             let mut out = vec![COM_BINLOG_DUMP_GTID];
             out.extend_from_slice(&THROUGH_GTID.to_le_bytes());
             out.extend_from_slice(&config.server_id.to_le_bytes());
+            // The file name is empty.
             out.extend_from_slice(&0u32.to_le_bytes());
             out.extend_from_slice(&u64::from(FIRST_EVENT_POS).to_le_bytes());
+
             let mut encoded = Vec::new();
             set.encode(&mut encoded);
             out.extend_from_slice(&(encoded.len() as u32).to_le_bytes());

@@ -114,7 +114,8 @@ impl ReplicationError {
         let details = self.message.strip_prefix("binlog truncated in the middle of event")?;
         let (_, location) = details.split_once("the last event read from '")?;
         let (file, rest) = location.split_once("' at ")?;
-        Some(BinlogPosition::new(file, rest.split_once(',')?.0.parse().ok()?))
+        let (pos, _) = rest.split_once(',')?;
+        Some(BinlogPosition::new(file, pos.parse().ok()?))
     }
 
     /// Parses and classifies an ERR packet: 0xFF, the error number, `#` with a five-character SQLSTATE, and
@@ -124,9 +125,13 @@ impl ReplicationError {
             return Self::protocol("the source sent a truncated error message");
         };
         let code = u16::from_le_bytes(*code);
-        let text = if rest.first() == Some(&b'#') { rest.get(6..).unwrap_or_default() } else { rest };
-        let state = rest.strip_prefix(b"#").and_then(|rest| rest.get(..5)).unwrap_or_default();
-        let [state, message] = [state, text].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+
+        let (state, message) = match rest.strip_prefix(b"#") {
+            Some(rest) => rest.split_at_checked(5).unwrap_or_default(),
+            None => (&[][..], rest),
+        };
+        let state = String::from_utf8_lossy(state).into_owned();
+        let message = String::from_utf8_lossy(message).into_owned();
         Self { kind: classify(code, &message), code: Some(code), state, message }
     }
 }
@@ -154,8 +159,7 @@ impl From<DialError> for ReplicationError {
     }
 }
 
-/// Classifies a server error. Servers use error 1236 for every failure to send the binlog, so only their
-/// message distinguishes the causes.
+/// Classifies a server error.
 fn classify(code: u16, message: &str) -> ReplicationErrorKind {
     use ReplicationErrorKind as K;
     match code {
@@ -177,29 +181,32 @@ fn classify(code: u16, message: &str) -> ReplicationErrorKind {
             K::Privilege
         }
         MARIADB_SLAVE_SAME_ID => K::DuplicateServerId,
-        ER_SOURCE_FATAL_ERROR_READING_BINLOG => {
-            let text = message.to_ascii_lowercase();
-            let has = |words: &[&str]| words.iter().any(|w| text.contains(w));
-            if has(&["same server_uuid", "same server_id", "same server id"]) {
-                K::DuplicateServerId
-            } else if has(&["has more gtids", "not in the master's binlog", "diverged", "alternate future"]) {
-                K::Diverged
-            } else if has(&[
-                "purged",
-                "could not find first log file",
-                "could not find gtid state",
-                "is missing the gtid",
-            ]) {
-                K::Purged
-            } else if has(&["impossible position", "> file size", "bogus data in log event", "from position"])
-            {
-                K::BadPosition
-            } else {
-                K::Server
-            }
-        }
+        ER_SOURCE_FATAL_ERROR_READING_BINLOG => classify_dump_failure(message),
         code if classify_server_error(code, "") != ServerErrorClass::Permanent => K::Lost,
         _ => K::Server,
+    }
+}
+
+/// Classifies error 1236. Servers use it for every failure to send the binlog, so only their message distinguishes the
+/// causes.
+fn classify_dump_failure(message: &str) -> ReplicationErrorKind {
+    let text = message.to_ascii_lowercase();
+    let has = |words: &[&str]| words.iter().any(|w| text.contains(w));
+    if has(&["same server_uuid", "same server_id", "same server id"]) {
+        ReplicationErrorKind::DuplicateServerId
+    } else if has(&["has more gtids", "not in the master's binlog", "diverged", "alternate future"]) {
+        ReplicationErrorKind::Diverged
+    } else if has(&[
+        "purged",
+        "could not find first log file",
+        "could not find gtid state",
+        "is missing the gtid",
+    ]) {
+        ReplicationErrorKind::Purged
+    } else if has(&["impossible position", "> file size", "bogus data in log event", "from position"]) {
+        ReplicationErrorKind::BadPosition
+    } else {
+        ReplicationErrorKind::Server
     }
 }
 

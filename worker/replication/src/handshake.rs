@@ -17,6 +17,9 @@ mod capability {
 
 /// Collation `utf8mb4_general_ci`, known to both servers.
 const UTF8MB4: u8 = 45;
+/// The largest packet that the client announces to accept.
+const MAX_PACKET_BYTES: u32 = 1 << 30;
+const PROTOCOL_VERSION: u8 = 10;
 
 /// The server's initial handshake packet (`HandshakeV10`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +44,7 @@ impl ServerHandshake {
 
     /// Parses a `HandshakeV10` packet. Returns `None` if it is truncated or has another protocol version.
     fn parse_fields(packet: &[u8]) -> Option<Self> {
-        let (10, rest) = packet.split_first().map(|(p, r)| (*p, r))? else { return None };
+        let rest = packet.strip_prefix(&[PROTOCOL_VERSION])?;
         let (version, rest) = split_at_nul(rest)?;
         let (connection_id, rest) = rest.split_first_chunk::<4>()?;
         let (nonce1, rest) = rest.split_first_chunk::<8>()?;
@@ -54,6 +57,7 @@ impl ServerHandshake {
         // The nonce has 20 bytes in total and is followed by a NUL.
         let (nonce2, rest) = rest.split_first_chunk::<12>()?;
         let plugin = rest.get(1..).map(|p| split_at_nul(p).map_or(p, |(name, _)| name)).unwrap_or_default();
+
         Some(Self {
             version: String::from_utf8_lossy(version).into_owned(),
             connection_id: u32::from_le_bytes(*connection_id),
@@ -94,11 +98,13 @@ impl ServerHandshake {
                 ),
             ));
         }
+
         let requested = needed | c::LONG_PASSWORD | c::LONG_FLAG | c::TRANSACTIONS | c::PLUGIN_AUTH_LENENC;
         let flags = requested & (self.capabilities | c::LONG_PASSWORD);
+
         let mut out = Vec::with_capacity(128);
         out.extend_from_slice(&flags.to_le_bytes());
-        out.extend_from_slice(&(1u32 << 30).to_le_bytes());
+        out.extend_from_slice(&MAX_PACKET_BYTES.to_le_bytes());
         out.push(UTF8MB4);
         out.extend_from_slice(&[0; 23]);
         out.extend_from_slice(user.as_bytes());

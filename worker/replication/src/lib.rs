@@ -1,8 +1,4 @@
-//! A replication client for MySQL and MariaDB. It connects as a replica, requests the binlog from a GTID set
-//! or a position, and returns complete events as the server sent them.
-//!
-//! `dm-binlog` decodes the events. The client never restores a lost connection: the caller knows what it has applied,
-//! and starts a new client at that position.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod auth;
 mod client;
@@ -11,6 +7,7 @@ mod connection;
 mod crashed_file;
 mod dump;
 mod error;
+mod event_stream;
 mod handshake;
 mod packet;
 mod result_set;

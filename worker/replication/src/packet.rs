@@ -9,6 +9,22 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{error::ReplicationError, handshake::ServerHandshake, socket::Socket};
 
+/// The first byte of the server's packets.
+pub(crate) mod status {
+    pub const OK: u8 = 0x00;
+    pub const AUTH_MORE_DATA: u8 = 0x01;
+    pub const AUTH_SWITCH: u8 = 0xFE;
+    pub const EOF: u8 = 0xFE;
+    pub const ERR: u8 = 0xFF;
+}
+
+/// Returns whether a payload is an EOF packet. Only data that is longer can start with the same byte.
+pub(crate) fn is_eof(payload: &[u8]) -> bool {
+    payload.first() == Some(&status::EOF) && payload.len() < 9
+}
+
+/// The size of a packet's length and sequence id.
+const HEADER_BYTES: usize = 4;
 /// A payload of this size continues in the next packet.
 const MAX_FRAME_BYTES: usize = 0xFF_FFFF;
 /// The limit for a reassembled payload: the largest `max_allowed_packet` (1 GiB), plus a margin for event
@@ -129,6 +145,7 @@ impl PacketStream {
                 self.waiting_since = None;
                 return Ok(payload);
             }
+
             let now = Instant::now();
             let since = *self.waiting_since.get_or_insert(now);
             let deadline = (since + idle_timeout).max(now + READ_GRACE_PERIOD.min(idle_timeout));
@@ -156,7 +173,10 @@ impl PacketStream {
     /// incomplete.
     fn take_buffered(&mut self, splits: SplitRule) -> Result<Option<Bytes>, ReplicationError> {
         loop {
-            self.split.take_if(|packet| packet.unread == 0 && packet.is_last);
+            // A payload that is being split is returned as its bytes arrive.
+            if self.split.is_some_and(|packet| packet.unread == 0 && packet.is_last) {
+                self.split = None;
+            }
             if let Some(packet) = &mut self.split
                 && packet.unread > 0
                 && !self.buffer.is_empty()
@@ -165,7 +185,9 @@ impl PacketStream {
                 packet.unread -= part.len();
                 return Ok(Some(part.freeze()));
             }
-            let Some(&[a, b, c, sequence]) = self.buffer.first_chunk::<4>() else {
+
+            // Otherwise the next packet must be buffered: all of it, or only its start if it is split.
+            let Some(&[a, b, c, sequence]) = self.buffer.first_chunk::<HEADER_BYTES>() else {
                 self.buffer.reserve(READ_BUFFER_BYTES);
                 return Ok(None);
             };
@@ -173,15 +195,17 @@ impl PacketStream {
             let may_split = len == MAX_FRAME_BYTES && self.partial.is_none();
             // The rule is applied as soon as the first bytes are there, before room for the packet is reserved.
             let is_split = self.split.is_some()
-                || (may_split && self.buffer.get(4..4 + FIRST_PART_BYTES).is_none_or(splits));
+                || (may_split
+                    && self.buffer.get(HEADER_BYTES..HEADER_BYTES + FIRST_PART_BYTES).is_none_or(splits));
             let needed = if is_split { len.min(FIRST_PART_BYTES) } else { len };
-            let missing = (4 + needed).saturating_sub(self.buffer.len());
+            let missing = (HEADER_BYTES + needed).saturating_sub(self.buffer.len());
             if missing > 0 {
                 self.buffer.reserve(missing.max(READ_BUFFER_BYTES));
                 return Ok(None);
             }
+
             // The ERR packet of a server that closes the connection on its own may have any sequence id.
-            if sequence != self.sequence && self.buffer.get(4) != Some(&0xFF) {
+            if sequence != self.sequence && self.buffer.get(HEADER_BYTES) != Some(&status::ERR) {
                 let wanted = self.sequence;
                 return Err(ReplicationError::protocol(format!(
                     "got packets out of order from the source: expected sequence id {wanted}, received \
@@ -189,30 +213,32 @@ impl PacketStream {
                 )));
             }
             self.sequence = sequence.wrapping_add(1);
+
             if is_split {
-                self.buffer.advance(4);
+                self.buffer.advance(HEADER_BYTES);
                 self.split = Some(SplitPacket { unread: len, is_last: len < MAX_FRAME_BYTES });
                 continue;
             }
-            let mut packet = self.buffer.split_to(4 + len);
-            let payload = packet.split_off(4);
+
+            let mut packet = self.buffer.split_to(HEADER_BYTES + len);
+            let payload = packet.split_off(HEADER_BYTES);
             let joined = self.partial.as_ref().map_or(0, BytesMut::len) + payload.len();
             if joined > MAX_PAYLOAD_BYTES {
                 return Err(ReplicationError::protocol(format!(
                     "the source sent a message larger than the limit of {MAX_PAYLOAD_BYTES} bytes"
                 )));
             }
-            match (self.partial.take(), len == MAX_FRAME_BYTES) {
-                (None, false) => return Ok(Some(payload.freeze())),
-                (None, true) => self.partial = Some(payload),
-                (Some(mut whole), more) => {
-                    whole.extend_from_slice(&payload);
-                    if !more {
-                        return Ok(Some(whole.freeze()));
-                    }
-                    self.partial = Some(whole);
+            let whole = match self.partial.take() {
+                Some(mut earlier) => {
+                    earlier.extend_from_slice(&payload);
+                    earlier
                 }
+                None => payload,
+            };
+            if len < MAX_FRAME_BYTES {
+                return Ok(Some(whole.freeze()));
             }
+            self.partial = Some(whole);
         }
     }
 
@@ -230,6 +256,7 @@ impl PacketStream {
                 break;
             }
         }
+
         match timeout_at(Instant::now() + timeout, self.stream.send(&out)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(ReplicationError::lost(format!("lost the connection to the source: {e}"))),

@@ -10,6 +10,7 @@ use crate::Flavor;
 /// that domain.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct MariaDbGtidPos {
+    /// The server id and the sequence number of each domain's last transaction.
     domains: BTreeMap<u32, (u32, u64)>,
 }
 
@@ -38,9 +39,10 @@ impl MariaDbGtidPos {
 
     /// Advances the domain to the given transaction, unless it is already further ahead.
     pub fn add(&mut self, domain: u32, server: u32, seq: u64) {
-        let slot = self.domains.entry(domain).or_insert((server, seq));
-        if slot.1 <= seq {
-            *slot = (server, seq);
+        let (last_server, last_seq) = self.domains.entry(domain).or_insert((server, seq));
+        if *last_seq <= seq {
+            *last_server = server;
+            *last_seq = seq;
         }
     }
 
@@ -68,7 +70,7 @@ impl MariaDbGtidPos {
 
     /// Returns the last transaction of every domain.
     pub fn iter(&self) -> impl Iterator<Item = Gtid> + '_ {
-        self.domains.iter().map(|(d, (s, n))| Gtid::MariaDb { domain: *d, server: *s, seq: *n })
+        self.domains.iter().map(|(&domain, &(server, seq))| Gtid::MariaDb { domain, server, seq })
     }
 }
 

@@ -27,6 +27,7 @@ impl MySqlGtidSet {
         for block in text.split(',').map(str::trim).filter(|b| !b.is_empty()) {
             let mut parts = block.split(':').map(str::trim);
             let sid = parse_uuid(parts.next().unwrap_or_default())?;
+
             let mut tag = Tag::NONE;
             let mut intervals = 0usize;
             for part in parts {
@@ -34,6 +35,7 @@ impl MySqlGtidSet {
                     tag = Tag::new(part)?;
                     continue;
                 }
+
                 let (first, last) = match part.split_once('-') {
                     Some((a, b)) => (parse_u64(a.trim())?, parse_u64(b.trim())?),
                     None => {
@@ -49,6 +51,7 @@ impl MySqlGtidSet {
                 }
                 intervals += 1;
             }
+
             if intervals == 0 {
                 return Err(GtidParseError::new(block, "the intervals are missing"));
             }
@@ -63,10 +66,7 @@ impl MySqlGtidSet {
 
     /// Returns whether the id is in the set.
     pub fn contains(&self, sid: &Sid, tag: &Tag, gno: u64) -> bool {
-        self.sources.get(&(*sid, tag.clone())).is_some_and(|list| {
-            let after = list.partition_point(|i| i.0 <= gno);
-            after > 0 && list[after - 1].1 >= gno
-        })
+        self.sources.get(&(*sid, tag.clone())).is_some_and(|list| covers(list, gno, gno))
     }
 
     /// Adds the GTIDs from `first` to `last` inclusive. Does nothing if `first` is 0 or greater than `last`.
@@ -74,23 +74,28 @@ impl MySqlGtidSet {
         if first > last || first == 0 {
             return;
         }
+
         let list = self.sources.entry((sid, tag)).or_default();
         // The common case: the next transaction of a source.
-        if let Some(end) = list.last_mut()
-            && end.0 <= first
-            && end.1.saturating_add(1) >= first
+        if let Some((newest_first, newest_last)) = list.last_mut()
+            && *newest_first <= first
+            && newest_last.saturating_add(1) >= first
         {
-            end.1 = end.1.max(last);
+            *newest_last = last.max(*newest_last);
             return;
         }
-        let from = list.partition_point(|i| i.1.saturating_add(1) < first);
-        let to = list.partition_point(|i| i.0 <= last.saturating_add(1));
+
+        // The intervals `from..to` overlap the new one or are adjacent to it.
+        let from = list.partition_point(|(_, own_last)| own_last.saturating_add(1) < first);
+        let to = list.partition_point(|(own_first, _)| *own_first <= last.saturating_add(1));
         if from >= to {
             list.insert(from, (first, last));
             return;
         }
-        let merged = (list[from].0.min(first), list[to - 1].1.max(last));
-        list.splice(from..to, [merged]);
+
+        let (lowest, _) = list[from];
+        let (_, highest) = list[to - 1];
+        list.splice(from..to, [(lowest.min(first), highest.max(last))]);
     }
 
     /// Adds all ids of `other`.
@@ -105,22 +110,8 @@ impl MySqlGtidSet {
     /// Removes all ids of `other`.
     pub fn subtract(&mut self, other: &Self) {
         self.sources.retain(|key, list| {
-            let Some(gone) = other.sources.get(key) else { return true };
-            let mut left = Vec::with_capacity(list.len());
-            for &(first, last) in list.iter() {
-                let mut from = first;
-                let start = gone.partition_point(|i| i.1 < first);
-                for &(g_first, g_last) in gone[start..].iter().take_while(|i| i.0 <= last) {
-                    if g_first > from {
-                        left.push((from, g_first - 1));
-                    }
-                    from = g_last.saturating_add(1);
-                }
-                if from <= last {
-                    left.push((from, last));
-                }
-            }
-            *list = left;
+            let Some(removed) = other.sources.get(key) else { return true };
+            *list = difference(list, removed);
             !list.is_empty()
         });
     }
@@ -129,22 +120,50 @@ impl MySqlGtidSet {
     pub fn is_subset_of(&self, other: &Self) -> bool {
         self.sources.iter().all(|(key, list)| {
             let Some(theirs) = other.sources.get(key) else { return false };
-            list.iter().all(|&(first, last)| {
-                let after = theirs.partition_point(|i| i.0 <= first);
-                after > 0 && theirs[after - 1].1 >= last
-            })
+            list.iter().all(|&(first, last)| covers(theirs, first, last))
         })
     }
 
     /// Returns the number of GTIDs in the set, saturating at `u64::MAX`.
     pub fn count(&self) -> u64 {
-        self.sources.values().flatten().fold(0u64, |n, i| n.saturating_add(i.1 - i.0 + 1))
+        self.sources
+            .values()
+            .flatten()
+            .fold(0u64, |count, (first, last)| count.saturating_add(last - first + 1))
     }
 
     /// Returns each server UUID and tag with its inclusive intervals.
     pub fn sources(&self) -> impl Iterator<Item = (&Sid, &Tag, &[(u64, u64)])> {
         self.sources.iter().map(|((sid, tag), list)| (sid, tag, list.as_slice()))
     }
+}
+
+/// Returns whether one of the sorted intervals includes all numbers from `first` to `last`.
+fn covers(intervals: &[Interval], first: u64, last: u64) -> bool {
+    let starting_earlier = intervals.partition_point(|(own_first, _)| *own_first <= first);
+    intervals[..starting_earlier].last().is_some_and(|(_, own_last)| *own_last >= last)
+}
+
+/// Returns the parts of the sorted `intervals` that are not in the sorted `removed`.
+fn difference(intervals: &[Interval], removed: &[Interval]) -> Vec<Interval> {
+    let mut kept = Vec::with_capacity(intervals.len());
+    for &(first, last) in intervals {
+        let ending_earlier = removed.partition_point(|(_, removed_last)| *removed_last < first);
+        let overlapping =
+            removed[ending_earlier..].iter().take_while(|(removed_first, _)| *removed_first <= last);
+
+        let mut from = first;
+        for &(removed_first, removed_last) in overlapping {
+            if removed_first > from {
+                kept.push((from, removed_first - 1));
+            }
+            from = removed_last.saturating_add(1);
+        }
+        if from <= last {
+            kept.push((from, last));
+        }
+    }
+    kept
 }
 
 /// Formats the set like the server, but with `,` instead of `,\n` between UUIDs. The server accepts both.

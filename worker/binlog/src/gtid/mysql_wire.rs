@@ -17,6 +17,7 @@ impl MySqlGtidSet {
         let count = self.sources.len() as u64;
         let header = if tagged { (1u64 << 56) | (count << 8) | 1 } else { count };
         out.extend_from_slice(&header.to_le_bytes());
+
         for ((sid, tag), list) in &self.sources {
             out.extend_from_slice(sid);
             if tagged {
@@ -33,17 +34,18 @@ impl MySqlGtidSet {
     }
 
     /// Decodes a GTID set from MySQL's binary format, tagged or untagged.
-    pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let header = r.u64()?;
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let header = reader.u64()?;
         let tagged = (header >> 56) != 0;
         let count = if tagged { (header >> 8) & ((1 << 48) - 1) } else { header & ((1 << 56) - 1) };
+
         let mut set = Self::default();
         for _ in 0..count {
-            let sid = r.array::<16>()?;
+            let sid = reader.array::<16>()?;
             let tag = if tagged {
-                let len = r.varlen()?;
-                let at = r.offset();
-                let bytes = r.take_u64(len)?;
+                let len = reader.varlen()?;
+                let at = reader.offset();
+                let bytes = reader.take_u64(len)?;
                 std::str::from_utf8(bytes)
                     .ok()
                     .and_then(|t| Tag::new(t).ok())
@@ -51,10 +53,12 @@ impl MySqlGtidSet {
             } else {
                 Tag::NONE
             };
-            let intervals = r.u64()?;
+
+            let intervals = reader.u64()?;
             for _ in 0..intervals {
-                let at = r.offset();
-                let (first, end) = (r.u64()?, r.u64()?);
+                let at = reader.offset();
+                let first = reader.u64()?;
+                let end = reader.u64()?;
                 if first == 0 || end <= first {
                     return Err(DecodeError::invalid(at, "GTID interval"));
                 }

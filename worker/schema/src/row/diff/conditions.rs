@@ -14,7 +14,7 @@ use crate::{
     TypeKind,
     charset::is_wide_charset,
     row::{
-        columns::plan::WARNING_INTRODUCERS, generated::zone_search::collate_clause,
+        columns::plan::WARNING_INTRODUCERS, generated_columns::zone_search::collate_clause,
         values::literal::shift_timestamp_literal,
     },
 };

@@ -20,7 +20,7 @@ use crate::{
             plan::{ColumnPlan, StringEncoding, plan_columns},
             strict_mode::StrictModePolicy,
         },
-        generated::zone_search::ZoneSearch,
+        generated_columns::zone_search::ZoneSearch,
         load::insert::select_expression,
         values::literal::{push_selected, shift_timestamp_literal},
     },

@@ -14,7 +14,7 @@ use crate::{
             strict_mode::{ExecutionMode, StrictModeNeeds, StrictModePolicy},
         },
         error::WriteError,
-        generated::{
+        generated_columns::{
             check::{CheckStatement, CheckedRow, GeneratedCheck},
             zone_search::ZoneSearch,
         },

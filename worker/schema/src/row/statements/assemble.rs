@@ -7,7 +7,7 @@ use super::{
 };
 use crate::row::{
     columns::strict_mode::StrictModeNeeds,
-    generated::check::{CheckStatement, RowTexts},
+    generated_columns::check::{CheckStatement, RowTexts},
     writer::{
         fragments::{EncodedChange, RowKind, SqlFragments, has_bit},
         row_writer::{ExpectedResult, RowWriter},

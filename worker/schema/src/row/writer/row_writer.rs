@@ -23,7 +23,7 @@ use crate::{
             tokens::{ConflictTokens, TableTokenReason, TokenMode},
         },
         error::WriteError,
-        generated::{check::GeneratedCheck, zone_search::ZoneSearch},
+        generated_columns::{check::GeneratedCheck, zone_search::ZoneSearch},
         lookup::{coarse_keys::CoarseKeys, unique_keys::UniqueKey},
         statements::{key_list::KeyList, keyless_scan::KeylessScan, page_reads::PageReads},
     },
