@@ -13,10 +13,10 @@ case ${1:-} in
     *) profile=release directory=release ;;
 esac
 if [ "${1:-}" = demo ]; then
-    ./deploy/install-deps.sh --demo
+    ./deploy/test-tools/install-deps.sh --demo
 else
-    ./deploy/install-deps.sh
-    ./deploy/conda-install.sh
+    ./deploy/test-tools/install-deps.sh
+    ./deploy/test-tools/conda-install.sh
 fi
 
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/target}"

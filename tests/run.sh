@@ -134,10 +134,12 @@ within_time_limit() {
 }
 # Installs the database servers and nextest, which the lints and the build do not need.
 install_servers() {
-    ./deploy/conda-install.sh
-    cargo nextest --version >/dev/null 2>&1 || ./deploy/conda-install.sh nextest
+    ./deploy/test-tools/conda-install.sh
+    cargo nextest --version >/dev/null 2>&1 || ./deploy/test-tools/conda-install.sh nextest
     # debootstrap uses one core.
-    [ -z "$gate$full" ] || echo mysql mariadb-10.5 mariadb-11.8 | xargs --max-args=1 --max-procs=3 ./deploy/server-root.sh
+    if [ -n "$gate$full" ]; then
+        echo mysql mariadb-10.5 mariadb-11.8 | xargs --max-args=1 --max-procs=3 ./deploy/test-tools/server-root.sh
+    fi
 }
 # Prints the output of install_servers, and returns its exit code.
 wait_for_servers() {
@@ -176,27 +178,27 @@ trap 'exit 143' TERM HUP
 
 if [ -n "$install" ]; then
     begin 'install'
-    [ -z "$lint" ] || ./deploy/install-deps.sh --lint
-    [ -z "$lint" ] || ./deploy/conda-install.sh helm
+    [ -z "$lint" ] || ./deploy/test-tools/install-deps.sh --lint
+    [ -z "$lint" ] || ./deploy/test-tools/conda-install.sh helm
     if [ -n "$test" ]; then
         if [ -n "$gate$full" ]; then
-            ./deploy/install-deps.sh --full
+            ./deploy/test-tools/install-deps.sh --full
         else
-            ./deploy/install-deps.sh
+            ./deploy/test-tools/install-deps.sh
         fi
         # Downloads leave the cores idle, so they run during the build. Unlike a background job, this obeys Ctrl-C.
         exec 3< <(install_servers 2>&1)
         installer=$!
     fi
     if [ -n "$test" ] && [ -n "$extended" ]; then
-        ./deploy/install-deps.sh --extended
-        ./deploy/server-root.sh
-        ./deploy/earlier-build.sh 9d37e4f 91dfd19 f0aa9b84 9848eaf5
-        ./deploy/schemathesis.sh
-        ./deploy/python-tool.sh kubernetes-validate
-        ./deploy/conda-install.sh helm helm-4 kubernetes
+        ./deploy/test-tools/install-deps.sh --extended
+        ./deploy/test-tools/server-root.sh
+        ./deploy/test-tools/earlier-build.sh 9d37e4f 91dfd19 f0aa9b84 9848eaf5
+        ./deploy/test-tools/python-tool.sh schemathesis
+        ./deploy/test-tools/python-tool.sh kubernetes-validate
+        ./deploy/test-tools/conda-install.sh helm helm-4 kubernetes
         # Installing containerd would enable its service.
-        ./deploy/unpack-packages.sh "$RAFT_DM_CACHE/containerd-root" containerd runc containernetworking-plugins
+        ./deploy/release/unpack-packages.sh "$RAFT_DM_CACHE/containerd-root" containerd runc containernetworking-plugins
     fi
     end
 fi
@@ -210,9 +212,9 @@ if [ -n "$lint" ]; then
     fi
     git grep -lE '^#!.*(ba|/)sh$' -- ':!*.rs' ':!*.md' | xargs shellcheck --external-sources --check-sourced
     ./deploy/helm/render.sh --check
-    ruff=$(./deploy/python-tool.sh ruff)
+    ruff=$(./deploy/test-tools/python-tool.sh ruff)
     "$ruff" check --no-cache --quiet --extend-select ANN deploy
-    "$ruff" format --no-cache --quiet --check --line-length 110 deploy/*.py
+    "$ruff" format --no-cache --quiet --check --line-length 110 deploy/test-tools/*.py
     (cd raft-master/web && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings --colors=off)
     end
     begin 'clippy'

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Writes the plain manifests, which are the chart with its default values. Needs helm: deploy/conda-install.sh helm.
+# Writes the plain manifests, which are the chart with its default values.
+# Needs helm: deploy/test-tools/conda-install.sh helm.
 #   deploy/helm/render.sh [--check]      with --check, changes nothing, and fails if the manifests are outdated
 set -eu
 cd "$(dirname "$0")"

@@ -76,11 +76,14 @@ make_image() {
     rm -f "$work/image/bin/dm-chaos"
     build_image programs ''
 
-    local command root=$work/image/hooks-root
-    if ! deploy/unpack-packages.sh "$root" busybox socat mariadb-client-core; then
+    local command root=$work/image/hooks-root status=0
+    deploy/release/unpack-packages.sh "$root" busybox socat mariadb-client-core || status=$?
+    # Only apt's own exit code means that the packages are unavailable. Any other failure must end the release.
+    if [ "$status" -eq 100 ]; then
         echo "The image for hooks is not built, because it needs Debian's packages: sudo apt-get update"
         return
     fi
+    [ "$status" -eq 0 ] || return "$status"
     for command in $("$root/usr/bin/busybox" --list); do
         [ -e "$root/usr/bin/$command" ] || ln -s busybox "$root/usr/bin/$command"
     done

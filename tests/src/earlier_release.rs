@@ -10,7 +10,7 @@ use crate::{Scratch, cache_dir};
 /// A release whose programs `tests/run.sh --extended` builds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Release {
-    /// The commit, as `deploy/earlier-build.sh` takes it.
+    /// The commit, as `deploy/test-tools/earlier-build.sh` takes it.
     pub commit: &'static str,
     /// The highest cluster version of its masters.
     pub cluster_version: u64,
@@ -32,7 +32,7 @@ impl Release {
         let dir = cache_dir().join(format!("build-{commit}"));
         ensure!(
             dir.is_dir(),
-            "directory {} does not exist: run deploy/earlier-build.sh {commit}",
+            "directory {} does not exist: run deploy/test-tools/earlier-build.sh {commit}",
             dir.display()
         );
         Ok(dir)

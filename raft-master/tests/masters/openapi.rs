@@ -16,8 +16,8 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(500);
 
 /// Installs schemathesis if necessary and returns its path.
 async fn install_schemathesis(root: &Path) -> String {
-    let output =
-        Command::new(root.join("deploy/schemathesis.sh")).stderr(Stdio::inherit()).output().await.unwrap();
+    let installer = root.join("deploy/test-tools/python-tool.sh");
+    let output = Command::new(installer).arg("schemathesis").stderr(Stdio::inherit()).output().await.unwrap();
     assert!(output.status.success(), "cannot install schemathesis");
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }

@@ -12,9 +12,9 @@ use crate::cache_dir;
 pub(super) enum Installation {
     /// The machine's own packages.
     System,
-    /// An environment that `deploy/conda-install.sh` created.
+    /// An environment that `deploy/test-tools/conda-install.sh` created.
     Conda(PathBuf),
-    /// A Debian root that `deploy/server-root.sh` created. Its programs run under chroot.
+    /// A Debian root that `deploy/test-tools/server-root.sh` created. Its programs run under chroot.
     Chroot(PathBuf),
 }
 
@@ -113,13 +113,13 @@ impl Server {
 
 /// Returns whether the working directory is in a checkout of raft-dm. A package has none of its scripts.
 pub fn is_in_checkout() -> bool {
-    let is_root = |dir: &Path| dir.join("deploy/conda-install.sh").is_file();
+    let is_root = |dir: &Path| dir.join("deploy/test-tools/conda-install.sh").is_file();
     std::env::current_dir().is_ok_and(|dir| dir.ancestors().any(is_root))
 }
 
 fn not_installed(server: Server, script: &str) -> String {
     if is_in_checkout() {
-        format!("no {server} in {}: run deploy/{script}", cache_dir().display())
+        format!("no {server} in {}: run deploy/test-tools/{script}", cache_dir().display())
     } else {
         format!("{server} is not installed for dm-chaos; only a checkout of raft-dm can install it")
     }

@@ -32,7 +32,7 @@ impl Host {
     /// Boots a host called `name` on `member`, with the lines `hosts` in `/etc/hosts` and no name server.
     pub async fn boot(network: &Network, member: &str, name: &str, hosts: &str) -> Result<Self> {
         let root = cache_dir().join("systemd-root");
-        ensure!(root.exists(), "{} is missing: run deploy/server-root.sh systemd", root.display());
+        ensure!(root.exists(), "{} is missing: run deploy/test-tools/server-root.sh systemd", root.display());
         let scratch = Scratch::new(name)?;
         let (etc, log) = (scratch.path().join("upper/etc"), scratch.path().join("boot.log"));
         fs::create_dir_all(&etc)?;

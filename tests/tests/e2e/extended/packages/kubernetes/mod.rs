@@ -170,7 +170,7 @@ async fn the_values_reach_valid_objects() -> Result<()> {
         r#"render() {{ '{helm}' template raft-dm '{deploy}/helm/raft-dm' --kube-version 1.25.0 --namespace 7 --set tls.secret=node "$@"; }}
            render --set image.repository=mine/dm,image.tag=9,master.replicas=1,worker.resources.limits.cpu=4 \
                --set worker.storage.size=1Ti,worker.storage.className=fast,worker.spoolLimitMb=1000000,master.nodeSelector.a=b > chart.yaml
-           "$('{deploy}/python-tool.sh' kubernetes-validate)" --strict -k 1.25 -k 1.37 \
+           "$('{deploy}/test-tools/python-tool.sh' kubernetes-validate)" --strict -k 1.25 -k 1.37 \
                chart.yaml '{deploy}'/kubernetes/* '{deploy}/samples/migrate-job.yaml'
            render --set serviceMonitor.enabled=true,serviceMonitor.tlsSecret=viewer -s templates/service-monitor.yaml > monitor.yaml
            cat chart.yaml"#,

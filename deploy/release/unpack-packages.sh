@@ -1,6 +1,6 @@
 #!/bin/sh
 # Unpacks Debian packages and their dependencies into a new directory. Installs nothing on this machine, and needs no root.
-#   deploy/unpack-packages.sh DIR PACKAGE...
+#   deploy/release/unpack-packages.sh DIR PACKAGE...
 # Does nothing if DIR exists. An interrupted run is never left under that name.
 set -eu
 

@@ -1,11 +1,11 @@
 #!/bin/sh
 # Installs programs from conda-forge into ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/conda/NAME. Needs no root.
-#   deploy/conda-install.sh [NAME...]      mysql-5.7, mysql-8.0, mysql-8.4 (the default), nextest, helm (version 3), helm-4,
-#                                          kubernetes
+#   deploy/test-tools/conda-install.sh [NAME...]
+# The names are mysql-5.7, mysql-8.0 and mysql-8.4 (the default), nextest, helm (version 3), helm-4 and kubernetes.
 # Uses micromamba or conda if one is on PATH, otherwise py-rattler from PyPI. Safe to run again, and concurrently.
 set -eu
 
-deploy=$(dirname "$0")
+tools=$(dirname "$0")
 cache=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
 mkdir -p "$cache/conda"
 base=$(cd "$cache/conda" && pwd)
@@ -19,8 +19,8 @@ create_environment() {
             return
         fi
     done
-    python=$("$deploy/python-tool.sh" py-rattler python)
-    "$python" "$deploy/rattler_install.py" "$prefix" "$@"
+    python=$("$tools/test-tools/python-tool.sh" py-rattler python)
+    "$python" "$tools/rattler_install.py" "$prefix" "$@"
 }
 
 install_packages() {

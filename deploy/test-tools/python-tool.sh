@@ -1,6 +1,7 @@
 #!/bin/sh
-# deploy/python-tool.sh NAME [PROGRAM] installs the packages of deploy/NAME.txt into the cache, and prints the path of
-# PROGRAM (default: NAME). Safe to run again, and concurrently. Needs python3-venv (deploy/install-deps.sh installs it).
+# Installs the Python packages that NAME.txt in this directory pins, and prints the path of PROGRAM (default: NAME).
+#   deploy/test-tools/python-tool.sh NAME [PROGRAM]
+# Safe to run again, and concurrently. Needs python3-venv, which install-deps.sh installs.
 set -eu
 
 name=${1:?which tool?}
