@@ -1,6 +1,6 @@
 //! Tests `dmctl diff`. Each test damages the target in a known way and expects exactly that damage to be reported.
 
-#[path = "../../../../worker/tests/sync/column_type_tables.rs"]
+#[path = "../../../../worker/tests/sync/harness/column_type_tables.rs"]
 mod column_type_tables;
 mod column_types;
 mod commands;

@@ -13,7 +13,7 @@ use dm_proto::{
 use dm_tests::pairs;
 
 use super::regressions::assert_outcomes;
-use crate::{fixture::WorkerFixture, leader::Leader};
+use crate::harness::{fixture::WorkerFixture, leader::Leader};
 
 /// Waits for the end of the healing. A task that gives up reports the table first, and its error once it has stopped.
 pub async fn wait_for_result(leader: &Leader) -> Result<SubtaskReport> {

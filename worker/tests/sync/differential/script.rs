@@ -37,7 +37,7 @@ use super::{
     servers::Servers,
     snapshot::{Observer, Snapshot},
 };
-use crate::leader::request_pre_check;
+use crate::harness::leader::request_pre_check;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const DDL_FAILPOINT: &str = "before_ddl";

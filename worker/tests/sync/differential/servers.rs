@@ -4,7 +4,7 @@ use dm_proto::worker::{ProcessError, Stage, SubtaskReport};
 use dm_tests::{DatabaseOptions, Pair};
 
 use super::{oracle::Oracle, snapshot::Observer};
-use crate::{fixture::WorkerFixture, leader::Leader};
+use crate::harness::{fixture::WorkerFixture, leader::Leader};
 
 /// New York's rules for 2025, which is the year of the grammar's values. A new server has no named time zones.
 const NAMED_ZONE: &str = "INSERT INTO mysql.time_zone VALUES (1, 'N'); \

@@ -1,0 +1,16 @@
+//! Replication of row changes and their values.
+
+mod batching;
+mod column_mismatches;
+pub mod column_types;
+mod duplicate_rows;
+mod generated_columns;
+pub mod large_transactions;
+mod missing_rows;
+mod partial_row_images;
+mod replication;
+mod row_decoding;
+mod row_metadata;
+mod safe_mode;
+pub mod value_edge_cases;
+pub mod xa;

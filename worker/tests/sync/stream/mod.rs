@@ -1,0 +1,11 @@
+//! Reading the source's binlog, directly or through a relay log.
+
+mod binlog_over_4gib;
+mod binlog_stream;
+mod event_formats;
+mod idle_source;
+pub mod relay;
+pub mod source_changes;
+mod source_crashes;
+mod source_switchover;
+pub mod start_time;

@@ -1,0 +1,5 @@
+//! Continuous validation.
+
+pub mod validation;
+mod validation_false_alarms;
+mod validation_tables;
