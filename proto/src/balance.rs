@@ -8,15 +8,13 @@ use crate::pb::PlannedMove;
 pub fn plan_even_distribution(mut sources: BTreeMap<&str, Vec<&str>>) -> Vec<PlannedMove> {
     let mut moves = Vec::new();
     loop {
-        let count = |entry: &(&&str, &Vec<&str>)| entry.1.len();
-        let (Some(most), Some(least)) = (sources.iter().max_by_key(count), sources.iter().min_by_key(count))
-        else {
-            return moves;
-        };
-        if most.1.len() < least.1.len() + 2 {
+        let counts = sources.iter().map(|(worker, bound)| (*worker, bound.len()));
+        let Some((from, most)) = counts.clone().max_by_key(|(_, count)| *count) else { return moves };
+        let Some((to, least)) = counts.min_by_key(|(_, count)| *count) else { return moves };
+        if most < least + 2 {
             return moves;
         }
-        let (from, to) = (*most.0, *least.0);
+
         let Some(source) = sources.get_mut(from).and_then(Vec::pop) else { return moves };
         sources.entry(to).or_default().push(source);
         moves.push(PlannedMove { source: source.to_owned(), from: from.to_owned(), to: to.to_owned() });

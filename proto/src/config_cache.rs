@@ -16,7 +16,8 @@ impl SessionConfigCache {
         let mut previous = std::mem::take(&mut self.0);
         let mut complete = |source: &str, task: &str, config: &mut String, as_before: &mut bool| {
             let key = (source.to_owned(), task.to_owned());
-            if std::mem::take(as_before) {
+            if *as_before {
+                *as_before = false;
                 let Some(before) = previous.remove(&key) else {
                     return Err(format!(
                         "the leader's assignment omits a configuration that it has not sent before: \
@@ -28,6 +29,7 @@ impl SessionConfigCache {
             self.0.insert(key, config.clone());
             Ok(())
         };
+
         for source in &mut assignment.sources {
             complete(&source.source_id, "", &mut source.config, &mut source.config_as_before)?;
             for subtask in &mut source.subtasks {

@@ -131,21 +131,22 @@ impl CutoverOptions {
 
     /// Returns the flags of `dmctl cutover` that differ from their defaults, except `--timeout`. Each follows a space.
     pub fn flags(&self) -> String {
-        let mut flags = String::from(match (self.back, self.reverse) {
-            (true, _) if self.force => " --back --force",
-            (true, _) => " --back",
-            (false, true) => " --reverse",
-            (false, false) => "",
-        });
+        let mut flags = String::new();
+        if self.back {
+            flags.push_str(if self.force { " --back --force" } else { " --back" });
+        } else if self.reverse {
+            flags.push_str(" --reverse");
+        }
+
         flags.extend(self.admins.iter().map(|admin| format!(" --admin {}", shell_word(admin))));
         flags.extend(self.allow.iter().map(|name| format!(" --allow {}", shell_word(name))));
+        flags.push_str(match self.stop_writes() {
+            StopWrites::Accounts => "",
+            StopWrites::Databases => " --stop-writes databases",
+            StopWrites::Hook => " --stop-writes hook",
+            StopWrites::Manual => " --stop-writes manual",
+        });
         flags
-            + match self.stop_writes() {
-                StopWrites::Accounts => "",
-                StopWrites::Databases => " --stop-writes databases",
-                StopWrites::Hook => " --stop-writes hook",
-                StopWrites::Manual => " --stop-writes manual",
-            }
     }
 
     /// Returns `--timeout`, or its default.

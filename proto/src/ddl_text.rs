@@ -8,6 +8,7 @@ const COLUMN_CLAUSE_KEYWORDS: [&str; 5] = ["ADD", "DROP", "MODIFY", "CHANGE", "A
 pub fn normalise_ddl(sql: &str) -> String {
     let mut out = String::with_capacity(sql.len());
     let mut word = String::new();
+
     let mut chars = sql.trim().chars().peekable();
     while let Some(c) = chars.next() {
         match c {
@@ -18,6 +19,7 @@ pub fn normalise_ddl(sql: &str) -> String {
                 {
                     out.push_str("COLUMN ");
                 }
+
                 word.clear();
                 out.push(c);
                 while let Some(inner) = chars.next() {

@@ -18,8 +18,13 @@ impl Finding {
         summary: String,
         advice: impl Into<String>,
     ) -> Self {
-        let (kind, advice) = (kind.into(), advice.into());
-        Self { severity: severity.into(), kind, summary, advice, ..Self::default() }
+        Self {
+            severity: severity.into(),
+            kind: kind.into(),
+            summary,
+            advice: advice.into(),
+            ..Self::default()
+        }
     }
 }
 
@@ -29,6 +34,7 @@ pub fn certificate_expiry_finding(owner: &str, facts: &ProcessFacts, now_ms: u64
     if facts.certificate_expires_ms == 0 || left >= EXPIRY_WARNING_MS {
         return None;
     }
+
     let when = match left {
         0 => "has expired".to_owned(),
         1..EXPIRY_CRITICAL_MS => format!("expires in {} h", left / 3_600_000),
@@ -38,6 +44,7 @@ pub fn certificate_expiry_finding(owner: &str, facts: &ProcessFacts, now_ms: u64
         "" => format!("the certificate of {owner} {when}"),
         issuer => format!("the CA certificate `{issuer}` in the chain of {owner} {when}"),
     };
+
     Some(Finding::with_advice(
         if left < EXPIRY_CRITICAL_MS { Severity::Critical } else { Severity::Warning },
         FindingKind::CertificateExpires,

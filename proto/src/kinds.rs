@@ -248,7 +248,9 @@ impl worker::CheckItem {
     pub fn rule_path(&self) -> Option<Vec<&str>> {
         // Examples of the format: "route `orders`" and "block-allow-list `shop`: do-dbs `a`".
         let mut parts = self.rule.split('`');
-        let (kind, name) = (RuleKind::parse(parts.next()?.trim())?, parts.next()?);
+        let kind = RuleKind::parse(parts.next()?.trim())?;
+        let name = parts.next()?;
+
         Some(match kind {
             RuleKind::Route => vec!["routes", name],
             RuleKind::Filter => vec!["filters", name],

@@ -1,4 +1,4 @@
-//! The wire protocols, configuration files and errors that all programs share.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 // The generated code refers to other packages by path, so the modules nest as the packages do.
 #[allow(clippy::all, missing_docs, rustdoc::all)]
@@ -39,6 +39,7 @@ pub use generated::raftdm::raft::v1 as raft;
 /// raft-dm's versioned protocol between the leader and its workers.
 pub use generated::raftdm::worker::v1 as worker;
 
+pub mod advice;
 pub mod balance;
 pub mod config;
 mod config_cache;

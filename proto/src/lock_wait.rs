@@ -13,27 +13,33 @@ impl LockWait {
         let describe = |BlockingSession { id, account, state, seconds }: &BlockingSession| {
             format!("session {id} of {account} {holds} the lock ({state}, {seconds} s)")
         };
+
         let kill = self.kill_advice();
-        let advice = [kill.as_str(), self.unknown_reason.as_str(), Code::TargetLocked.entry().workaround];
+        let mut sentences =
+            vec![kill.as_str(), self.unknown_reason.as_str(), Code::TargetLocked.entry().workaround];
+        sentences.retain(|sentence| !sentence.is_empty());
+
         Code::TargetLocked
             .error(format!("the task has waited {seconds} s for a {lock}{object}"))
             .with_cause(self.sessions.iter().map(describe).collect::<Vec<_>>().join("; "))
-            .with_workaround(advice.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" "))
+            .with_workaround(sentences.join(" "))
     }
 
     fn kill_advice(&self) -> String {
         let kills: Vec<String> =
             self.sessions.iter().map(|session| format!("KILL {};", session.id)).collect();
-        match (kills.first(), self.sessions_guessed) {
-            (None, _) => String::new(),
-            (Some(kill), true) => format!(
+        let Some(kill) = kills.first() else { return String::new() };
+
+        if self.sessions_guessed {
+            format!(
                 "The listed sessions are only candidates. If you have confirmed that the first one holds the lock, \
                  run \"{kill}\" on the target, which rolls back its transaction."
-            ),
-            (Some(_), false) => format!(
+            )
+        } else {
+            format!(
                 "Let the blocking session finish, or run \"{}\" on the target, which rolls back its transaction.",
                 kills.join(" ")
-            ),
+            )
         }
     }
 }

@@ -17,6 +17,7 @@ impl LogHistory {
             }
             None => self.terms.push(TermSpan { term, last_index: index, first_command: command_hash() }),
         }
+
         if self.terms.len() > MAX_TERMS {
             self.terms.remove(0);
             self.truncated = true;
@@ -49,10 +50,11 @@ impl LogHistory {
         if self.truncated && self.terms.first().is_some_and(|first| entry.term < first.term) {
             return true;
         }
+
         self.terms.iter().any(|span| {
             span.term == entry.term
                 && span.last_index >= entry.last_index
-                && [0, span.first_command].contains(&entry.first_command)
+                && (entry.first_command == 0 || entry.first_command == span.first_command)
         })
     }
 

@@ -26,16 +26,16 @@ impl crate::pb::BackgroundVerification {
 /// Explains that `synced` is false because the current binlog end position of `source` could not be read.
 pub fn unconfirmed_sync_message(source: &str, end: Option<&SourceEnd>, report_age: Duration) -> String {
     let end = end.cloned().unwrap_or_default();
-    let reason = match end.error.is_empty() {
-        true => format!("timed out reading the current binlog position of source {source}"),
-        false => format!("cannot read the current binlog position of source {source}: {}", end.error),
+    let reason = if end.error.is_empty() {
+        format!("timed out reading the current binlog position of source {source}")
+    } else {
+        format!("cannot read the current binlog position of source {source}: {}", end.error)
     };
-    let age = match end.known {
-        true => {
-            let seconds = (Duration::from_millis(end.age_ms) + report_age).as_secs_f64();
-            format!("; masterBinlog is from {seconds:.1} s ago")
-        }
-        false => String::new(),
+    let age = if end.known {
+        let seconds = (Duration::from_millis(end.age_ms) + report_age).as_secs_f64();
+        format!("; masterBinlog is from {seconds:.1} s ago")
+    } else {
+        String::new()
     };
     format!("`synced` is false because it cannot be confirmed: {reason}{age}")
 }
@@ -74,12 +74,18 @@ impl ObservedSubtask<'_> {
         // An unreachable source may have written events that the worker has not seen.
         let source_unreachable =
             report.waits_for_server && report.errors.iter().any(|e| e.scope() == Scope::Upstream);
-        (self.is_fresh && !source_unreachable).then_some(report.sync.as_ref()?.seconds_behind)
+        if !self.is_fresh || source_unreachable {
+            return None;
+        }
+        report.sync.as_ref().map(|sync| sync.seconds_behind)
     }
 
     /// Returns the number of binlog rows applied per second, or 0 if the report is stale.
     pub fn applied_rows_per_second(&self) -> u64 {
-        self.report.sync.as_ref().filter(|_| self.is_fresh).map_or(0, recent_rps)
+        if !self.is_fresh {
+            return 0;
+        }
+        self.report.sync.as_ref().map_or(0, recent_rps)
     }
 
     /// Returns the user-visible state of a subtask whose desired stage is running. `waits_for_shards` is true
@@ -89,6 +95,7 @@ impl ObservedSubtask<'_> {
         let has_error = !report.errors.is_empty();
         let is_resumed =
             !report.waits_for_server && report.errors.iter().any(|e| e.verdict() != Verdict::Retryable);
+
         match (report.stage(), report.unit()) {
             (Stage::Paused, _) if has_error && !report.waits_for_server => SubtaskState::Failed,
             (stage, _) if report.lock_wait.is_some() && stage != Stage::Finished => SubtaskState::Blocked,
@@ -101,6 +108,37 @@ impl ObservedSubtask<'_> {
             (Stage::Running, Some(UnitKind::Load | UnitKind::Dump)) => SubtaskState::Loading,
             _ => SubtaskState::Starting,
         }
+    }
+
+    /// Converts replication progress to DM's status message, with what only the whole report shows.
+    fn full_sync_status(&self, sync: &SyncProgress) -> SyncStatus {
+        let Self { source, report, .. } = self;
+        let mut status = sync_status(sync);
+        status.synced = self.is_synced();
+        status.unsynced_reason = match sync.unsynced_reason.as_str() {
+            "" if !self.end_confirmed => {
+                "the end of the source's binlog could not be read in time".to_owned()
+            }
+            reason => reason.to_owned(),
+        };
+
+        let Some(ddl) = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref()) else { return status };
+        status.blocking_dd_ls = vec![normalise_ddl(&ddl.ddl)];
+        if ddl.waits {
+            // Scripts extract the location, so it must appear once: in the error, or else here.
+            let reason = crate::error_text::strip_locations(&ddl.reason);
+            status.conflict_msg = match &report.stopped_at {
+                Some(at) if report.errors.is_empty() => format!(
+                    "{reason}; startLocation: [position: ({}, {}), gtid-set: {}]",
+                    at.file, at.pos, at.gtid
+                ),
+                _ => reason.to_owned(),
+            };
+        }
+        if report.errors.iter().any(|error| error.code == Code::ShardConflict.number()) {
+            status.block_ddl_owner = format!("{source}-`{}`.`{}`", ddl.schema, ddl.table);
+        }
+        status
     }
 }
 
@@ -116,38 +154,12 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
         let ObservedSubtask { source, report, .. } = subtask;
         let unit = report.unit().map_or(UnitType::InvalidUnit, UnitType::from);
         let detail = match unit {
-            UnitType::Sync => report.sync.as_ref().map(|sync| {
-                let mut status = sync_status(sync);
-                status.synced = subtask.is_synced();
-                status.unsynced_reason = match sync.unsynced_reason.as_str() {
-                    "" if !subtask.end_confirmed => {
-                        "the end of the source's binlog could not be read in time".to_owned()
-                    }
-                    reason => reason.to_owned(),
-                };
-                if let Some(ddl) = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref()) {
-                    status.blocking_dd_ls = vec![normalise_ddl(&ddl.ddl)];
-                    if ddl.waits {
-                        // Scripts extract the location, so it must appear once: in the error, or else here.
-                        let reason = crate::error_text::strip_locations(&ddl.reason);
-                        status.conflict_msg = match &report.stopped_at {
-                            Some(at) if report.errors.is_empty() => format!(
-                                "{reason}; startLocation: [position: ({}, {}), gtid-set: {}]",
-                                at.file, at.pos, at.gtid
-                            ),
-                            _ => reason.to_owned(),
-                        };
-                    }
-                    if report.errors.iter().any(|error| error.code == Code::ShardConflict.number()) {
-                        status.block_ddl_owner = format!("{source}-`{}`.`{}`", ddl.schema, ddl.table);
-                    }
-                }
-                Detail::Sync(status)
-            }),
+            UnitType::Sync => report.sync.as_ref().map(|sync| Detail::Sync(subtask.full_sync_status(sync))),
             UnitType::Load => report.load.as_ref().map(|load| Detail::Load(load_status(load))),
             UnitType::Dump => report.load.as_ref().map(|load| Detail::Dump(dump_status(load))),
             _ => None,
         };
+
         let ddl = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref());
         let lock_wait = report.lock_wait.as_ref().map(|wait| crate::pb::ProcessError::from(wait.to_error()));
         SubTaskStatus {
@@ -246,7 +258,11 @@ fn recent_rps(sync: &SyncProgress) -> u64 {
 
 /// Converts replication progress to DM's status message, leaving `synced` false.
 fn sync_status(sync: &SyncProgress) -> SyncStatus {
-    let blocking = (!sync.blocking_ddl.is_empty()).then(|| normalise_ddl(&sync.blocking_ddl));
+    let mut blocking_ddls = Vec::new();
+    if !sync.blocking_ddl.is_empty() {
+        blocking_ddls.push(normalise_ddl(&sync.blocking_ddl));
+    }
+
     SyncStatus {
         total_events: saturating_i64(sync.total_events),
         total_tps: saturating_i64(sync.total_tps),
@@ -255,7 +271,7 @@ fn sync_status(sync: &SyncProgress) -> SyncStatus {
         master_binlog_gtid: sync.source_binlog_gtid.clone(),
         syncer_binlog: sync.applied_binlog.clone(),
         syncer_binlog_gtid: sync.applied_binlog_gtid.clone(),
-        blocking_dd_ls: blocking.into_iter().collect(),
+        blocking_dd_ls: blocking_ddls,
         conflict_msg: sync.undecided_xa.clone(),
         slow_tables: sync.slow_tables.clone(),
         binlog_type: if sync.from_relay { "local" } else { "remote" }.into(),

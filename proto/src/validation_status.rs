@@ -54,37 +54,46 @@ pub fn validated_tables(source: &str, report: &ValidationReport) -> Vec<Validati
 /// that the worker has already stored. The error counts change only for rows that the report lists.
 pub fn apply_pending_verdicts(report: &ValidationReport, verdicts: &[RowVerdict]) -> ValidationReport {
     let mut report = report.clone();
-    for verdict in verdicts.iter().filter(|v| !report.verdicts_done.contains(&v.id)) {
-        let state = match verdict.kind() {
-            RowVerdictKind::VerdictIgnore => Some(RowErrorState::RowErrorIgnored),
-            RowVerdictKind::VerdictResolve => Some(RowErrorState::RowErrorResolved),
-            RowVerdictKind::VerdictClear | RowVerdictKind::VerdictNone => None,
-        };
-        let (unprocessed, ignored, resolved) =
-            (&mut report.errors_new, &mut report.errors_ignored, &mut report.errors_resolved);
-        report.rows.retain_mut(|row| {
-            // Only the worker can tell whether the row of an error is equal now.
-            let awaits_comparison = row.has_key && verdict.kind() == RowVerdictKind::VerdictResolve;
-            if awaits_comparison || !(verdict.first..=verdict.last).contains(&row.id) {
-                return true;
-            }
-            let mut count = |state: RowErrorState, by: i64| {
-                let counter = match state {
-                    RowErrorState::RowErrorIgnored => &mut *ignored,
-                    RowErrorState::RowErrorResolved => &mut *resolved,
-                    _ => &mut *unprocessed,
-                };
-                *counter = counter.saturating_add_signed(by);
-            };
-            count(row.state(), -1);
-            if let Some(state) = state {
-                count(state, 1);
-                row.set_state(state);
-            }
-            state.is_some()
-        });
+    for verdict in verdicts {
+        if !report.verdicts_done.contains(&verdict.id) {
+            apply_verdict(&mut report, verdict);
+        }
     }
     report
+}
+
+fn apply_verdict(report: &mut ValidationReport, verdict: &RowVerdict) {
+    // Without a new state, the error disappears.
+    let new_state = match verdict.kind() {
+        RowVerdictKind::VerdictIgnore => Some(RowErrorState::RowErrorIgnored),
+        RowVerdictKind::VerdictResolve => Some(RowErrorState::RowErrorResolved),
+        RowVerdictKind::VerdictClear | RowVerdictKind::VerdictNone => None,
+    };
+
+    for mut row in std::mem::take(&mut report.rows) {
+        // Only the worker can tell whether the row of an error is equal now.
+        let awaits_comparison = row.has_key && verdict.kind() == RowVerdictKind::VerdictResolve;
+        if awaits_comparison || !(verdict.first..=verdict.last).contains(&row.id) {
+            report.rows.push(row);
+            continue;
+        }
+
+        change_error_count(report, row.state(), -1);
+        if let Some(state) = new_state {
+            change_error_count(report, state, 1);
+            row.set_state(state);
+            report.rows.push(row);
+        }
+    }
+}
+
+fn change_error_count(report: &mut ValidationReport, state: RowErrorState, by: i64) {
+    let count = match state {
+        RowErrorState::RowErrorIgnored => &mut report.errors_ignored,
+        RowErrorState::RowErrorResolved => &mut report.errors_resolved,
+        _ => &mut report.errors_new,
+    };
+    *count = count.saturating_add_signed(by);
 }
 
 /// Converts a mismatched row to DM's validation error. `time` is the formatted time of detection.

@@ -22,6 +22,13 @@ pub enum ConnectionState {
     InUse,
 }
 
+/// The state of a connection, and the time of its last change.
+#[derive(Clone, Copy, Debug)]
+pub struct LastState {
+    pub state: ConnectionState,
+    pub since: Instant,
+}
+
 /// The request activity of one connection, shared by the listener, the connection and its requests.
 #[derive(Debug)]
 pub struct Activity {
@@ -59,27 +66,29 @@ impl Activity {
         self.state.lock()
     }
 
-    /// Returns the state of the connection and the time of its last change.
-    pub fn connection_state(&self) -> (ConnectionState, Instant) {
+    /// Classifies the connection for eviction.
+    pub fn last_state(&self) -> LastState {
         let state = self.state();
-        let standing = if state.is_member || state.requests > state.awaited_bodies {
+        let connection_state = if state.is_member || state.requests > state.awaited_bodies {
             ConnectionState::InUse
         } else if state.has_sent_request && state.requests == 0 {
             ConnectionState::Idle
         } else {
             ConnectionState::Silent
         };
-        (standing, state.since)
+        LastState { state: connection_state, since: state.since }
     }
 
     /// Returns when the connection times out if there is no further activity. The deadline never moves
     /// earlier.
     pub fn deadline(&self) -> Instant {
         let state = self.state();
-        match (state.is_member || state.requests > 0, state.has_sent_request) {
-            (true, _) => Instant::now() + IDLE_TIMEOUT,
-            (false, true) => state.since + IDLE_TIMEOUT,
-            (false, false) => state.since + FIRST_REQUEST_TIMEOUT,
+        if state.is_member || state.requests > 0 {
+            Instant::now() + IDLE_TIMEOUT
+        } else if state.has_sent_request {
+            state.since + IDLE_TIMEOUT
+        } else {
+            state.since + FIRST_REQUEST_TIMEOUT
         }
     }
 

@@ -5,28 +5,26 @@ use axum::{
     Extension,
     body::Body,
     extract::{Request, State},
-    http::{
-        HeaderValue, Method, StatusCode, Version,
-        header::{CONTENT_TYPE, ORIGIN},
-    },
+    http::{HeaderValue, Method, StatusCode, Version, header::ORIGIN},
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use dm_proto::config::Role;
+use dm_proto::{config::Role, error::Error};
 use tracing::info;
 
 use crate::{
-    HostNames, Peer, Security,
+    Caller, HostNames, Peer, Security,
     join_token::is_forwarded,
     log_throttle::{host_of, should_log},
     reject_request,
+    unknown_path::is_grpc,
 };
 
 /// Paths that pages in a browser may request.
 const BROWSER_PATHS: [&str; 2] = ["/api/v1/", "/dashboard/"];
 
 /// Rejects callers that are not allowed or whose role is too low for the path, and adds the
-/// [`Caller`](crate::Caller) to the request's extensions.
+/// [`Caller`] to the request's extensions.
 #[derive(Clone)]
 pub struct Authentication {
     /// This process's certificates or join token.
@@ -48,6 +46,7 @@ impl Authentication {
         next: Next,
     ) -> Response {
         let path = request.uri().path().to_owned();
+
         // With DNS rebinding, a foreign page counts as same-origin. Web pages may therefore request only the
         // paths that check the host name.
         if is_from_page(&request) && !BROWSER_PATHS.iter().any(|allowed| path.starts_with(allowed)) {
@@ -55,7 +54,8 @@ impl Authentication {
             return (StatusCode::FORBIDDEN, "requests from web pages are not allowed for this path\n")
                 .into_response();
         }
-        let Self { security, names, required_role } = &authentication;
+
+        let Self { security, names, .. } = &authentication;
         let (parts, body) = request.into_parts();
         // For requests that change state, the service behind the path checks the `Origin` header.
         let only_reads = parts.method.is_safe() || !parts.headers.contains_key(ORIGIN);
@@ -68,31 +68,38 @@ impl Authentication {
             }
             return (StatusCode::FORBIDDEN, reason).into_response();
         }
+
         let mut request = Request::from_parts(parts, body);
-        let admitted = security.caller(&peer, request.headers()).and_then(|caller| {
-            let acts_as_member = required_role(&path) == Role::Node || is_forwarded(request.headers());
-            // Members are exempt from the idle timeout, so HTTP/2 pings are needed to detect a dead one.
-            if acts_as_member && caller.role == Role::Node && request.version() == Version::HTTP_2 {
-                security.admit_member(&peer);
-            }
-            let caller = caller.on_behalf_of(request.headers());
-            caller.require_role(required_role(&path), &path)?;
-            Ok(caller)
-        });
-        match admitted {
+        match authentication.admit(&peer, &request, &path) {
             Ok(caller) => {
                 request.extensions_mut().insert(caller);
                 next.run(request).await
             }
             Err(error) => {
                 let status = reject_request(&peer.address, &error);
-                let grpc = request.headers().get(CONTENT_TYPE);
-                match grpc.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
-                    true => status.into_http::<Body>(),
-                    false => (StatusCode::FORBIDDEN, format!("{error}\n")).into_response(),
+                if is_grpc(&request) {
+                    status.into_http::<Body>()
+                } else {
+                    (StatusCode::FORBIDDEN, format!("{error}\n")).into_response()
                 }
             }
         }
+    }
+
+    /// Returns the caller on whose behalf the request runs, if that caller's role allows `path`.
+    fn admit(&self, peer: &Peer, request: &Request, path: &str) -> Result<Caller, Error> {
+        let caller = self.security.caller(peer, request.headers())?;
+        let required_role = (self.required_role)(path);
+
+        // Members are exempt from the idle timeout, so HTTP/2 pings are needed to detect a dead one.
+        let acts_as_member = required_role == Role::Node || is_forwarded(request.headers());
+        if acts_as_member && caller.role == Role::Node && request.version() == Version::HTTP_2 {
+            self.security.admit_member(peer);
+        }
+
+        let caller = caller.on_behalf_of(request.headers());
+        caller.require_role(required_role, path)?;
+        Ok(caller)
     }
 }
 

@@ -108,7 +108,9 @@ impl Caller {
                 self.name
             )));
         }
-        let (has, needs) = (self.role.as_str(), needed.as_str());
+
+        let has = self.role.as_str();
+        let needs = needed.as_str();
         Err(Code::RoleTooLow
             .error(format!("`{}` has the role {has}, but {operation} requires {needs}", self.name)))
     }

@@ -11,10 +11,12 @@ pub fn parse_certificates(
     pem: &[u8],
     make_error: impl Fn() -> Error,
 ) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    found
-        .map_err(|e| make_error().with_cause(e))
-        .and_then(|found| if found.is_empty() { Err(make_error()) } else { Ok(found) })
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let certificates = parsed.map_err(|error| make_error().with_cause(error))?;
+    if certificates.is_empty() {
+        return Err(make_error());
+    }
+    Ok(certificates)
 }
 
 /// Returns the first common name of a certificate, or an empty string if it has none.
@@ -24,23 +26,30 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> String {
     name.unwrap_or_default().to_owned()
 }
 
-/// Returns when the first certificate on the path from `chain[0]` to one of `roots` expires, as time since the Unix
-/// epoch, and its subject unless it is `chain[0]`. Other roots, such as the previous CA during a rotation, do not count.
-pub fn first_expiry(
-    chain: &[CertificateDer<'_>],
-    roots: &[CertificateDer<'_>],
-) -> (Duration, Option<String>) {
+/// The certificate of a chain that expires first.
+#[derive(Default)]
+pub struct FirstExpiry {
+    /// The time since the Unix epoch.
+    pub time: Duration,
+    /// The certificate's subject, if it belongs to a CA.
+    pub issuer: Option<String>,
+}
+
+/// Finds the first certificate to expire on the path from `chain[0]` to one of `roots`. Other roots, such as the previous
+/// CA during a rotation, do not count.
+pub fn first_expiry(chain: &[CertificateDer<'_>], roots: &[CertificateDer<'_>]) -> FirstExpiry {
     let parsed = chain.iter().chain(roots).filter_map(|der| X509Certificate::from_der(der).ok());
     let certificates: Vec<X509Certificate<'_>> = parsed.map(|(_, certificate)| certificate).collect();
-    let Some((mut current, issuers)) = certificates.split_first() else { return (Duration::ZERO, None) };
-    let mut first = (expiry_time(current), None);
+    let Some((mut current, issuers)) = certificates.split_first() else { return FirstExpiry::default() };
+
+    let mut first = FirstExpiry { time: expiry_time(current), issuer: None };
     // The number of steps is bounded, because a root is its own issuer.
     for _ in issuers {
         let candidates = issuers.iter().filter(|issuer| issuer.subject() == current.issuer());
         // A renewed CA has the subject of its predecessor.
         let Some(issuer) = candidates.max_by_key(|issuer| expiry_time(issuer)) else { break };
-        if expiry_time(issuer) < first.0 {
-            first = (expiry_time(issuer), Some(issuer.subject().to_string()));
+        if expiry_time(issuer) < first.time {
+            first = FirstExpiry { time: expiry_time(issuer), issuer: Some(issuer.subject().to_string()) };
         }
         current = issuer;
     }

@@ -62,10 +62,12 @@ async fn dial(uri: &Uri, default_port: u16) -> io::Result<TcpStream> {
 async fn connect_tls(uri: &Uri, credentials: &Credentials) -> io::Result<Connection> {
     let stream = dial(uri, 443).await?;
     let address = stream.peer_addr()?;
+
     // The name is only sent to the server; `NodeVerifier` does not compare it.
     let name = ServerName::try_from(host(uri).to_owned())
         .or_else(|_| ServerName::try_from("node"))
         .map_err(io::Error::other)?;
+
     let connecting = TlsConnector::from(Arc::clone(&credentials.tls_context().client)).connect(name, stream);
     Ok(Connection::encrypted(connecting.await.map_err(with_tls_hint)?, address.into()))
 }

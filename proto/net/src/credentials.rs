@@ -57,20 +57,23 @@ impl Credentials {
             let Ok(found) = tokio::task::spawn_blocking(move || PemFiles::read(&this.config)).await else {
                 continue;
             };
+
             let changed = last != found;
             // Retry unchanged files too, because a certificate may have become valid in the meantime.
             if !changed && !self.is_stale() {
                 continue;
             }
+
             let reloaded = found
                 .as_ref()
                 .map_err(Error::clone)
                 .and_then(|files| TlsContext::new(&self.config, files, self.is_server));
             last = found;
             self.stale.store(reloaded.is_err(), Ordering::Relaxed);
+
             match reloaded {
-                Ok(material) => {
-                    *self.tls_context.write() = Arc::new(material);
+                Ok(tls_context) => {
+                    *self.tls_context.write() = Arc::new(tls_context);
                     info!("reloaded the TLS certificates; new connections use them");
                 }
                 Err(error) if changed => {

@@ -51,16 +51,26 @@ impl Expiry {
                 "the connection was closed because the port reached its connection limit",
             ));
         }
+
         while self.timer.as_mut().poll(cx).is_ready() {
-            let deadline = activity.deadline();
-            let deadline = if activity.has_sent_request() { deadline.max(self.last_write) } else { deadline }
-                + CLOSE_GRACE_PERIOD;
-            let deadline = self.hard_deadline.map_or(deadline, |end| end.min(deadline));
+            let deadline = self.deadline();
             if deadline <= Instant::now() {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the connection timed out"));
             }
             self.timer.as_mut().reset(deadline);
         }
         Ok(())
+    }
+
+    fn deadline(&self) -> Instant {
+        let activity = &self.slot.activity;
+        let mut deadline = activity.deadline();
+        if activity.has_sent_request() {
+            // The client may still be receiving a long response.
+            deadline = deadline.max(self.last_write);
+        }
+        deadline += CLOSE_GRACE_PERIOD;
+
+        self.hard_deadline.map_or(deadline, |hard_deadline| hard_deadline.min(deadline))
     }
 }

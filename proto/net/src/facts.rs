@@ -9,13 +9,14 @@ use crate::Security;
 /// left false for a master to set.
 pub fn process_facts(security: &Security, listen: &str) -> ProcessFacts {
     let ms = |since_1970: Duration| u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX);
-    let health = security.certificate_status();
+    let certificate = security.certificate_status();
+
     ProcessFacts {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         now_ms: ms(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),
         listen: listen.to_owned(),
-        certificate_expires_ms: health.map_or(0, |health| ms(health.expires)),
-        certificate_stale: health.is_some_and(|health| health.stale),
+        certificate_expires_ms: certificate.map_or(0, |certificate| ms(certificate.expires)),
+        certificate_stale: certificate.is_some_and(|certificate| certificate.stale),
         has_secret_key: false,
         expiring_issuer: security
             .tls_context()

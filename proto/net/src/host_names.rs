@@ -25,12 +25,18 @@ impl HostNames {
     pub fn is_trusted(&self, parts: &Parts) -> bool {
         let host = request_host(parts);
         let name = host_without_port(host);
-        let allows = |origin: &String| {
+        let is_host_of = |origin: &String| {
             origin.split_once("://").is_some_and(|(_, host)| host_without_port(host) == name)
         };
+
+        if is_own_host(host, &self.advertised) {
+            return true;
+        }
+        if name.is_empty() {
+            return false;
+        }
         // A name without a dot belongs to the local network.
-        is_own_host(host, &self.advertised)
-            || (!name.is_empty() && (!name.contains('.') || self.allowed_origins.iter().any(allows)))
+        !name.contains('.') || self.allowed_origins.iter().any(is_host_of)
     }
 
     /// Returns the error message for a browser request with an untrusted host name, or `None` if the request
@@ -39,6 +45,7 @@ impl HostNames {
         if !is_from_browser(&parts.headers) || self.is_trusted(parts) {
             return None;
         }
+
         let host = request_host(parts)
             .parse::<Authority>()
             .map_or_else(|_| "NAME".to_owned(), |host| host.to_string());
@@ -77,9 +84,11 @@ fn is_from_browser(headers: &HeaderMap) -> bool {
     // Node's `fetch` also sends `Accept-Language`, together with `Sec-Fetch-Mode`. A page cannot set that
     // header, and a browser sends it only with `Sec-Fetch-Site`.
     let names_language = headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode");
+
     // Do not match `Mozilla`, which PowerShell and monitoring tools also send.
     let names_engine =
         headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().windows(5).any(|word| word == b"Gecko"));
+
     names_language || names_engine || headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site")
 }
 

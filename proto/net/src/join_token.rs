@@ -30,11 +30,13 @@ impl JoinToken {
         if self.optional || peer.identity == PeerIdentity::JoinToken {
             return Ok(caller);
         }
+
         let token_problem = match token_from_headers(headers) {
             Some(token) if self.tokens.contains(&token) => return Ok(caller),
             Some(_) => "presented a wrong join token",
             None => "presented no join token",
         };
+
         if is_forwarded(headers) {
             return Err(Code::JoinTokenRefused
                 .error(format!("{} forwarded a request as a master but {token_problem}", peer.address))
@@ -43,6 +45,7 @@ impl JoinToken {
                      the request, then restart it.",
                 ));
         }
+
         Ok(Caller { role: Role::Viewer, lacks_token: Some(token_problem), ..caller })
     }
 }
@@ -60,6 +63,10 @@ fn token_from_headers(headers: &HeaderMap) -> Option<Vec<u8>> {
     if scheme.eq_ignore_ascii_case(b"bearer") {
         return Some(rest.trim_ascii().to_vec());
     }
-    let pair = STANDARD.decode(rest.trim_ascii()).ok().filter(|_| scheme.eq_ignore_ascii_case(b"basic"))?;
-    pair.splitn(2, |byte| *byte == b':').nth(1).map(<[u8]>::to_vec)
+    if !scheme.eq_ignore_ascii_case(b"basic") {
+        return None;
+    }
+
+    let user_and_password = STANDARD.decode(rest.trim_ascii()).ok()?;
+    user_and_password.splitn(2, |byte| *byte == b':').nth(1).map(<[u8]>::to_vec)
 }

@@ -1,8 +1,4 @@
-//! Connections between masters, workers and clients, with authentication and authorisation.
-//!
-//! [`Security`] holds the certificates or the join token of a process, if any. [`Security::connect`] opens
-//! every outgoing connection, a [`Listener`] accepts every incoming one, and [`Authentication`] identifies
-//! the caller of each request.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod activity;
 mod authentication;

@@ -142,12 +142,14 @@ async fn establish_connection(
     let admitting = async {
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
+
         let mut first = [0];
         if timeout(FIRST_REQUEST_TIMEOUT, stream.peek(&mut first)).await?? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         timeout(HANDSHAKE_TIMEOUT, handshake(&security, stream, first[0], from, slot)).await?
     };
+
     match activity.evicted.run_until_cancelled(admitting).await? {
         Ok(connection) => return Some(connection),
         // The handshake has already logged a wrong token.
@@ -170,20 +172,24 @@ async fn handshake(
 ) -> io::Result<Connection> {
     let activity = Arc::clone(&slot.activity);
     let peer = |identity| Peer { address: from.to_string(), identity, activity: Some(activity) };
-    let Some(material) = security.tls_context() else {
-        let proved = first_byte == token_handshake::MAGIC[0]
+
+    let Some(tls_context) = security.tls_context() else {
+        let has_token = first_byte == token_handshake::MAGIC[0]
             && token_handshake::server_handshake(&mut stream, security.join_token(), &from.to_string())
                 .await?;
-        let identity = if proved { PeerIdentity::JoinToken } else { PeerIdentity::TlsOff };
+        let identity = if has_token { PeerIdentity::JoinToken } else { PeerIdentity::TlsOff };
         return Ok(Connection::plain(stream, peer(identity)).with_expiry(Expiry::new(slot, None)));
     };
+
     let unidentified = Some(UNIDENTIFIED_TIMEOUT);
     if first_byte != TLS_HANDSHAKE {
         let connection = Connection::plain(stream, peer(PeerIdentity::Unencrypted));
         return Ok(connection.with_expiry(Expiry::new(slot, unidentified)));
     }
-    let stream = TlsAcceptor::from(material.server.clone()).accept(stream).await.map_err(with_tls_hint)?;
-    let name = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(common_name);
+
+    let stream = TlsAcceptor::from(tls_context.server.clone()).accept(stream).await.map_err(with_tls_hint)?;
+    let (_, session) = stream.get_ref();
+    let name = session.peer_certificates().and_then(|chain| chain.first()).map(common_name);
     let (identity, max_lifetime) = match name {
         Some(name) => (PeerIdentity::Name(name), None),
         None => (PeerIdentity::NoCertificate, unidentified),

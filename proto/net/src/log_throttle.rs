@@ -14,10 +14,11 @@ const MAX_LINES: usize = 64;
 static LOGGED: Mutex<BTreeMap<(String, &str), Instant>> = Mutex::new(BTreeMap::new());
 
 /// Returns whether `event` may be logged for `peer`. If so, suppresses it for the next interval. At most
-/// [`MAX_LINES`] messages are allowed per interval, over all peers and events.
+/// `MAX_LINES` messages are allowed per interval, over all peers and events.
 pub fn should_log(peer: &str, event: &'static str) -> bool {
     let mut logged = LOGGED.lock();
     logged.retain(|_, at| at.elapsed() < LOG_INTERVAL);
+
     let key = (peer.to_owned(), event);
     let due = logged.len() < MAX_LINES && !logged.contains_key(&key);
     if due {

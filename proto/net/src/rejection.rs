@@ -13,8 +13,10 @@ pub fn reject_request(from: &str, error: &Error) -> Status {
     } else if should_log(host_of(from), "lacks the token") {
         warn!(%from, %error, "rejected a request");
     }
-    match error.is(Code::RoleTooLow) {
-        true => Status::permission_denied(error.to_string()),
-        false => Status::unauthenticated(error.to_string()),
+
+    if error.is(Code::RoleTooLow) {
+        Status::permission_denied(error.to_string())
+    } else {
+        Status::unauthenticated(error.to_string())
     }
 }

@@ -31,6 +31,7 @@ pub async fn track_request(request: Request, next: Next) -> Response {
     let Some(activity) = request.extensions().get::<Peer>().and_then(|peer| peer.activity.clone()) else {
         return next.run(request).await;
     };
+
     let _served = activity.begin_request();
     next.run(request.map(|body| Body::new(TimedBody { body, activity, waiting: None }))).await
 }
@@ -55,6 +56,7 @@ impl HttpBody for TimedBody {
             *waiting = None;
             return polled;
         }
+
         let (_, timer) =
             waiting.get_or_insert_with(|| (activity.begin_body_wait(), Box::pin(sleep(BODY_TIMEOUT))));
         ready!(timer.as_mut().poll(cx));

@@ -106,6 +106,7 @@ impl Security {
             let unknown = || Status::unauthenticated("the connection has no known peer");
             return if self.0.is_none() { Ok(()) } else { Err(unknown()) };
         };
+
         let caller = self.caller(peer, &HeaderMap::new());
         match caller.and_then(|caller| caller.require_role(Role::Node, "access to this port")) {
             Ok(()) => {
@@ -118,8 +119,12 @@ impl Security {
 
     /// Exempts the connection of a master or worker from the idle timeout and from eviction.
     pub(crate) fn admit_member(&self, peer: &Peer) {
-        let Some(activity) = peer.activity.as_ref().filter(|activity| !activity.is_member()) else { return };
+        let Some(activity) = &peer.activity else { return };
+        if activity.is_member() {
+            return;
+        }
         activity.set_member();
+
         let lacks_token =
             self.join_token().is_some_and(|token| token.optional) && peer.identity != PeerIdentity::JoinToken;
         if lacks_token && should_log(host_of(&peer.address), "excused") {

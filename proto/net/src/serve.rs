@@ -31,10 +31,12 @@ where
     L::Addr: Into<Peer>,
 {
     let app = app.layer(from_fn(track_request)).with_state(());
+
     let connections = TaskTracker::new();
     while let Some((io, peer)) = stop.run_until_cancelled(listener.accept()).await {
         connections.spawn(serve_connection(io, peer.into(), app.clone(), stop.clone()));
     }
+
     drop(listener);
     connections.close();
     connections.wait().await;
@@ -45,11 +47,13 @@ async fn serve_connection<I>(io: I, peer: Peer, app: Router, stop: CancellationT
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (app, request_peer) = (TowerToHyperService::new(app), peer.clone());
+    let app = TowerToHyperService::new(app);
+    let request_peer = peer.clone();
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         request.extensions_mut().insert(request_peer.clone());
         app.call(request)
     });
+
     let mut builder = Builder::new(TokioExecutor::new());
     // hyper's header timeout would include the idle time before the request.
     builder.http1().header_read_timeout(None);
@@ -58,6 +62,7 @@ where
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_INTERVAL);
+
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
     let result = tokio::select! {
         biased;

@@ -67,7 +67,9 @@ impl Slots {
         if open.len() >= self.capacity {
             return None;
         }
-        let (id, activity) = (open.last_key_value().map_or(0, |(id, _)| id + 1), Activity::new());
+
+        let id = open.last_key_value().map_or(0, |(id, _)| id + 1);
+        let activity = Activity::new();
         open.insert(id, Arc::clone(&activity));
         Some(Slot { slots: Arc::clone(self), id, activity })
     }
@@ -87,14 +89,21 @@ impl Slots {
     /// recently.
     fn eviction_candidate(&self) -> Option<Arc<Activity>> {
         let open = self.lock_connections();
-        let states: Vec<_> = open.values().map(|activity| (activity.connection_state(), activity)).collect();
-        let in_state = |wanted| states.iter().filter(move |((state, _), _)| *state == wanted);
-        let oldest = |wanted| in_state(wanted).min_by_key(|((_, since), _)| *since);
-        let ((_, since), activity) = match in_state(ConnectionState::Silent).count() * 4 >= open.len() {
-            true => oldest(ConnectionState::Silent),
-            false => oldest(ConnectionState::Idle).or_else(|| oldest(ConnectionState::Silent)),
-        }?;
-        (since.elapsed() >= MIN_EVICTION_AGE).then(|| Arc::clone(activity))
+        let states: Vec<_> = open.values().map(|activity| (activity.last_state(), activity)).collect();
+        let in_state = |wanted| states.iter().filter(move |(last, _)| last.state == wanted);
+        let oldest = |wanted| in_state(wanted).min_by_key(|(last, _)| last.since);
+
+        let are_many_silent = in_state(ConnectionState::Silent).count() * 4 >= open.len();
+        let (last, activity) = if are_many_silent {
+            oldest(ConnectionState::Silent)?
+        } else {
+            oldest(ConnectionState::Idle).or_else(|| oldest(ConnectionState::Silent))?
+        };
+
+        if last.since.elapsed() < MIN_EVICTION_AGE {
+            return None;
+        }
+        Some(Arc::clone(activity))
     }
 }
 

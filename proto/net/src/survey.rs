@@ -51,6 +51,7 @@ impl MasterSurvey {
         for (position, address) in addresses.iter().enumerate() {
             pending.push(async move { (position, query_master(security, address).await) });
         }
+
         let mut outcomes = vec![Err("timed out".to_owned()); addresses.len()];
         let mut deadline = Instant::now() + CONNECT_TIMEOUT;
         while let Ok(Some((position, outcome))) = timeout_at(deadline, pending.next()).await {
@@ -59,6 +60,7 @@ impl MasterSurvey {
             }
             outcomes[position] = outcome;
         }
+
         let mut survey = Self::default();
         for (address, outcome) in addresses.iter().zip(outcomes) {
             match outcome {
@@ -72,19 +74,13 @@ impl MasterSurvey {
     /// Returns an error that lists the masters by cluster, if there is more than one cluster.
     pub fn several_clusters_error(&self) -> Option<Error> {
         let clusters = self.clusters();
-        let described = clusters.iter().map(|(id, masters)| {
-            let addresses: Vec<&str> = masters.iter().map(|master| master.address.as_str()).collect();
-            let remark = match masters.iter().find_map(|master| master.status.former_clusters.last()) {
-                _ if masters.iter().any(|master| master.status.retired) => ", which is retired".to_owned(),
-                Some(former) => format!(", which was recovered from {former}"),
-                None => String::new(),
-            };
-            format!("{} in cluster {id}{remark}", addresses.join(","))
-        });
-        let list = described.collect::<Vec<_>>().join("; ");
-        (clusters.len() > 1).then(|| {
-            Code::SeveralClusters.error(format!("the listed masters belong to different clusters: {list}"))
-        })
+        if clusters.len() <= 1 {
+            return None;
+        }
+
+        let described = Vec::from_iter(clusters.iter().map(|(id, masters)| describe_cluster(id, masters)));
+        let list = described.join("; ");
+        Some(Code::SeveralClusters.error(format!("the listed masters belong to different clusters: {list}")))
     }
 
     /// Returns the cluster that a client without a cluster must use, or `None` if no master has named its cluster. Of
@@ -118,6 +114,18 @@ impl MasterSurvey {
     }
 }
 
+fn describe_cluster(id: &str, masters: &[&SurveyedMaster]) -> String {
+    let addresses: Vec<&str> = masters.iter().map(|master| master.address.as_str()).collect();
+    let remark = if masters.iter().any(|master| master.status.retired) {
+        ", which is retired".to_owned()
+    } else if let Some(former) = masters.iter().find_map(|master| master.status.former_clusters.last()) {
+        format!(", which was recovered from {former}")
+    } else {
+        String::new()
+    };
+    format!("{} in cluster {id}{remark}", addresses.join(","))
+}
+
 /// Connects to a master and queries its status. The kernel also accepts connections for a frozen process, so only a
 /// response proves that the master works.
 async fn query_master(security: &Security, address: &str) -> Result<SurveyedMaster, String> {
@@ -126,11 +134,11 @@ async fn query_master(security: &Security, address: &str) -> Result<SurveyedMast
     let endpoint =
         Endpoint::from_shared(format!("http://{host}{bare}")).map_err(|error| error.to_string())?;
     let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
+
     let channel = security.connect(endpoint).await.map_err(|error| root_cause_message(&error))?;
-    let status = match MasterClient::new(channel.clone())
-        .get_master_status(GetMasterStatusRequest::default())
-        .await
-    {
+    let response =
+        MasterClient::new(channel.clone()).get_master_status(GetMasterStatusRequest::default()).await;
+    let status = match response {
         Ok(response) => response.into_inner(),
         // The connection broke, for example because the master rejected the certificate.
         Err(status) if status.source().is_some() => return Err(root_cause_message(&status)),
@@ -140,6 +148,7 @@ async fn query_master(security: &Security, address: &str) -> Result<SurveyedMast
         // An earlier version lacks the RPC. The caller's next request reports any other error.
         Err(_) => GetMasterStatusResponse::default(),
     };
+
     Ok(SurveyedMaster { address: address.to_owned(), channel, status })
 }
 

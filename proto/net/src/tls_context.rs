@@ -61,8 +61,9 @@ impl TlsContext {
     /// Builds the configurations after verifying the certificate as a peer would. With `is_server`, the
     /// certificate must also be valid for a server.
     pub fn new(config: &TlsConfig, files: &PemFiles, is_server: bool) -> Result<Self, Error> {
-        let cert = |problem: &str| tls_file_error("ssl-cert", &config.cert, problem);
+        let cert_error = |problem: &str| tls_file_error("ssl-cert", &config.cert, problem);
         let provider = crypto_provider();
+
         let mut roots = RootCertStore::empty();
         let authorities = parse_certificates(&files.ca, || {
             tls_file_error("ssl-ca", &config.ca, "has no certificate (PEM)")
@@ -73,7 +74,7 @@ impl TlsContext {
             })?;
         }
         let roots = Arc::new(roots);
-        let chain = parse_certificates(&files.cert, || cert("has no certificate (PEM)"))?;
+        let chain = parse_certificates(&files.cert, || cert_error("has no certificate (PEM)"))?;
         let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|e| {
             tls_file_error("ssl-key", &config.key, "has no private key (PEM, not encrypted)").with_cause(e)
         })?;
@@ -85,8 +86,10 @@ impl TlsContext {
             .map_err(|e| tls_file_error("ssl-ca", &config.ca, "cannot be used").with_cause(e))?;
         let algorithms = provider.signature_verification_algorithms;
         let servers = Arc::new(NodeVerifier { roots, algorithms, nodes: config.nodes.clone() });
+
+        // An unusable certificate must fail here, and not at every peer.
         let [own, intermediates @ ..] = chain.as_slice() else {
-            return Err(cert("has no certificate (PEM)"));
+            return Err(cert_error("has no certificate (PEM)"));
         };
         let now = UnixTime::now();
         let mut verified = clients.verify_client_cert(own, intermediates, now).map(drop);
@@ -96,7 +99,7 @@ impl TlsContext {
                 servers.verify_server_cert(own, intermediates, &unused_name, &[], now).map(drop)
             });
         }
-        verified.map_err(|error| cert(&format!("cannot be used: {}", describe_tls_error(&error))))?;
+        verified.map_err(|error| cert_error(&format!("cannot be used: {}", describe_tls_error(&error))))?;
 
         let unpaired = |e: rustls::Error| {
             tls_file_error(
@@ -106,14 +109,14 @@ impl TlsContext {
             )
             .with_cause(e)
         };
-        let (expires, expiring_issuer) = first_expiry(&chain, &authorities);
+        let expiry = first_expiry(&chain, &authorities);
+        let server = server_config(&provider, clients, chain.clone(), key.clone_key()).map_err(unpaired)?;
+        let client = client_config(&provider, servers, chain, key).map_err(unpaired)?;
         Ok(Self {
-            expires,
-            expiring_issuer,
-            server: Arc::new(
-                server_config(&provider, clients, chain.clone(), key.clone_key()).map_err(unpaired)?,
-            ),
-            client: Arc::new(client_config(&provider, servers, chain, key).map_err(unpaired)?),
+            server: Arc::new(server),
+            client: Arc::new(client),
+            expires: expiry.time,
+            expiring_issuer: expiry.issuer,
         })
     }
 }

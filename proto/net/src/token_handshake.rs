@@ -41,10 +41,12 @@ pub async fn client_handshake(stream: &mut TcpStream, own: &JoinToken, server: &
         let reason = "does not support join tokens: it uses TLS, runs an earlier version, or is not a master or worker";
         return allow_if_optional(own, server, reason).map(|()| false);
     }
+
     let theirs: Nonce = read_array(stream).await?;
     let macs = read_macs(stream).await?;
     // Respond even if the server is about to be rejected, so that it can log the cause too.
     stream.write_all(&encode_macs(&own.tokens.sign(&challenge(b"client", ours, theirs)))).await?;
+
     if macs.is_empty() {
         allow_if_optional(own, server, "has no join token")?;
     } else if !own.tokens.accepts(&challenge(b"server", ours, theirs), &macs) {
@@ -66,9 +68,12 @@ pub async fn server_handshake(
             "the client sent neither HTTP nor a join token handshake",
         ));
     }
-    let (theirs, ours): (Nonce, Nonce) = (read_array(stream).await?, rand::random());
+
+    let theirs: Nonce = read_array(stream).await?;
+    let ours: Nonce = rand::random();
     let macs = own.map(|own| own.tokens.sign(&challenge(b"server", theirs, ours))).unwrap_or_default();
     stream.write_all(&[&MAGIC[..], &ours, &encode_macs(&macs)].concat()).await?;
+
     let macs = read_macs(stream).await?;
     let Some(own) = own else {
         if should_log(host_of(client), "offers a token") {
@@ -76,10 +81,10 @@ pub async fn server_handshake(
         }
         return Ok(false);
     };
-    match own.tokens.accepts(&challenge(b"client", theirs, ours), &macs) {
-        true => Ok(true),
-        false => Err(reject_peer(host_of(client), client, "has a different join token")),
+    if !own.tokens.accepts(&challenge(b"client", theirs, ours), &macs) {
+        return Err(reject_peer(host_of(client), client, "has a different join token"));
     }
+    Ok(true)
 }
 
 /// Accepts a server without a token, with a warning, if the token is optional. Otherwise fails with `reason`.
@@ -124,6 +129,7 @@ async fn read_macs(stream: &mut TcpStream) -> io::Result<Vec<TokenMac>> {
             "the join token handshake contains too many tokens",
         ));
     }
+
     let mut macs = vec![TokenMac::default(); count];
     stream.read_exact(macs.as_flattened_mut()).await?;
     Ok(macs)

@@ -41,6 +41,7 @@ impl ServerCertVerifier for NodeVerifier {
             now,
             self.algorithms.all,
         )?;
+
         let name = common_name(certificate);
         if !self.nodes.is_empty() && !self.nodes.contains(&name) {
             return Err(Error::General(format!("its common name `{name}` is not in `cert-allowed-cn`")));

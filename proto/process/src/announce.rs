@@ -44,6 +44,7 @@ impl Port<'_> {
             join_token = !tls && join_token.is_some(),
             "listening for {serves}"
         );
+
         if tls && join_token.is_some() {
             warn!(
                 key,
@@ -53,6 +54,7 @@ impl Port<'_> {
         if tls || is_loopback(address).await {
             return;
         }
+
         let advice = match join_token.map(|token| token.optional) {
             None => format!(
                 "anyone who can reach the port {risk}. Set join-token-path, or ssl-ca, ssl-cert and \

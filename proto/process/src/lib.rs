@@ -1,5 +1,5 @@
-//! Process infrastructure shared by dm-master, dm-worker and dmctl: logging, metrics, manual pages and signal
-//! handling.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
+
 mod announce;
 mod log;
 mod log_format;

@@ -22,6 +22,7 @@ pub fn start_log(config: &LogConfig, filter: &str) -> io::Result<()> {
     let filter = EnvFilter::try_new(given.as_deref().unwrap_or(filter)).map_err(io::Error::other)?;
     // Enable context spans regardless of the filter, or lines would lack their task and source.
     let context = FilterFn::new(is_context_span).with_max_level_hint(LevelFilter::ERROR);
+
     let out: Box<dyn Write + Send> = match &config.file {
         Some(path) => Box::new(RotatingFile::open(path)?),
         None => Box::new(io::stderr()),

@@ -48,7 +48,11 @@ where
     W: Write + Send + 'static,
 {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        let Some(span) = context.span(id).filter(|span| is_context_span(span.metadata())) else { return };
+        let Some(span) = context.span(id) else { return };
+        if !is_context_span(span.metadata()) {
+            return;
+        }
+
         let mut fields = Fields::default();
         attributes.record(&mut fields);
         span.extensions_mut().insert(fields);
@@ -58,6 +62,7 @@ where
         let mut fields = Fields::default();
         event.record(&mut fields);
         fields.add_span_fields(context.event_scope(event));
+
         let line = if self.json {
             fields.format_json(event.metadata())
         } else {
@@ -88,7 +93,10 @@ impl Fields {
     }
 
     fn format_text(&self, metadata: &Metadata<'_>) -> String {
-        let (now, level, caller) = (format_timestamp(), metadata.level(), caller(metadata));
+        let now = format_timestamp();
+        let level = metadata.level();
+        let caller = caller(metadata);
+
         let mut line = format!("[{now}] [{level}] [{caller}] [{}]", quote_if_needed(&self.message));
         for (name, value) in &self.others {
             // Writing to a String does not fail.

@@ -28,15 +28,18 @@ impl Manual {
     pub fn write(&self, mut program: Command) -> io::Result<()> {
         match self {
             Self::Completion { shell } => {
+                let name = program.get_name().to_owned();
                 // Generate into a buffer, because clap panics on a write error.
-                let (name, mut script) = (program.get_name().to_owned(), Vec::new());
+                let mut script = Vec::new();
                 clap_complete::generate(*shell, &mut program, name, &mut script);
                 io::stdout().write_all(&script)
             }
             Self::Man { dir } => {
-                std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(program, dir)).map_err(
-                    |e| io::Error::other(format!("cannot write manual pages to {}: {e}", dir.display())),
-                )
+                let written =
+                    std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(program, dir));
+                written.map_err(|e| {
+                    io::Error::other(format!("cannot write manual pages to {}: {e}", dir.display()))
+                })
             }
         }
     }

@@ -32,6 +32,7 @@ impl Metrics {
     /// Registers `metric` and returns it.
     pub fn add<M: Collector + Clone + 'static>(&mut self, metric: M) -> Result<M> {
         self.registry.register(Box::new(metric.clone()))?;
+
         let kinds = metric.collect().into_iter().map(|family| family.get_field_type());
         for (desc, kind) in metric.desc().into_iter().zip(kinds) {
             self.descriptions.push(Description {

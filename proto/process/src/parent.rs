@@ -11,6 +11,7 @@ pub const PARENT_PID_VARIABLE: &str = "RAFT_DM_PARENT_PID";
 pub fn exit_with_parent() -> io::Result<()> {
     let Ok(parent) = std::env::var(PARENT_PID_VARIABLE) else { return Ok(()) };
     set_parent_process_death_signal(Some(Signal::KILL))?;
+
     // A parent that has exited before the call causes no signal.
     if parent.parse() != Ok(Pid::as_raw(getppid())) {
         return Err(io::Error::other(format!("the parent process {parent} has exited")));

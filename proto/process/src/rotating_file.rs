@@ -24,6 +24,7 @@ impl RotatingFile {
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory)?;
         }
+
         let file = append_to(path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { path: path.to_owned(), file, bytes, max_bytes: MAX_FILE_BYTES })
@@ -63,6 +64,7 @@ impl Write for RotatingFile {
             }
             self.bytes = 0;
         }
+
         let written = self.file.write(line)?;
         self.bytes += written as u64;
         Ok(written)

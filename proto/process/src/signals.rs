@@ -10,8 +10,11 @@ pub struct Signals(Vec<(SignalKind, Signal)>);
 impl Signals {
     /// Installs handlers for `kinds`. Must be called within a Tokio runtime.
     pub fn listen(kinds: &[SignalKind]) -> io::Result<Self> {
-        let listen = |kind: &SignalKind| Ok((*kind, signal(*kind)?));
-        kinds.iter().map(listen).collect::<io::Result<_>>().map(Self)
+        let mut handlers = Vec::new();
+        for kind in kinds {
+            handlers.push((*kind, signal(*kind)?));
+        }
+        Ok(Self(handlers))
     }
 
     /// Waits for any of the signals and returns its kind.
@@ -22,7 +25,8 @@ impl Signals {
                 *kind
             })
         });
-        futures::future::select_all(received).await.0
+        let (kind, _, _) = futures::future::select_all(received).await;
+        kind
     }
 }
 
@@ -40,6 +44,7 @@ pub fn stop_on_signal(
         let _inside = runtime.enter();
         Signals::listen(&[SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()])?
     };
+
     let stop = CancellationToken::new();
     let stopping = stop.clone();
     let wait = move || {

@@ -50,11 +50,15 @@ impl BackgroundShare {
         if ["off", "false"].iter().any(|word| text.eq_ignore_ascii_case(word)) {
             return Some(Self::Off);
         }
+
         let percent: f64 = text.strip_suffix('%')?.trim_end().parse().ok()?;
         if percent == 0.0 {
             return Some(Self::Off);
         }
-        (0.1..=100.0).contains(&percent).then(|| Self::PerMille((percent * 10.0).round() as u32))
+        if !(0.1..=100.0).contains(&percent) {
+            return None;
+        }
+        Some(Self::PerMille((percent * 10.0).round() as u32))
     }
 
     /// Returns the share in thousandths, or `None` if the verification is off.
@@ -118,23 +122,21 @@ pub(crate) struct DiffYaml {
 impl DiffYaml {
     /// Validates the block for a task in `mode`, and fills in defaults.
     pub(crate) fn validate(self, mode: TaskMode) -> Result<DiffConfig, Error> {
-        let interval = non_empty(self.interval).map(|text| {
-            parse_duration(&text)
-                .filter(|interval| interval.is_zero() || *interval >= MIN_INTERVAL)
-                .ok_or_else(|| invalid_value("interval", &text, "a duration of at least 1s, such as 24h"))
-        });
-        let interval = interval.transpose()?.filter(|interval| !interval.is_zero());
+        let interval = parse_interval(self.interval)?;
+
         let connections = self.connections.unwrap_or(DiffConfig::default().connections);
         if !(1..=MAX_CONNECTIONS).contains(&connections) {
             let expected = format!("a number from 1 to {MAX_CONNECTIONS}");
             return Err(invalid_value("connections", &connections.to_string(), &expected));
         }
+
         let method = match non_empty(self.method).as_deref() {
             None | Some("auto") => DiffMethod::Auto,
             Some("rows") => DiffMethod::Rows,
             Some("checksum") => DiffMethod::Checksum,
             Some(other) => return Err(invalid_value("method", other, "auto, rows or checksum")),
         };
+
         let after_load = self.after_load.unwrap_or(false);
         // Ignoring these keys would let the user believe that the rows are verified.
         if after_load && matches!(mode, TaskMode::Dump | TaskMode::Incremental) {
@@ -147,6 +149,7 @@ impl DiffYaml {
         if auto_repair && !mode.syncs() {
             return Err(conflicts_with_mode("auto-repair", mode, "does not replicate"));
         }
+
         let background = match non_empty(self.background) {
             None => BackgroundShare::Default,
             Some(text) => BackgroundShare::parse(&text)
@@ -155,7 +158,18 @@ impl DiffYaml {
         if matches!(background, BackgroundShare::PerMille(_)) && !mode.syncs() {
             return Err(conflicts_with_mode("background", mode, "does not replicate"));
         }
+
         Ok(DiffConfig { after_load, auto_repair, background, interval, connections, method })
+    }
+}
+
+/// Returns `None` if periodic diffs are off.
+fn parse_interval(text: Option<String>) -> Result<Option<Duration>, Error> {
+    let Some(text) = non_empty(text) else { return Ok(None) };
+    match parse_duration(&text) {
+        Some(Duration::ZERO) => Ok(None),
+        Some(interval) if interval >= MIN_INTERVAL => Ok(Some(interval)),
+        _ => Err(invalid_value("interval", &text, "a duration of at least 1s, such as 24h")),
     }
 }
 

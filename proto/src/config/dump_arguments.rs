@@ -53,8 +53,11 @@ impl DumpArguments {
     pub(crate) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Self, Error> {
         let words =
             split_words(text).map_err(|reason| extra_args_error(format!("`extra-args`: {reason}")))?;
+
         let mut arguments = Self::default();
-        let (mut listed, mut filters, mut has_ignored) = (Vec::new(), Vec::new(), false);
+        let mut listed = Vec::new();
+        let mut filters = Vec::new();
+        let mut has_ignored = false;
         let mut words = words.into_iter();
         while let Some(word) = words.next() {
             let (flag, value) = split_flag(&word);
@@ -74,11 +77,18 @@ impl DumpArguments {
                 _ => has_ignored = true,
             }
         }
-        let rules: Result<Vec<_>, _> = match listed.is_empty() {
-            false => listed.iter().map(|name| parse_table_list_entry(name)).collect(),
-            true => filters.iter().filter(|f| !f.starts_with('#')).map(|f| parse_filter_rule(f)).collect(),
+
+        // A list of tables takes precedence over filter rules.
+        let rules: Vec<CopyRule> = if listed.is_empty() {
+            let filters = filters.iter().filter(|filter| !filter.starts_with('#'));
+            filters.map(|filter| parse_filter_rule(filter)).collect::<Result<_, _>>()?
+        } else {
+            listed.iter().map(|name| parse_table_list_entry(name)).collect::<Result<_, _>>()?
         };
-        arguments.tables.rules = Some(rules?).filter(|rules| !rules.is_empty());
+        if !rules.is_empty() {
+            arguments.tables.rules = Some(rules);
+        }
+
         if has_ignored {
             warnings.push(
                 "in `extra-args` of a mydumper block, only `--consistency`, `--no-locks`, `--where`, \
@@ -102,15 +112,16 @@ fn split_flag(word: &str) -> (String, Option<String>) {
             None => (word.to_owned(), None),
         };
     }
-    let short = FLAGS_WITH_VALUE.iter().find(|(short, _)| !short.is_empty() && word.starts_with(short));
-    match short {
-        Some((short, long)) => {
-            let rest = word.strip_prefix(short).unwrap_or_default();
-            let value = rest.strip_prefix('=').unwrap_or(rest);
-            ((*long).to_owned(), Some(value.to_owned()).filter(|_| !rest.is_empty()))
+
+    for (short, long) in FLAGS_WITH_VALUE.into_iter().filter(|(short, _)| !short.is_empty()) {
+        let Some(attached) = word.strip_prefix(short) else { continue };
+        if attached.is_empty() {
+            return (long.to_owned(), None);
         }
-        None => (word.to_owned(), None),
+        let value = attached.strip_prefix('=').unwrap_or(attached);
+        return (long.to_owned(), Some(value.to_owned()));
     }
+    (word.to_owned(), None)
 }
 
 fn split_commas(value: &str) -> Vec<String> {
@@ -129,7 +140,9 @@ fn parse_table_list_entry(name: &str) -> Result<CopyRule, Error> {
 /// Parses a rule of `-f`, which uses TiDB's table filter syntax.
 fn parse_filter_rule(rule: &str) -> Result<CopyRule, Error> {
     let broken = |reason: &str| extra_args_error(format!("`--filter {rule}`: {reason}"));
-    let (copies, patterns) = rule.strip_prefix('!').map_or((true, rule), |rest| (false, rest));
+    let copies = !rule.starts_with('!');
+    let patterns = rule.strip_prefix('!').unwrap_or(rule);
+
     let (schema, rest) = parse_name_pattern(patterns).map_err(broken)?;
     let rest = rest.strip_prefix('.').ok_or_else(|| broken("expected DATABASE.TABLE"))?;
     let (table, rest) = parse_name_pattern(rest).map_err(broken)?;
@@ -144,15 +157,26 @@ fn parse_filter_rule(rule: &str) -> Result<CopyRule, Error> {
 fn parse_name_pattern(text: &str) -> Result<(String, &str), &'static str> {
     let first = text.chars().next().ok_or("a name is missing")?;
     if matches!(first, '/' | '`' | '"') {
-        let end = text.get(1..).and_then(|t| t.find(first)).ok_or("a quote is not closed")? + 1;
-        let (inner, rest) = (&text[1..end], &text[end + 1..]);
-        return match first {
-            '/' if regex::Regex::new(inner).is_err() => Err("invalid regular expression"),
-            '/' => Ok((format!("~{inner}"), rest)),
-            _ => Ok((format!("~^{}$", regex::escape(inner)), rest)),
-        };
+        parse_quoted_pattern(text, first)
+    } else {
+        parse_wildcard_pattern(text)
     }
-    let (mut out, mut rest) = (String::from("~^"), text);
+}
+
+/// Parses a regular expression between slashes, or an exact name between other quotes.
+fn parse_quoted_pattern(text: &str, quote: char) -> Result<(String, &str), &'static str> {
+    let (inner, rest) = text[1..].split_once(quote).ok_or("a quote is not closed")?;
+    match quote {
+        '/' if regex::Regex::new(inner).is_err() => Err("invalid regular expression"),
+        '/' => Ok((format!("~{inner}"), rest)),
+        _ => Ok((format!("~^{}$", regex::escape(inner)), rest)),
+    }
+}
+
+/// Converts the wildcards before the next dot to an anchored regular expression.
+fn parse_wildcard_pattern(text: &str) -> Result<(String, &str), &'static str> {
+    let mut out = String::from("~^");
+    let mut rest = text;
     while let Some(c) = rest.chars().next().filter(|c| *c != '.') {
         rest = &rest[c.len_utf8()..];
         match c {
@@ -182,7 +206,8 @@ fn parse_name_pattern(text: &str) -> Result<(String, &str), &'static str> {
             _ => return Err("a special character needs quotes or a backslash"),
         }
     }
-    if out.len() == 2 {
+
+    if out == "~^" {
         return Err("a name is missing");
     }
     out.push('$');
@@ -194,7 +219,11 @@ fn parse_name_pattern(text: &str) -> Result<(String, &str), &'static str> {
 
 /// Splits `text` into words at whitespace, honouring quotes and backslash escapes.
 fn split_words(text: &str) -> Result<Vec<String>, &'static str> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    // An empty pair of quotes is a word too, so `None` differs from an empty string.
+    let mut word = None::<String>;
+    let mut quote = None;
+
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match (c, quote) {
@@ -211,6 +240,7 @@ fn split_words(text: &str) -> Result<Vec<String>, &'static str> {
             (c, None) => word.get_or_insert_default().push(c),
         }
     }
+
     words.extend(word);
     if quote.is_some() { Err("a quote is not closed") } else { Ok(words) }
 }

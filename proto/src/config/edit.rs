@@ -34,14 +34,19 @@ pub fn with_values(
 fn set_at_path(mut node: &mut YamlNode, path: &[String], value: Option<YamlNode>) -> Result<(), String> {
     let (last, parents) = path.split_last().ok_or("its name is empty")?;
     let mismatch = |key: &str| format!("the parent of `{key}` is neither a map nor a list with that index");
+
     for key in parents {
-        node = match child_index(node, key, value.is_some()).ok_or_else(|| mismatch(key))? {
-            Some(at) => child_mut(node, at).ok_or_else(|| mismatch(key))?,
-            None => return Ok(()),
+        node = match find_child(node, key, value.is_some()) {
+            Child::At(at) => child_mut(node, at).ok_or_else(|| mismatch(key))?,
+            Child::Absent => return Ok(()),
+            Child::Impossible => return Err(mismatch(key)),
         };
     }
-    let Some(at) = child_index(node, last, value.is_some()).ok_or_else(|| mismatch(last))? else {
-        return Ok(());
+
+    let at = match find_child(node, last, value.is_some()) {
+        Child::At(at) => at,
+        Child::Absent => return Ok(()),
+        Child::Impossible => return Err(mismatch(last)),
     };
     match (value, node) {
         (Some(value), node) => *child_mut(node, at).ok_or_else(|| mismatch(last))? = value,
@@ -52,28 +57,36 @@ fn set_at_path(mut node: &mut YamlNode, path: &[String], value: Option<YamlNode>
     Ok(())
 }
 
-/// Returns the index of the child `key`, creating the child if `add` is set. Returns `Some(None)` if the
-/// child is absent, and `None` if `node` cannot have such a child.
-fn child_index(node: &mut YamlNode, key: &str, add: bool) -> Option<Option<usize>> {
+/// Where a node has a child.
+enum Child {
+    At(usize),
+    Absent,
+    /// The node is neither a map nor a list with that index.
+    Impossible,
+}
+
+/// Finds the child `key`, and creates it if `add` is set.
+fn find_child(node: &mut YamlNode, key: &str, add: bool) -> Child {
     if add && *node == YamlNode::Null {
         *node = YamlNode::Map(Vec::new());
     }
+
     match node {
-        YamlNode::Null => Some(None),
+        YamlNode::Null => Child::Absent,
         YamlNode::Map(entries) => {
             if add && entries.iter().all(|(known, _)| known != key) {
                 entries.push((key.to_owned(), YamlNode::Null));
             }
-            Some(entries.iter().position(|(known, _)| known == key))
+            entries.iter().position(|(known, _)| known == key).map_or(Child::Absent, Child::At)
         }
         YamlNode::List(items) => {
-            let at: usize = key.parse().ok()?;
+            let Ok(at) = key.parse::<usize>() else { return Child::Impossible };
             if add && at == items.len() {
                 items.push(YamlNode::Null);
             }
-            (at < items.len()).then_some(Some(at))
+            if at < items.len() { Child::At(at) } else { Child::Impossible }
         }
-        _ => None,
+        _ => Child::Impossible,
     }
 }
 

@@ -45,12 +45,20 @@ const DIFF_DEFAULTS: &str =
 /// the password is restored.
 pub fn effective_config(file: &str) -> Result<String, Error> {
     let mut node = parse_redacted(file)?;
-    let Some(entries) = node.entries() else { return node.to_yaml() };
-    if find_value(entries, "mysql-instances").is_none() {
-        fill_defaults(entries, &parse_defaults(SOURCE_DEFAULTS)?);
-        return node.to_yaml();
+    if let Some(entries) = node.entries() {
+        let is_task = find_value(entries, "mysql-instances").is_some();
+        if is_task {
+            fill_task_defaults(entries)?;
+        } else {
+            fill_defaults(entries, &parse_defaults(SOURCE_DEFAULTS)?);
+        }
     }
+    node.to_yaml()
+}
+
+fn fill_task_defaults(entries: &mut Vec<(String, YamlNode)>) -> Result<(), Error> {
     fill_defaults(entries, &parse_defaults(TASK_DEFAULTS)?);
+
     for (section, _, block) in UNIT_DEFAULTS.into_iter().chain([("validators", "", VALIDATOR_DEFAULTS)]) {
         let block = parse_defaults(block)?;
         let blocks =
@@ -59,10 +67,13 @@ pub fn effective_config(file: &str) -> Result<String, Error> {
             fill_node(named_block, &block);
         }
     }
+
     // An absent block stays absent, because DM and earlier releases reject the key.
     if let Some((_, block)) = entries.iter_mut().find(|(key, _)| key == "diff") {
         fill_node(block, &parse_defaults(DIFF_DEFAULTS)?);
     }
+
+    // An instance that refers to no named block gets an inline block.
     let instances = entries.iter_mut().find(|(key, _)| key == "mysql-instances");
     if let Some((_, YamlNode::List(instances))) = instances {
         for instance in instances.iter_mut().filter_map(YamlNode::entries) {
@@ -73,7 +84,7 @@ pub fn effective_config(file: &str) -> Result<String, Error> {
             }
         }
     }
-    node.to_yaml()
+    Ok(())
 }
 
 fn parse_defaults(text: &str) -> Result<Vec<(String, YamlNode)>, Error> {

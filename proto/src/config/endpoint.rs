@@ -72,35 +72,12 @@ impl DatabaseYaml {
         let host = non_empty(self.host).ok_or_else(|| missing("host"))?;
         let port = self.port.filter(|p| *p != 0).ok_or_else(|| missing("port"))?;
         let user = non_empty(self.user).ok_or_else(|| missing("user"))?;
-        let mut password = self.password.unwrap_or_default();
-        if password.expose() == REDACTED {
-            let message =
-                format!("{block}: the password is {REDACTED}, the placeholder for a redacted value");
-            let mut error =
-                Code::ConfigYaml.error(message).with_workaround("Replace the placeholder with the password.");
-            error.redacted_password = true;
-            return Err(error);
-        }
-        // The masters have already decrypted passwords that were encrypted with the cluster's key.
-        if let Some(plain) = SecretKey::decrypt_with_legacy_key(password.expose()) {
-            // An empty password decrypts with any key, so it does not indicate DM's key.
-            if !plain.is_empty() {
-                warnings.push(format!(
-                    "{block}: the password is encrypted with the built-in key of DM before version 8, \
-                     which is public; set `secret-key-path` on the masters and encrypt the password again \
-                     with `dmctl encrypt`"
-                ));
-            }
-            password = Secret::new(plain);
-        } else if password.looks_encrypted() {
-            warnings.push(format!(
-                "{block}: the password looks like the output of `dmctl encrypt` but is used as plaintext, \
-                 because the masters have no `secret-key-path` or a different key"
-            ));
-        }
+        let password = validate_password(self.password.unwrap_or_default(), block, warnings)?;
+
         if self.max_allowed_packet.is_some_and(|n| n != 0) {
             warnings.push(format!("{block}: `max-allowed-packet` is deprecated and has no effect"));
         }
+
         let mut remarks = Vec::new();
         let tls = self.security.unwrap_or_default().validate(&mut remarks).map_err(|e| e.annotate(block))?;
         if tls.is_some() && host.starts_with('/') {
@@ -109,8 +86,41 @@ impl DatabaseYaml {
                 .with_workaround("Remove `security`."));
         }
         warnings.extend(remarks.into_iter().map(|remark| format!("{block}: {remark}")));
+
         let session = self.session.unwrap_or_default().into_iter();
         let session = session.map(|(k, v)| (k.to_ascii_lowercase(), v.unwrap_or_default())).collect();
         Ok((Endpoint { host, port, user, password, tls }, session))
     }
+}
+
+/// Returns the password to log in with. Rejects the placeholder of a redacted file.
+fn validate_password(password: Secret, block: &str, warnings: &mut Vec<String>) -> Result<Secret, Error> {
+    if password.expose() == REDACTED {
+        let message = format!("{block}: the password is {REDACTED}, the placeholder for a redacted value");
+        let mut error =
+            Code::ConfigYaml.error(message).with_workaround("Replace the placeholder with the password.");
+        error.redacted_password = true;
+        return Err(error);
+    }
+
+    // The masters have already decrypted passwords that were encrypted with the cluster's key.
+    if let Some(plain) = SecretKey::decrypt_with_legacy_key(password.expose()) {
+        // An empty password decrypts with any key, so it does not indicate DM's key.
+        if !plain.is_empty() {
+            warnings.push(format!(
+                "{block}: the password is encrypted with the built-in key of DM before version 8, \
+                 which is public; set `secret-key-path` on the masters and encrypt the password again \
+                 with `dmctl encrypt`"
+            ));
+        }
+        return Ok(Secret::new(plain));
+    }
+
+    if password.looks_encrypted() {
+        warnings.push(format!(
+            "{block}: the password looks like the output of `dmctl encrypt` but is used as plaintext, \
+             because the masters have no `secret-key-path` or a different key"
+        ));
+    }
+    Ok(password)
 }

@@ -92,6 +92,7 @@ impl FilterYaml {
     /// Checks the patterns and the action of the filter `name`, and returns its validated form.
     pub(crate) fn validate(self, name: &str) -> Result<FilterConfig, Error> {
         let fail = |reason: String| Code::FilterInvalid.error(format!("filter `{name}`: {reason}"));
+
         let schema_pattern = non_empty(self.schema_pattern)
             .ok_or_else(|| fail("`schema-pattern` is missing or empty".to_owned()))?;
         let table_pattern = non_empty(self.table_pattern);
@@ -100,6 +101,7 @@ impl FilterYaml {
                 return Err(fail(reason));
             }
         }
+
         let given = self.action.unwrap_or_default();
         let action = match given.trim().to_lowercase().as_str() {
             "do" => FilterAction::Do,
@@ -108,10 +110,12 @@ impl FilterYaml {
             "" => return Err(fail("`action` is missing".to_owned())),
             _ => return Err(fail(format!("action `{given}` is neither Do, Ignore nor Error"))),
         };
+
         let sql_patterns = self.sql_pattern.unwrap_or_default();
         if let Some(bad) = sql_patterns.iter().find(|p| regex::Regex::new(p).is_err()) {
             return Err(fail(format!("sql-pattern `{bad}` is not a regular expression")));
         }
+
         let events = self.events.unwrap_or_default().iter().map(|e| normalize_event_name(e)).collect();
         Ok(FilterConfig {
             name: name.to_owned(),
@@ -156,6 +160,7 @@ impl ExpressionFilterYaml {
                     .error(format!("expression-filter `{name}`: `{key}` is missing or empty"))
             })
         };
+
         let config = ExpressionFilterConfig {
             name: name.to_owned(),
             schema: required("schema", self.schema)?,
@@ -165,6 +170,7 @@ impl ExpressionFilterYaml {
             update_new: non_empty(self.update_new_value_expr),
             delete: non_empty(self.delete_value_expr),
         };
+
         let update = config.update_old.is_some() || config.update_new.is_some();
         let kinds = [config.insert.is_some(), update, config.delete.is_some()];
         match kinds.iter().filter(|k| **k).count() {

@@ -46,6 +46,7 @@ impl JoinTokenConfig {
             Ok(_) => JoinTokens::parse(&bytes),
             Err(error) => Err(Code::JoinTokenInvalid.error("cannot read the file").with_cause(error)),
         };
+
         // The user may have entered the token itself instead of a path, and the error must not reveal it.
         let is_name = self.path.exists() || !could_be_token(&self.path.to_string_lossy());
         let name = if is_name { self.path.display().to_string() } else { super::secret::REDACTED.to_owned() };
@@ -81,6 +82,7 @@ impl JoinTokens {
         if bytes.len() as u64 > MAX_FILE_BYTES {
             return Err(invalid(format!("the file is longer than {MAX_FILE_BYTES} bytes")));
         }
+
         let text = decode_text(bytes);
         let mut tokens = Vec::new();
         for (number, line) in (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty()) {
@@ -94,6 +96,7 @@ impl JoinTokens {
             }
             tokens.push(Hmac::new_from_slice(line.as_bytes()).map_err(|error| invalid(error.to_string()))?);
         }
+
         match tokens.len() {
             0 => Err(invalid("the file contains no token".into())),
             1..=Self::MAX => Ok(Self(tokens)),

@@ -25,6 +25,7 @@ impl KeyRing {
             }
             earlier.push(SecretKey::parse(line).map_err(|error| error.annotate(format!("line {number}")))?);
         }
+
         let newest = earlier.pop().ok_or_else(|| Code::SecretKeyInvalid.error("the file is empty"))?;
         Ok(Self { earlier, newest })
     }

@@ -6,10 +6,10 @@ pub fn normalize_long_flags<W: AsRef<OsStr> + From<String>>(
     words: impl IntoIterator<Item = W>,
     is_long_flag: impl Fn(&str) -> bool,
 ) -> Vec<W> {
-    let known = |flag: &str| is_long_flag(flag.split('=').next().unwrap_or(flag));
-    let fix = |word: W| match word.as_ref().to_str().and_then(|word| word.strip_prefix('-')) {
-        Some(flag) if known(flag) => format!("--{flag}").into(),
+    let is_known = |flag: &str| is_long_flag(flag.split('=').next().unwrap_or(flag));
+    let add_dash = |word: W| match word.as_ref().to_str().and_then(|word| word.strip_prefix('-')) {
+        Some(flag) if is_known(flag) => format!("--{flag}").into(),
         _ => word,
     };
-    words.into_iter().map(fix).collect()
+    words.into_iter().map(add_dash).collect()
 }

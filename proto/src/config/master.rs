@@ -1,6 +1,8 @@
 //! The configuration of dm-master: the raw TOML file and flags, and their validated form.
 
-use super::toml_text::{decode, hostname, parse_address, parse_origins, parse_reachable_address, split_list};
+use super::toml_text::{
+    decode, hostname, overlay, parse_address, parse_origins, parse_reachable_address, split_list,
+};
 use super::{
     JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, log_config, non_empty, parse_duration,
     present_keys, unsupported_setting,
@@ -224,6 +226,7 @@ impl MasterConfig {
         let tls = self.tls.as_ref().map(TlsConfig::to_keys).unwrap_or_default();
         let text = |s: &str| Some(s.to_owned());
         let millis = |d: Duration| Some(format!("{}ms", d.as_millis()));
+
         let file = MasterFile {
             name: text(&self.name),
             master_addr: text(&self.master_addr),
@@ -254,6 +257,7 @@ impl MasterConfig {
             allowed_origins: Some(self.allowed_origins.clone()).filter(|origins| !origins.is_empty()),
             ..MasterFile::default()
         };
+
         toml::to_string(&file).map_err(|e| {
             Code::MasterConfigToml
                 .error("cannot convert the dm-master configuration to TOML")
@@ -274,7 +278,7 @@ impl MasterFile {
 
     /// Overrides the file's values with those that are set in `flags`.
     pub fn overlay(&mut self, flags: &MasterFile) -> Result<(), Error> {
-        super::worker::overlay(self, flags, Code::MasterConfigToml)
+        overlay(self, flags, Code::MasterConfigToml)
     }
 
     /// Validates the settings and fills in defaults.
@@ -291,6 +295,7 @@ impl MasterFile {
             ("auto-compaction-retention", self.auto_compaction_retention.is_some()),
             ("quota-backend-bytes", self.quota_backend_bytes.is_some()),
         ]);
+
         let tls = TlsConfig::from_keys(TlsKeys {
             ca: self.ssl_ca,
             cert: self.ssl_cert,
@@ -299,6 +304,7 @@ impl MasterFile {
             roles: self.roles,
         })
         .map_err(|error| error.annotate("dm-master configuration"))?;
+
         if let Some(state) = non_empty(self.initial_cluster_state)
             && !["new", "existing"].contains(&state.as_str())
         {
@@ -307,23 +313,27 @@ impl MasterFile {
                 .error(message)
                 .with_workaround("Correct or remove `initial-cluster-state`."));
         }
+
         let bad = Code::MasterAddrInvalid;
         let listen = non_empty(self.master_addr).ok_or_else(|| bad.error("`master-addr` is missing"))?;
         let master_addr = parse_address(&listen, bad, "master-addr")?;
         let advertise = non_empty(self.advertise_addr).unwrap_or_else(|| master_addr.clone());
         let advertise_addr =
             parse_reachable_address(&advertise, Code::AdvertiseAddrInvalid, "advertise-addr")?;
+
         let peer = non_empty(self.peer_urls).unwrap_or_else(|| "http://127.0.0.1:8291".to_owned());
         let peer_addr = parse_address(&peer, bad, "peer-urls")?;
         let peer = non_empty(self.advertise_peer_urls).unwrap_or(peer);
         let advertise_peer_addr =
             parse_reachable_address(&peer, Code::AdvertiseAddrInvalid, "advertise-peer-urls")?;
+
         let name = non_empty(self.name).unwrap_or_else(|| format!("dm-master-{}", hostname()));
         let initial_cluster = parse_initial_cluster(self.initial_cluster, &name, &advertise_peer_addr)?;
         let join = split_list(self.join)
             .iter()
             .map(|a| parse_reachable_address(a, bad, "join"))
             .collect::<Result<_, _>>()?;
+
         let duration = |key, text, default| optional_duration(key, text).map(|set| set.unwrap_or(default));
         let lease_ttl = optional_duration("lease-ttl", self.lease_ttl)?;
         if lease_ttl.is_some_and(|lease| lease < Duration::from_millis(500)) {
@@ -336,6 +346,7 @@ impl MasterFile {
                 .error("`heartbeat-interval` is not between 20ms and 300ms")
                 .with_workaround("Set a value in that range, or remove the key to use the default."));
         }
+
         let openapi = self.openapi.or(self.experimental.and_then(|e| e.openapi));
         Ok(MasterConfig {
             wait_for_name: self.wait_for_name.unwrap_or(false),
@@ -384,6 +395,7 @@ fn parse_initial_cluster(
     peer: &str,
 ) -> Result<Vec<(String, String)>, Error> {
     let bad = Code::MasterAddrInvalid;
+
     let mut members: Vec<(String, String)> = Vec::new();
     for item in split_list(text) {
         let pair = item.split_once('=').filter(|(name, _)| !name.is_empty());
@@ -398,6 +410,7 @@ fn parse_initial_cluster(
         }
         members.push((member.to_owned(), parse_reachable_address(url, bad, "initial-cluster")?));
     }
+
     if members.is_empty() {
         members.push((name.to_owned(), peer.to_owned()));
     }

@@ -15,7 +15,7 @@ mod filters;
 mod join_token;
 mod key_ring;
 mod long_flags;
-pub mod master;
+mod master;
 mod node;
 mod quantity;
 mod rules;
@@ -25,16 +25,16 @@ mod security;
 #[cfg(test)]
 mod security_tests;
 mod server_verifier;
-pub mod source;
+mod source;
 mod source_edit;
 mod suggestion;
-pub mod task;
+mod task;
 mod tls;
 mod tls_files;
 mod toml_text;
 mod units;
 mod validator;
-pub mod worker;
+mod worker;
 mod yaml;
 
 pub use consistency::Consistency;
@@ -51,7 +51,7 @@ pub use filters::{ExpressionFilterConfig, FilterAction, FilterConfig};
 pub use join_token::{JoinTokenConfig, JoinTokens, TokenMac};
 pub use key_ring::KeyRing;
 pub use long_flags::normalize_long_flags;
-pub use master::{MasterConfig, MasterFile};
+pub use master::{Experimental, MasterConfig, MasterFile};
 pub use quantity::{parse_duration, parse_size};
 pub use rules::{BlockAllowConfig, ExtractConfig, ExtractFrom, RouteConfig, TablePattern};
 pub use secret::Secret;
@@ -109,6 +109,7 @@ pub(crate) fn log_config(
             );
         }
     };
+
     let json = match format.as_deref().unwrap_or("text") {
         "text" => false,
         "json" => true,

@@ -43,13 +43,22 @@ impl YamlNode {
             Self::Located(value, range) => {
                 let value = mem::take(&mut **value);
                 let written = file.get(range.clone()).unwrap_or_default();
-                let same = value.to_yaml().is_ok_and(|text| text.trim_end() == written);
+                let keeps_spelling = value.to_yaml().is_ok_and(|text| text.trim_end() == written);
                 // The range of a tagged value includes the tag.
-                let other = !same && yaml::decode(written, "a value").is_ok_and(|read: Self| read == value);
-                *self = if other { Self::Text(written.to_owned()) } else { value };
+                let needs_text =
+                    !keeps_spelling && yaml::decode(written, "a value").is_ok_and(|read: Self| read == value);
+                *self = if needs_text { Self::Text(written.to_owned()) } else { value };
             }
-            Self::List(items) => items.iter_mut().for_each(|item| item.preserve_spelling(file)),
-            Self::Map(items) => items.iter_mut().for_each(|(_, item)| item.preserve_spelling(file)),
+            Self::List(items) => {
+                for item in items {
+                    item.preserve_spelling(file);
+                }
+            }
+            Self::Map(items) => {
+                for (_, item) in items {
+                    item.preserve_spelling(file);
+                }
+            }
             _ => {}
         }
     }
@@ -79,9 +88,15 @@ impl YamlNode {
         match self {
             Self::Map(items) => {
                 items.retain(|(key, value)| !matches!(value, Self::Secret(_)) && key != "security");
-                items.iter_mut().for_each(|(_, item)| item.remove_secrets());
+                for (_, item) in items {
+                    item.remove_secrets();
+                }
             }
-            Self::List(items) => items.iter_mut().for_each(Self::remove_secrets),
+            Self::List(items) => {
+                for item in items {
+                    item.remove_secrets();
+                }
+            }
             _ => {}
         }
     }
@@ -107,8 +122,16 @@ impl YamlNode {
     pub(super) fn map_secrets(&mut self, change: &impl Fn(&str) -> String) {
         match self {
             Self::Secret(secret) => *secret = change(secret),
-            Self::List(items) => items.iter_mut().for_each(|item| item.map_secrets(change)),
-            Self::Map(items) => items.iter_mut().for_each(|(_, item)| item.map_secrets(change)),
+            Self::List(items) => {
+                for item in items {
+                    item.map_secrets(change);
+                }
+            }
+            Self::Map(items) => {
+                for (_, item) in items {
+                    item.map_secrets(change);
+                }
+            }
             Self::Null
             | Self::Bool(_)
             | Self::Signed(_)
@@ -142,6 +165,7 @@ fn with_location(found: Spanned<YamlNode>) -> YamlNode {
     let range = span.byte_offset().zip(span.byte_len()).and_then(|(from, length)| {
         Some(usize::try_from(from).ok()?..usize::try_from(from.checked_add(length)?).ok()?)
     });
+
     match (found.value, range) {
         (
             value @ (YamlNode::Bool(_) | YamlNode::Signed(_) | YamlNode::Unsigned(_) | YamlNode::Float(_)),

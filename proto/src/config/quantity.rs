@@ -8,16 +8,18 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    if rest.is_empty() {
+    if text.is_empty() {
         return None;
     }
+
+    let mut rest = text;
+    let mut total = Duration::ZERO;
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (number, tail) = rest.split_at(digits);
         let end = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(end);
+
         let seconds = match unit {
             "ns" => 1e-9,
             "us" | "µs" | "μs" => 1e-6,
@@ -40,6 +42,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
+
     let power = match unit.trim().to_ascii_lowercase().as_str() {
         "" | "b" => 0,
         "k" | "kb" | "kib" => 1,
@@ -48,6 +51,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
         "t" | "tb" | "tib" => 4,
         _ => return None,
     };
+
     let factor = 1024_u64.pow(power);
     if let Ok(whole) = number.parse::<u64>() {
         return whole.checked_mul(factor);

@@ -176,11 +176,13 @@ impl BlockAllowYaml {
         };
         let tables = |list: Option<Vec<TableYaml>>| -> Result<Vec<TablePattern>, Error> {
             let pair = |t: TableYaml| {
-                let (schema, table) = (t.db_name.unwrap_or_default(), t.tbl_name.unwrap_or_default());
+                let schema = t.db_name.unwrap_or_default();
+                let table = t.tbl_name.unwrap_or_default();
                 Ok(TablePattern { schema: check(schema)?, table: check(table)? })
             };
             list.unwrap_or_default().into_iter().map(pair).collect()
         };
+
         Ok(BlockAllowConfig {
             name: String::new(),
             do_dbs: schemas(self.do_dbs)?,
@@ -198,6 +200,7 @@ impl RouteYaml {
         let need = |key: &str, value: Option<String>| {
             non_empty(value).ok_or_else(|| fail(format!("`{key}` is missing or empty")))
         };
+
         let schema_pattern = need("schema-pattern", self.schema_pattern)?;
         let target_schema = need("target-schema", self.target_schema)?;
         let table_pattern = non_empty(self.table_pattern);
@@ -206,6 +209,7 @@ impl RouteYaml {
                 return Err(fail(reason));
             }
         }
+
         let table = self.extract_table.map(|e| (ExtractFrom::Table, e.table_regexp, e.target_column));
         let schema = self.extract_schema.map(|e| (ExtractFrom::Schema, e.schema_regexp, e.target_column));
         let source = self.extract_source.map(|e| (ExtractFrom::Source, e.source_regexp, e.target_column));
@@ -217,6 +221,7 @@ impl RouteYaml {
             }
             extract.push(extracted);
         }
+
         let target_table = non_empty(self.target_table);
         let name = name.to_owned();
         Ok(RouteConfig { name, schema_pattern, table_pattern, target_schema, target_table, extract })
@@ -230,6 +235,7 @@ impl ExtractConfig {
         let column =
             non_empty(column).ok_or_else(|| format!("`target-column` of `{block}` is missing or empty"))?;
         let regexp = non_empty(regexp).ok_or_else(|| format!("`{key}` of `{block}` is missing or empty"))?;
+
         match regex::Regex::new(&regexp) {
             // Without a group, the value would be empty for every row.
             Ok(found) if found.captures_len() < 2 => {

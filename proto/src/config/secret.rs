@@ -35,6 +35,7 @@ impl Secret {
         let digit = |index: usize| text.as_bytes().get(index).and_then(|b| base64_digit(*b));
         let (Some(high), Some(low)) = (digit(21), digit(22)) else { return false };
         let seventeenth = ((high & 0x0f) << 4) | (low >> 2);
+
         self.0.len().is_multiple_of(4)
             && text.bytes().all(|b| base64_digit(b).is_some())
             && seventeenth == b'@'

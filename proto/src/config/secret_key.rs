@@ -80,6 +80,7 @@ impl SecretKey {
         if *bytes.get(IV_BYTES)? != IV_SEPARATOR {
             return None;
         }
+
         let secret = bytes.get_mut(IV_BYTES + 1..)?;
         cfb_mode::Decryptor::<Aes256>::new(&self.0.into(), &vector.into()).decrypt(secret);
         Some((String::from_utf8(secret.to_vec()).ok()?, vector))
@@ -90,6 +91,7 @@ impl SecretKey {
         // Pad the key with zeros, as HMAC does.
         let mut key = [0; 64];
         key[..32].copy_from_slice(&self.0);
+
         let mut mac = Hmac::<Sha256>::new(&key.into());
         mac.update(text);
         let mut vector = [0; IV_BYTES];

@@ -150,6 +150,7 @@ impl SecurityYaml {
         if ca.is_none() && cert.is_none() && key.is_none() && names.is_empty() && mode.is_none() {
             return Ok(None);
         }
+
         // The ring provider is deprecated because it lacks post-quantum algorithms, but the alternative has
         // far more build dependencies.
         #[allow(deprecated)]
@@ -161,6 +162,7 @@ impl SecurityYaml {
             )
             .with_workaround("Set `ssl-ca`, or remove `cert-allowed-cn`."));
         }
+
         if roots.is_none() && mode.is_none() {
             warnings.push(
                 "`security` without `ssl-ca`: connections are encrypted, but the server's identity is not \
@@ -168,14 +170,16 @@ impl SecurityYaml {
                     .into(),
             );
         }
+
         let authorities = ca.as_ref().map(PemInput::certificates).transpose()?.unwrap_or_default();
-        let check = DatabaseCertVerifier::new(roots, authorities, names.clone(), &provider)
+        let verifier = DatabaseCertVerifier::new(roots, authorities, names.clone(), &provider)
             .verifying_host(mode == Some(SslMode::VerifyIdentity));
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|e| tls_config_error("cannot initialise TLS").with_cause(e))?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(check));
+            .with_custom_certificate_verifier(Arc::new(verifier));
+
         let client = match (&cert, &key) {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => {
@@ -188,6 +192,7 @@ impl SecurityYaml {
             (Some(one), None) => return Err(tls_config_error(format!("{} needs `ssl-key`", one.name))),
             (None, Some(one)) => return Err(tls_config_error(format!("{} needs `ssl-cert`", one.name))),
         };
+
         let [ca, cert, key] = [ca, cert, key].map(|given| given.map(|g| g.pem));
         Ok(Some(DatabaseTls {
             material: TlsMaterial { ca, cert, key, names, mode },
@@ -235,6 +240,7 @@ impl PemInput {
             Some(path) => format!("`{key}` ({path})"),
             None => format!("`{key}`"),
         };
+
         let pem = match (bytes.filter(|b| !b.is_empty()), filled(base64)) {
             (Some(bytes), _) => bytes,
             (None, Some(text)) if text.expose() == REDACTED => {

@@ -53,12 +53,13 @@ impl DatabaseCertVerifier {
     /// Returns whether `certificate` is itself in `ssl-ca` and is valid at `now`. A server may present such a
     /// self-signed CA certificate (`openssl req -x509`), which chain verification would reject.
     fn is_authority(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let valid = |certificate: &CertificateDer<'_>| {
-            let now = i64::try_from(now.as_secs()).ok().and_then(|now| ASN1Time::from_timestamp(now).ok());
-            let parsed = X509Certificate::from_der(certificate).ok();
-            parsed.zip(now).is_some_and(|((_, parsed), now)| parsed.validity().is_valid_at(now))
-        };
-        self.authorities.contains(certificate) && valid(certificate)
+        if !self.authorities.contains(certificate) {
+            return false;
+        }
+
+        let now = i64::try_from(now.as_secs()).ok().and_then(|now| ASN1Time::from_timestamp(now).ok());
+        let Some(now) = now else { return false };
+        X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| parsed.validity().is_valid_at(now))
     }
 }
 
@@ -83,9 +84,11 @@ impl ServerCertVerifier for DatabaseCertVerifier {
                 self.algorithms.all,
             )?;
         }
+
         if self.verifies_host && !has_only_common_name(certificate, host) {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, host)?;
         }
+
         if !self.names.is_empty() {
             let found = common_names(certificate);
             if !found.iter().any(|name| self.names.contains(name)) {
@@ -140,7 +143,8 @@ struct CommonNameMismatch {
 
 impl fmt::Display for CommonNameMismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (found, allowed) = (self.found.join(", "), self.allowed.join(", "));
+        let found = self.found.join(", ");
+        let allowed = self.allowed.join(", ");
         write!(
             f,
             "the server's certificate has the common name `{found}`, but `cert-allowed-cn` allows only \

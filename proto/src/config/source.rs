@@ -200,6 +200,7 @@ impl SourceYaml {
             let message = format!("source: `source-id` `{source_id}` is longer than 32 characters");
             return Err(Code::SourceConfigIdTooLong.error(message));
         }
+
         let flavor = match non_empty(self.flavor).map(|f| f.to_ascii_lowercase()).as_deref() {
             None => None,
             Some("mysql") => Some(Flavor::MySql),
@@ -209,16 +210,16 @@ impl SourceYaml {
                 return Err(Code::FlavorInvalid.error(message));
             }
         };
+
         let relay_file = non_empty(self.relay_binlog_name);
         if let Some(name) = &relay_file
-            && !name
-                .rsplit_once('.')
-                .is_some_and(|(base, n)| !base.is_empty() && n.len() >= 6 && n.parse::<u64>().is_ok())
+            && !is_binlog_file_name(name)
         {
             let message =
                 format!("source `{source_id}`: `relay-binlog-name: {name}` is not a binlog file name");
             return Err(Code::RelayNameInvalid.error(message));
         }
+
         let mut warnings = Vec::new();
         let mut filters = Vec::new();
         for (index, filter) in self.filters.unwrap_or_default().into_iter().enumerate() {
@@ -226,12 +227,14 @@ impl SourceYaml {
             warnings.extend(filter.misconfiguration_warning());
             filters.push(filter);
         }
+
         let from = self.from.ok_or_else(|| {
             Code::ConfigYaml
                 .error(format!("source `{source_id}`: `from` is missing"))
                 .with_workaround("Add `from` with the `host`, `port`, `user` and `password` of the source.")
         })?;
         let (from, session) = from.validate("from", &mut warnings)?;
+
         let checker = self.checker.unwrap_or_default().validate(&source_id)?;
         let defaults = CheckerYaml::default().validate(&source_id)?;
         let unused = [
@@ -247,6 +250,7 @@ impl SourceYaml {
         for (key, _) in unused.iter().filter(|(_, set)| *set) {
             warnings.push(format!("`{key}` has no effect"));
         }
+
         let purge = self.purge.unwrap_or_default();
         let non_negative = |key: &str, value: Option<i64>, default: u64| match value {
             None => Ok(default),
@@ -266,6 +270,7 @@ impl SourceYaml {
             purge_expires: (expires > 0).then(|| Duration::from_secs(expires.saturating_mul(3600))),
             purge_remain_bytes: non_negative("remain-space", purge.remain_space, 15)?.saturating_mul(1 << 30),
         };
+
         Ok(SourceConfig {
             enable: self.enable.unwrap_or(true),
             enable_gtid: self.enable_gtid.unwrap_or(false),
@@ -284,6 +289,11 @@ impl SourceYaml {
     }
 }
 
+fn is_binlog_file_name(name: &str) -> bool {
+    let Some((base, number)) = name.rsplit_once('.') else { return false };
+    !base.is_empty() && number.len() >= 6 && number.parse::<u64>().is_ok()
+}
+
 impl CheckerYaml {
     fn validate(self, source: &str) -> Result<CheckerConfig, Error> {
         let duration = |key: &str, text: Option<String>, default: u64| match non_empty(text) {
@@ -294,10 +304,12 @@ impl CheckerYaml {
                     .with_workaround("Specify a duration with a unit, such as `30s`, or remove the key.")
             }),
         };
+
         // DM parses these keys and then overrides them, so they are only validated.
         duration("check-interval", self.check_interval, 5)?;
         duration("backoff-min", self.backoff_min, 1)?;
         let _ = (self.backoff_jitter, self.backoff_factor);
+
         let backoff_min = Duration::from_secs(1);
         let backoff_max = duration("backoff-max", self.backoff_max, 300)?;
         if backoff_max < backoff_min {

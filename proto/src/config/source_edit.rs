@@ -4,19 +4,19 @@ use super::{Flavor, SourceConfig};
 /// Returns the source file with `enable-relay` set to `enable`. A file that is invalid or in flow style
 /// (`{…}`) is returned unchanged.
 pub fn with_relay(yaml: &str, enable: bool) -> String {
-    match SourceConfig::parse(yaml).is_ok_and(|source| source.relay.enable == enable) {
-        true => yaml.to_owned(),
-        false => with_top_level_key(yaml, "enable-relay:", &enable.to_string()),
+    if SourceConfig::parse(yaml).is_ok_and(|source| source.relay.enable == enable) {
+        return yaml.to_owned();
     }
+    with_top_level_key(yaml, "enable-relay:", &enable.to_string())
 }
 
 /// Returns the source file with `flavor` set. A file that is invalid or in flow style (`{…}`) is returned
 /// unchanged.
 pub fn with_flavor(yaml: &str, flavor: Flavor) -> String {
-    match SourceConfig::parse(yaml).is_ok_and(|source| source.flavor == Some(flavor)) {
-        true => yaml.to_owned(),
-        false => with_top_level_key(yaml, "flavor:", flavor.as_str()),
+    if SourceConfig::parse(yaml).is_ok_and(|source| source.flavor == Some(flavor)) {
+        return yaml.to_owned();
     }
+    with_top_level_key(yaml, "flavor:", flavor.as_str())
 }
 
 /// Removes any line that starts with `key`, which includes the colon, and appends a line with `key` and
@@ -28,6 +28,7 @@ fn with_top_level_key(yaml: &str, key: &str, value: &str) -> String {
         text.push('\n');
     }
     text.push_str(&format!("{key} {value}\n"));
+
     // A line cannot be appended to a file in flow style (`{…}`).
     if SourceConfig::check_yaml(&text).is_ok() { text } else { yaml.to_owned() }
 }

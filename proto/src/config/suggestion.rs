@@ -7,11 +7,12 @@ pub fn did_you_mean<'a>(unknown: &str, known: impl IntoIterator<Item = &'a str>)
     if unknown.len() > MAX_NAME_BYTES {
         return String::new();
     }
+
     let normalize = |name: &str| name.to_lowercase().replace('_', "-");
     let unknown = normalize(unknown);
     let rated = known.into_iter().map(|name| (strsim::jaro_winkler(&unknown, &normalize(name)), name));
-    let best =
-        rated.filter(|(similarity, _)| *similarity >= MIN_SIMILARITY).max_by(|a, b| a.0.total_cmp(&b.0));
+    let similar = rated.filter(|(similarity, _)| *similarity >= MIN_SIMILARITY);
+    let best = similar.max_by(|(one, _), (other, _)| one.total_cmp(other));
     best.map(|(_, name)| format!("; did you mean `{name}`?")).unwrap_or_default()
 }
 

@@ -100,11 +100,13 @@ impl TlsConfig {
                  line.",
             ))
         };
+
         let given = keys.nodes.unwrap_or_default();
         let names = given.iter().map(|name| name.trim().to_owned());
         // An empty name would match every certificate that has no common name.
         let nodes: Vec<String> = names.filter(|name| !name.is_empty()).collect();
         let roles = keys.roles.filter(|roles| roles.assignments().next().is_some());
+
         let files = [
             ("ssl-ca", non_empty(keys.ca)),
             ("ssl-cert", non_empty(keys.cert)),
@@ -112,17 +114,20 @@ impl TlsConfig {
         ];
         let missing: Vec<&str> = files.iter().filter(|(_, f)| f.is_none()).map(|(key, _)| *key).collect();
         let [(_, Some(ca)), (_, Some(cert)), (_, Some(key))] = files else {
-            return match (missing.len(), nodes.is_empty() && roles.is_none()) {
-                (3, true) => Ok(None),
-                (3, false) => {
-                    bad("`cert-allowed-cn` and `[roles]` need TLS: `ssl-ca`, `ssl-cert`, `ssl-key`".into())
-                }
-                _ => bad(format!(
+            if missing.len() < 3 {
+                return bad(format!(
                     "`{}` is missing: TLS needs `ssl-ca`, `ssl-cert` and `ssl-key`",
                     missing.join("`, `")
-                )),
-            };
+                ));
+            }
+            if !nodes.is_empty() || roles.is_some() {
+                return bad(
+                    "`cert-allowed-cn` and `[roles]` need TLS: `ssl-ca`, `ssl-cert`, `ssl-key`".into()
+                );
+            }
+            return Ok(None);
         };
+
         if nodes.is_empty() && !given.is_empty() {
             return bad(
                 "`cert-allowed-cn` contains no name: list the common names of the masters and workers, or \
@@ -138,6 +143,7 @@ impl TlsConfig {
                         .into(),
                 );
             }
+
             let mut known: Vec<&str> = nodes.iter().map(String::as_str).collect();
             for (name, role) in roles.assignments() {
                 if known.contains(&name) {
@@ -149,6 +155,7 @@ impl TlsConfig {
                 known.push(name);
             }
         }
+
         Ok(Some(Self { ca: ca.into(), cert: cert.into(), key: key.into(), nodes, roles }))
     }
 

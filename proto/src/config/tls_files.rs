@@ -24,11 +24,10 @@ pub fn with_tls_files(file: &str) -> Result<String, Error> {
     if !file.contains("security") {
         return Ok(file.to_owned());
     }
+
     let mut node = YamlNode::parse(file)?;
-    match node.embed_tls(Some(&read_pem_file))? {
-        true => node.to_yaml(),
-        false => Ok(file.to_owned()),
-    }
+    let has_changed = node.embed_tls(Some(&read_pem_file))?;
+    if has_changed { node.to_yaml() } else { Ok(file.to_owned()) }
 }
 
 type FileReader<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
@@ -42,12 +41,13 @@ fn read_pem_file(path: &Path) -> io::Result<Vec<u8>> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
+
     let mut bytes = Vec::new();
-    match File::open(path)?.take(MAX_PEM_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_PEM_FILE_BYTES
-    {
-        true => Err(io::Error::other(format!("the file is larger than {MAX_PEM_FILE_BYTES} bytes"))),
-        false => Ok(bytes),
+    let length = File::open(path)?.take(MAX_PEM_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    if length as u64 > MAX_PEM_FILE_BYTES {
+        return Err(io::Error::other(format!("the file is larger than {MAX_PEM_FILE_BYTES} bytes")));
     }
+    Ok(bytes)
 }
 
 /// Returns only the PEM sections whose label ends with `kind`. Certificates are shown to users, so keys and
@@ -55,18 +55,19 @@ fn read_pem_file(path: &Path) -> io::Result<Vec<u8>> {
 fn pem_sections(pem: &[u8], kind: &str) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem);
     let mut kept = String::new();
-    let mut inside = false;
+    let mut is_inside = false;
     for line in text.lines().map(str::trim_end) {
-        let label = |word: &str| {
-            let label = line.strip_prefix(word)?.strip_suffix("-----")?;
-            Some(label.ends_with(kind))
-        };
-        inside |= label("-----BEGIN ") == Some(true);
-        if inside {
+        let label = |prefix: &str| line.strip_prefix(prefix)?.strip_suffix("-----");
+        if label("-----BEGIN ").is_some_and(|label| label.ends_with(kind)) {
+            is_inside = true;
+        }
+        if is_inside {
             kept.push_str(line);
             kept.push('\n');
         }
-        inside &= label("-----END ").is_none();
+        if label("-----END ").is_some() {
+            is_inside = false;
+        }
     }
     kept.into_bytes()
 }
@@ -89,18 +90,14 @@ impl YamlNode {
         }
         Ok(changed)
     }
-}
 
-impl YamlNode {
     /// Removes each embedded certificate or key whose file path is also set.
     pub(super) fn remove_embedded_tls(&mut self) {
         for entries in self.security_blocks() {
-            for key in TLS_FILE_KEYS
-                .into_iter()
-                .filter(|key| tls_file_path(entries, key).is_some())
-                .collect::<Vec<_>>()
-            {
-                entries.retain(|(other, _)| *other != format!("{key}-base64"));
+            for key in TLS_FILE_KEYS {
+                if tls_file_path(entries, key).is_some() {
+                    entries.retain(|(other, _)| *other != format!("{key}-base64"));
+                }
             }
         }
     }
@@ -112,10 +109,12 @@ impl YamlNode {
         for (entries, stored) in self.security_blocks().into_iter().zip(other.security_blocks()) {
             for key in TLS_FILE_KEYS {
                 let text_key = format!("{key}-base64");
-                let same = tls_file_path(entries, key).is_some()
-                    && tls_file_path(entries, key) == tls_file_path(stored, key);
-                if let Some(value) =
-                    find_value(stored, &text_key).filter(|_| same && find_value(entries, &text_key).is_none())
+                let path = tls_file_path(entries, key);
+                let has_same_path = path.is_some() && path == tls_file_path(stored, key);
+                let is_missing = find_value(entries, &text_key).is_none();
+                if has_same_path
+                    && is_missing
+                    && let Some(value) = find_value(stored, &text_key)
                 {
                     entries.push((text_key, value.clone()));
                 }
@@ -147,11 +146,13 @@ fn embed_tls_entry(
     key: &str,
     read: Option<FileReader<'_>>,
 ) -> Result<bool, Error> {
-    let (bytes_key, text_key) = (format!("{key}-bytes"), format!("{key}-base64"));
+    let bytes_key = format!("{key}-bytes");
+    let text_key = format!("{key}-base64");
     let text = |name: &str| match find_value(entries, name) {
         Some(YamlNode::Text(text) | YamlNode::Secret(text)) => Some(text).filter(|text| !text.is_empty()),
         _ => None,
     };
+
     let bytes = match find_value(entries, &bytes_key) {
         None | Some(YamlNode::Null) => Some(Vec::new()),
         Some(YamlNode::List(items)) => items.iter().map(as_byte).collect(),
@@ -162,29 +163,33 @@ fn embed_tls_entry(
             .error(format!("`{bytes_key}` is not a list of bytes"))
             .with_workaround(format!("Remove `{bytes_key}`, and set `{key}` to the path of a PEM file."))
     })?;
+
     let kind = if key == "ssl-key" { "PRIVATE KEY" } else { "CERTIFICATE" };
-    let (found, material) = match (text(key), read) {
+    let (sections, raw_bytes) = match (text(key), read) {
         _ if !bytes.is_empty() => (pem_sections(&bytes, kind), bytes),
         (Some(path), Some(read)) if text(&text_key).is_none() => {
             // The user may have entered the private key itself instead of a path.
             let name = if path.contains('\n') { "the configured file" } else { path };
             let bytes = read(Path::new(path)).map_err(|e| unreadable_file_error(key, name).with_cause(e))?;
-            let found = pem_sections(&bytes, kind);
-            if found.is_empty() {
+            let sections = pem_sections(&bytes, kind);
+            if sections.is_empty() {
                 return Err(
                     Code::TlsInvalid.error(format!("`{key}`: {name} contains no {kind} in PEM format"))
                 );
             }
-            (found, Vec::new())
+            (sections, Vec::new())
         }
         _ => return Ok(false),
     };
+
     entries.retain(|(key, _)| *key != bytes_key && *key != text_key);
-    let value = match found.is_empty() {
+    let value = if sections.is_empty() {
         // Validation reports the invalid data later. Treat it as a secret, because it could be a key.
-        true => YamlNode::Secret(STANDARD.encode(material)),
-        false if key == "ssl-key" => YamlNode::Secret(STANDARD.encode(found)),
-        false => YamlNode::Text(STANDARD.encode(found)),
+        YamlNode::Secret(STANDARD.encode(raw_bytes))
+    } else if key == "ssl-key" {
+        YamlNode::Secret(STANDARD.encode(sections))
+    } else {
+        YamlNode::Text(STANDARD.encode(sections))
     };
     entries.push((text_key, value));
     Ok(true)

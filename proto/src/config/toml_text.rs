@@ -1,7 +1,7 @@
 //! Strict TOML decoding and value parsers for the configuration of dm-master and dm-worker.
 
 use crate::error::{Code, Error};
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 
 /// Decodes TOML. An error has the given `code`, starts with `label` and names the line, but never quotes a
 /// value.
@@ -9,6 +9,7 @@ pub fn decode<T: DeserializeOwned>(text: &str, label: &str, code: Code) -> Resul
     toml::from_str(text).map_err(|error| {
         let line = error.span().map(|span| 1 + text[..span.start.min(text.len())].matches('\n').count());
         let at = line.map_or(String::new(), |line| format!("line {line}: "));
+
         let message = error.message();
         // The library's message (`invalid type: string "x", expected u16`) quotes the value. Keep only the
         // expected type.
@@ -20,16 +21,29 @@ pub fn decode<T: DeserializeOwned>(text: &str, label: &str, code: Code) -> Resul
     })
 }
 
+/// Overrides `file` with every key that is set in `flags`, by merging their top-level TOML tables.
+pub(crate) fn overlay<T: Serialize + DeserializeOwned>(
+    file: &mut T,
+    flags: &T,
+    code: Code,
+) -> Result<(), Error> {
+    let table = |value: &T| toml::Table::try_from(value).map_err(|e| code.error(e.to_string()));
+    let mut merged = table(file)?;
+    merged.extend(table(flags)?);
+    *file = merged.try_into().map_err(|e: toml::de::Error| code.error(e.message()))?;
+    Ok(())
+}
+
 /// Replaces the list of all keys in the message about an unknown key with the most similar key, if there is one. The
 /// library provides these names only as text.
 fn with_suggestion(message: &str) -> String {
-    let suggested = message.strip_prefix("unknown field ").and_then(|rest| {
-        let mut names = rest.split('`').skip(1).step_by(2);
-        let unknown = names.next()?;
-        let suggestion = super::did_you_mean(unknown, names);
-        (!suggestion.is_empty()).then(|| format!("unknown field `{unknown}`{suggestion}"))
-    });
-    suggested.unwrap_or_else(|| message.to_owned())
+    let Some(rest) = message.strip_prefix("unknown field ") else { return message.to_owned() };
+
+    // The first name in backticks is the unknown key, and the others are the known keys.
+    let mut names = rest.split('`').skip(1).step_by(2);
+    let Some(unknown) = names.next() else { return message.to_owned() };
+    let suggestion = super::did_you_mean(unknown, names);
+    if suggestion.is_empty() { message.to_owned() } else { format!("unknown field `{unknown}`{suggestion}") }
 }
 
 /// Parses the setting `key` as `host:port`. The host may be empty. As in DM, an `http://` or `https://`
@@ -68,15 +82,18 @@ pub(crate) fn hostname() -> String {
 
 /// Validates `allowed-origins` and returns them as a browser sends them: in lower case and without a path.
 pub(crate) fn parse_origins(given: Option<Vec<String>>, code: Code) -> Result<Vec<String>, Error> {
-    let read = |text: String| {
+    let mut origins = Vec::new();
+    for text in given.unwrap_or_default() {
         let origin = text.trim().trim_end_matches('/').to_lowercase();
         let host = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
-        match host.is_some_and(|host| !host.is_empty() && !host.contains(['/', '*', '@', ' ', '?', '#'])) {
-            true => Ok(origin),
-            false => Err(code.error(format!(
-                "`allowed-origins`: `{text}` is not an origin such as `https://dm.example` or `http://10.0.0.1:8080`"
-            ))),
+        let is_origin =
+            host.is_some_and(|host| !host.is_empty() && !host.contains(['/', '*', '@', ' ', '?', '#']));
+        if !is_origin {
+            return Err(code.error(format!(
+"`allowed-origins`: `{text}` is not an origin such as `https://dm.example` or `http://10.0.0.1:8080`"
+)));
         }
-    };
-    given.unwrap_or_default().into_iter().map(read).collect()
+        origins.push(origin);
+    }
+    Ok(origins)
 }

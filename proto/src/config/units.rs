@@ -224,17 +224,19 @@ impl MydumperYaml {
             return Err(Code::ChunkSizeInvalid.error(format!("`chunk-filesize: {size}` is not a size")));
         };
         let file_bytes = if file_bytes == 0 { u64::MAX } else { file_bytes };
+
         let DumpArguments { consistency, condition, tables } =
             DumpArguments::parse(&non_empty(self.extra_args).unwrap_or_default(), warnings)?;
         let condition = condition.or(self.condition.filter(|c| !c.trim().is_empty()));
+
         let unused = [
             ("mydumper-path", self.mydumper_path.is_some_and(|path| path != MYDUMPER_PATH)),
             ("rows", self.rows.is_some_and(|n| n != 0)),
             ("skip-tz-utc", self.skip_tz_utc.is_some_and(|on| !on)),
         ];
         warn_about_ignored_keys("mydumpers", &unused, warnings);
-        let threads =
-            Some(legacy_threads).filter(|n| *n > 0).or(self.threads).filter(|n| *n > 0).unwrap_or(4);
+
+        let threads = thread_count(legacy_threads, self.threads, 4);
         let statement_size_bytes = self.statement_size.filter(|n| *n > 0).unwrap_or(1_000_000);
         let rows = self.rows.unwrap_or(0);
         Ok(MydumperConfig { threads, rows, statement_size_bytes, file_bytes, consistency, condition, tables })
@@ -250,32 +252,32 @@ impl LoaderYaml {
         uses_dump_files: bool,
         warnings: &mut Vec<String>,
     ) -> Result<LoaderConfig, Error> {
-        let one_of = |key: &str, value: &Option<String>, allowed: &[&str], code: Code| match value.as_deref()
-        {
-            Some(v) if !v.is_empty() && !allowed.contains(&v.to_ascii_lowercase().as_str()) => {
-                Err(code.error(format!("`{key}: {v}` is not one of {}", allowed.join(", "))))
-            }
-            _ => Ok(()),
-        };
         let modes = ["logical", "sql", "loader", "physical", "import-into"];
-        one_of("import-mode", &self.import_mode, &modes, Code::ImportModeInvalid)?;
+        check_choice("import-mode", &self.import_mode, &modes, Code::ImportModeInvalid)?;
         let import_mode = self.import_mode.unwrap_or_default().to_ascii_lowercase();
         let duplicate = ["replace", "error", "ignore"];
-        one_of("on-duplicate-logical", &self.on_duplicate_logical, &duplicate, Code::OnDuplicateInvalid)?;
+        check_choice(
+            "on-duplicate-logical",
+            &self.on_duplicate_logical,
+            &duplicate,
+            Code::OnDuplicateInvalid,
+        )?;
         let physical = ["none", "manual"];
-        one_of(
+        check_choice(
             "on-duplicate-physical",
             &self.on_duplicate_physical,
             &physical,
             Code::OnDuplicatePhysicalInvalid,
         )?;
         let degree = ["required", "optional", "off"];
-        one_of("checksum-physical", &self.checksum_physical, &degree, Code::ChecksumPhysicalInvalid)?;
-        one_of("analyze", &self.analyze, &degree, Code::AnalyzeInvalid)?;
+        check_choice("checksum-physical", &self.checksum_physical, &degree, Code::ChecksumPhysicalInvalid)?;
+        check_choice("analyze", &self.analyze, &degree, Code::AnalyzeInvalid)?;
+
         let dir = non_empty(self.dir).unwrap_or_else(|| DEFAULT_DUMP_DIR.to_owned());
         if uses_dump_files && dir.contains("://") {
             return Err(unsupported_setting(format!("a URL as the loader's directory (`dir: {dir}`)")));
         }
+
         let unused = [
             ("dir", !uses_dump_files && dir != DEFAULT_DUMP_DIR),
             ("sorting-dir-physical", non_empty(self.sorting_dir_physical).is_some()),
@@ -285,6 +287,7 @@ impl LoaderYaml {
             ("pd-addr", non_empty(self.pd_addr).is_some()),
         ];
         warn_about_ignored_keys("loaders", &unused, warnings);
+
         let on_duplicate = match self.on_duplicate_logical.unwrap_or_default().to_ascii_lowercase().as_str() {
             "replace" => OnDuplicate::Replace,
             "ignore" => OnDuplicate::Ignore,
@@ -293,19 +296,22 @@ impl LoaderYaml {
         if non_empty(self.on_duplicate).is_some() {
             warnings.push("`on-duplicate` in `loaders` has no effect: use `on-duplicate-logical`".to_owned());
         }
+
         let bytes = non_empty(self.max_bytes_per_second);
         let max_bytes_per_second = bytes.as_deref().map_or(Some(0), parse_size).ok_or_else(|| {
             Code::ConfigYaml
                 .error(format!("`max-bytes-per-second: {}` is not a size", bytes.unwrap_or_default()))
                 .with_workaround("Specify a size such as `64MiB`, or remove the key.")
         })?;
+
         let replicas = self.target_replicas.unwrap_or_default();
-        let replica_lag =
-            non_empty(self.max_replica_lag).or_else(|| (!replicas.is_empty()).then(|| "10s".to_owned()));
-        let pool_size =
-            Some(legacy_threads).filter(|n| *n > 0).or(self.pool_size).filter(|n| *n > 0).unwrap_or(16);
+        let mut replica_lag = non_empty(self.max_replica_lag);
+        if replica_lag.is_none() && !replicas.is_empty() {
+            replica_lag = Some("10s".to_owned());
+        }
+
         Ok(LoaderConfig {
-            pool_size,
+            pool_size: thread_count(legacy_threads, self.pool_size, 16),
             on_duplicate,
             dir,
             requests_physical_import: matches!(import_mode.as_str(), "physical" | "import-into"),
@@ -323,6 +329,23 @@ impl LoaderYaml {
     }
 }
 
+/// Returns the number of threads of a unit. As in DM, 0 counts as not set.
+fn thread_count(legacy: u32, configured: Option<u32>, default: u32) -> u32 {
+    if legacy > 0 {
+        return legacy;
+    }
+    configured.filter(|count| *count > 0).unwrap_or(default)
+}
+
+/// Fails with `code` unless the value of `key` is unset, or is one of `allowed` in any letter case.
+fn check_choice(key: &str, value: &Option<String>, allowed: &[&str], code: Code) -> Result<(), Error> {
+    let value = value.as_deref().unwrap_or_default();
+    if value.is_empty() || allowed.contains(&value.to_ascii_lowercase().as_str()) {
+        return Ok(());
+    }
+    Err(code.error(format!("`{key}: {value}` is not one of {}", allowed.join(", "))))
+}
+
 /// Parses the duration of `key`. Zero means no limit.
 fn parse_time_limit(key: &str, text: Option<String>) -> Result<Option<Duration>, Error> {
     let Some(text) = text else { return Ok(None) };
@@ -331,7 +354,7 @@ fn parse_time_limit(key: &str, text: Option<String>) -> Result<Option<Duration>,
             .error(format!("`{key}: {text}` is not a duration"))
             .with_workaround("Specify a duration with a unit, such as `200ms`, or remove the key.")
     })?;
-    Ok((!limit.is_zero()).then_some(limit))
+    Ok(if limit.is_zero() { None } else { Some(limit) })
 }
 
 fn parse_replica(address: &str) -> Result<(String, u16), Error> {
@@ -363,10 +386,12 @@ impl SyncerYaml {
                 let message = "`safe-mode: true` contradicts `safe-mode-duration: 0s`";
                 return Err(Code::SafeModeContradiction.error(message));
             }
+
             // DM overwrites rows for this time after a start, where this task stops at a duplicate key.
             let matters = !safe_mode && ![0, 2 * FLUSH_INTERVAL].contains(&duration.as_secs());
             warn_about_ignored_keys("syncers", &[("safe-mode-duration", matters)], warnings);
         }
+
         let unused = [
             ("meta-file", non_empty(self.meta_file).is_some()),
             ("queue-size", self.queue_size.is_some_and(|n| ![0, QUEUE_SIZE].contains(&n))),
@@ -381,10 +406,11 @@ impl SyncerYaml {
             ("enable-ansi-quotes", self.enable_ansi_quotes == Some(true)),
         ];
         warn_about_ignored_keys("syncers", &unused, warnings);
+
         let positive = |value: Option<u32>, default| value.filter(|n| *n > 0).unwrap_or(default);
         let interval = self.checkpoint_flush_interval.filter(|n| *n > 0).unwrap_or(FLUSH_INTERVAL);
         Ok(SyncerConfig {
-            worker_count: positive(Some(legacy_threads).filter(|n| *n > 0).or(self.worker_count), 16),
+            worker_count: thread_count(legacy_threads, self.worker_count, 16),
             batch: positive(self.batch, 100),
             queue_size: positive(self.queue_size, QUEUE_SIZE),
             checkpoint_flush_interval: Duration::from_secs(interval),

@@ -100,6 +100,7 @@ impl ValidatorYaml {
                 Code::ValidatorModeInvalid.error(format!("validator `{name}`: mode `{other}` is unknown"))
             })?),
         };
+
         let bad = |key: &str, text: &str, what: &str| {
             Code::ConfigYaml
                 .error(format!("validator `{name}`: `{key}: {text}` is not a {what}"))
@@ -109,14 +110,17 @@ impl ValidatorYaml {
             Some(text) => parse_duration(&text).ok_or_else(|| bad(key, &text, "duration")),
             None => Ok(default),
         };
+
         // These keys have no effect, but an invalid value is still reported.
         duration("check-interval", self.check_interval, Duration::ZERO)?;
         duration("meta-flush-interval", self.meta_flush_interval, Duration::ZERO)?;
+
         let size = non_empty(self.max_pending_row_size);
         let max_pending_bytes = match &size {
             Some(text) => parse_size(text).ok_or_else(|| bad("max-pending-row-size", text, "size"))?,
             None => default.max_pending_bytes,
         };
+
         let positive = |value: Option<u32>, default| value.filter(|n| *n > 0).unwrap_or(default);
         Ok(ValidatorConfig {
             mode,

@@ -1,11 +1,11 @@
 //! The configuration of dm-worker: the raw TOML file and flags, and their validated form.
 
-use super::toml_text::{decode, parse_address, parse_origins, parse_reachable_address, split_list};
+use super::toml_text::{decode, overlay, parse_address, parse_origins, parse_reachable_address, split_list};
 use super::{JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, log_config, non_empty, present_keys};
 use crate::error::{Code, Error};
 use clap::Args;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// The keys of `dm-worker.toml`. A command-line flag overrides the key of the same name and shares its help
@@ -154,6 +154,7 @@ impl WorkerConfig {
             allowed_origins: Some(self.allowed_origins.clone()).filter(|origins| !origins.is_empty()),
             ..WorkerFile::default()
         };
+
         toml::to_string(&file).map_err(|e| {
             Code::WorkerConfigToml
                 .error("cannot convert the dm-worker configuration to TOML")
@@ -184,6 +185,7 @@ impl WorkerFile {
             ("relay-keepalive-ttl", self.relay_keepalive_ttl.is_some()),
             ("redact-info-log", self.redact_info_log == Some(true)),
         ]);
+
         let tls = TlsConfig::from_keys(TlsKeys {
             ca: self.ssl_ca,
             cert: self.ssl_cert,
@@ -192,11 +194,13 @@ impl WorkerFile {
             roles: self.roles,
         })
         .map_err(|error| error.annotate("dm-worker configuration"))?;
+
         let bad = Code::WorkerAddrInvalid;
         let listen = non_empty(self.worker_addr).ok_or_else(|| bad.error("`worker-addr` is missing"))?;
         let worker_addr = parse_address(&listen, bad, "worker-addr")?;
         let advertise = non_empty(self.advertise_addr).unwrap_or_else(|| worker_addr.clone());
         let advertise_addr = parse_reachable_address(&advertise, bad, "advertise-addr")?;
+
         let join: Vec<String> = split_list(self.join)
             .iter()
             .map(|a| parse_reachable_address(a, Code::WorkerJoin, "join"))
@@ -204,6 +208,7 @@ impl WorkerFile {
         if join.is_empty() {
             return Err(Code::WorkerJoin.error("`join` is missing: it names the masters to register with"));
         }
+
         let name = non_empty(self.name).unwrap_or_else(|| advertise_addr.clone());
         Ok(WorkerConfig {
             data_dir_is_empty: self.data_dir.as_deref() == Some(""),
@@ -222,19 +227,6 @@ impl WorkerFile {
             ignored_keys,
         })
     }
-}
-
-/// Overrides `file` with every key that is set in `flags`, by merging their top-level TOML tables.
-pub(crate) fn overlay<T: Serialize + DeserializeOwned>(
-    file: &mut T,
-    flags: &T,
-    code: Code,
-) -> Result<(), Error> {
-    let table = |value: &T| toml::Table::try_from(value).map_err(|e| code.error(e.to_string()));
-    let mut merged = table(file)?;
-    merged.extend(table(flags)?);
-    *file = merged.try_into().map_err(|e: toml::de::Error| code.error(e.message()))?;
-    Ok(())
 }
 
 #[cfg(test)]

@@ -47,12 +47,20 @@ pub(crate) fn decode<T: DeserializeOwned + Default>(text: &str, label: &str) -> 
 fn unicode_space_hint(text: &str) -> Option<String> {
     let is_unicode_space =
         |c: &char| matches!(c, '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}');
-    text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#')).find_map(|(line, number)| {
-        let found = line.chars().find(is_unicode_space)?;
+
+    for (line, number) in text.lines().zip(1..) {
+        if line.trim_start().starts_with('#') {
+            continue;
+        }
+        let Some(found) = line.chars().find(is_unicode_space) else { continue };
         let name = if found == '\u{a0}' { "a non-breaking space" } else { "a special space" };
-        Some(format!("; line {number} has {name} (U+{:04X}), which YAML does not treat as whitespace: replace it with \
-         an ordinary space", u32::from(found)))
-    })
+        return Some(format!(
+            "; line {number} has {name} (U+{:04X}), which YAML does not treat as whitespace: replace it with \
+             an ordinary space",
+            u32::from(found)
+        ));
+    }
+    None
 }
 
 /// Returns the error inside the wrappers that only add its location.
@@ -73,6 +81,7 @@ fn to_config_error(text: &str, label: &str, error: &Yaml) -> Error {
         Some(key) => format!("{label}: {at}key `{key}`: {message}"),
         None => format!("{label}: {at}{message}"),
     };
+
     // Never quote a value, because it could be a misplaced password.
     Code::ConfigYaml.error(match error {
         Yaml::SerdeUnknownField { field, expected, .. } => format!(
@@ -103,18 +112,22 @@ fn to_config_error(text: &str, label: &str, error: &Yaml) -> Error {
 fn key_on_line(text: &str, line: u64) -> Option<String> {
     let lines: Vec<&str> = text.lines().collect();
     let index = usize::try_from(line).ok()?.checked_sub(1)?;
-    let indent = |l: &str| l.len() - l.trim_start_matches([' ', '-']).len();
     let here = lines.get(index)?;
-    let key = |l: &str| {
-        let body = l.trim_start_matches([' ', '-']);
-        let (key, _) = body.split_once(':')?;
-        let key = key.trim().trim_matches(['"', '\'']);
-        let plain = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-        plain.then(|| key.to_owned())
-    };
-    key(here).or_else(|| {
-        lines[..index].iter().rev().filter(|l| indent(l) < indent(here).max(1)).find_map(|l| key(l))
-    })
+    if let Some(key) = leading_key(here) {
+        return Some(key);
+    }
+
+    let indent = |line: &str| line.len() - line.trim_start_matches([' ', '-']).len();
+    let mut parents = lines[..index].iter().rev().filter(|above| indent(above) < indent(here).max(1));
+    parents.find_map(|parent| leading_key(parent))
+}
+
+/// Returns the key with which `line` begins.
+fn leading_key(line: &str) -> Option<String> {
+    let (key, _) = line.trim_start_matches([' ', '-']).split_once(':')?;
+    let key = key.trim().trim_matches(['"', '\'']);
+    let is_plain = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    is_plain.then(|| key.to_owned())
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The table of error codes. Errors that DM also has keep DM's numbers; raft-dm's own start at 51000.
 //!
 //! Each entry has the name, number, class, scope, level and retry verdict, then the meaning and the
-//! workaround. Workarounds that start with "Please" are DM's exact text, which scripts may match.
+//! workaround. Workarounds that start with "Please" are DM's exact text, which scripts may match. A workaround that
+//! advises a reload has a [`TRUNCATE_SLOT`](crate::advice::TRUNCATE_SLOT).
 
 use super::{Entry, Level::*, Scope::*, Verdict::*};
 
@@ -217,7 +218,7 @@ codes! {
         "Write the position as FILE:OFFSET, for example `mysql-bin.000001:4`.";
     CheckpointBroken 24002 "checkpoint" Internal High NeedsPerson,
         "The task's checkpoint on the target is unreadable or inconsistent.",
-        "Upgrade all workers to the same version, then run `dmctl resume-task`. If the error persists, reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`.";
+        "Upgrade all workers to the same version, then run `dmctl resume-task`. If the error persists, reload the tables: run `dmctl stop-task`, empty the copied tables on the target{truncate-statements}, then run `dmctl start-task --remove-meta`.";
     TargetsDifferByCase 26001 "task-check" Internal Medium NeedsPerson,
         "The names of two tables on the target differ only in letter case.",
         "Change the routes so that the target table names differ in more than letter case.";
@@ -364,7 +365,7 @@ codes! {
         "To continue the task in this cluster, run `dmctl resume-task`; this stops the other cluster's task. Otherwise run `dmctl stop-task`, or choose another `meta-schema`.";
     MetaMissingAtTarget 51003 "fence" Downstream High NeedsPerson,
         "The task's checkpoint tables, or rows in them, are missing on the target.",
-        "Restore the checkpoint tables from a backup that is consistent with the target's data, or reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`.";
+        "Restore the checkpoint tables from a backup that is consistent with the target's data, or reload the tables: run `dmctl stop-task`, empty the copied tables on the target{truncate-statements}, then run `dmctl start-task --remove-meta`.";
     PacketRefused 51004 "fence" Downstream Medium Retryable,
         "The target rejected a write because the task's checkpoint had changed.",
         "No action is needed: the task reconnects and resumes from its checkpoint.";
@@ -376,13 +377,13 @@ codes! {
         "Correct the row on the target, then run `dmctl resume-task`. During replication, you can instead run `dmctl binlog skip` and then `dmctl diff --repair`.";
     LoadNotRestartable 51007 "load-unit" Downstream High NeedsPerson,
         "An interrupted load cannot resume, because the rows that it wrote cannot be distinguished from other rows.",
-        "Reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
+        "Reload the tables: run `dmctl stop-task`, empty the copied tables on the target{truncate-statements}, then run `dmctl start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
     SourceIdentityChanged 51008 "sync-unit" Upstream High NeedsPerson,
         "The source's address points to a different server, or the server's binlog was reset.",
-        "Check the address in the source file. If this is the correct server, reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`.";
+        "Check the address in the source file. If this is the correct server, reload the tables: run `dmctl stop-task`, empty the copied tables on the target{truncate-statements}, then run `dmctl start-task --remove-meta`.";
     SourceLacksTransactions 51009 "sync-unit" Upstream High NeedsPerson,
         "The source lacks transactions that were already applied, or has purged transactions that the task still needs.",
-        "Point the source to the server that the task was replicating from, or reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
+        "Point the source to the server that the task was replicating from, or reload the tables: run `dmctl stop-task`, empty the copied tables on the target{truncate-statements}, then run `dmctl start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
     NotSupportedYet 51010 "config" Internal Medium NeedsPerson,
         "A setting is not supported, and ignoring it would change what is replicated.",
         "Remove the setting.";
@@ -511,7 +512,7 @@ codes! {
         "Upgrade this worker, or move the source to an upgraded worker with `dmctl transfer-source SOURCE WORKER`.";
     WorkerTooOld 51091 "scheduler" Internal Medium NeedsPerson,
         "The worker's version does not support the checkpoint format of one of the source's tasks.",
-        "Upgrade that worker, or use a worker that is already upgraded. To downgrade instead, reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`.";
+        "Upgrade that worker, or use a worker that is already upgraded. To downgrade instead, reload the tables: run `dmctl stop-task`, empty the copied tables on the target{truncate-statements}, then run `dmctl start-task --remove-meta`.";
     ReplicationLoop 51100 "task-check" Internal High NeedsPerson,
         "The task would read its own writes, or writes that came from its target.",
         "Route the tables to another database or server, or stop the task that replicates in the opposite direction.";

@@ -45,7 +45,7 @@ pub struct Entry {
     pub verdict: Verdict,
     /// The description for the error reference.
     pub meaning: &'static str,
-    /// The default advice, which is printed with the error.
+    /// The default advice, in the notation of [`Advice`](crate::advice::Advice). Convert it to that type before it is shown.
     pub workaround: &'static str,
 }
 

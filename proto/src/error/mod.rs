@@ -1,12 +1,10 @@
 //! User-facing errors in DM's format: code, class, scope, level, message, cause and workaround.
 
-mod advice;
 mod codes;
 mod convert;
 mod entry;
 mod scope;
 
-pub use advice::{SHARD_KEY_ADVICE, shell_word, with_subtask, with_task};
 pub use codes::Code;
 pub use entry::Entry;
 pub use scope::{Level, Scope};
@@ -15,7 +13,13 @@ use std::borrow::Cow;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 
+use crate::advice::Advice;
+pub use crate::advice::{shell_word, with_subtask, with_task};
 pub use crate::worker::Verdict;
+
+/// How to merge shards whose keys collide without losing a row.
+pub const SHARD_KEY_ADVICE: &str = "Create the target table with an additional column in that key, and fill the column with `extract-table`, \
+     `extract-schema` or `extract-source` in the route.";
 
 /// An error in DM's format. `Display` writes `[code=N:class=C:scope=S:level=L], Message: M, RawCause: R,
 /// Workaround: W` and omits empty parts.
@@ -42,7 +46,7 @@ pub struct Details {
     /// The text of the innermost error, for example the database server's message.
     pub raw_cause: String,
     /// What the operator should do.
-    pub workaround: Cow<'static, str>,
+    pub workaround: Advice,
     /// Whether a retry can succeed.
     pub verdict: Verdict,
     /// Whether a file was rejected because its password is the placeholder `******`. DM has no separate code
@@ -95,7 +99,7 @@ impl Error {
 
     /// Replaces the code's default workaround with a more specific one.
     #[must_use]
-    pub fn with_workaround(mut self, workaround: impl Into<Cow<'static, str>>) -> Self {
+    pub fn with_workaround(mut self, workaround: impl Into<Advice>) -> Self {
         self.workaround = workaround.into();
         self
     }

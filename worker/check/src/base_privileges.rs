@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::{
+    advice::Advice,
     config::{ObjectGroup, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
@@ -193,8 +194,11 @@ fn advise_further_grants(scope: Scope, statements: Vec<String>, items: &mut Chec
 
     let server = server_role(scope);
     let message = format!("the selected objects and accounts may need further privileges on the {server}");
-    let problem =
-        Problem::warning(dm_worker_objects::ITEM, message, format!("Run this SQL on the {server}."));
+    let problem = Problem::warning(
+        dm_worker_objects::ITEM,
+        message,
+        Advice::pointing_to_sql(format!("Run this SQL on the {server}.")),
+    );
     items.add(problem.with_grants(scope, statements));
 }
 

@@ -2,6 +2,7 @@
 use std::time::Duration;
 
 use dm_proto::{
+    advice::Advice,
     error::Scope,
     pb::ServerFacts,
     worker::{CheckResponse, ShardCounter, ShardDefinition},
@@ -66,7 +67,7 @@ impl CheckItems {
     }
 
     /// Records a warning for the item `name`. `instruction` tells the operator what to do.
-    pub fn warn(&mut self, name: &str, message: impl Into<String>, instruction: impl Into<String>) {
+    pub fn warn(&mut self, name: &str, message: impl Into<String>, instruction: impl Into<Advice>) {
         self.add(Problem::warning(name, message, instruction));
     }
 

@@ -2,6 +2,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use dm_proto::{
+    advice::Advice,
     config::{Endpoint, ObjectGroup, SourceConfig, SubtaskConfig, TaskConfig},
     cutover::Risk,
     error::{Code, Scope},
@@ -68,7 +69,20 @@ impl Channel {
     /// Adapts a line about the subtask to its direction, and to the command that has created it.
     pub fn adapt_line(&self, line: Problem) -> Problem {
         let line = line.for_task(&self.subtask);
-        Problem { message: self.name_hosts(&line.message), advice: self.name_hosts(&line.advice), ..line }
+        Problem {
+            message: self.name_hosts(&line.message),
+            advice: self.name_hosts_in_advice(line.advice),
+            ..line
+        }
+    }
+
+    /// Works like [`Self::name_hosts`] for advice.
+    pub fn name_hosts_in_advice(&self, advice: Advice) -> Advice {
+        if self.from == TARGET {
+            HostNames::new(&self.source.from, &self.subtask.target).apply_to_advice(&advice)
+        } else {
+            advice
+        }
     }
 
     /// Replaces "the source" and "the target" in a message of a reverse task, in which they are swapped.

@@ -3,6 +3,7 @@
 
 use dm_proto::{
     CheckState,
+    advice::Advice,
     config::SubtaskConfig,
     error::{Code, Error, Scope},
     pb::{CutoverCheck, CutoverCheckState, MissingGrant},
@@ -28,7 +29,7 @@ pub struct Problem {
     pub name: String,
     pub impact: Impact,
     pub message: String,
-    pub advice: String,
+    pub advice: Advice,
     /// The advice in terms of the flags of `dmctl migrate`, if it differs.
     pub flag_advice: String,
     /// The SQL to which the advice refers.
@@ -61,11 +62,11 @@ impl Problem {
         Self { name: name.to_owned(), message: message.into(), ..Self::default() }
     }
 
-    pub fn warning(name: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
+    pub fn warning(name: &str, message: impl Into<String>, advice: impl Into<Advice>) -> Self {
         Self { impact: Impact::Warning, advice: advice.into(), ..Self::passed(name, message) }
     }
 
-    pub fn blocker(name: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
+    pub fn blocker(name: &str, message: impl Into<String>, advice: impl Into<Advice>) -> Self {
         Self { impact: Impact::Blocker, ..Self::warning(name, message, advice) }
     }
 
@@ -75,7 +76,7 @@ impl Problem {
             grants: failure.grants.clone(),
             error: Some(Box::new(failure.error.clone())),
             server_error: failure.server_error,
-            ..Self::blocker(name, failure.message_with_cause(), failure.error.workaround.as_ref())
+            ..Self::blocker(name, failure.message_with_cause(), failure.error.workaround.clone())
         }
     }
 
@@ -120,7 +121,7 @@ impl Problem {
     #[must_use]
     pub fn for_task(mut self, subtask: &SubtaskConfig) -> Self {
         if subtask.is_from_migrate && !self.flag_advice.is_empty() {
-            self.advice.clone_from(&self.flag_advice);
+            self.advice = Advice::from(&self.flag_advice);
         }
         self
     }
@@ -202,6 +203,14 @@ impl From<Problem> for CutoverCheck {
         };
         let grants_on_target =
             if statements.is_empty() { None } else { grants.first().map(|grant| grant.on_target) };
-        Self { name, state: state.into(), message, advice, statements, grants_on_target, is_consequence }
+        Self {
+            name,
+            state: state.into(),
+            message,
+            advice: advice.into(),
+            statements,
+            grants_on_target,
+            is_consequence,
+        }
     }
 }

@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 
 use dm_dial::Query as _;
 use dm_proto::{
+    advice::Advice,
     config::DefinerMap,
     error::{Code, Scope, shell_word},
 };
@@ -40,16 +41,15 @@ pub fn advise_mapping<'a>(
         entries.push(format!("{:?}: {:?}", definer.to_string(), substitute.to_string()));
         flags.push(format!("--definer {}", shell_word(&format!("{definer}={substitute}"))));
     }
-    let append = |advice: &str, way: String| {
-        format!(
-            "To let the objects run as {substitute}, which must then never be dropped, add {way}. {advice}"
-        )
-        .trim_end()
-        .to_owned()
+    let preceding = |advice: Advice, way: String| {
+        let mapping = Advice::from(format!(
+            "To let the objects run as {substitute}, which must then never be dropped, add {way}."
+        ));
+        if advice.is_empty() { mapping } else { mapping.followed_by(advice) }
     };
     Problem {
-        advice: append(&problem.advice, format!("`definers: {{{}}}` to the task file", entries.join(", "))),
-        flag_advice: append(&problem.flag_advice, format!("`{}`", flags.join(" "))),
+        advice: preceding(problem.advice, format!("`definers: {{{}}}` to the task file", entries.join(", "))),
+        flag_advice: preceding(problem.flag_advice.into(), format!("`{}`", flags.join(" "))).into(),
         ..problem
     }
 }
@@ -126,7 +126,8 @@ impl TargetAccounts {
             None => {
                 let problem = lacking(Scope::Downstream, &what, [target.grants.grant_globally(&missing)]);
                 let problem = Problem {
-                    advice: "Otherwise run this SQL on the target.".to_owned(),
+                    advice: Advice::from("Otherwise run this SQL on the target.")
+                        .or_with_script("Otherwise run the script on the target."),
                     flag_advice: "Otherwise grant the privilege.".to_owned(),
                     ..problem
                 };

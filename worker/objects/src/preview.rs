@@ -1,6 +1,7 @@
 //! Lists the selected objects for the pre-check, before their tables exist on the target.
 
 use dm_proto::{
+    advice::Advice,
     config::{ObjectGroup, SourceConfig, SubtaskConfig},
     error::{Code, Scope},
 };
@@ -176,7 +177,11 @@ impl ObjectTrial {
             let message =
                 format!("these objects could not be tried on the target yet: {}", format_name_list(&untried));
             let grants = privileges.into_statements();
-            let advice = if grants.is_empty() { "" } else { "Run this SQL on the target." };
+            let advice = if grants.is_empty() {
+                Advice::default()
+            } else {
+                Advice::pointing_to_sql("Run this SQL on the target.")
+            };
             problems.push(Problem::warning(OBJECTS, message, advice).with_grants(Scope::Downstream, grants));
         }
         Ok(problems)

@@ -8,7 +8,10 @@ use dm_dial::{
         ER_UNKNOWN_TIME_ZONE,
     },
 };
-use dm_proto::error::{Code, Scope, shell_word};
+use dm_proto::{
+    advice::{Advice, Mark},
+    error::{Code, Scope, shell_word},
+};
 use dm_worker_db::{
     failure::{Failure, server_role},
     problem::Problem,
@@ -22,7 +25,7 @@ pub const ITEM: &str = "other_objects";
 /// The names of lines in the checklist.
 pub const OBJECTS: &str = "objects";
 pub const PRIVILEGES: &str = "privileges";
-pub const IGNORE_ADVICE: &str = "add `other_objects` to the task's `ignore-checking-items`";
+
 /// A syntax error quotes the body from here on, and a body may hold secrets.
 const SYNTAX_ERROR_EXCERPT: &str = " near '";
 /// The errors for a missing privilege.
@@ -106,21 +109,31 @@ impl Rejection {
 fn needs_manual_work(key: &ObjectKey, message: String) -> Problem {
     let problem = ignorable(key, message, |ignore| match key.kind {
         ObjectKind::Trigger => {
-            format!("Change or drop it on the source. To create it yourself after the switch, {ignore}.")
+            Advice::from("Change or drop it on the source. To create it yourself after the switch, ")
+                + ignore
+                + "."
         }
-        _ => format!(
-            "Change or drop it on the source, or create an equivalent on the target yourself. To switch \
-             without it, {ignore}."
-        ),
+        _ => {
+            Advice::from(
+                "Change or drop it on the source, or create an equivalent on the target yourself. To switch \
+             without it, ",
+            ) + ignore
+                + "."
+        }
     });
     Problem { concerns_view: key.kind == ObjectKind::View, object: key.plain_name(), ..problem }
 }
 
+/// Returns the instruction for proceeding without the objects that cannot be migrated. A cutover replaces it.
+pub fn ignore_advice() -> Advice {
+    Advice::from("add `other_objects` to the task's `ignore-checking-items`").marked(Mark::IgnoreObjects)
+}
+
 /// Creates a blocker. `advice` receives the instruction for ignoring it, once for task files and once for flags.
-fn ignorable(key: &ObjectKey, message: String, advice: impl Fn(&str) -> String) -> Problem {
-    let flag_advice =
-        advice(&format!("add `--exclude-objects {}` to `dmctl migrate`", shell_word(&key.plain_name())));
-    Problem { flag_advice, ..Problem::blocker(OBJECTS, message, advice(IGNORE_ADVICE)) }
+fn ignorable(key: &ObjectKey, message: String, advice: impl Fn(Advice) -> Advice) -> Problem {
+    let exclude = format!("add `--exclude-objects {}` to `dmctl migrate`", shell_word(&key.plain_name()));
+    let flag_advice = advice(exclude.into()).into();
+    Problem { flag_advice, ..Problem::blocker(OBJECTS, message, advice(ignore_advice())) }
 }
 
 pub fn untranslatable(key: &ObjectKey, reason: &str) -> Problem {
@@ -131,7 +144,7 @@ pub fn untranslatable(key: &ObjectKey, reason: &str) -> Problem {
 pub fn occupied(key: &ObjectKey, origin: &str) -> Problem {
     let message = format!("{key} on the target differs from the source's, and it {origin}");
     ignorable(key, message, |ignore| {
-        format!("To keep it, {ignore}. To get this source's, drop it on the target.")
+        Advice::from("To keep it, ") + ignore + ". To get this source's, drop it on the target."
     })
     .with_statements([key.drop_sql()])
 }
@@ -140,7 +153,8 @@ pub fn occupied(key: &ObjectKey, origin: &str) -> Problem {
 pub fn lacking(scope: Scope, what: &str, grants: impl IntoIterator<Item = String>) -> Problem {
     let server = server_role(scope);
     let message = format!("the task's account on the {server} cannot {what}");
-    Problem::blocker(PRIVILEGES, message, format!("Run this SQL on the {server}.")).with_grants(scope, grants)
+    Problem::blocker(PRIVILEGES, message, Advice::pointing_to_sql(format!("Run this SQL on the {server}.")))
+        .with_grants(scope, grants)
 }
 
 /// Keeps the most severe problems, and counts the others.

@@ -1,7 +1,10 @@
 //! The checks and operations on objects that a cutover needs.
 use std::collections::BTreeSet;
 
-use dm_proto::config::{ObjectGroup, SourceConfig, SubtaskConfig};
+use dm_proto::{
+    advice::{Advice, Mark},
+    config::{ObjectGroup, SourceConfig, SubtaskConfig},
+};
 use dm_worker_core::guards::{format_name_list, is_ignored};
 use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo, source};
 use futures::future::BoxFuture;
@@ -13,7 +16,7 @@ use super::{
     compare::{ComparedObject, Comparison, MigratedObject, Need, SourceObjects, TARGET_ERROR},
     definition::ObjectKey,
     privileges::hidden_on_source,
-    problem::{IGNORE_ADVICE, ITEM, OBJECTS, PRIVILEGES, abbreviate, to_failure},
+    problem::{ITEM, OBJECTS, PRIVILEGES, abbreviate, ignore_advice, to_failure},
     read::list_objects,
     rehearsal::{Outcome, Rehearsal},
     server::{TARGET_TIMEOUT, connect_target},
@@ -41,18 +44,17 @@ impl Tolerance {
         for problem in problems {
             if self.covers_all(subtask) || (self == Self::Views && problem.concerns_view) {
                 // The operator has followed this advice already.
-                if problem.advice.contains(IGNORE_ADVICE) && problem.statements.is_empty() {
-                    problem.advice.clear();
+                if problem.advice.has_mark(Mark::IgnoreObjects) && problem.statements.is_empty() {
+                    problem.advice = Advice::default();
                     problem.flag_advice.clear();
                     problem.is_consequence = true;
                 }
                 problem.tolerate();
             }
             let flag = "add `--allow objects`";
-            problem.advice = problem.advice.replace(
-                IGNORE_ADVICE,
-                &if self == Self::Nothing { format!("{IGNORE_ADVICE}, or {flag}") } else { flag.to_owned() },
-            );
+            problem.advice = problem.advice.replace_marked(Mark::IgnoreObjects, |ignore| {
+                if self == Self::Nothing { ignore + ", or " + flag } else { flag.into() }
+            });
         }
     }
 }
@@ -276,14 +278,15 @@ async fn review_unselected(
 
 fn missing_group(group: ObjectGroup, names: &[String], target: &ServerInfo) -> Problem {
     let name = group.as_str();
-    let mut advice = match target.is_tidb() && group != ObjectGroup::Views {
+    let remedy = match target.is_tidb() && group != ObjectGroup::Views {
         true => format!("TiDB runs no {name}, so the application must do their work."),
         false => {
             format!("Add `{name}` to `objects` in the task file, then run `stop-task` and `start-task`.")
         }
     };
+    let mut advice = Advice::from(remedy);
     if group == ObjectGroup::Triggers {
-        advice = format!("{advice} To switch without them, {IGNORE_ADVICE}.");
+        advice = advice + " To switch without them, " + ignore_advice() + ".";
     }
     let flag_advice = if target.is_tidb() {
         String::new()

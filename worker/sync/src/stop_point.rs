@@ -34,7 +34,9 @@ pub fn with_stop_point(
     if must_not_skip(&failure) {
         return failure.at(stop);
     }
-    failure.edit_workaround(|advice| stop.append_commands(advice, &context.task, &context.source_id)).at(stop)
+    failure
+        .edit_workaround(|advice| stop.append_commands(advice, &context.task, &context.source_id).into())
+        .at(stop)
 }
 
 /// Stores the transaction in the failure's stop point, and adds to the workaround what a skip would discard.

@@ -98,11 +98,13 @@ pub(super) fn parse_shard_mode(
         ("", Some(true)) => "pessimistic",
         (mode, _) => mode,
     };
+
     let strict = strict == Some(true);
     if strict && mode != "optimistic" {
         let message = "task: `strict-optimistic-shard-mode` needs `shard-mode: optimistic`";
         return Err(Code::StrictOptimisticInvalid.error(message));
     }
+
     match mode {
         "" => Ok(None),
         "pessimistic" => Ok(Some(ShardMode::Pessimistic)),
@@ -126,20 +128,33 @@ pub(super) fn validate_ignored_checks(items: &[String]) -> Result<(), Error> {
 /// Returns `None` if `zone` is unset.
 pub(super) fn validate_timezone(zone: Option<String>) -> Result<Option<String>, Error> {
     let Some(zone) = non_empty(zone) else { return Ok(None) };
-    let fail = || Err(Code::TimezoneInvalid.error(format!("timezone `{zone}` is not valid")));
-    if ["system", "local"].contains(&zone.to_ascii_lowercase().as_str()) {
-        return fail();
+    if !is_valid_timezone(&zone) {
+        return Err(Code::TimezoneInvalid.error(format!("timezone `{zone}` is not valid")));
     }
-    if let Some((sign, rest)) = zone.split_at_checked(1).filter(|(sign, _)| ["+", "-"].contains(sign)) {
-        let minutes = rest.split_once(':').and_then(|(h, m)| {
-            let (h, m): (u32, u32) = (h.parse().ok()?, m.parse().ok()?);
-            (m < 60 && rest.len() <= 5).then_some(h * 60 + m)
-        });
-        let max_minutes = if sign == "+" { 14 * 60 } else { 12 * 60 + 59 };
-        return if minutes.is_some_and(|m| m <= max_minutes) { Ok(Some(zone)) } else { fail() };
+    Ok(Some(zone))
+}
+
+fn is_valid_timezone(zone: &str) -> bool {
+    if let Some(offset) = zone.strip_prefix('+') {
+        return offset_minutes(offset).is_some_and(|minutes| minutes <= 14 * 60);
     }
-    let named = zone.chars().all(|c| c.is_ascii_alphanumeric() || "/_-+".contains(c));
-    if named { Ok(Some(zone)) } else { fail() }
+    if let Some(offset) = zone.strip_prefix('-') {
+        return offset_minutes(offset).is_some_and(|minutes| minutes <= 12 * 60 + 59);
+    }
+
+    let depends_on_server = ["system", "local"].contains(&zone.to_ascii_lowercase().as_str());
+    !depends_on_server && zone.chars().all(|c| c.is_ascii_alphanumeric() || "/_-+".contains(c))
+}
+
+/// Parses `H:MM` or `HH:MM`.
+fn offset_minutes(offset: &str) -> Option<u32> {
+    let (hours, minutes) = offset.split_once(':')?;
+    let hours: u32 = hours.parse().ok()?;
+    let minutes: u32 = minutes.parse().ok()?;
+    if minutes >= 60 || offset.len() > 5 {
+        return None;
+    }
+    Some(hours * 60 + minutes)
 }
 
 /// Checks that a shadow or trash table rule is a regular expression with exactly one capture group, and
@@ -162,10 +177,12 @@ pub(super) fn validate_online_ddl_rule(rule: &str) -> Result<String, Error> {
 /// rule each bind to one alternative. DM reads it in the same way, and another reading would change the tables of
 /// running tasks.
 pub(super) fn online_ddl_rule_warning(rule: &str) -> Option<String> {
-    regex::Regex::new(rule).is_ok_and(|regex| regex.static_captures_len().is_none()).then(|| {
-        format!(
-            "online-DDL rule `{rule}` can match without its capture group: enclose alternatives in `(?:` and `)`, \
-             or write one rule for each"
-        )
-    })
+    let regex = regex::Regex::new(rule).ok()?;
+    if regex.static_captures_len().is_some() {
+        return None;
+    }
+    Some(format!(
+        "online-DDL rule `{rule}` can match without its capture group: enclose alternatives in `(?:` and `)`, \
+         or write one rule for each"
+    ))
 }

@@ -18,6 +18,7 @@ pub fn parse_definers(entries: impl IntoIterator<Item = (String, String)>) -> Re
     let parse = |text: &str| {
         parse_account(text).ok_or_else(|| invalid(format!("the definer {text:?} is not an account")))
     };
+
     let mut definers = DefinerMap::new();
     for (old, new) in entries {
         if definers.insert(parse(&old)?, parse(&new)?).is_some() {

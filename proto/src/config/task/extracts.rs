@@ -11,6 +11,7 @@ pub(super) fn extract_mismatch_warnings(subtasks: &[SubtaskConfig]) -> Vec<Strin
     for route in subtasks.iter().flat_map(|s| &s.routes) {
         routes.insert(&route.name, route);
     }
+
     // Maps each target table to its first route and that route's columns.
     let mut first: BTreeMap<(String, String), (&str, Vec<String>)> = BTreeMap::new();
     let mut warnings = Vec::new();
@@ -19,6 +20,7 @@ pub(super) fn extract_mismatch_warnings(subtasks: &[SubtaskConfig]) -> Vec<Strin
         let mut columns: Vec<String> = route.extract.iter().map(|e| e.column.to_lowercase()).collect();
         columns.sort();
         let target = (route.target_schema.to_lowercase(), table.to_lowercase());
+
         let Some((name, others)) = first.get(&target) else {
             first.insert(target, (&route.name, columns));
             continue;

@@ -7,11 +7,13 @@ use super::{
 use crate::config::diff::DiffConfig;
 use crate::{
     config::{
-        BlockAllowConfig, Endpoint, ExpressionFilterConfig, FilterConfig, RouteConfig, non_empty,
-        rules::BlockAllowYaml,
+        BlockAllowConfig, Endpoint, ExpressionFilterConfig, FilterConfig, RouteConfig,
+        filters::{ExpressionFilterYaml, FilterYaml},
+        non_empty,
+        rules::{BlockAllowYaml, RouteYaml},
         source::strip_empty_gtid_ranges,
         units::{LoaderYaml, MydumperYaml, SyncerYaml},
-        validator::ValidatorConfig,
+        validator::{ValidatorConfig, ValidatorYaml},
     },
     error::{Code, Error},
 };
@@ -85,35 +87,39 @@ fn blocks_or_default<T: Default>(section: crate::config::yaml::Section<T>) -> BT
     section.unwrap_or_default().into_iter().map(|(name, block)| (name, block.unwrap_or_default())).collect()
 }
 
+/// Validates the blocks of a section. `validate` receives each block with its name.
+fn validate_blocks<Raw, Valid>(
+    blocks: BTreeMap<String, Raw>,
+    validate: impl Fn(Raw, &str) -> Result<Valid, Error>,
+) -> Result<BTreeMap<String, Valid>, Error> {
+    let mut valid = BTreeMap::new();
+    for (name, block) in blocks {
+        let block = validate(block, &name)?;
+        valid.insert(name, block);
+    }
+    Ok(valid)
+}
+
 impl Sections {
     /// Collects the named blocks of `task`, and validates its rules and validators.
     pub(super) fn new(task: TaskYaml) -> Result<Self, Error> {
-        let routes = blocks_or_default(task.routes).into_iter().map(|(n, r)| r.validate(&n).map(|r| (n, r)));
         let mut lists = blocks_or_default::<BlockAllowYaml>(task.block_allow_list);
         if lists.is_empty() {
             lists = blocks_or_default(task.black_white_list);
         }
-        let lists = lists.into_iter().map(|(n, l)| l.validate(&n).map(|l| (n, l)));
-        let validators =
-            blocks_or_default(task.validators).into_iter().map(|(n, v)| v.validate(&n).map(|v| (n, v)));
-        let filters =
-            blocks_or_default(task.filters).into_iter().map(|(n, f)| f.validate(&n).map(|f| (n, f)));
-        let expressions = blocks_or_default(task.expression_filter)
-            .into_iter()
-            .map(|(n, f)| f.validate(&n).map(|f| (n, f)));
+
+        let routes = validate_blocks(blocks_or_default(task.routes), RouteYaml::validate)?;
+        let filters = validate_blocks(blocks_or_default(task.filters), FilterYaml::validate)?;
+        let expressions =
+            validate_blocks(blocks_or_default(task.expression_filter), ExpressionFilterYaml::validate)?;
+        let lists = validate_blocks(lists, BlockAllowYaml::validate)?;
+        let validators = validate_blocks(blocks_or_default(task.validators), ValidatorYaml::validate)?;
+
         Ok(Self {
-            routes: NamedBlocks::new("routes", Code::RouteUnknown, routes.collect::<Result<_, _>>()?),
-            filters: NamedBlocks::new("filters", Code::FilterUnknown, filters.collect::<Result<_, _>>()?),
-            expressions: NamedBlocks::new(
-                "expression-filter",
-                Code::ExpressionFilterUnknown,
-                expressions.collect::<Result<_, _>>()?,
-            ),
-            lists: NamedBlocks::new(
-                "block-allow-list",
-                Code::AllowListUnknown,
-                lists.collect::<Result<_, _>>()?,
-            ),
+            routes: NamedBlocks::new("routes", Code::RouteUnknown, routes),
+            filters: NamedBlocks::new("filters", Code::FilterUnknown, filters),
+            expressions: NamedBlocks::new("expression-filter", Code::ExpressionFilterUnknown, expressions),
+            lists: NamedBlocks::new("block-allow-list", Code::AllowListUnknown, lists),
             mydumpers: NamedBlocks::new(
                 "mydumpers",
                 Code::MydumperUnknown,
@@ -121,11 +127,7 @@ impl Sections {
             ),
             loaders: NamedBlocks::new("loaders", Code::LoaderUnknown, blocks_or_default(task.loaders)),
             syncers: NamedBlocks::new("syncers", Code::SyncerUnknown, blocks_or_default(task.syncers)),
-            validators: NamedBlocks::new(
-                "validators",
-                Code::ValidatorUnknown,
-                validators.collect::<Result<_, _>>()?,
-            ),
+            validators: NamedBlocks::new("validators", Code::ValidatorUnknown, validators),
         })
     }
 
@@ -137,6 +139,7 @@ impl Sections {
             let message = format!("no instance uses {}", rules.join(", "));
             return Err(Code::RuleUnused.error(message));
         }
+
         let units = [
             self.lists.unused(),
             self.mydumpers.unused(),
@@ -167,6 +170,7 @@ pub(super) fn resolve_instance(
         let message = format!("source `{source}`: `column-mapping-rules` is not supported");
         return Err(Code::ColumnMappingRemoved.error(message));
     }
+
     let mut routes = Vec::new();
     for name in unique_rule_names("route-rules", instance.route_rules, &source)? {
         routes.push(sections.routes.get(&name, &source)?);
@@ -181,12 +185,14 @@ pub(super) fn resolve_instance(
     for name in unique_rule_names("expression-filters", instance.expression_filters, &source)? {
         expressions.push(sections.expressions.get(&name, &source)?);
     }
+
     let is_from_migrate = [&instance.block_allow_list, &instance.loader_config_name]
         .iter()
         .all(|name| name.as_deref() == Some(super::MIGRATE_BLOCK));
     let may_adapt_readers = is_from_migrate && instance.mydumper_config_name.is_none();
     let is_restored =
         !common.mode.loads() && instance.meta.as_ref().is_some_and(|meta| meta.restored == Some(true));
+
     let block_allow = match non_empty(instance.block_allow_list).or(non_empty(instance.black_white_list)) {
         Some(name) => {
             let list = sections.lists.get(&name, &source)?;
@@ -198,6 +204,7 @@ pub(super) fn resolve_instance(
         Some(name) => sections.validators.get(&name, &source)?,
         None => ValidatorConfig::default(),
     };
+
     let mydumper = resolve_unit_block(
         &mut sections.mydumpers,
         instance.mydumper_config_name,
@@ -219,15 +226,19 @@ pub(super) fn resolve_instance(
         Code::SyncerTwice,
         &source,
     )?;
-    let older = [
+
+    let legacy_keys = [
         ("mydumper-thread", instance.mydumper_thread, "threads", "mydumpers"),
         ("loader-thread", instance.loader_thread, "pool-size", "loaders"),
         ("syncer-thread", instance.syncer_thread, "worker-count", "syncers"),
     ];
     // DM's `config export` writes all of these keys with the value 0.
-    for (key, _, newer, section) in older.into_iter().filter(|(_, count, ..)| count.is_some_and(|n| n > 0)) {
-        warnings.push(format!("`{key}` is a legacy form of `{newer}` in `{section}` and overrides it"));
+    for (key, count, newer, section) in legacy_keys {
+        if count.is_some_and(|count| count > 0) {
+            warnings.push(format!("`{key}` is a legacy form of `{newer}` in `{section}` and overrides it"));
+        }
     }
+
     let syncer = syncer.validate(instance.syncer_thread.unwrap_or(0), warnings)?;
     if foreign_key_checks(&common.session) && (syncer.compact || syncer.multiple_rows) {
         let message = format!(
@@ -236,9 +247,11 @@ pub(super) fn resolve_instance(
         );
         return Err(Code::ForeignKeyChecksConflict.error(message));
     }
+
     let mydumper = mydumper.validate(instance.mydumper_thread.unwrap_or(0), warnings)?;
     // A stored file has its defaults filled in, so only another value shows that the user has chosen one.
-    let adapts_readers = may_adapt_readers && [mydumper.threads, common.diff.connections] == [4; 2];
+    let adapts_readers = may_adapt_readers && mydumper.threads == 4 && common.diff.connections == 4;
+
     Ok(SubtaskConfig {
         task: common.name.clone(),
         task_mode: common.mode,
@@ -314,13 +327,14 @@ fn start_position(
     warnings: &mut Vec<String>,
 ) -> Result<Option<StartPosition>, Error> {
     let Some(meta) = meta else { return Ok(None) };
-    let (file, gtid) = (non_empty(meta.binlog_name), non_empty(meta.binlog_gtid));
     if common.mode.loads() {
         warnings
             .push(format!("source `{source}`: `meta` has no effect in task-mode `{}`", common.mode.as_str()));
         return Ok(None);
     }
-    let gtid = gtid.map(|set| strip_empty_gtid_ranges(&set));
+
+    let file = non_empty(meta.binlog_name);
+    let gtid = non_empty(meta.binlog_gtid).map(|set| strip_empty_gtid_ranges(&set));
     let pos = u64::from(meta.binlog_pos.unwrap_or(0)).max(4);
     Ok(Some(StartPosition { file, pos, gtid }))
 }

@@ -111,12 +111,13 @@ impl SubtaskConfig {
     /// are omitted if a task filter has the same patterns.
     pub fn with_source(mut self, source: &SourceConfig) -> Self {
         self.case_sensitive |= source.case_sensitive;
-        let own = self.filters.len();
+
+        let task_filter_count = self.filters.len();
         for filter in &source.filters {
-            let same = |f: &FilterConfig| {
-                f.schema_pattern == filter.schema_pattern && f.table_pattern == filter.table_pattern
+            let has_same_patterns = |other: &FilterConfig| {
+                other.schema_pattern == filter.schema_pattern && other.table_pattern == filter.table_pattern
             };
-            if !self.filters.iter().take(own).any(same) {
+            if !self.filters[..task_filter_count].iter().any(has_same_patterns) {
                 self.filters.push(filter.clone());
             }
         }

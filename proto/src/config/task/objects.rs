@@ -46,6 +46,7 @@ pub(super) fn deserialize_objects<'de, D: Deserializer<'de>>(
         List(Vec<String>),
         Text(String),
     }
+
     Ok(Option::deserialize(input)?.map(|entries| match entries {
         Entries::List(names) => names,
         Entries::Text(text) => text.split(',').map(str::to_owned).collect(),
@@ -60,6 +61,7 @@ pub(super) fn parse_objects(names: &[String], mode: TaskMode) -> Result<BTreeSet
             .error(message)
             .with_workaround("Remove `objects`: dump files contain only tables."));
     }
+
     let parse = |name: &String| {
         ObjectGroup::ALL
             .into_iter()
@@ -71,6 +73,7 @@ pub(super) fn parse_objects(names: &[String], mode: TaskMode) -> Result<BTreeSet
                     .with_workaround(format!("Use one or more of these entries: {known}."))
             })
     };
+
     let (all, named): (Vec<_>, Vec<_>) =
         names.iter().partition(|name| name.trim().eq_ignore_ascii_case("all"));
     let groups = named.into_iter().map(parse).collect::<Result<_, _>>()?;

@@ -80,6 +80,7 @@ pub(super) fn validate_session(
                 .error(message)
                 .with_workaround("Remove the variable from `session`."));
         }
+
         if OVERRIDDEN_VARIABLES.contains(&name.as_str()) {
             warnings.push(format!("`{name}` in the target's `session` has no effect"));
         }

@@ -59,10 +59,12 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
         task.is_sharding,
         task.strict_optimistic_shard_mode,
     )?;
+
     let mut items = task.ignore_checking_items.take().unwrap_or_default();
     // DM accepts an empty name, which a client sends after splitting an empty list.
     items.retain(|item| !item.is_empty());
     checks::validate_ignored_checks(&items)?;
+
     let timezone = checks::validate_timezone(task.timezone.take())?;
     match task.collation_compatible.as_deref().unwrap_or("loose") {
         // In both modes, table definitions keep the collations that they have on the source.
@@ -103,6 +105,7 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     if instances.is_empty() {
         return Err(Code::InstancesMissing.error("task: `mysql-instances` is missing or empty"));
     }
+
     let mut sections = Sections::new(task)?;
     let mut seen = BTreeSet::new();
     let mut subtasks = Vec::new();
@@ -114,6 +117,7 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
         }
         subtasks.push(subtask);
     }
+
     sections.reject_unused(&mut warnings)?;
     warnings.extend(super::extracts::extract_mismatch_warnings(&subtasks));
     if subtasks.iter().any(|subtask| subtask.syncer.safe_mode && subtask.shard_mode.is_some()) {
@@ -138,6 +142,7 @@ fn validate_online_ddl(
         let message = format!("online-ddl-scheme `{scheme}` is unknown");
         return Err(Code::OnlineSchemeUnknown.error(message));
     }
+
     let rules = |given: &Option<Vec<String>>, default: &str| match given.as_deref().unwrap_or_default() {
         [] => Ok(vec![default.to_owned()]),
         given => {
@@ -146,17 +151,19 @@ fn validate_online_ddl(
     };
     let shadow = rules(&task.shadow_table_rules, DEFAULT_SHADOW_TABLE_RULE)?;
     let trash = rules(&task.trash_table_rules, DEFAULT_TRASH_TABLE_RULE)?;
+
     // Compiling the default rules would take longer than parsing the rest of the file.
     let custom = shadow
         .iter()
         .chain(&trash)
         .filter(|rule| ![DEFAULT_SHADOW_TABLE_RULE, DEFAULT_TRASH_TABLE_RULE].contains(&rule.as_str()));
     warnings.extend(custom.filter_map(|rule| checks::online_ddl_rule_warning(rule)));
+
     if !scheme.is_empty() {
         warnings.push("`online-ddl-scheme` is deprecated: use `online-ddl`".to_owned());
     }
-    let on = task.online_ddl.unwrap_or(true) || !scheme.is_empty();
-    Ok(on.then_some(OnlineDdlConfig { shadow, trash }))
+    let is_on = task.online_ddl.unwrap_or(true) || !scheme.is_empty();
+    Ok(is_on.then_some(OnlineDdlConfig { shadow, trash }))
 }
 
 fn warn_about_deprecated_keys(task: &TaskYaml, warnings: &mut Vec<String>) {
@@ -172,6 +179,7 @@ fn warn_about_deprecated_keys(task: &TaskYaml, warnings: &mut Vec<String>) {
     for (key, _) in keys.iter().filter(|(_, set)| *set) {
         warnings.push(format!("`{key}` has no effect"));
     }
+
     if task.remove_meta == Some(true) {
         warnings.push("`remove-meta` has no effect: use `start-task --remove-meta`".to_owned());
     }

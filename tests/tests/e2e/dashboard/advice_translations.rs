@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use dm_proto::advice::TRUNCATE_SLOT;
 use dm_tests::Cluster;
 use regex::{Captures, Regex};
 use serde_json::json;
@@ -42,7 +43,7 @@ fn repository_path(path: &str) -> PathBuf {
 /// Returns the sentences of a string literal, with numbered placeholders for code and format arguments.
 fn sentence_patterns(literal: &str) -> Vec<String> {
     let text: String = literal.split("\\\n").map(str::trim_start).collect();
-    let text = text.replace("\\\"", "\"");
+    let text = text.replace("\\\"", "\"").replace(TRUNCATE_SLOT, "");
     let text = STATEMENT.replace_all(&text, "`statement`");
     let text = VARIABLE_PART.replace_all(&text, "${1}{}${1}");
     let number_placeholders = |sentence: Captures<'_>| {

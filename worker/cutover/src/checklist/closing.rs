@@ -1,7 +1,7 @@
 //! Decides which accounts, events and settings a switch changes, and describes that for the operator.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_proto::{cutover::Risk, pb::StopWrites};
+use dm_proto::{advice::Advice, cutover::Risk, pb::StopWrites};
 use dm_worker_db::{
     problem::Problem,
     server::{Capability, DURABILITY_SETTINGS},
@@ -200,8 +200,12 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
         return is_waived.then(|| Problem::warning(NAME, message, "Make sure that they do not."));
     }
 
-    let mut advice =
-        format!("Run this SQL on {server}, so that a write barrier can close only the migrated tables.");
+    let mut advice = Advice::from(format!(
+        "Run this SQL on {server}, so that a write barrier can close only the migrated tables."
+    ))
+    .or_with_script(format!(
+        "Run the script on {server}, so that a write barrier can close only the migrated tables."
+    ));
     advice += alternative_to_super(&survey.info);
     let mut grants = barrier_grants(topology, survey);
     if is_requested {

@@ -19,7 +19,6 @@ mod way_back;
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_proto::{
-    error::with_task,
     pb::{QueryCheck, StopWrites},
     worker::{AssignedCutover, CheckCutoverResponse, CheckItem},
 };
@@ -84,7 +83,7 @@ pub fn check_cutover<'a>(
 
         let task = record.cutover.unwrap_or_default().task;
         let checks =
-            checks.into_iter().map(|check| Problem { advice: with_task(&check.advice, &task), ..check });
+            checks.into_iter().map(|check| Problem { advice: check.advice.for_task(&task), ..check });
         if assigned.before_copy {
             response.items = checks.map(to_pre_check_item).collect();
         } else {
@@ -99,22 +98,7 @@ fn to_pre_check_item(mut line: Problem) -> CheckItem {
     if line.waits_for_copy {
         line.tolerate();
     }
-    let mut flag_advice = line.advice.clone();
-    if !line.grants.is_empty() {
-        // The script's heading replaces the sentences that refer to the statements.
-        let is_reference = |sentence: &&str| {
-            ["Run this SQL", "Run this statement", "Run the SQL"]
-                .iter()
-                .any(|start| sentence.starts_with(start))
-                && !sentence.contains(", so that")
-        };
-        let sentences =
-            String::from_iter(line.advice.split_inclusive(". ").filter(|sentence| !is_reference(sentence)));
-        flag_advice = sentences
-            .replace("If you cannot,", "Without these privileges,")
-            .replace("this SQL", "the script")
-            .replace("this statement", "the script");
-    }
+    let flag_advice = if line.grants.is_empty() { line.advice.to_string() } else { line.advice.for_script() };
     Problem { name: format!("cutover_{}", line.name), flag_advice, ..line }.into()
 }
 

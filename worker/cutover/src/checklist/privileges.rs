@@ -2,6 +2,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::{
+    advice::Advice,
     config::ObjectGroup,
     error::shell_word,
     pb::{MissingGrant, StopWrites},
@@ -116,7 +117,8 @@ impl<'a> Missing<'a> {
                     .map(|name| format!("GRANT EXECUTE ON PROCEDURE {name} TO {}", info.grants.account())),
             );
             statements.extend(self.privileges.into_statements());
-            let advice = format!("Run this SQL on {server}. If you cannot, {way_out}.");
+            let advice = Advice::from(format!("Run this SQL on {server}. If you cannot, {way_out}."))
+                .or_with_script(format!("Without these privileges, {way_out}."));
             lines.push(Problem::blocker(name, message, advice).with_grants(server.scope(), statements));
         }
 
@@ -251,7 +253,9 @@ fn check_system_users(survey: &Survey) -> Option<Problem> {
     if survey.info.withholder(ManageSystemUsers).is_some() {
         return Some(check);
     }
-    let advice = format!("{} Otherwise run this statement on {}.", check.advice, survey.server);
+    let otherwise = Advice::from(format!("Otherwise run this statement on {}.", survey.server))
+        .or_with_script(format!("Otherwise run the script on {}.", survey.server));
+    let advice = check.advice.followed_by(otherwise);
     Some(
         Problem { advice, ..check }
             .with_grants(survey.server.scope(), [grant(&survey.info, ManageSystemUsers)]),
@@ -267,7 +271,8 @@ fn check_position(survey: &Survey) -> Option<Problem> {
     let message = format!(
         "account {account} cannot read the binlog position of {server}, so the switch will not record it"
     );
-    let check = Problem::warning(NAME, message, format!("Run this statement on {server}."));
+    let check =
+        Problem::warning(NAME, message, Advice::pointing_to_sql(format!("Run this statement on {server}.")));
     Some(check.with_grants(server.scope(), [grant(&survey.info, ReadBinlogPosition)]))
 }
 
@@ -331,7 +336,8 @@ pub fn check_switch_back(name: &str, topology: &Topology, survey: &Survey) -> Ve
         {
             let Survey { server, account, .. } = survey;
             let message = format!("account {account} cannot create a write barrier on {server}");
-            let advice = format!("Run this SQL on {server}.{}", alternative_to_super(&survey.info));
+            let advice = Advice::pointing_to_sql(format!("Run this SQL on {server}."))
+                + alternative_to_super(&survey.info);
             lines.push(Problem::warning(name, message, advice).with_grants(server.scope(), grants));
         }
     } else if !method.is_enforced() {

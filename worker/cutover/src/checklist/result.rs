@@ -30,6 +30,6 @@ pub fn unless_allowed(options: &CutoverOptions, risk: Risk, warning: Problem) ->
     if options.allows(risk) {
         return warning;
     }
-    let advice = format!("{} To switch regardless, add `--allow {}`.", warning.advice, risk.name());
-    Problem { impact: Impact::Blocker, advice: advice.trim_start().to_owned(), ..warning }
+    let advice = warning.advice.followed_by(format!("To switch regardless, add `--allow {}`.", risk.name()));
+    Problem { impact: Impact::Blocker, advice, ..warning }
 }

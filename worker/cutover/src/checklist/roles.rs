@@ -1,5 +1,5 @@
 //! Checks that the switch closes the server on which the application writes, and opens one that it may write on.
-use dm_proto::{cutover::Risk, pb::CutoverOptions};
+use dm_proto::{advice::Advice, cutover::Risk, pb::CutoverOptions};
 use dm_worker_db::{
     problem::Problem,
     server::{Capability, Role, ServerInfo},
@@ -23,7 +23,7 @@ pub fn check_role(options: &CutoverOptions, server: &Server, info: &ServerInfo) 
 
     let mut line = if info.may_hide_upstream() && !info.role().is_follower() {
         let message = format!("{server} may be a replica, which the task's account is not allowed to see");
-        Problem::warning(NAME, message, format!("Run this statement on {server}."))
+        Problem::warning(NAME, message, Advice::pointing_to_sql(format!("Run this statement on {server}.")))
             .with_grants(server.scope(), [grant(info, Capability::ReadReplicaStatus)])
     } else {
         Problem::warning(

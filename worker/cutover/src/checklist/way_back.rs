@@ -310,7 +310,7 @@ async fn pre_check(
             line.on_target = !line.on_target;
         }
         problem.message = format!("the reverse task: {}", hosts.apply(&problem.message));
-        problem.advice = hosts.apply(&problem.advice);
+        problem.advice = hosts.apply_to_advice(&problem.advice);
     }
     Ok(problems)
 }

@@ -262,7 +262,7 @@ impl AccessCheck<'_> {
                 "If it is not the application's, add `--admin {}`. {advice}, or",
                 shell_word(&account.user)
             );
-            problem.advice = format!("{advice} add `accounts` to the task's `objects`.");
+            problem.advice = format!("{advice} add `accounts` to the task's `objects`.").into();
             problem.flag_advice = format!("{advice} run `dmctl migrate` with --objects all.");
         }
         let early = statements[..1]

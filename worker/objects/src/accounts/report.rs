@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 
 use dm_dial::error_number::{ER_BAD_DB_ERROR, ER_BAD_FIELD_ERROR, ER_NO_SUCH_TABLE, ER_SP_DOES_NOT_EXIST};
 use dm_proto::{
+    advice::Advice,
     error::{Code, Scope},
     pb::{DiffObject, DiffObjectState},
 };
@@ -119,7 +120,11 @@ impl Reporter<'_> {
             ));
         }
         let message = format!("account {} lacks privileges to copy accounts to the target", target.own);
-        let line = Problem::blocker("privileges", message, "Run the SQL on the target as an administrator.");
+        let line = Problem::blocker(
+            "privileges",
+            message,
+            Advice::pointing_to_sql("Run the SQL on the target as an administrator."),
+        );
         (!missing.is_empty()).then(|| line.with_grants(Scope::Downstream, grant_statements(&missing, target)))
     }
 

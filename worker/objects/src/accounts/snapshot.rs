@@ -5,6 +5,7 @@ use std::{
 };
 
 use dm_proto::{
+    advice::Advice,
     config::{ObjectGroup, SourceConfig, SubtaskConfig},
     error::Scope,
 };
@@ -165,8 +166,12 @@ fn privilege_blocker(
         info.grants.account(),
         quote_identifier(database)
     );
-    Problem::blocker("privileges", message, format!("Run this statement on {server}."))
-        .with_grants(scope, [info.grants.grant_on_schema(info.privileges_for(needed), database)])
+    Problem::blocker(
+        "privileges",
+        message,
+        Advice::pointing_to_sql(format!("Run this statement on {server}.")),
+    )
+    .with_grants(scope, [info.grants.grant_on_schema(info.privileges_for(needed), database)])
 }
 
 async fn read_catalog(

@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use dm_dial::error_number::ER_PARSE_ERROR;
-use dm_proto::cutover::APPLICATION_CHECK as NAME;
+use dm_proto::{advice::Advice, cutover::APPLICATION_CHECK as NAME};
 use dm_schema::quote_identifier;
 use dm_worker_db::problem::{Impact, Problem};
 
@@ -101,7 +101,7 @@ impl Report {
         } else {
             ""
         };
-        Problem { advice: advice.to_owned(), ..Problem::passed(NAME, message) }
+        Problem { advice: advice.into(), ..Problem::passed(NAME, message) }
     }
 }
 
@@ -115,7 +115,7 @@ fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) -> Opti
             (format!("a statement that ran {count} times"), "in the application".to_owned())
         }
     };
-    let warn = |predicate: String, advice: String| {
+    let warn = |predicate: String, advice: Advice| {
         Problem::warning(NAME, format!("{subject} {predicate}: {}", redact(&statement.tokens())), advice)
     };
 
@@ -123,27 +123,31 @@ fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) -> Opti
         Verdict::Works | Verdict::HasEqualResult | Verdict::Unknown => return None,
         Verdict::Fails(_, error) => warn(
             format!("fails on {new} ({error})"),
-            format!("Change it {place}, or provide what it needs on {new}."),
+            format!("Change it {place}, or provide what it needs on {new}.").into(),
         ),
         Verdict::LosesIndex(table) => warn(
             format!("uses an index of {} only on {old}", quote_identifier(table)),
-            "Compare the output of EXPLAIN on both servers.".to_owned(),
+            "Compare the output of EXPLAIN on both servers.".into(),
         ),
         Verdict::HasOtherResult(before, after) => warn(
             format!("returns other rows on {new} ({after}, against {before})"),
-            "If the task does not lag, run it on both servers and compare the rows.".to_owned(),
+            "If the task does not lag, run it on both servers and compare the rows.".into(),
         ),
         Verdict::HasOtherOrder => warn(
             format!("returns its rows in another order on {new}"),
-            "If the application relies on the order of GROUP BY, add ORDER BY.".to_owned(),
+            "If the application relies on the order of GROUP BY, add ORDER BY.".into(),
         ),
         Verdict::NamesHiddenTable(table) if dm_schema::is_system_schema(&table.schema) => return None,
         Verdict::NamesHiddenTable(table) => {
             let grant = sides.new.info.grants.grant_on_schema(&["SELECT"], &table.schema);
             let predicate =
                 format!("uses {table}, which is missing on {new} or hidden from the task's account");
-            warn(predicate, format!("Migrate or create the table, and run this SQL on {new}."))
-                .with_grants(new.scope(), [grant])
+            warn(
+                predicate,
+                Advice::from(format!("Migrate or create the table, and run this SQL on {new}."))
+                    .or_with_script(format!("Migrate or create the table, and run the script on {new}.")),
+            )
+            .with_grants(new.scope(), [grant])
         }
     })
 }

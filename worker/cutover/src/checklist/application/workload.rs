@@ -1,7 +1,7 @@
 //! Collects the statements to try: from stored programs, from the old side's digests, and from a query log.
 use std::collections::BTreeSet;
 
-use dm_proto::{cutover::APPLICATION_CHECK as NAME, pb::LoggedStatement};
+use dm_proto::{advice::Advice, cutover::APPLICATION_CHECK as NAME, pb::LoggedStatement};
 use dm_schema::{
     SqlMode, TableName,
     lex::{Token, tokenize},
@@ -104,8 +104,12 @@ impl Workload {
             let message =
                 format!("account {} cannot read the application's statements on {server}", sides.old.account);
             return Ok(Some(
-                Problem::warning(NAME, message, format!("Run this SQL on {server}."))
-                    .with_grants(server.scope(), [grant]),
+                Problem::warning(
+                    NAME,
+                    message,
+                    Advice::pointing_to_sql(format!("Run this SQL on {server}.")),
+                )
+                .with_grants(server.scope(), [grant]),
             ));
         }
 
