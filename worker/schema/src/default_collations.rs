@@ -2,6 +2,7 @@
 //! are equal.
 use std::borrow::Cow;
 
+use crate::alter_table::{AlterTable, Operation};
 use crate::charset::{default_collation, normalise_charset};
 use crate::lex::{Cursor, Token, TokenKind, tokenize, without_set_statement};
 use crate::sql_mode::SqlMode;
@@ -28,9 +29,13 @@ impl DefaultCollations<'_> {
     /// Returns the COLLATE clauses that [`Self::make_explicit`] adds, with their byte offsets in ascending
     /// order.
     pub fn insertions(self, sql: &str, mode: SqlMode) -> Vec<(usize, String)> {
-        self.insertions_by(sql, mode, |charset| {
-            self.utf8mb4.filter(|_| charset == UTF8MB4).map(str::to_owned)
-        })
+        self.insertions_by(
+            sql,
+            mode,
+            |charset| {
+                if charset == UTF8MB4 { self.utf8mb4.map(str::to_owned) } else { None }
+            },
+        )
     }
 
     /// Adds a COLLATE clause to each character set that has none, using the collation that `default` returns
@@ -54,35 +59,47 @@ impl DefaultCollations<'_> {
     ) -> Vec<(usize, String)> {
         let Ok(tokens) = tokenize(sql, mode) else { return Vec::new() };
         let tokens = without_set_statement(&tokens);
+
         let mut c = Cursor::new(tokens);
         let creates = c.eat_word("CREATE");
         if !creates && !c.eat_word("ALTER") {
             return Vec::new();
         }
         c.eat_words(&["OR", "REPLACE"]);
-        let database = c.is_any_word(&["DATABASE", "SCHEMA"]);
-        if !database && !tokens.iter().take(5).any(|t| t.is_word("TABLE")) {
+        let is_database = c.is_any_word(&["DATABASE", "SCHEMA"]);
+        let is_table = if creates {
+            tokens.iter().take(5).any(|t| t.is_word("TABLE"))
+        } else {
+            AlterTable::from_tokens(tokens).is_ok()
+        };
+        if !is_database && !is_table {
             return Vec::new();
         }
-        let parts = collation_scopes(tokens, creates);
+
         let mut offsets = Vec::new();
-        for part in &parts {
+        for part in &collation_scopes(tokens) {
             let has_keyword = |words: &[&str]| part.iter().any(|t| words.iter().any(|w| t.is_word(w)));
             if has_keyword(&["COLLATE", "BINARY"]) {
                 continue;
             }
-            offsets.extend(part.iter().enumerate().filter_map(|(i, token)| {
-                Some((token.end, default(&charset_name(part[..i].iter().copied(), token)?)?))
-            }));
+
+            for (index, token) in part.iter().enumerate() {
+                let charset = charset_name(part[..index].iter().copied(), token);
+                if let Some(collation) = charset.and_then(|charset| default(&charset)) {
+                    offsets.push((token.end, collation));
+                }
+            }
+
             if creates
-                && database
+                && is_database
                 && !has_keyword(&["CHARSET", "CHARACTER", "CHAR"])
-                && let (Some(collation), Some(last)) =
-                    (self.database, part.iter().rfind(|t| !t.is_punct(';')))
+                && let Some(collation) = self.database
+                && let Some(last) = part.iter().rfind(|t| !t.is_punct(';'))
             {
                 offsets.push((last.end, collation.to_owned()));
             }
         }
+
         offsets.sort_unstable();
         offsets.into_iter().map(|(at, collation)| (at, format!(" COLLATE {collation}"))).collect()
     }
@@ -102,63 +119,77 @@ fn with_insertions(sql: &str, insertions: Vec<(usize, String)>) -> Cow<'_, str> 
 /// default is unknown.
 pub fn reset_early_collation(sql: &str, mode: SqlMode) -> Option<String> {
     let tokens = tokenize(sql, mode).ok()?;
-    let creates = tokens.first()?.is_word("CREATE");
-    let options = collation_scopes(&tokens, creates).swap_remove(0);
+    let options = collation_scopes(&tokens).swap_remove(0);
+
     let collate = options.iter().rposition(|token| token.is_word("COLLATE"))?;
     let name = options[collate + 1..].iter().find(|token| !token.is_punct('='))?;
     let charset =
         (collate..options.len()).find_map(|i| charset_name(options[..i].iter().copied(), options[i]))?;
-    let converts = options.iter().any(|token| token.is_word("CONVERT"));
-    let default = default_collation(&charset).filter(|_| !converts)?;
+    if options.iter().any(|token| token.is_word("CONVERT")) {
+        return None;
+    }
+
+    let default = default_collation(&charset)?;
     Some(format!("{}{default}{}", &sql[..name.start], &sql[name.end..]))
 }
 
 /// Groups the tokens by the object that a COLLATE clause applies to: first the table or database options,
 /// then each column definition. Tokens in other parentheses, such as expressions, are omitted.
-fn collation_scopes<'t, 'a>(tokens: &'t [Token<'a>], creates: bool) -> Vec<Vec<&'t Token<'a>>> {
-    let mut parts = vec![Vec::new()];
-    // This is the group that receives the tokens outside parentheses.
-    let mut outer = 0;
-    let (mut depth, mut columns) = (0u32, false);
-    for (i, token) in tokens.iter().enumerate() {
-        match token.kind {
-            TokenKind::Punct('(') => {
-                depth += 1;
-                if depth == 1 {
-                    columns = match creates {
-                        true => !tokens[..i].iter().any(|t| t.is_punct('(')),
-                        false => opens_column_list(&tokens[..i]),
-                    };
-                    parts.push(Vec::new());
+fn collation_scopes<'t, 'a>(tokens: &'t [Token<'a>]) -> Vec<Vec<&'t Token<'a>>> {
+    let tokens = without_set_statement(tokens);
+    let mut options = Vec::new();
+    let mut definitions = Vec::new();
+
+    match AlterTable::from_tokens(tokens) {
+        Ok(alter) => {
+            for clause in &alter.clauses {
+                let own = outside_parentheses(&tokens[clause.range.clone()]);
+                match clause.operation {
+                    Operation::AddList => definitions.extend(
+                        clause.items.iter().map(|item| outside_parentheses(&tokens[item.range.clone()])),
+                    ),
+                    operation if operation.has_definitions() => definitions.push(own),
+                    // Every other clause, even an unknown one, counts as options of the table.
+                    _ => options.extend(own),
                 }
             }
-            TokenKind::Punct(')') => depth = depth.saturating_sub(1),
-            TokenKind::Punct(',') if depth == 0 => outer = 0,
-            TokenKind::Punct(',') if depth == 1 => parts.push(Vec::new()),
-            _ if depth == 0 => {
-                if !creates && ["ADD", "MODIFY", "CHANGE"].iter().any(|w| token.is_word(w)) {
-                    outer = parts.len();
-                    parts.push(Vec::new());
-                }
-                parts[outer].push(token);
-            }
-            _ if depth == 1 && columns => {
-                if let Some(part) = parts.last_mut() {
-                    part.push(token);
-                }
-            }
-            _ => {}
+        }
+        Err(_) => {
+            options = outside_parentheses(tokens);
+            definitions = listed_definitions(tokens);
         }
     }
-    parts
+
+    definitions.insert(0, options);
+    definitions
 }
 
-/// Returns whether the parenthesis after the tokens `before` opens the column list of `ALTER TABLE .. ADD
-/// (..)`.
-fn opens_column_list(before: &[Token<'_>]) -> bool {
-    let mut before = before.iter().rev();
-    let optional = ["EXISTS", "NOT", "IF", "COLUMN"];
-    before.find(|t| !optional.iter().any(|w| t.is_word(w))).is_some_and(|t| t.is_word("ADD"))
+/// Returns the tokens of each definition in the first parentheses of a CREATE TABLE, without inner parentheses.
+fn listed_definitions<'t, 'a>(tokens: &'t [Token<'a>]) -> Vec<Vec<&'t Token<'a>>> {
+    let Some(open) = tokens.iter().position(|token| token.is_punct('(')) else { return Vec::new() };
+    let mut c = Cursor::at(tokens, open + 1);
+    let mut definitions = Vec::new();
+    loop {
+        let start = c.index();
+        c.skip_item();
+        definitions.push(outside_parentheses(&tokens[start..c.index()]));
+        if !c.eat_punct(',') {
+            return definitions;
+        }
+    }
+}
+
+/// Returns the tokens outside parentheses, without commas.
+fn outside_parentheses<'t, 'a>(tokens: &'t [Token<'a>]) -> Vec<&'t Token<'a>> {
+    let mut c = Cursor::new(tokens);
+    let mut found = Vec::new();
+    while let Some(token) = c.peek() {
+        if !matches!(token.kind, TokenKind::Punct('(' | ')' | ',')) {
+            found.push(token);
+        }
+        c.skip_token_or_group();
+    }
+    found
 }
 
 /// Returns the canonical character set name in `token` if it follows `CHARACTER SET` or `CHARSET`.
@@ -170,13 +201,13 @@ pub(crate) fn charset_name<'t>(
         TokenKind::Str { .. } => token.string_value(),
         _ => token.identifier(),
     };
+
     let mut before = before.rev().skip_while(|t| t.is_punct('='));
-    let follows_keyword = before.next().is_some_and(|t| {
-        t.is_word("CHARSET")
-            || (t.is_word("SET")
-                && before.next().is_some_and(|t| t.is_word("CHARACTER") || t.is_word("CHAR")))
-    });
-    name.filter(|_| follows_keyword).map(|name| normalise_charset(&name))
+    let keyword = before.next()?;
+    let follows_keyword = keyword.is_word("CHARSET")
+        || (keyword.is_word("SET")
+            && before.next().is_some_and(|t| t.is_word("CHARACTER") || t.is_word("CHAR")));
+    if follows_keyword { Some(normalise_charset(&name?)) } else { None }
 }
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
-use crate::lex::{Cursor, Token, TokenKind, tokenize};
-use crate::model::{TableDefaults, TableModel};
+use crate::alter_table::AlterTable;
+use crate::lex::{TextEdit, Token, TokenKind, apply_edits, tokenize};
+use crate::model::{KeyPart, TableDefaults, TableModel};
 use crate::quote::quote_identifier;
 use crate::sql_mode::SqlMode;
 
@@ -33,60 +34,62 @@ pub fn becomes_innodb(engine: &str) -> bool {
 /// `sql` must be quoted, as by [`crate::ddl::quote_names`].
 pub fn convert_to_innodb<'s>(sql: &'s str, mut on_change: impl FnMut(&str)) -> Cow<'s, str> {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
-    let mut c = Cursor::new(&tokens);
-    let creates = c.eat_word("CREATE");
-    if (!creates && !c.eat_word("ALTER")) || !tokens.iter().take(5).any(|t| t.is_word("TABLE")) {
+    let creates = tokens.first().is_some_and(|t| t.is_word("CREATE"))
+        && tokens.iter().take(5).any(|t| t.is_word("TABLE"));
+    if !creates && AlterTable::from_tokens(&tokens).is_err() {
         return Cow::Borrowed(sql);
     }
-    let mut changes: Vec<(usize, usize, String)> = Vec::new();
-    if let Some((at, column)) = creates.then(|| missing_auto_increment_index(sql, &tokens)).flatten() {
+
+    let mut changes = Vec::new();
+    if creates && let Some((at, column)) = missing_auto_increment_index(sql, &tokens) {
         on_change(&format!(
             "AUTO_INCREMENT column {column} is not the first column of any index, so it gets its own index"
         ));
-        changes.push((at, at, format!("KEY ({}), ", quote_identifier(&column))));
+        changes.push(TextEdit::insert(at, format!("KEY ({}), ", quote_identifier(&column))));
     }
-    let named = |i: usize| engine_option(&tokens[i..]).is_some_and(|(_, name)| becomes_innodb(&name));
-    let converts = (0..tokens.len()).any(named);
-    while let Some(token) = c.peek() {
-        let rest = &tokens[c.index()..];
-        c.take();
-        if let Some((value, name)) = engine_option(rest) {
-            if becomes_innodb(&name) {
+
+    // Partitions and indexes have these options too, so they are searched in all tokens.
+    let is_converted_engine =
+        |at: usize| engine_option(&tokens[at..]).is_some_and(|(_, name)| becomes_innodb(&name));
+    let converts = (0..tokens.len()).any(is_converted_engine);
+    for at in 1..tokens.len() {
+        let rest = &tokens[at..];
+        match engine_option(rest) {
+            Some((value, name)) if becomes_innodb(&name) => {
                 on_change(&format!("ENGINE={name}"));
-                changes.push((value.start, value.end, "InnoDB".to_owned()));
+                changes.push(TextEdit::replace(value, "InnoDB"));
             }
-        } else if token.is_word("ROW_FORMAT") {
-            // FIXED is a MyISAM format, and PAGE is an Aria format.
-            if let Some(value) = option_value(rest).filter(|v| v.is_word("FIXED") || v.is_word("PAGE")) {
-                changes.push((value.start, value.end, "DEFAULT".to_owned()));
-            }
-        } else if token.is_word("KEY_BLOCK_SIZE") {
-            // The other engines count in bytes, while InnoDB counts in KiB.
-            let value = option_value(rest).filter(|v| v.text.parse::<u64>().is_ok_and(|n| n > 16));
-            changes.extend(value.map(|value| (value.start, value.end, "0".to_owned())));
-        } else if contains_ignoring_case(&NON_INNODB_OPTIONS, token.text) && token.kind == TokenKind::Word {
-            changes.extend(option_value(rest).map(|value| (token.start, value.end, INNODB.to_owned())));
-        } else if converts && (token.is_word("DATA") || token.is_word("INDEX")) {
-            // The directory is a path on the source host.
-            let directory = rest.get(1).is_some_and(|t| t.is_word("DIRECTORY"));
-            let value = option_value(&rest[1..]).filter(|_| directory);
-            changes.extend(value.map(|value| (token.start, value.end, INNODB.to_owned())));
+            Some(_) => {}
+            None => changes.extend(replace_rejected_option(rest, converts)),
         }
     }
-    if changes.is_empty() {
-        return Cow::Borrowed(sql);
+    apply_edits(sql, changes)
+}
+
+/// Replaces the option at the start of `tokens` if InnoDB rejects it. `converts` means that the statement names an
+/// engine that becomes InnoDB.
+fn replace_rejected_option(tokens: &[Token<'_>], converts: bool) -> Option<TextEdit> {
+    let option = tokens.first().filter(|token| token.kind == TokenKind::Word)?;
+
+    if option.is_word("ROW_FORMAT") {
+        // FIXED is a MyISAM format, and PAGE is an Aria format.
+        let value = option_value(tokens).filter(|value| value.is_word("FIXED") || value.is_word("PAGE"))?;
+        Some(TextEdit::replace(value, "DEFAULT"))
+    } else if option.is_word("KEY_BLOCK_SIZE") {
+        // The other engines count in bytes, while InnoDB counts in KiB.
+        let value = option_value(tokens).filter(|value| value.text.parse::<u64>().is_ok_and(|n| n > 16))?;
+        Some(TextEdit::replace(value, "0"))
+    } else if contains_ignoring_case(&NON_INNODB_OPTIONS, option.text) {
+        Some(TextEdit::new(option.start..option_value(tokens)?.end, INNODB))
+    } else if converts
+        && (option.is_word("DATA") || option.is_word("INDEX"))
+        && tokens.get(1)?.is_word("DIRECTORY")
+    {
+        // The directory is a path on the source host.
+        Some(TextEdit::new(option.start..option_value(&tokens[1..])?.end, INNODB))
+    } else {
+        None
     }
-    changes.sort_by_key(|change| change.0);
-    let (mut out, mut at) = (String::with_capacity(sql.len() + 32), 0);
-    for (start, end, text) in changes {
-        if start >= at {
-            out.push_str(&sql[at..start]);
-            out.push_str(&text);
-            at = end;
-        }
-    }
-    out.push_str(&sql[at..]);
-    Cow::Owned(out)
 }
 
 /// Returns the value of the table option that starts at the first token.
@@ -96,17 +99,20 @@ fn option_value<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<&'t Token<'a>> {
 
 /// Returns the value token and the engine name if `tokens` start with an ENGINE option.
 fn engine_option<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<(&'t Token<'a>, Cow<'a, str>)> {
-    let value = tokens.first().filter(|t| t.is_word("ENGINE")).and_then(|_| option_value(tokens))?;
+    if !tokens.first()?.is_word("ENGINE") {
+        return None;
+    }
+    let value = option_value(tokens)?;
     Some((value, value.identifier().or_else(|| value.string_value())?))
 }
 
 /// Finds an AUTO_INCREMENT column that is not the first column of any index, which InnoDB rejects. Returns
 /// the byte offset at which an index can be inserted, and the column name.
 fn missing_auto_increment_index(sql: &str, tokens: &[Token<'_>]) -> Option<(usize, String)> {
-    let counts = tokens.iter().any(|t| t.is_word("AUTO_INCREMENT"));
-    let model = counts
-        .then(|| TableModel::parse_create(sql, SqlMode::default(), "", &TableDefaults::default()).ok())
-        .flatten()?;
+    if !tokens.iter().any(|t| t.is_word("AUTO_INCREMENT")) {
+        return None;
+    }
+    let model = TableModel::parse_create(sql, SqlMode::default(), "", &TableDefaults::default()).ok()?;
     let column = model.grouped_auto_increment_column()?.to_owned();
     Some((tokens.iter().find(|t| t.is_punct('('))?.end, column))
 }
@@ -116,15 +122,11 @@ impl TableModel {
     /// then has its own sequence, which only non-transactional engines support.
     pub fn grouped_auto_increment_column(&self) -> Option<&str> {
         let column = self.columns.iter().find(|c| c.auto_increment)?;
-        let begins = |key: &crate::model::Key| {
-            key.parts
-                .first()
-                .and_then(|part| part.column.as_deref())
-                .is_some_and(|name| column.is_named(name))
-        };
-        let in_key = self.keys.iter().flat_map(|k| &k.parts).filter_map(|p| p.column.as_deref());
-        let second = in_key.into_iter().any(|name| column.is_named(name)) && !self.keys.iter().any(begins);
-        second.then_some(column.name.as_str())
+        let is_column = |part: &KeyPart| part.column.as_deref().is_some_and(|name| column.is_named(name));
+
+        let is_indexed = self.keys.iter().flat_map(|key| &key.parts).any(is_column);
+        let starts_index = self.keys.iter().filter_map(|key| key.parts.first()).any(is_column);
+        (is_indexed && !starts_index).then_some(column.name.as_str())
     }
 }
 

@@ -15,6 +15,7 @@
 #[cfg(test)]
 extern crate self as dm_schema;
 
+pub mod alter_table;
 pub mod charset;
 pub mod collation;
 pub mod ddl;

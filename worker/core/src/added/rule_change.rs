@@ -1,8 +1,7 @@
 //! Determines which tables a change of rules adds, and whether a DDL statement affects them.
 use dm_schema::{
-    SqlMode, TableName,
+    TableName,
     ddl::{DdlKind, DdlStatement, SequenceUse},
-    lex::tokenize,
 };
 use dm_worker_db::failure::Failure;
 
@@ -103,12 +102,7 @@ pub fn changed_tables(rules: &Rules, parts: &[DdlStatement]) -> Vec<TableName> {
 
 /// Returns whether a statement moves rows between a partition and another table.
 pub fn moves_partition(part: &DdlStatement) -> bool {
-    let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
-    part.kind == DdlKind::AlterTable
-        && tokens.windows(2).any(|pair| {
-            pair[1].is_word("PARTITION")
-                && ["EXCHANGE", "CONVERT", "TO"].iter().any(|word| pair[0].is_word(word))
-        })
+    part.alter_table().is_some_and(|alter| alter.moves_partition())
 }
 
 #[cfg(test)]

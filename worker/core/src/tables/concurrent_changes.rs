@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use dm_schema::{
     Column, ColumnAttribute, Difference, Key, SqlMode, TableModel, TableOption, TypeKind,
-    lex::{Token, tokenize},
+    alter_table::AlterTable,
+    lex::{Token, tokenize_or_empty},
     quote_identifier,
 };
 
@@ -39,7 +40,7 @@ pub struct OwnStatements {
 
 impl OwnStatements {
     pub fn add(&mut self, sql: &str) {
-        let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+        let tokens = tokenize_or_empty(sql, SqlMode::default());
         self.sets_default_collation |= sets_default_collation(&tokens);
         self.words.extend(tokens.iter().filter_map(|token| Some(token.identifier()?.to_lowercase())));
     }
@@ -159,17 +160,15 @@ fn key_columns(key: &Key) -> impl Iterator<Item = &str> {
 
 /// Returns whether a statement names a character set or a collation outside the definition of a column.
 fn sets_default_collation(tokens: &[Token<'_>]) -> bool {
-    let mut depth = 0;
-    let mut defines_column = false;
-    tokens.iter().any(|token| {
-        let is_any = |words: &[&str]| words.iter().any(|word| token.is_word(word));
-        depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
-        if depth == 0 && token.is_punct(',') {
-            defines_column = false;
-        }
-        defines_column |= is_any(&["ADD", "MODIFY", "CHANGE"]);
-        !defines_column && is_any(&["CHARSET", "CHARACTER", "CHAR", "COLLATE"])
-    })
+    const KEYWORDS: [&str; 4] = ["CHARSET", "CHARACTER", "CHAR", "COLLATE"];
+
+    match AlterTable::from_tokens(tokens) {
+        Ok(alter) => alter
+            .clauses
+            .iter()
+            .any(|clause| !clause.operation.has_definitions() && clause.mentions_any(&KEYWORDS)),
+        Err(_) => tokens.iter().any(|token| KEYWORDS.iter().any(|keyword| token.is_word(keyword))),
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@ use dm_proto::error::Code;
 use dm_schema::{
     SqlMode, TableName,
     ddl::{DdlKind, DdlStatement},
-    lex::tokenize,
+    lex::tokenize_or_empty,
 };
 use dm_target::TxnId;
 use dm_worker_core::{
@@ -188,16 +188,14 @@ impl Rounds<'_> {
 
 /// Returns whether a statement's result for one row depends on rows that may not be copied yet.
 fn needs_all_rows(part: &DdlStatement) -> bool {
-    let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
-    let ignores = tokens.windows(2).any(|pair| pair[0].is_word("IGNORE") && pair[1].is_word("TABLE"));
-    (part.kind == DdlKind::AlterTable && ignores) || moves_partition(part)
+    part.ignores_duplicates() || moves_partition(part)
 }
 
 /// Returns whether an event completes an online schema change that may add a unique key. Which duplicates the tool has
 /// skipped depends on rows that may not be copied yet.
 fn swap_adds_unique_key(change: &StoredOnlineDdl, parts: &[DdlStatement]) -> bool {
     let names_key = |sql: &str| {
-        let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+        let tokens = tokenize_or_empty(sql, SqlMode::default());
         tokens.iter().any(|token| token.is_word("UNIQUE") || token.is_word("PRIMARY"))
     };
     parts.iter().any(|part| part.new_name.is_some() && part.subject() == Some(&change.shadow_table()))

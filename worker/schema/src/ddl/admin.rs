@@ -49,6 +49,7 @@ pub(super) fn parse_other_object(
             return verbatim_statement(DdlKind::Skip(SkipReason::Other("temporary table")), source.sql);
         }
     }
+
     // Clauses such as ALGORITHM, DEFINER and SQL SECURITY may precede the keyword of the object.
     for ahead in 0..24 {
         let Some(token) = c.peek_at(ahead) else { break };
@@ -76,14 +77,20 @@ fn parse_sequence(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>, verb: &s
     let if_exists = !creates && c.eat_words(&["IF", "EXISTS"]);
     let if_not_exists = creates && c.eat_words(&["IF", "NOT", "EXISTS"]);
     let Ok(named) = parse_table_name(c, source.default_schema) else { return unknown_statement(source) };
+
     let mut splicer = Splicer::new(source);
     splicer.replace_name(named.start, named.end, named.name);
-    let mut statement = match creates {
-        true if replaces => splicer.build(DdlKind::CreateTable, DdlClass::Repeatable),
-        true => splicer.build(DdlKind::CreateTable, DdlClass::Decidable),
-        false => splicer.build(DdlKind::AlterTable, DdlClass::Repeatable),
+    let (kind, class) = if !creates {
+        (DdlKind::AlterTable, DdlClass::Repeatable)
+    } else if replaces {
+        (DdlKind::CreateTable, DdlClass::Repeatable)
+    } else {
+        (DdlKind::CreateTable, DdlClass::Decidable)
     };
-    (statement.if_exists, statement.if_not_exists) = (if_exists, if_not_exists);
+
+    let mut statement = splicer.build(kind, class);
+    statement.if_exists = if_exists;
+    statement.if_not_exists = if_not_exists;
     statement.sequences = SequenceUse::Subject;
     statement
 }

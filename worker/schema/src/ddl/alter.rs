@@ -3,11 +3,18 @@
 use super::{
     canonical::Splicer,
     create::{is_dot_before_identifier, is_oracle_sequence_value, sequence_call_prefix},
-    input::{DdlError, ParserInput, skip_wait},
+    input::{DdlError, ParserInput},
     names::{parse_schema_name, parse_table_name},
     statement::{DdlClass, DdlKind, DdlStatement, NewName, SequenceUse, UnsupportedFeature},
 };
-use crate::{lex::Cursor, name::TableName};
+use crate::{
+    alter_table::{
+        Added, AlterClause, AlterTable, ConstraintPrefix, Dropped, IndexKind, Operation, PartitionOperation,
+        Renamed,
+    },
+    lex::Cursor,
+    name::TableName,
+};
 
 /// The keywords that start an option of ALTER DATABASE. Any other word is the name of the database.
 const DATABASE_OPTIONS: [&str; 8] =
@@ -31,30 +38,30 @@ pub(super) fn parse_alter_database(
     Ok(vec![splicer.build(DdlKind::AlterDatabase, DdlClass::Repeatable)])
 }
 
+/// Builds the statement for an ALTER TABLE that was parsed from the tokens of `source`.
 pub(super) fn parse_alter_table(
     source: &ParserInput<'_, '_>,
-    c: &mut Cursor<'_, '_>,
+    alter: &AlterTable<'_>,
 ) -> Result<Vec<DdlStatement>, DdlError> {
-    let if_exists = c.eat_words(&["IF", "EXISTS"]);
-    let subject = parse_table_name(c, source.default_schema)?;
-    let mut splicer = Splicer::new(source);
+    let subject =
+        parse_table_name(&mut Cursor::at(source.tokens, alter.header.name.start), source.default_schema)?;
     let mut summary = AlterSummary { schema: subject.name.schema.clone(), ..AlterSummary::default() };
+    let mut splicer = Splicer::new(source);
     splicer.set_defined_table(subject.name.clone());
     splicer.replace_name(subject.start, subject.end, subject.name);
-    skip_wait(c);
-    while !c.at_end() {
-        summary.clause_count += 1;
-        parse_clause(source, c, &mut splicer, &mut summary)?;
-        // A partitioning clause has no comma before it, so it was consumed with the previous clause.
-        if !c.eat_punct(',') && !c.at_end() {
-            return Err(DdlError::syntax(c.offset(), "unbalanced parenthesis"));
-        }
+
+    for (index, clause) in alter.clauses.iter().enumerate() {
+        let mut rest = summarise_clause(source, clause, &mut splicer, &mut summary)?;
+        // The last clause includes whatever has ended the list, so that a stray parenthesis is reported.
+        let end = alter.clauses.get(index + 1).map_or(source.tokens.len(), |next| next.range.start);
+        collect_names(source, &mut rest, end, &mut splicer, &mut summary)?;
     }
+
     let kind = summary.unsupported.map_or(DdlKind::AlterTable, DdlKind::Unsupported);
     let mut statement = splicer.build(kind, summary.class());
-    statement.if_exists = if_exists;
+    statement.if_exists = alter.header.if_exists;
     statement.sequences = summary.sequences;
-    let is_only_change = summary.clause_count == 1;
+    let is_only_change = alter.clauses.iter().filter(|clause| !clause.is_suffix).count() == 1;
     statement.new_name = summary.new_name.map(|name| NewName { name, is_only_change });
     Ok(vec![statement])
 }
@@ -67,7 +74,6 @@ struct AlterSummary {
     undecidable: bool,
     repeatable: bool,
     unsupported: Option<UnsupportedFeature>,
-    clause_count: usize,
     sequences: SequenceUse,
     /// The name that a RENAME TO clause assigns to the table.
     new_name: Option<TableName>,
@@ -99,64 +105,57 @@ impl AlterSummary {
     }
 }
 
-/// Parses one ALTER TABLE clause up to the next comma, and records its table names and properties.
-fn parse_clause(
+/// Records the properties of one clause. Returns a cursor at the tokens that may still contain table names.
+fn summarise_clause<'c, 'a>(
     source: &ParserInput<'_, '_>,
-    c: &mut Cursor<'_, '_>,
+    clause: &'c AlterClause<'a>,
     splicer: &mut Splicer<'_, '_>,
     summary: &mut AlterSummary,
-) -> Result<(), DdlError> {
-    if c.eat_word("RENAME") {
-        if c.eat_word("COLUMN") {
-            c.eat_words(&["IF", "EXISTS"]);
-            record_renamed_column(c, summary, true);
-        } else if !c.is_any_word(&["INDEX", "KEY"]) || c.peek_at(1).is_none() {
-            if !c.eat_any_word(&["TO", "AS"]) {
-                c.eat_punct('=');
-            }
-            let name = parse_table_name(c, source.default_schema)?;
+) -> Result<Cursor<'c, 'a>, DdlError> {
+    let mut operands = clause.operands();
+    match clause.operation {
+        Operation::Rename(Renamed::Table) => {
+            let name = parse_table_name(&mut operands, source.default_schema)?;
             summary.new_name = Some(name.name.clone());
             splicer.replace_name(name.start, name.end, name.name);
+            return Ok(operands);
         }
-    } else if c.eat_word("CHANGE") {
-        c.eat_word("COLUMN");
-        c.eat_words(&["IF", "EXISTS"]);
-        record_renamed_column(c, summary, false);
-    } else if c.is_word("DROP") {
-        summary.dropped_columns.extend(dropped_column(c));
-    } else if c.is_word("ADD") {
-        summary.undecidable |= adds_unnamed_key(c);
-    } else if c.is_words(&["TRUNCATE", "PARTITION"]) {
-        summary.repeatable = true;
-    } else if c.is_words(&["EXCHANGE", "PARTITION"]) || c.is_any_word(&["IMPORT", "DISCARD"]) {
-        summary.undecidable = true;
-    } else if c.is_word("UNION") {
-        summary.unsupported = Some(UnsupportedFeature::MergeTable);
+        Operation::Rename(Renamed::Column) | Operation::Change => {
+            let old = eat_column_name(&mut operands);
+            if clause.operation != Operation::Change {
+                operands.eat_word("TO");
+            }
+            let new = eat_column_name(&mut operands);
+            summary.renamed_columns.extend(old.zip(new));
+            return Ok(operands);
+        }
+        Operation::Drop(Dropped::Column) => summary.dropped_columns.extend(eat_column_name(&mut operands)),
+        Operation::Add(added) => summary.undecidable |= adds_unnamed_key(clause, added),
+        Operation::Partition(PartitionOperation::Truncate) => summary.repeatable = true,
+        Operation::Partition(
+            PartitionOperation::Exchange
+            | PartitionOperation::ConvertFromTable
+            | PartitionOperation::Discard
+            | PartitionOperation::Import,
+        )
+        | Operation::DiscardTablespace
+        | Operation::ImportTablespace => summary.undecidable = true,
+        Operation::Union => summary.unsupported = Some(UnsupportedFeature::MergeTable),
+        // An unknown clause is replicated as it is written, and counts as decidable.
+        Operation::Unknown
+        | Operation::AddList
+        | Operation::Modify
+        | Operation::Alter(_)
+        | Operation::Rename(Renamed::Index)
+        | Operation::Drop(_)
+        | Operation::ConvertCharset
+        | Operation::Algorithm
+        | Operation::Lock
+        | Operation::OrderBy
+        | Operation::TableOptions
+        | Operation::Partition(_) => {}
     }
-    collect_clause_names(source, c, splicer, summary)
-}
-
-/// Parses `old [TO] new` and records the renamed column.
-fn record_renamed_column(c: &mut Cursor<'_, '_>, summary: &mut AlterSummary, with_to: bool) {
-    let old = eat_column_name(c);
-    if with_to {
-        c.eat_word("TO");
-    }
-    if let (Some(old), Some(new)) = (old, eat_column_name(c)) {
-        summary.renamed_columns.push((old, new));
-    }
-}
-
-/// Returns the column that the DROP clause at the cursor removes, or `None` if it removes another kind of object.
-fn dropped_column(c: &Cursor<'_, '_>) -> Option<String> {
-    let mut c = c.clone();
-    c.take();
-    if c.is_any_word(&["INDEX", "KEY", "PRIMARY", "FOREIGN", "CHECK", "CONSTRAINT", "PARTITION"]) {
-        return None;
-    }
-    c.eat_word("COLUMN");
-    c.eat_words(&["IF", "EXISTS"]);
-    eat_column_name(&mut c)
+    Ok(clause.start())
 }
 
 /// Parses a column name, and returns it in lower case. MySQL 5.7 and MariaDB accept a qualifier, as in `t.a` or `.a`.
@@ -169,78 +168,68 @@ fn eat_column_name(c: &mut Cursor<'_, '_>) -> Option<String> {
     Some(name.to_lowercase())
 }
 
-/// Returns whether the ADD clause at the cursor adds an index or constraint without a name. The server
-/// generates the name, so a retry would add a duplicate.
-fn adds_unnamed_key(c: &Cursor<'_, '_>) -> bool {
-    let mut c = c.clone();
-    c.take();
-    let mut named = false;
-    if c.eat_word("CONSTRAINT") {
-        named = !c.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]) && c.eat_identifier().is_some();
-    }
-    if c.is_word("PRIMARY") || c.is_word("PARTITION") || named {
+/// Returns whether an ADD clause adds an index or constraint without a name. The server generates the name, so a retry
+/// would add a duplicate.
+fn adds_unnamed_key(clause: &AlterClause<'_>, added: Added) -> bool {
+    if matches!(clause.constraint, ConstraintPrefix::Named(_)) {
         return false;
     }
-    if c.eat_word("CHECK") {
-        return true;
+
+    let lacks_name = |c: Cursor<'_, '_>| c.is_punct('(') || c.is_any_word(&["USING", "TYPE"]);
+    match added {
+        Added::Index(IndexKind::Primary) | Added::Period | Added::SystemVersioning => false,
+        Added::Check => true,
+        Added::Index(_) | Added::ForeignKey => lacks_name(clause.operands()),
+        Added::Column => {
+            // MariaDB's `ADD VECTOR (v)` starts like the definition of a column.
+            let mut c = clause.after_verb();
+            let is_vector = c.eat_word("VECTOR");
+            c.eat_words(&["IF", "NOT", "EXISTS"]);
+            is_vector && lacks_name(c)
+        }
     }
-    let mut index = c.eat_any_word(&["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR", "FOREIGN"]);
-    index |= c.eat_any_word(&["INDEX", "KEY"]);
-    if !index {
-        return false;
-    }
-    c.eat_words(&["IF", "NOT", "EXISTS"]);
-    c.is_punct('(') || c.is_any_word(&["USING", "TYPE"])
 }
 
-/// Advances to the end of the clause, and registers the table and sequence names in it with the splicer.
-fn collect_clause_names(
+/// Registers the names of tables and sequences between the cursor and the token `end` with the splicer.
+fn collect_names(
     source: &ParserInput<'_, '_>,
     c: &mut Cursor<'_, '_>,
+    end: usize,
     splicer: &mut Splicer<'_, '_>,
     summary: &mut AlterSummary,
 ) -> Result<(), DdlError> {
     let mut depth = 0usize;
-    while let Some(token) = c.peek() {
-        if token.is_punct('(') {
-            depth += 1;
-        } else if token.is_punct(')') {
-            depth = depth
-                .checked_sub(1)
-                .ok_or_else(|| DdlError::syntax(token.start, "unbalanced parenthesis"))?;
-        } else if token.is_punct(',') && depth == 0 {
-            return Ok(());
-        } else if let Some((words, opened)) = sequence_call_prefix(c) {
-            c.seek(c.index() + words);
-            depth += opened;
+    while c.index() < end
+        && let Some(token) = c.peek()
+    {
+        if let Some(call) = sequence_call_prefix(c) {
+            c.seek(c.index() + call.tokens);
+            depth += call.open_parentheses;
             let sequence = parse_table_name(c, source.default_schema)?;
             splicer.replace_sequence(token, sequence);
             summary.sequences = SequenceUse::Default;
-            continue;
-        } else if is_oracle_sequence_value(c) {
-            summary.unsupported = Some(UnsupportedFeature::OracleSequenceSyntax);
-        } else if is_dot_before_identifier(c) {
-            c.take();
+        } else if c.eat_word("REFERENCES") {
+            let parent = parse_table_name(c, &summary.schema)?;
+            splicer.replace_name(parent.start, parent.end, parent.name);
+        } else if depth == 0 && ["WITH", "TO", "CONVERT"].iter().any(|word| c.eat_words(&[word, "TABLE"])) {
+            // A partition is exchanged with this table, or is converted to or from it.
+            let other = parse_table_name(c, source.default_schema)?;
+            splicer.replace_name(other.start, other.end, other.name);
         } else {
-            let words: Option<usize> = if c.is_word("REFERENCES") {
-                Some(1)
-            } else if depth == 0 && (c.is_words(&["WITH", "TABLE"]) || c.is_words(&["TO", "TABLE"])) {
-                Some(2)
-            } else if depth == 0 && c.is_words(&["CONVERT", "TABLE"]) {
-                summary.undecidable = true;
-                Some(2)
-            } else {
-                None
-            };
-            if let Some(words) = words {
-                let schema = if words == 1 { &summary.schema } else { source.default_schema };
-                c.seek(c.index() + words);
-                let name = parse_table_name(c, schema)?;
-                splicer.replace_name(name.start, name.end, name.name);
-                continue;
+            if token.is_punct('(') {
+                depth += 1;
+            } else if token.is_punct(')') {
+                depth = depth
+                    .checked_sub(1)
+                    .ok_or_else(|| DdlError::syntax(token.start, "unbalanced parenthesis"))?;
+            } else if is_oracle_sequence_value(c) {
+                summary.unsupported = Some(UnsupportedFeature::OracleSequenceSyntax);
+            } else if is_dot_before_identifier(c) {
+                c.take();
             }
+            c.take();
         }
-        c.take();
     }
+
     if depth == 0 { Ok(()) } else { Err(DdlError::syntax(c.offset(), "unbalanced parenthesis")) }
 }

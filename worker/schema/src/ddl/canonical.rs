@@ -1,5 +1,7 @@
 //! Builds the canonical text of a statement by replacing byte ranges of the original text.
 
+use std::ops::Range;
+
 use super::{
     input::ParserInput,
     statement::{DdlClass, DdlKind, DdlStatement, NameSpan},
@@ -11,9 +13,22 @@ use crate::{
 };
 
 /// A change to the original text.
-enum Splice {
+struct Splice {
+    /// The replaced bytes. An empty range inserts the replacement.
+    range: Range<usize>,
+    replacement: Replacement,
+}
+
+enum Replacement {
     Name(TableName),
     Text(String),
+}
+
+/// A column name that has a qualifier.
+struct QualifiedColumn {
+    /// The bytes of the name, with its qualifier.
+    range: Range<usize>,
+    name: String,
 }
 
 /// Collects changes to one statement's text and builds the result.
@@ -21,7 +36,7 @@ pub(super) struct Splicer<'t, 'a> {
     sql: &'a str,
     tokens: &'t [Token<'a>],
     comments: &'t [ExecutableComment],
-    splices: Vec<(usize, usize, Splice)>,
+    splices: Vec<Splice>,
     /// The table whose columns the statement names.
     table: Option<TableName>,
 }
@@ -34,7 +49,11 @@ impl<'t, 'a> Splicer<'t, 'a> {
 
     /// Replaces the table name at `start..end` with its qualified form. An empty range inserts the name.
     pub fn replace_name(&mut self, start: usize, end: usize, name: TableName) {
-        self.splices.push((start, end, Splice::Name(name)));
+        self.splices.push(Splice { range: start..end, replacement: Replacement::Name(name) });
+    }
+
+    fn replace_text(&mut self, range: Range<usize>, text: impl Into<String>) {
+        self.splices.push(Splice { range, replacement: Replacement::Text(text.into()) });
     }
 
     /// Records that the statement defines columns of `table`. The table qualifier is removed from their
@@ -48,15 +67,15 @@ impl<'t, 'a> Splicer<'t, 'a> {
     pub fn replace_sequence(&mut self, first: &Token<'_>, sequence: super::names::SpannedName) {
         if first.is_word("NEXT") || first.is_word("PREVIOUS") {
             let function = if first.is_word("NEXT") { "NEXTVAL(" } else { "LASTVAL(" };
-            self.splices.push((first.start, sequence.start, Splice::Text(function.to_owned())));
-            self.splices.push((sequence.end, sequence.end, Splice::Text(")".to_owned())));
+            self.replace_text(first.start..sequence.start, function);
+            self.replace_text(sequence.end..sequence.end, ")");
         }
         self.replace_name(sequence.start, sequence.end, sequence.name);
     }
 
     /// Removes `start..end`.
     pub fn remove(&mut self, start: usize, end: usize) {
-        self.splices.push((start, end, Splice::Text(String::new())));
+        self.replace_text(start..end, "");
     }
 
     /// Applies the changes and builds the statement. Text before the first token and after the last token is
@@ -64,36 +83,46 @@ impl<'t, 'a> Splicer<'t, 'a> {
     pub fn build(mut self, kind: DdlKind, class: DdlClass) -> DdlStatement {
         self.normalise_quotes();
         self.unqualify_columns();
-        self.splices.sort_by_key(|s| (s.0, s.1));
+        self.splices.sort_by_key(|splice| (splice.range.start, splice.range.end));
+
         let (begin, end) = self.extent();
-        let (mut text, mut names, mut tables) = (self.comment_opening(begin), Vec::new(), Vec::new());
+        let mut text = self.comment_opening(begin);
+        let mut names = Vec::new();
+        let mut tables = Vec::new();
         let mut at = begin;
-        for (start, stop, splice) in std::mem::take(&mut self.splices) {
+        for Splice { range, replacement } in std::mem::take(&mut self.splices) {
+            let start = range.start;
             if start < at || start > end {
                 continue; // The range is already replaced, or lies after the end of the statement.
             }
             append(&mut text, &self.sql[at..start]);
-            at = stop.min(end);
+            at = range.end.min(end);
+
             // An executable comment may start or end inside the replaced range, so keep its markers.
             for mark in self.comments.iter().flat_map(|comment| [&comment.open, &comment.close]) {
                 if (start..at).contains(&mark.start) {
                     text.extend([" ", &self.sql[mark.clone()], " "]);
                 }
             }
-            match splice {
-                Splice::Name(name) => {
+
+            match replacement {
+                Replacement::Name(name) => {
                     let quoted = name.quoted();
                     append(&mut text, &quoted);
-                    let (from, to) = (text.len() - quoted.len(), text.len());
-                    names.push(NameSpan { start: from, end: to, table: tables.len() });
+                    names.push(NameSpan {
+                        start: text.len() - quoted.len(),
+                        end: text.len(),
+                        table: tables.len(),
+                    });
                     tables.push(name);
-                    if start == stop {
+                    if range.is_empty() {
                         text.push(' ');
                     }
                 }
-                Splice::Text(t) => append(&mut text, &t),
+                Replacement::Text(new) => append(&mut text, &new),
             }
         }
+
         append(&mut text, &self.sql[at..end]);
         text.push_str(&self.comment_closing(end));
         DdlStatement::new(kind, class, tables, text.trim_end().to_owned(), names)
@@ -102,8 +131,9 @@ impl<'t, 'a> Splicer<'t, 'a> {
     /// Returns the byte range from the first token to the last token that is not removed.
     fn extent(&self) -> (usize, usize) {
         let removed = |token: &Token<'_>| {
-            self.splices.iter().any(|(from, to, splice)| {
-                matches!(splice, Splice::Text(t) if t.is_empty()) && (*from..*to).contains(&token.start)
+            self.splices.iter().any(|splice| {
+                matches!(&splice.replacement, Replacement::Text(text) if text.is_empty())
+                    && splice.range.contains(&token.start)
             })
         };
         let begin = self.tokens.first().map_or(0, |token| token.start);
@@ -134,6 +164,24 @@ impl<'t, 'a> Splicer<'t, 'a> {
     /// a reserved word is a valid identifier after a dot.
     fn unqualify_columns(&mut self) {
         let Some(table) = self.table.take() else { return };
+
+        for column in self.qualified_columns(&table) {
+            let overlaps = |splice: &Splice| {
+                column.range.start < splice.range.end && splice.range.start < column.range.end
+            };
+            let is_table_name = self
+                .splices
+                .iter()
+                .any(|splice| overlaps(splice) && matches!(splice.replacement, Replacement::Name(_)));
+            if !is_table_name {
+                self.splices.retain(|splice| !overlaps(splice));
+                self.replace_text(column.range, quote_identifier(&column.name));
+            }
+        }
+    }
+
+    /// Finds the names that are qualified with `table`, or only with a dot.
+    fn qualified_columns(&self, table: &TableName) -> Vec<QualifiedColumn> {
         let is = |at: usize, name: &str| {
             self.tokens.get(at).and_then(Token::identifier).is_some_and(|own| own.eq_ignore_ascii_case(name))
         };
@@ -144,46 +192,49 @@ impl<'t, 'a> Splicer<'t, 'a> {
             let words = ["ADD", "COLUMN", "MODIFY", "CHANGE", "DROP", "ALTER", "EXISTS"];
             token.is_some_and(|t| t.identifier().is_none() || words.iter().any(|word| t.is_word(word)))
         };
-        let mut removed = Vec::new();
+
+        let mut found = Vec::new();
         let mut at = 0;
         while at < self.tokens.len() {
-            let length = if is(at, &table.schema) && dot(at + 1) && is(at + 2, &table.table) && dot(at + 3) {
-                4
-            } else if is(at, &table.table) && dot(at + 1) {
-                2
-            } else {
-                usize::from(dot(at) && !dot(at.wrapping_sub(1)))
-            };
-            match self.tokens.get(at + length).filter(|t| length > 0 && t.identifier().is_some()) {
-                Some(column) => {
-                    removed.push((self.tokens[at].start, column));
-                    at += length + 1;
-                }
-                None => {
-                    let name = !leads(at);
-                    at += 1;
-                    // Other qualified names are left unchanged.
-                    while name && dot(at) {
-                        at += 2;
-                    }
-                }
-            }
-        }
-        for (start, column) in removed {
-            let within = |(from, to, _): &(usize, usize, Splice)| start < *to && *from < column.end;
-            if self.splices.iter().any(|splice| within(splice) && matches!(splice.2, Splice::Name(_))) {
+            let qualifier_tokens =
+                if is(at, &table.schema) && dot(at + 1) && is(at + 2, &table.table) && dot(at + 3) {
+                    4
+                } else if is(at, &table.table) && dot(at + 1) {
+                    2
+                } else {
+                    usize::from(dot(at) && !dot(at.wrapping_sub(1)))
+                };
+
+            if qualifier_tokens > 0
+                && let Some(column) = self.tokens.get(at + qualifier_tokens)
+                && let Some(name) = column.identifier()
+            {
+                found.push(QualifiedColumn {
+                    range: self.tokens[at].start..column.end,
+                    name: name.into_owned(),
+                });
+                at += qualifier_tokens + 1;
                 continue;
             }
-            self.splices.retain(|splice| !within(splice));
-            let name = quote_identifier(&column.identifier().unwrap_or_default());
-            self.splices.push((start, column.end, Splice::Text(name)));
+
+            // Other qualified names are left unchanged.
+            let is_name = !leads(at);
+            at += 1;
+            while is_name && dot(at) {
+                at += 2;
+            }
         }
+        found
     }
 
     /// Rewrites identifiers and strings for a session without ANSI_QUOTES and NO_BACKSLASH_ESCAPES.
     fn normalise_quotes(&mut self) {
         for token in self.tokens {
-            if self.splices.iter().any(|s| s.0 <= token.start && token.end <= s.1) {
+            if self
+                .splices
+                .iter()
+                .any(|splice| splice.range.start <= token.start && token.end <= splice.range.end)
+            {
                 continue;
             }
             let new = match token.kind {
@@ -196,7 +247,7 @@ impl<'t, 'a> Splicer<'t, 'a> {
                 _ => None,
             };
             if let Some(new) = new {
-                self.splices.push((token.start, token.end, Splice::Text(new)));
+                self.replace_text(token.start..token.end, new);
             }
         }
     }
@@ -215,7 +266,8 @@ pub(super) fn compose_statement(
     parts: &[&str],
     tables: Vec<TableName>,
 ) -> DdlStatement {
-    let (mut text, mut names) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut names = Vec::new();
     for (i, part) in parts.iter().enumerate() {
         text.push_str(part);
         if let Some(table) = tables.get(i) {

@@ -18,14 +18,18 @@ impl DdlStatement {
                 c.take();
                 continue;
             }
+
             c.eat_punct('=');
             let Some(token) = c.take() else { break };
             let Some(value) = token.string_value().or_else(|| token.identifier()) else { continue };
-            if !value.eq_ignore_ascii_case("DEFAULT") {
-                named = match collation {
-                    true => charset_of_collation(&normalise_collation(&value)).map(str::to_owned).or(named),
-                    false => Some(normalise_charset(&value)),
-                };
+            if value.eq_ignore_ascii_case("DEFAULT") {
+                continue;
+            }
+
+            if !collation {
+                named = Some(normalise_charset(&value));
+            } else if let Some(charset) = charset_of_collation(&normalise_collation(&value)) {
+                named = Some(charset.to_owned());
             }
         }
         named

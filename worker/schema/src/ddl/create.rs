@@ -16,6 +16,7 @@ pub(super) fn parse_create_database(
     c.take();
     let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
     let schema = parse_schema_name(c)?;
+
     let mut splicer = Splicer::new(source);
     splicer.replace_name(schema.start, schema.end, schema.name);
     let class = if replace || if_not_exists { DdlClass::Repeatable } else { DdlClass::Decidable };
@@ -32,18 +33,20 @@ pub(super) fn parse_create_table(
     let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
     let subject = parse_table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source);
+
     // An unqualified parent of a foreign key is in the database of the child table.
     let schema = subject.name.schema.clone();
     splicer.set_defined_table(subject.name.clone());
     splicer.replace_name(subject.start, subject.end, subject.name);
     let class = if replace { DdlClass::Repeatable } else { DdlClass::Decidable };
 
-    let like = c.is_word("LIKE") || (c.is_punct('(') && c.peek_at(1).is_some_and(|t| t.is_word("LIKE")));
-    if like {
+    let copies_table =
+        c.is_word("LIKE") || (c.is_punct('(') && c.peek_at(1).is_some_and(|t| t.is_word("LIKE")));
+    if copies_table {
         c.eat_punct('(');
         c.take();
-        let model = parse_table_name(c, source.default_schema)?;
-        splicer.replace_name(model.start, model.end, model.name);
+        let original = parse_table_name(c, source.default_schema)?;
+        splicer.replace_name(original.start, original.end, original.name);
         c.eat_punct(')');
         expect_end(c)?;
         let mut statement = splicer.build(DdlKind::CreateTableLike, class);
@@ -86,9 +89,9 @@ pub(super) fn parse_create_table(
             c.take();
         } else if depth == 0 && token.is_word("UNION") && kind == DdlKind::CreateTable {
             kind = DdlKind::Unsupported(UnsupportedFeature::MergeTable);
-        } else if let Some((words, opened)) = sequence_call_prefix(c) {
-            c.seek(c.index() + words);
-            depth += opened;
+        } else if let Some(call) = sequence_call_prefix(c) {
+            c.seek(c.index() + call.tokens);
+            depth += call.open_parentheses;
             let sequence = parse_table_name(c, source.default_schema)?;
             splicer.replace_sequence(token, sequence);
             sequences = SequenceUse::Default;
@@ -100,9 +103,11 @@ pub(super) fn parse_create_table(
         }
         c.take();
     }
+
     if depth != 0 {
         return Err(DdlError::syntax(c.offset(), "unbalanced parenthesis"));
     }
+
     let mut statement = splicer.build(kind, class);
     statement.if_not_exists = if_not_exists;
     statement.rows_follow = rows_follow;
@@ -110,13 +115,23 @@ pub(super) fn parse_create_table(
     Ok(vec![statement])
 }
 
-/// Recognises a sequence expression such as `NEXTVAL(s)` or `NEXT VALUE FOR s` at the cursor. Returns the
-/// number of tokens before the sequence name, and how many of them are opening parentheses.
-pub(super) fn sequence_call_prefix(c: &Cursor<'_, '_>) -> Option<(usize, usize)> {
-    let keyword_form = c.is_words(&["NEXT", "VALUE", "FOR"]) || c.is_words(&["PREVIOUS", "VALUE", "FOR"]);
-    let function_form =
-        c.is_any_word(&["NEXTVAL", "LASTVAL", "SETVAL"]) && c.peek_at(1).is_some_and(|t| t.is_punct('('));
-    if keyword_form { Some((3, 0)) } else { function_form.then_some((2, 1)) }
+/// The part of a sequence expression before the name of the sequence.
+pub(super) struct SequenceCallPrefix {
+    pub tokens: usize,
+    pub open_parentheses: usize,
+}
+
+/// Recognises a sequence expression such as `NEXTVAL(s)` or `NEXT VALUE FOR s` at the cursor.
+pub(super) fn sequence_call_prefix(c: &Cursor<'_, '_>) -> Option<SequenceCallPrefix> {
+    if c.is_words(&["NEXT", "VALUE", "FOR"]) || c.is_words(&["PREVIOUS", "VALUE", "FOR"]) {
+        Some(SequenceCallPrefix { tokens: 3, open_parentheses: 0 })
+    } else if c.is_any_word(&["NEXTVAL", "LASTVAL", "SETVAL"])
+        && c.peek_at(1).is_some_and(|t| t.is_punct('('))
+    {
+        Some(SequenceCallPrefix { tokens: 2, open_parentheses: 1 })
+    } else {
+        None
+    }
 }
 
 /// Returns whether a dot and a word follow. After a dot, even a reserved word is an identifier.
@@ -163,12 +178,14 @@ fn parse_index_on_table(
     if c.eat_identifier().is_none() {
         return Err(DdlError::syntax(c.offset(), "expected an index name"));
     }
+
     if c.eat_any_word(&["USING", "TYPE"]) {
         c.take();
     }
     if !c.eat_word("ON") {
         return Err(DdlError::syntax(c.offset(), "expected ON"));
     }
+
     let table = parse_table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source);
     splicer.replace_name(table.start, table.end, table.name);

@@ -2,7 +2,7 @@
 
 use super::{input::ParserInput, names::parse_table_name};
 use crate::{
-    lex::{Cursor, tokenize},
+    lex::{Cursor, tokenize_or_empty},
     name::TableName,
     sql_mode::SqlMode,
 };
@@ -46,6 +46,7 @@ fn parse_modified_tables(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -
     if c.eat_word("WITH") {
         skip_common_table_expressions(c)?;
     }
+
     let one = |c: &mut Cursor<'_, '_>| Some(vec![parse_table_name(c, source.default_schema).ok()?.name]);
     if c.eat_any_word(&["INSERT", "REPLACE"]) {
         while c.eat_any_word(&["LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE"]) {}
@@ -73,7 +74,7 @@ fn parse_modified_tables(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -
 /// Returns the lower-case names of the functions that a statement may call: every identifier before a
 /// parenthesis.
 pub fn called_functions(sql: &str, mode: SqlMode) -> Vec<String> {
-    let tokens = tokenize(sql, mode).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, mode);
     let calls = tokens.windows(2).filter(|pair| pair[1].is_punct('('));
     calls.filter_map(|pair| pair[0].identifier()).map(|name| name.to_lowercase()).collect()
 }
@@ -118,6 +119,7 @@ fn parse_table_references(
             expects_table = next.is_punct(',') || next.is_word("JOIN") || next.is_word("STRAIGHT_JOIN");
             continue;
         }
+
         if c.is_punct('(') {
             let query = ["SELECT", "WITH", "VALUES", "TABLE"];
             if c.peek_at(1).is_some_and(|t| query.iter().any(|w| t.is_word(w))) {
@@ -131,12 +133,14 @@ fn parse_table_references(
             expects_table = false;
             continue;
         }
+
         let table = parse_table_name(c, source.default_schema).ok()?.name;
         expects_table = false;
         if c.is_punct('(') {
             // This is a table function, such as JSON_TABLE.
             continue;
         }
+
         if c.eat_word("PARTITION") && !c.skip_parens() {
             return None;
         }
@@ -153,6 +157,7 @@ fn updated_tables(references: &[TableReference], c: &mut Cursor<'_, '_>) -> Opti
         return None;
     }
     let mut changed = Vec::new();
+
     loop {
         let mut path = vec![c.eat_identifier()?.into_owned()];
         while c.eat_punct('.') {
@@ -160,6 +165,7 @@ fn updated_tables(references: &[TableReference], c: &mut Cursor<'_, '_>) -> Opti
         }
         path.pop();
         changed.extend(resolve_qualifier(references, &path)?);
+
         loop {
             if c.at_end() || c.is_any_word(&["WHERE", "ORDER", "LIMIT", "RETURNING"]) {
                 changed.sort();
@@ -198,10 +204,16 @@ fn delete_targets(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Optio
             break;
         }
     }
-    if !(if from { c.eat_word("USING") } else { c.eat_word("FROM") }) {
+
+    let has_joined_tables = c.eat_word(if from { "USING" } else { "FROM" });
+    if !has_joined_tables {
+        if !from {
+            return None;
+        }
         c.seek(start);
-        return from.then(|| parse_table_name(c, source.default_schema).ok().map(|n| vec![n.name]))?;
+        return Some(vec![parse_table_name(c, source.default_schema).ok()?.name]);
     }
+
     let references = parse_table_references(source, c, "WHERE")?;
     let mut changed = Vec::new();
     for path in targets {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::lex::{TokenKind, tokenize};
+use crate::lex::{TokenKind, tokenize_or_empty};
 use crate::sql_mode::SqlMode;
 
 /// Writes NULL for each `''` that the session has evaluated as NULL, so that the statement means the same on a server
@@ -12,10 +12,13 @@ pub fn empty_strings_as_null(sql: &str, mode: SqlMode) -> Cow<'_, str> {
     if !mode.empty_string_is_null() {
         return Cow::Borrowed(sql);
     }
-    let tokens = tokenize(sql, mode).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, mode);
     let is_string = |at: usize| tokens.get(at).is_some_and(|t| matches!(t.kind, TokenKind::Str { .. }));
     let starts_expression = |at: usize| BEFORE_EXPRESSIONS.iter().any(|word| tokens[at].is_word(word));
-    let (mut out, mut copied, mut depth) = (String::new(), 0, 0_u32);
+
+    let mut out = String::new();
+    let mut copied = 0;
+    let mut depth = 0_u32;
     for (at, token) in tokens.iter().enumerate().skip(1) {
         // MariaDB needs no parentheses around a function call in a default.
         let in_default_call = at > 1 && tokens[at - 2].is_word("DEFAULT") && token.is_punct('(');

@@ -32,15 +32,6 @@ pub(super) struct ParserInput<'t, 'a> {
     pub default_schema: &'t str,
 }
 
-/// Skips MariaDB's `WAIT n` or `NOWAIT`.
-pub(super) fn skip_wait(c: &mut Cursor<'_, '_>) {
-    if c.eat_word("WAIT") {
-        c.take();
-    } else {
-        c.eat_word("NOWAIT");
-    }
-}
-
 pub(super) fn expect_end(c: &Cursor<'_, '_>) -> Result<(), DdlError> {
     if c.at_end() { Ok(()) } else { Err(DdlError::syntax(c.offset(), "expected the end of the statement")) }
 }

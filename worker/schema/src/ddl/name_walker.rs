@@ -2,7 +2,10 @@
 
 use std::borrow::Cow;
 
-use crate::lex::{Cursor, Token, TokenKind};
+use crate::{
+    alter_table::AlterTable,
+    lex::{Cursor, Token, TokenKind},
+};
 
 /// A REFERENCES clause. Positions are byte offsets in the statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +48,18 @@ pub(super) struct NameWalker<'t, 'a> {
 }
 
 impl<'t, 'a> NameWalker<'t, 'a> {
-    pub fn new(tokens: &'t [Token<'a>]) -> Self {
+    /// Records the names in a CREATE TABLE, ALTER TABLE, CREATE INDEX or DROP INDEX. Other statements have none.
+    pub fn walk(tokens: &'t [Token<'a>]) -> Self {
+        let mut walker = Self::new(tokens);
+        match AlterTable::from_tokens(tokens) {
+            Ok(alter) if alter.header.has_ignore_before_online() => {}
+            Ok(alter) => walker.walk_alter_table(&alter),
+            Err(_) => walker.walk_create_or_drop(),
+        }
+        walker
+    }
+
+    fn new(tokens: &'t [Token<'a>]) -> Self {
         let cursor = Cursor::new(tokens);
         Self {
             cursor,
@@ -89,26 +103,24 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         if self.cursor.eat_punct('.') {
             self.cursor.take();
         }
-        if self.cursor.eat_word("WAIT") {
-            self.cursor.take();
-        }
-        self.cursor.eat_word("NOWAIT");
+        self.cursor.skip_wait();
     }
 
-    /// Records the names in a CREATE TABLE, ALTER TABLE, CREATE INDEX or DROP INDEX. Other statements are
-    /// ignored.
-    pub fn walk_statement(&mut self) {
-        let create = self.cursor.eat_word("CREATE");
-        let drop = !create && self.cursor.eat_word("DROP");
-        let alter = !create && !drop && self.cursor.eat_word("ALTER");
+    /// Records the names in a CREATE TABLE, CREATE INDEX or DROP INDEX.
+    fn walk_create_or_drop(&mut self) {
+        let creates = self.cursor.eat_word("CREATE");
+        if !creates && !self.cursor.eat_word("DROP") {
+            return;
+        }
         self.cursor.eat_words(&["OR", "REPLACE"]);
         self.cursor.eat_any_word(&["ONLINE", "OFFLINE"]);
         self.cursor.eat_word("IGNORE");
-        if (create || alter) && self.cursor.eat_word("TABLE") {
+
+        if creates && self.cursor.eat_word("TABLE") {
             self.skip_if_exists();
             self.skip_table_name();
-            if create { self.walk_create_table() } else { self.walk_alter_table() }
-        } else if create || drop {
+            self.walk_create_table();
+        } else {
             self.cursor.eat_any_word(&KEY_KINDS);
             if self.cursor.eat_word("INDEX") {
                 self.skip_if_exists();
@@ -128,8 +140,11 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         {
             self.walk_definition_list();
         }
+
         while !self.cursor.at_end() {
-            if !self.walk_partition_by() {
+            if self.cursor.eat_words(&["PARTITION", "BY"]) {
+                self.walk_partitioning();
+            } else {
                 self.cursor.take();
             }
         }
@@ -153,11 +168,12 @@ impl<'t, 'a> NameWalker<'t, 'a> {
             self.skip_if_exists();
             self.eat_optional_name(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]);
         }
-        let next = |word: &str| self.cursor.peek_at(1).is_some_and(|t| t.is_word(word));
-        let key =
+
+        let starts_key =
             self.cursor.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "FULLTEXT", "SPATIAL", "INDEX", "KEY"])
-                || (self.cursor.is_word("VECTOR") && (next("INDEX") || next("KEY")));
-        if key {
+                || self.cursor.is_words(&["VECTOR", "INDEX"])
+                || self.cursor.is_words(&["VECTOR", "KEY"]);
+        if starts_key {
             if !self.cursor.is_any_word(&["INDEX", "KEY"]) {
                 self.cursor.take();
             }
@@ -206,6 +222,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         if !self.cursor.eat_punct('(') {
             return names;
         }
+
         while !self.cursor.at_end() {
             if self.cursor.is_punct('(') {
                 self.walk_expression();
@@ -228,6 +245,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
             if token.is_punct(',') || token.is_punct(')') || self.cursor.is_words(&["PARTITION", "BY"]) {
                 return;
             }
+
             if token.is_punct('(') {
                 self.cursor.skip_parens();
                 continue;
@@ -258,17 +276,20 @@ impl<'t, 'a> NameWalker<'t, 'a> {
         let table_end = self.cursor.end_of_last();
         let has_parent_columns = self.cursor.is_punct('(');
         self.walk_column_list();
+
         loop {
             if self.cursor.eat_word("MATCH") {
                 self.cursor.take();
             } else if self.cursor.is_words(&["ON", "DELETE"]) || self.cursor.is_words(&["ON", "UPDATE"]) {
                 self.cursor.seek(self.cursor.index() + 2);
-                let two = self.cursor.is_any_word(&["SET", "NO"]);
-                self.cursor.seek(self.cursor.index() + 1 + usize::from(two));
+                // SET NULL, SET DEFAULT and NO ACTION are the actions with two words.
+                self.cursor.eat_any_word(&["SET", "NO"]);
+                self.cursor.take();
             } else {
                 break;
             }
         }
+
         let ends_definition = self.cursor.peek().is_none_or(|t| t.is_punct(',') || t.is_punct(')'));
         self.references.push(ReferencesClause {
             columns,

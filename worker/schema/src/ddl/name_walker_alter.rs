@@ -1,111 +1,89 @@
 //! Finds the identifiers in ALTER TABLE clauses and partition definitions.
 
 use super::name_walker::NameWalker;
+use crate::alter_table::{Added, AlterClause, AlterTable, Dropped, Operation, PartitionOperation, Renamed};
 
-/// The keywords of the operations that are followed by PARTITION.
-const PARTITION_OPERATIONS: [&str; 12] = [
-    "COALESCE",
-    "TRUNCATE",
-    "ANALYZE",
-    "CHECK",
-    "OPTIMIZE",
-    "REBUILD",
-    "REPAIR",
-    "DISCARD",
-    "IMPORT",
-    "REORGANIZE",
-    "EXCHANGE",
-    "CONVERT",
-];
 const NO_BINLOG_KEYWORDS: [&str; 2] = ["NO_WRITE_TO_BINLOG", "LOCAL"];
 
 impl NameWalker<'_, '_> {
-    pub(super) fn walk_alter_table(&mut self) {
-        while !self.cursor.at_end() {
-            let before = self.cursor.index();
-            self.walk_alter_clause();
-            if !self.cursor.eat_punct(',') && self.cursor.index() == before {
-                self.cursor.take();
+    pub(super) fn walk_alter_table(&mut self, alter: &AlterTable<'_>) {
+        for clause in &alter.clauses {
+            // The walk through a malformed clause can pass its end, and no name may be recorded twice.
+            if clause.range.start >= self.cursor.index() {
+                self.walk_alter_clause(clause);
             }
         }
     }
 
-    fn walk_alter_clause(&mut self) {
-        if self.walk_partition_by() {
-        } else if self.cursor.eat_word("ADD") {
-            let column = self.cursor.eat_word("COLUMN");
-            self.item_prefix = "ADD ";
-            if self.cursor.is_punct('(') {
+    fn walk_alter_clause(&mut self, clause: &AlterClause<'_>) {
+        self.cursor.seek(clause.operands().index());
+        match clause.operation {
+            Operation::Add(Added::SystemVersioning) => return,
+            Operation::Add(added) => {
+                if added != Added::Column {
+                    self.cursor.seek(clause.after_verb().index());
+                }
+                self.item_prefix = "ADD ";
+                return self.walk_definition();
+            }
+            // The names in MariaDB's `ADD IF NOT EXISTS (...)` are not recorded.
+            Operation::AddList if clause.is_conditional => {}
+            Operation::AddList => {
                 self.item_prefix = "";
                 self.walk_definition_list();
-                self.walk_attributes();
-            } else if !column && self.cursor.eat_word("PARTITION") {
-                self.skip_if_exists();
-                self.cursor.eat_any_word(&NO_BINLOG_KEYWORDS);
-                self.walk_partition_definitions();
-            } else if column || !self.cursor.is_words(&["SYSTEM", "VERSIONING"]) {
-                self.walk_definition();
-            } else {
-                self.walk_attributes();
             }
-        } else if self.cursor.is_any_word(&["CHANGE", "MODIFY"]) {
-            let change = self.cursor.take().is_some_and(|t| t.is_word("CHANGE"));
-            self.cursor.eat_word("COLUMN");
-            self.skip_if_exists();
-            self.eat_name();
-            if change {
+            Operation::Drop(Dropped::PrimaryKey | Dropped::Period | Dropped::SystemVersioning) => {}
+            Operation::Modify | Operation::Alter(_) | Operation::Drop(_) => {
                 self.eat_name();
             }
-            self.walk_attributes();
-        } else if self.cursor.eat_any_word(&["ALTER", "DROP"]) {
-            self.walk_altered_object();
-        } else if self.cursor.eat_word("RENAME") {
-            if self.cursor.eat_any_word(&["COLUMN", "INDEX", "KEY"]) {
-                self.skip_if_exists();
+            Operation::Change => {
+                self.eat_name();
+                self.eat_name();
+            }
+            Operation::Rename(Renamed::Column | Renamed::Index) => {
                 self.eat_name();
                 self.cursor.eat_word("TO");
                 self.eat_name();
             }
-            self.walk_attributes();
-        } else if self.cursor.eat_words(&["ORDER", "BY"]) {
-            // Every comma after ORDER BY separates columns, not clauses.
-            while !self.cursor.at_end() {
-                self.eat_name();
-                self.cursor.skip_item();
-                self.cursor.take();
+            Operation::OrderBy => {
+                while !self.cursor.at_end() {
+                    self.eat_name();
+                    self.cursor.skip_item();
+                    self.cursor.take();
+                }
             }
-        } else if self.cursor.is_any_word(&PARTITION_OPERATIONS)
-            && self.cursor.peek_at(1).is_some_and(|t| t.is_word("PARTITION"))
-        {
-            self.cursor.seek(self.cursor.index() + 2);
-            self.walk_partition_names();
-        } else {
-            if self.cursor.eat_words(&["CONVERT", "TABLE"]) {
+            Operation::Partition(operation) => self.walk_partition_operation(operation),
+            // Which words of an unknown clause are names cannot be guessed, so only its expressions count.
+            Operation::Unknown
+            | Operation::Rename(Renamed::Table)
+            | Operation::ConvertCharset
+            | Operation::Algorithm
+            | Operation::Lock
+            | Operation::Union
+            | Operation::DiscardTablespace
+            | Operation::ImportTablespace
+            | Operation::TableOptions => {}
+        }
+        self.walk_attributes();
+    }
+
+    /// Records the names in the operands of an operation on partitions.
+    fn walk_partition_operation(&mut self, operation: PartitionOperation) {
+        match operation {
+            PartitionOperation::PartitionBy => self.walk_partitioning(),
+            PartitionOperation::Remove => {}
+            PartitionOperation::Add => {
+                self.cursor.eat_any_word(&NO_BINLOG_KEYWORDS);
+                self.walk_partition_definitions();
+            }
+            PartitionOperation::ConvertFromTable => {
                 self.skip_table_name();
                 if self.cursor.eat_words(&["TO", "PARTITION"]) {
                     self.eat_name();
                 }
             }
-            self.walk_attributes();
+            _ => self.walk_partition_names(),
         }
-    }
-
-    /// Records the column, key, constraint or partitions that an ALTER or DROP clause names.
-    fn walk_altered_object(&mut self) {
-        if self.cursor.eat_word("PARTITION") {
-            self.skip_if_exists();
-            return self.walk_partition_names();
-        }
-        let other = self.cursor.is_words(&["PRIMARY", "KEY"])
-            || self.cursor.is_words(&["SYSTEM", "VERSIONING"])
-            || self.cursor.is_words(&["PERIOD", "FOR"]);
-        if !other {
-            self.cursor.eat_word("FOREIGN");
-            self.cursor.eat_any_word(&["COLUMN", "INDEX", "KEY", "CHECK", "CONSTRAINT"]);
-            self.skip_if_exists();
-            self.eat_name();
-        }
-        self.walk_attributes();
     }
 
     /// Records a list of partition names, and the names in a following `INTO (...)`.
@@ -120,14 +98,10 @@ impl NameWalker<'_, '_> {
         if self.cursor.eat_word("INTO") {
             self.walk_partition_definitions();
         }
-        self.walk_attributes();
     }
 
-    /// Records the names in a PARTITION BY clause, and returns whether the cursor was at such a clause.
-    pub(super) fn walk_partition_by(&mut self) -> bool {
-        if !self.cursor.eat_words(&["PARTITION", "BY"]) {
-            return false;
-        }
+    /// Records the names that follow PARTITION BY.
+    pub(super) fn walk_partitioning(&mut self) {
         self.walk_partition_function();
         while let Some(token) = self.cursor.peek() {
             if token.is_punct(',') {
@@ -140,20 +114,20 @@ impl NameWalker<'_, '_> {
                 self.cursor.take();
             }
         }
-        true
     }
 
     /// Records the columns of a partitioning function, such as `HASH (expression)` or `RANGE COLUMNS (a, b)`.
     fn walk_partition_function(&mut self) {
         self.cursor.eat_word("LINEAR");
-        let names = self.cursor.eat_word("KEY");
-        if !names {
+        let is_by_key = self.cursor.eat_word("KEY");
+        if !is_by_key {
             self.cursor.eat_any_word(&["HASH", "RANGE", "LIST"]);
         }
         if self.cursor.eat_word("ALGORITHM") {
             self.cursor.seek(self.cursor.index() + 2);
         }
-        if names || self.cursor.eat_word("COLUMNS") {
+
+        if is_by_key || self.cursor.eat_word("COLUMNS") {
             self.walk_column_list();
         } else {
             self.walk_expression();

@@ -87,11 +87,13 @@ impl<'n, 't, 'a> ExpressionWalker<'n, 't, 'a> {
             if c.eat_any_word(&KEYWORD_ARGUMENT_FUNCTIONS) {
                 c.take();
                 c.take();
-                (self.depth, self.expects_operand) = (self.depth + 1, false);
+                self.depth += 1;
+                self.expects_operand = false;
             } else {
                 c.take();
             }
         } else if c.eat_any_word(&PREFIX_KEYWORDS) {
+            // The operand itself is still to come.
         } else if next.is_some_and(|t| matches!(t.kind, TokenKind::Str { .. })) {
             // The word starts a typed literal, such as DATE '2020-01-01'.
             c.take();

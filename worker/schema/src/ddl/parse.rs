@@ -5,13 +5,14 @@ use super::{
     alter::{parse_alter_database, parse_alter_table},
     canonical::{compose_statement, verbatim_statement},
     create::{parse_create_database, parse_create_index, parse_create_table},
-    input::{DdlError, ParserInput, expect_end, skip_wait},
+    input::{DdlError, ParserInput, expect_end},
     names::{parse_schema_name, parse_table_name},
     statement::{
         DdlClass, DdlKind, DdlStatement, NewName, SequenceUse, SkipReason, UnsupportedFeature, XaVerb,
     },
 };
 use crate::{
+    alter_table::{AlterError, AlterTable},
     lex::{Cursor, Token, tokens_and_comments},
     name::TableName,
     sql_mode::SqlMode,
@@ -26,23 +27,22 @@ pub fn parse(sql: &str, mode: SqlMode, default_schema: &str) -> Result<Vec<DdlSt
     while tokens.last().is_some_and(|t| t.is_punct(';')) {
         tokens.pop();
     }
+
     if tokens.iter().any(|t| t.is_punct(';')) && !has_routine_body(&tokens) {
         return Ok(vec![verbatim_statement(
             DdlKind::Unsupported(UnsupportedFeature::MultipleStatements),
             sql,
         )]);
     }
+
     let mut cursor = Cursor::new(&tokens);
     // MariaDB logs SET STATEMENT .. FOR as written; the variables concern the source only.
     if cursor.eat_words(&["SET", "STATEMENT"]) {
         while !cursor.at_end() && !cursor.eat_word("FOR") {
-            if cursor.is_punct('(') {
-                cursor.skip_parens();
-            } else {
-                cursor.take();
-            }
+            cursor.skip_token_or_group();
         }
     }
+
     let first = cursor.index();
     let source = ParserInput { sql, tokens: &tokens[first..], comments: &comments, default_schema };
     let mut cursor = Cursor::new(source.tokens);
@@ -111,6 +111,7 @@ fn parse_create(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<
     if c.is_any_word(&["DATABASE", "SCHEMA"]) {
         return parse_create_database(source, c, replace);
     }
+
     if c.eat_word("TABLE") {
         return parse_create_table(source, c, replace);
     }
@@ -133,14 +134,16 @@ fn parse_alter(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<V
     if c.is_any_word(&["DATABASE", "SCHEMA"]) {
         return parse_alter_database(source, c);
     }
-    let mut table = c.clone();
-    table.eat_any_word(&["ONLINE", "OFFLINE"]);
-    table.eat_word("IGNORE");
-    if table.eat_word("TABLE") {
-        *c = table;
-        return parse_alter_table(source, c);
+
+    match AlterTable::from_tokens(source.tokens) {
+        Ok(alter) if !alter.header.has_ignore_before_online() => parse_alter_table(source, &alter),
+        Err(AlterError::MissingName(index)) => {
+            c.seek(index);
+            Err(DdlError::syntax(c.offset(), "expected a table name"))
+        }
+        Err(AlterError::Lex(error)) => Err(error.into()),
+        Ok(_) | Err(AlterError::OtherStatement(_)) => Ok(vec![admin::parse_other_object(source, c, "ALTER")]),
     }
-    Ok(vec![admin::parse_other_object(source, c, "ALTER")])
 }
 
 fn parse_drop(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
@@ -153,30 +156,14 @@ fn parse_drop(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Ve
         statement.if_exists = if_exists;
         return Ok(vec![statement]);
     }
-    let sequence = c.eat_word("SEQUENCE");
-    if sequence || c.eat_any_word(&["TABLE", "TABLES"]) {
-        let if_exists = c.eat_words(&["IF", "EXISTS"]);
-        let class = if if_exists { DdlClass::Repeatable } else { DdlClass::Decidable };
-        let text = match (sequence, if_exists) {
-            (false, false) => "DROP TABLE ",
-            (false, true) => "DROP TABLE IF EXISTS ",
-            (true, false) => "DROP SEQUENCE ",
-            (true, true) => "DROP SEQUENCE IF EXISTS ",
-        };
-        let names = parse_table_names(source, c)?;
-        c.eat_any_word(&["RESTRICT", "CASCADE"]);
-        skip_wait(c);
-        expect_end(c)?;
-        return Ok(names
-            .into_iter()
-            .map(|name| {
-                let mut statement = compose_statement(DdlKind::DropTable, class, &[text], vec![name]);
-                statement.if_exists = if_exists;
-                statement.sequences = if sequence { SequenceUse::Subject } else { SequenceUse::None };
-                statement
-            })
-            .collect());
+
+    if c.eat_word("SEQUENCE") {
+        return parse_drop_tables(source, c, SequenceUse::Subject);
     }
+    if c.eat_any_word(&["TABLE", "TABLES"]) {
+        return parse_drop_tables(source, c, SequenceUse::None);
+    }
+
     let mut index = c.clone();
     index.eat_any_word(&["ONLINE", "OFFLINE"]);
     if index.eat_word("INDEX") {
@@ -186,20 +173,49 @@ fn parse_drop(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Ve
     Ok(vec![admin::parse_other_object(source, c, "DROP")])
 }
 
+/// Parses the rest of a DROP TABLE or DROP SEQUENCE into one statement for each name.
+fn parse_drop_tables(
+    source: &ParserInput<'_, '_>,
+    c: &mut Cursor<'_, '_>,
+    sequences: SequenceUse,
+) -> Result<Vec<DdlStatement>, DdlError> {
+    let if_exists = c.eat_words(&["IF", "EXISTS"]);
+    let names = parse_table_names(source, c)?;
+    c.eat_any_word(&["RESTRICT", "CASCADE"]);
+    c.skip_wait();
+    expect_end(c)?;
+
+    let object = if sequences == SequenceUse::Subject { "SEQUENCE" } else { "TABLE" };
+    let condition = if if_exists { "IF EXISTS " } else { "" };
+    let text = format!("DROP {object} {condition}");
+    let class = if if_exists { DdlClass::Repeatable } else { DdlClass::Decidable };
+
+    let mut statements = Vec::new();
+    for name in names {
+        let mut statement = compose_statement(DdlKind::DropTable, class, &[&text], vec![name]);
+        statement.if_exists = if_exists;
+        statement.sequences = sequences;
+        statements.push(statement);
+    }
+    Ok(statements)
+}
+
 fn parse_rename(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlStatement>, DdlError> {
     if !c.eat_any_word(&["TABLE", "TABLES"]) {
         return Ok(vec![admin::parse_other_object(source, c, "RENAME")]);
     }
+
     let if_exists = c.eat_words(&["IF", "EXISTS"]);
     let text = if if_exists { "RENAME TABLE IF EXISTS " } else { "RENAME TABLE " };
     let mut out = Vec::new();
     loop {
         let old = parse_table_name(c, source.default_schema)?.name;
-        skip_wait(c);
+        c.skip_wait();
         if !c.eat_word("TO") {
             return Err(DdlError::syntax(c.offset(), "expected TO"));
         }
         let new = parse_table_name(c, source.default_schema)?.name;
+
         // Each pair is decidable on its own: before it runs, the old name exists and the new name does not.
         let mut statement = compose_statement(
             DdlKind::RenameTable,
@@ -214,6 +230,7 @@ fn parse_rename(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<
             break;
         }
     }
+
     expect_end(c)?;
     Ok(out)
 }
@@ -224,14 +241,13 @@ fn parse_truncate(
 ) -> Result<Vec<DdlStatement>, DdlError> {
     c.eat_word("TABLE");
     let names = parse_table_names(source, c)?;
-    skip_wait(c);
+    c.skip_wait();
     expect_end(c)?;
-    Ok(names
-        .into_iter()
-        .map(|n| {
-            compose_statement(DdlKind::TruncateTable, DdlClass::Repeatable, &["TRUNCATE TABLE "], vec![n])
-        })
-        .collect())
+
+    let truncate = |name| {
+        compose_statement(DdlKind::TruncateTable, DdlClass::Repeatable, &["TRUNCATE TABLE "], vec![name])
+    };
+    Ok(names.into_iter().map(truncate).collect())
 }
 
 fn parse_table_names(

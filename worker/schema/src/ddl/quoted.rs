@@ -11,11 +11,11 @@ use crate::sql_mode::SqlMode;
 /// those in expressions. Table names are already quoted. Text that cannot be parsed is returned unchanged.
 pub fn quote_names(sql: &str) -> Cow<'_, str> {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
-    let mut names = NameWalker::new(&tokens);
-    names.walk_statement();
+    let names = NameWalker::walk(&tokens);
     if names.unquoted_names.is_empty() {
         return Cow::Borrowed(sql);
     }
+
     let mut out = String::with_capacity(sql.len() + 2 * names.unquoted_names.len());
     let mut at = 0;
     for index in names.unquoted_names {

@@ -7,9 +7,7 @@ use crate::sql_mode::SqlMode;
 /// Returns the REFERENCES clauses of a canonical statement, in order.
 pub fn references_clauses(sql: &str) -> Vec<ReferencesClause> {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Vec::new() };
-    let mut names = NameWalker::new(&tokens);
-    names.walk_statement();
-    names.references
+    NameWalker::walk(&tokens).references
 }
 
 #[cfg(test)]

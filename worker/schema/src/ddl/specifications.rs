@@ -1,7 +1,6 @@
 //! Rewrites the specifications of an ALTER TABLE one by one.
 
-use crate::lex::{Cursor, tokenize};
-use crate::sql_mode::SqlMode;
+use crate::alter_table::{AlterClause, AlterTable, Operation};
 
 /// The result of rewriting a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,75 +13,49 @@ pub enum Rewritten {
     Empty,
 }
 
-/// Replaces each specification of a canonical ALTER TABLE by the result of `rewrite`; `None` removes it.
-/// Any other statement is unchanged.
+/// Replaces each specification of a canonical ALTER TABLE by the result of `rewrite`, which receives the clause and its
+/// text. `None` removes the specification. Any other statement is unchanged.
 pub(super) fn rewrite_specifications(
     sql: &str,
-    mut rewrite: impl FnMut(&str) -> Option<String>,
+    mut rewrite: impl FnMut(&AlterClause<'_>, &str) -> Option<String>,
 ) -> Rewritten {
-    let Some((head, specifications, partitioning)) = split_alter_table(sql) else {
-        return Rewritten::Unchanged;
-    };
-    let kept: Vec<String> = specifications.iter().filter_map(|text| rewrite(text)).collect();
-    if kept == specifications {
-        return Rewritten::Unchanged;
-    }
-    let is_hint = |text: &String| {
-        let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
-        Cursor::new(&tokens).is_any_word(&["ALGORITHM", "LOCK"])
-    };
-    if partitioning.is_empty() && kept.iter().all(is_hint) {
-        return Rewritten::Empty;
-    }
-    Rewritten::Text(format!("{head} {} {partitioning}", kept.join(", ")).trim_end().to_owned())
-}
+    let Some(alter) = AlterTable::recognise(sql) else { return Rewritten::Unchanged };
+    let tokens = alter.tokens();
 
-/// Returns `ALTER TABLE name`, the specifications, and the partitioning clause that follows them without a comma.
-fn split_alter_table(sql: &str) -> Option<(&str, Vec<&str>, &str)> {
-    let tokens = tokenize(sql, SqlMode::default()).ok()?;
-    let mut c = Cursor::new(&tokens);
-    if !c.eat_word("ALTER") {
-        return None;
-    }
-    c.eat_any_word(&["ONLINE", "OFFLINE"]);
-    c.eat_word("IGNORE");
-    if !c.eat_word("TABLE") {
-        return None;
-    }
-    c.eat_words(&["IF", "EXISTS"]);
-    c.eat_identifier()?;
-    if c.eat_punct('.') {
-        c.eat_identifier()?;
-    }
-    super::input::skip_wait(&mut c);
-    let head = sql.get(..c.end_of_last())?;
-    let mut specifications = Vec::new();
-    while !c.at_end() && !is_partitioning(&c) {
-        let start = c.offset();
-        // These specifications come last, and their commas separate names.
-        if c.is_words(&["ORDER", "BY"]) || c.peek_at(1).is_some_and(|t| t.is_word("PARTITION")) {
-            c.seek(tokens.len());
+    let mut original = Vec::new();
+    let mut kept = Vec::new();
+    let mut has_effect = false;
+    let mut partitioning = "";
+    for clause in &alter.clauses {
+        let mut span = clause.span();
+        if clause.operation.is_repartitioning() {
+            partitioning = &sql[span.start..];
+            break;
         }
-        skip_definition(&mut c);
-        specifications.push(sql.get(start..c.end_of_last())?);
-        if !c.eat_punct(',') {
+
+        // These specifications come last, and their commas separate names.
+        let is_last = clause.operation == Operation::OrderBy || clause.resembles_partition_operation();
+        if is_last {
+            span.end = tokens.last().map_or(span.end, |token| token.end);
+        }
+
+        let text = &sql[span];
+        original.push(text);
+        if let Some(rewritten) = rewrite(clause, text) {
+            kept.push(rewritten);
+            has_effect |= !matches!(clause.operation, Operation::Algorithm | Operation::Lock);
+        }
+        if is_last {
             break;
         }
     }
-    Some((head, specifications, if c.at_end() { "" } else { sql.get(c.offset()..)? }))
-}
 
-/// Advances to the comma, closing parenthesis or partitioning clause that ends a definition.
-pub(super) fn skip_definition(c: &mut Cursor<'_, '_>) {
-    while !c.at_end() && !c.is_punct(',') && !c.is_punct(')') && !is_partitioning(c) {
-        if c.is_punct('(') {
-            c.skip_parens();
-        } else {
-            c.take();
-        }
+    if kept == original {
+        return Rewritten::Unchanged;
     }
-}
-
-fn is_partitioning(c: &Cursor<'_, '_>) -> bool {
-    c.is_words(&["PARTITION", "BY"]) || c.is_words(&["REMOVE", "PARTITIONING"])
+    if !has_effect && partitioning.is_empty() {
+        return Rewritten::Empty;
+    }
+    let head = &sql[..tokens[alter.header.end - 1].end];
+    Rewritten::Text(format!("{head} {} {partitioning}", kept.join(", ")).trim_end().to_owned())
 }

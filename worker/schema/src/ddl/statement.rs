@@ -1,7 +1,8 @@
 //! One classified statement.
 
 use crate::{
-    lex::{Cursor, tokenize},
+    alter_table::{AlterTable, PartitionOperation},
+    lex::{Cursor, tokenize_or_empty},
     name::TableName,
     sql_mode::SqlMode,
 };
@@ -252,6 +253,11 @@ impl DdlStatement {
         &self.text
     }
 
+    /// Returns the clauses of the canonical text, or `None` if the statement is no ALTER TABLE.
+    pub fn alter_table(&self) -> Option<AlterTable<'_>> {
+        if self.kind == DdlKind::AlterTable { AlterTable::recognise(&self.text) } else { None }
+    }
+
     /// Returns the canonical text with every table or database name replaced by the result of `map`. A
     /// database name is passed with an empty table.
     pub fn rewrite(&self, map: impl FnMut(&TableName) -> TableName) -> String {
@@ -291,7 +297,8 @@ impl DdlStatement {
         for (at, new) in texts.iter().rev() {
             self.text.insert_str(*at, new);
             for span in self.names.iter_mut().filter(|span| span.start >= *at) {
-                (span.start, span.end) = (span.start + new.len(), span.end + new.len());
+                span.start += new.len();
+                span.end += new.len();
             }
         }
     }
@@ -299,7 +306,7 @@ impl DdlStatement {
     /// Returns whether the statement is a `CREATE OR REPLACE`, which drops an existing object of the same
     /// name.
     pub fn is_create_or_replace(&self) -> bool {
-        let tokens = tokenize(&self.text, SqlMode::default()).unwrap_or_default();
+        let tokens = tokenize_or_empty(&self.text, SqlMode::default());
         Cursor::new(&tokens).eat_words(&["CREATE", "OR", "REPLACE"])
     }
 
@@ -308,9 +315,20 @@ impl DdlStatement {
         let length = part.len();
         self.names.retain(|span| span.end <= part.start || span.start >= part.end);
         for span in self.names.iter_mut().filter(|span| span.start >= part.end) {
-            (span.start, span.end) = (span.start - length, span.end - length);
+            span.start -= length;
+            span.end -= length;
         }
         self.text.replace_range(part, "");
+    }
+
+    /// Returns whether the statement is an ALTER IGNORE TABLE, which deletes the rows that violate a new unique key.
+    pub fn ignores_duplicates(&self) -> bool {
+        self.alter_table().is_some_and(|alter| alter.ignores_duplicates())
+    }
+
+    /// Returns the operation on partitions of an ALTER TABLE.
+    pub fn partition_operation(&self) -> Option<PartitionOperation> {
+        self.alter_table()?.partition_operation()
     }
 
     /// Returns the table or database on which the statement operates.

@@ -12,6 +12,7 @@ impl DdlStatement {
         let DdlKind::Skip(SkipReason::StoredObject(object)) = self.kind else { return None };
         let tokens = tokenize(self.canonical(), mode).ok()?;
         let mut c = Cursor::new(&tokens);
+
         if !c.eat_words(&["RENAME", "TABLE"]) {
             c.seek(tokens.iter().position(|token| token.is_word(object.name()))? + 1);
         }
@@ -21,6 +22,7 @@ impl DdlStatement {
         if !c.eat_words(&["IF", "EXISTS"]) {
             c.eat_words(&["IF", "NOT", "EXISTS"]);
         }
+
         Some((object, parse_table_name(&mut c, default_schema).ok()?.name))
     }
 

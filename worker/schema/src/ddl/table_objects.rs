@@ -2,6 +2,9 @@
 //! `IF [NOT] EXISTS`, and `DROP CONSTRAINT`.
 
 use super::specifications::{Rewritten, rewrite_specifications};
+use crate::alter_table::{
+    Added, AlterClause, Altered, Dropped, IndexKind, Operation, PartitionOperation, Renamed, first_clause,
+};
 use crate::lex::{Cursor, tokenize};
 use crate::model::{TableDefaults, TableModel, same_name};
 use crate::quote::quote_identifier;
@@ -34,7 +37,11 @@ enum Action {
 }
 
 /// The action of one specification, and the kind and name of its object.
-type ObjectChange = (Action, ObjectKind, String);
+struct ObjectChange {
+    action: Action,
+    kind: ObjectKind,
+    name: String,
+}
 
 impl TableObjects {
     /// Reads the output of `SHOW CREATE TABLE`.
@@ -42,6 +49,7 @@ impl TableObjects {
         let mode = SqlMode::default();
         let model = TableModel::parse_create(create, mode, "", &TableDefaults::default()).ok()?;
         let mut objects = Self::from_model(model);
+
         for window in tokenize(create, mode).ok()?.windows(3) {
             let Some(name) = window[1].identifier() else { continue };
             if window[0].is_word("CONSTRAINT") && window[2].is_word("CHECK") {
@@ -90,42 +98,65 @@ impl TableObjects {
     /// EXISTS a INT` only drops the column.
     pub fn resolve_conditions(&self, sql: &str) -> Rewritten {
         let mut earlier = Vec::new();
-        rewrite_specifications(sql, |text| {
+        rewrite_specifications(sql, |clause, text| {
             let Some(plain) = without_if_exists(text) else {
-                earlier.extend(parse_object_change(text));
+                earlier.extend(object_change(clause));
                 return Some(text.to_owned());
             };
-            if let Some(names) = dropped_partitions(&plain) {
-                let existing = names.iter().filter(|name| self.has_partition(name));
-                let existing: Vec<String> = existing.map(|name| quote_identifier(name)).collect();
-                return (!existing.is_empty()).then(|| format!("DROP PARTITION {}", existing.join(", ")));
+
+            // The parts of a list have separate conditions.
+            let clause = first_clause(&plain)?;
+            match clause.operation {
+                Operation::Partition(PartitionOperation::Drop) => self.drop_existing_partitions(&clause),
+                Operation::AddList => {
+                    let mut kept = Vec::new();
+                    for item in &clause.items {
+                        if self.condition_holds(item, &mut earlier) {
+                            kept.push(format!("ADD {}", &plain[item.span()]));
+                        }
+                    }
+                    if kept.is_empty() { None } else { Some(kept.join(", ")) }
+                }
+                _ => self.condition_holds(&clause, &mut earlier).then(|| plain.clone()),
             }
-            let mut items = split_add_list(&plain).unwrap_or_else(|| vec![plain]);
-            items.retain(|item| self.condition_holds(item, &mut earlier));
-            (!items.is_empty()).then(|| items.join(", "))
         })
+    }
+
+    /// Returns a DROP PARTITION clause with only the partitions that exist, or `None` if none does.
+    fn drop_existing_partitions(&self, clause: &AlterClause<'_>) -> Option<String> {
+        let operands = &clause.tokens()[clause.operands().index() - clause.range.start..];
+        let names = operands.iter().filter_map(|token| token.identifier());
+        let existing: Vec<String> =
+            names.filter(|name| self.has_partition(name)).map(|name| quote_identifier(&name)).collect();
+        if existing.is_empty() { None } else { Some(format!("DROP PARTITION {}", existing.join(", "))) }
     }
 
     /// Returns whether the `IF [NOT] EXISTS` of a clause holds, or `true` if the clause is not recognised.
     /// `earlier` lists the changes of the previous clauses, and this clause's change is appended to it.
-    fn condition_holds(&self, text: &str, earlier: &mut Vec<ObjectChange>) -> bool {
-        let Some((action, kind, name)) = parse_object_change(text) else { return true };
-        let repeated = earlier.iter().any(|(a, k, n)| (*a, *k) == (action, kind) && same_name(n, &name));
+    fn condition_holds(&self, clause: &AlterClause<'_>, earlier: &mut Vec<ObjectChange>) -> bool {
+        let Some(ObjectChange { action, kind, name }) = object_change(clause) else { return true };
+
+        let repeated = earlier
+            .iter()
+            .any(|other| other.action == action && other.kind == kind && same_name(&other.name, &name));
         let applies = match action {
             Action::Add => !self.has_object(kind, &name) && !repeated,
             Action::Drop => self.has_object(kind, &name) && !repeated,
             Action::Change => self.has_object(kind, &name),
         };
-        earlier.push((action, kind, name));
+
+        earlier.push(ObjectChange { action, kind, name });
         applies
     }
 
     /// Replaces `DROP CONSTRAINT` by the clause for the constraint's type. MySQL 5.7 lacks the general clause, and TiDB
     /// ignores it for keys. Without `keeps_checks` the server has discarded CHECK constraints, so none is left to drop.
     pub fn name_dropped_constraints(&self, sql: &str, keeps_checks: bool) -> Rewritten {
-        rewrite_specifications(sql, |text| {
-            let Some((only_check, name)) = dropped_constraint(text) else { return Some(text.to_owned()) };
+        rewrite_specifications(sql, |clause, text| {
+            let Some(name) = dropped_constraint(clause) else { return Some(text.to_owned()) };
+            let only_check = clause.operation == Operation::Drop(Dropped::Check);
             let quoted = quote_identifier(&name);
+
             if self.checks.iter().any(|check| same_name(check, &name)) {
                 Some(format!("DROP CHECK {quoted}"))
             } else if only_check || !self.has_object(ObjectKind::Constraint, &name) {
@@ -143,8 +174,10 @@ impl TableObjects {
 
 /// Replaces MySQL's `DROP CHECK` by `DROP CONSTRAINT`, the only form that MariaDB has.
 pub fn drop_checks_as_constraints(sql: &str) -> Rewritten {
-    rewrite_specifications(sql, |text| match dropped_constraint(text) {
-        Some((true, name)) => Some(format!("DROP CONSTRAINT {}", quote_identifier(&name))),
+    rewrite_specifications(sql, |clause, text| match dropped_constraint(clause) {
+        Some(name) if clause.operation == Operation::Drop(Dropped::Check) => {
+            Some(format!("DROP CONSTRAINT {}", quote_identifier(&name)))
+        }
         _ => Some(text.to_owned()),
     })
 }
@@ -163,93 +196,78 @@ pub fn without_if_exists(text: &str) -> Option<String> {
     None
 }
 
-/// Parses `DROP CHECK name` or `DROP CONSTRAINT name`. Returns whether the keyword is CHECK, and the name.
-fn dropped_constraint(text: &str) -> Option<(bool, String)> {
-    let tokens = tokenize(text, SqlMode::default()).ok()?;
-    let [drop, what, name] = tokens.as_slice() else { return None };
-    let matches = drop.is_word("DROP") && (what.is_word("CHECK") || what.is_word("CONSTRAINT"));
-    Some((what.is_word("CHECK"), name.identifier().filter(|_| matches)?.into_owned()))
+/// Returns the name in a clause that is exactly `DROP CHECK name` or `DROP CONSTRAINT name`.
+fn dropped_constraint(clause: &AlterClause<'_>) -> Option<String> {
+    let drops_constraint = matches!(clause.operation, Operation::Drop(Dropped::Check | Dropped::Constraint));
+    if drops_constraint && clause.range.len() == 3 { clause.name() } else { None }
 }
 
-/// Returns the names in a DROP PARTITION clause, or `None` for any other clause.
-fn dropped_partitions(text: &str) -> Option<Vec<String>> {
-    let tokens = tokenize(text, SqlMode::default()).ok()?;
-    let names = tokens.iter().skip(2).filter_map(|token| Some(token.identifier()?.into_owned()));
-    Cursor::new(&tokens).is_words(&["DROP", "PARTITION"]).then(|| names.collect())
-}
-
-/// Splits `ADD [COLUMN] (a INT, b INT)` into one specification per item.
-fn split_add_list(text: &str) -> Option<Vec<String>> {
-    let tokens = tokenize(text, SqlMode::default()).ok()?;
-    let mut c = Cursor::new(&tokens);
-    let adds = c.eat_word("ADD");
-    c.eat_word("COLUMN");
-    if !adds || !c.eat_punct('(') {
-        return None;
-    }
-    let mut items = Vec::new();
-    loop {
-        let start = c.offset();
-        c.skip_item();
-        items.push(format!("ADD {}", text.get(start..c.end_of_last())?));
-        if !c.eat_punct(',') {
-            return Some(items);
+/// Returns the action of a clause and its object. Returns `None` if the table's objects cannot decide its condition.
+fn object_change(clause: &AlterClause<'_>) -> Option<ObjectChange> {
+    let (action, kind) = match clause.operation {
+        Operation::Add(added) => return added_object(clause, added),
+        Operation::Partition(PartitionOperation::Add) => {
+            let mut c = clause.operands();
+            c.eat_punct('(');
+            c.eat_word("PARTITION");
+            return Some(ObjectChange {
+                action: Action::Add,
+                kind: ObjectKind::Partition,
+                name: eat_name(&mut c)?,
+            });
         }
-    }
-}
 
-/// Returns the action of an ALTER TABLE clause and the object on which it operates.
-fn parse_object_change(text: &str) -> Option<ObjectChange> {
-    let tokens = tokenize(text, SqlMode::default()).ok()?;
-    let c = &mut Cursor::new(&tokens);
-    let verb = c.take()?;
-    if c.is_words(&["PERIOD", "FOR"]) {
-        return None;
-    }
-    if verb.is_word("ADD") {
-        let (kind, name) = parse_added_object(c)?;
-        return Some((Action::Add, kind, name));
-    }
-    let kind = if c.eat_words(&["FOREIGN", "KEY"]) {
-        ObjectKind::ForeignKey
-    } else if c.eat_any_word(&["INDEX", "KEY"]) {
-        ObjectKind::Index
-    } else if c.eat_word("CONSTRAINT") {
-        ObjectKind::Constraint
-    } else {
-        c.eat_word("COLUMN");
-        ObjectKind::Column
-    };
-    let action = if verb.is_word("DROP") { Action::Drop } else { Action::Change };
-    Some((action, kind, c.eat_identifier()?.into_owned()))
-}
+        Operation::Drop(Dropped::Column) => (Action::Drop, ObjectKind::Column),
+        Operation::Drop(Dropped::Index) => (Action::Drop, ObjectKind::Index),
+        Operation::Drop(Dropped::ForeignKey) => (Action::Drop, ObjectKind::ForeignKey),
+        Operation::Drop(Dropped::Constraint | Dropped::Check) => (Action::Drop, ObjectKind::Constraint),
 
-/// Returns the kind and name of the object that is defined after `ADD`.
-fn parse_added_object(c: &mut Cursor<'_, '_>) -> Option<(ObjectKind, String)> {
-    let named = c.eat_word("CONSTRAINT") && !c.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]);
-    let constraint = if named { c.eat_identifier() } else { None };
-    let (kind, name) = if c.is_word("CHECK") {
-        (ObjectKind::Constraint, constraint?)
-    } else if c.is_word("PRIMARY") {
-        (ObjectKind::Index, "PRIMARY".into())
-    } else if c.eat_words(&["FOREIGN", "KEY"]) {
-        (ObjectKind::ForeignKey, constraint.or_else(|| c.eat_identifier())?)
-    } else if c.eat_word("PARTITION") {
-        c.eat_punct('(');
-        c.eat_word("PARTITION");
-        (ObjectKind::Partition, c.eat_identifier()?)
-    } else if c.is_any_word(&["UNIQUE", "FULLTEXT", "SPATIAL", "INDEX", "KEY"]) {
-        c.take();
-        c.eat_any_word(&["INDEX", "KEY"]);
-        let own = if c.is_word("USING") { None } else { c.eat_identifier() };
-        while !c.at_end() && !c.eat_punct('(') {
-            c.take();
+        Operation::Modify
+        | Operation::Change
+        | Operation::Alter(Altered::Column)
+        | Operation::Rename(Renamed::Column) => (Action::Change, ObjectKind::Column),
+        Operation::Alter(Altered::Index) | Operation::Rename(Renamed::Index) => {
+            (Action::Change, ObjectKind::Index)
         }
-        // An unnamed index is named after its first column.
-        (ObjectKind::Index, own.or(constraint).or_else(|| c.eat_identifier())?)
-    } else {
-        c.eat_word("COLUMN");
-        (ObjectKind::Column, c.eat_identifier()?)
+        Operation::Alter(Altered::Constraint | Altered::Check) => (Action::Change, ObjectKind::Constraint),
+
+        // The word after an unknown verb is taken for the name of a column.
+        Operation::Unknown => {
+            let mut c = clause.after_verb();
+            c.eat_word("COLUMN");
+            return Some(ObjectChange {
+                action: Action::Change,
+                kind: ObjectKind::Column,
+                name: eat_name(&mut c)?,
+            });
+        }
+        _ => return None,
     };
-    Some((kind, name.into_owned()))
+    Some(ObjectChange { action, kind, name: clause.name()? })
+}
+
+/// Returns the object that an ADD clause defines, with the name that the server gives to it.
+fn added_object(clause: &AlterClause<'_>, added: Added) -> Option<ObjectChange> {
+    let constraint = clause.constraint_name();
+    let (kind, name) = match added {
+        Added::Column => (ObjectKind::Column, clause.name()?),
+        Added::Check => (ObjectKind::Constraint, constraint?),
+        Added::ForeignKey => (ObjectKind::ForeignKey, constraint.or_else(|| clause.name())?),
+        Added::Index(IndexKind::Primary) => (ObjectKind::Index, "PRIMARY".to_owned()),
+        Added::Index(IndexKind::Vector) | Added::Period | Added::SystemVersioning => return None,
+        Added::Index(_) => {
+            let mut c = clause.operands();
+            let own = if c.is_word("USING") { None } else { eat_name(&mut c) };
+            while !c.at_end() && !c.eat_punct('(') {
+                c.take();
+            }
+            // An unnamed index is named after its first column.
+            (ObjectKind::Index, own.or(constraint).or_else(|| eat_name(&mut c))?)
+        }
+    };
+    Some(ObjectChange { action: Action::Add, kind, name })
+}
+
+fn eat_name(c: &mut Cursor<'_, '_>) -> Option<String> {
+    Some(c.eat_identifier()?.into_owned())
 }

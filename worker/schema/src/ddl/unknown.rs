@@ -34,21 +34,27 @@ impl DdlStatement {
         let Ok(tokens) = tokenize(self.canonical(), SqlMode::default()) else {
             return UnknownDecision::Stop("its text cannot be parsed".to_owned());
         };
+
         let mut check_name = |name: &TableName| {
-            (!is_replicated_unchanged(name))
-                .then(|| UnknownDecision::Stop(format!("a rule filters or routes {name}")))
+            if is_replicated_unchanged(name) {
+                None
+            } else {
+                Some(UnknownDecision::Stop(format!("a rule filters or routes {name}")))
+            }
         };
         if !default_schema.is_empty()
             && let Some(stop) = check_name(&TableName::schema_only(default_schema))
         {
             return stop;
         }
+
         let mut c = Cursor::new(&tokens);
         while let Some(token) = c.take() {
             if !matches!(token.kind, TokenKind::Word | TokenKind::QuotedIdent) {
                 continue;
             }
             let Some(name) = token.identifier() else { continue };
+
             let mut qualified = c.clone();
             let name = match (qualified.eat_punct('.'), qualified.eat_identifier()) {
                 (true, Some(table)) => {

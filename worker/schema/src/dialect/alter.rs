@@ -7,10 +7,28 @@ use super::{
     defaults::{self, TypeClass, ZERO_TIMESTAMP},
     edits::Edits,
     keys,
-    outline::Outline,
+    outline::{Clause, Outline},
     servers::{ServerVersion, Servers, Syntax},
 };
-use crate::{lex::TokenKind, model::same_name, quote::quote_identifier};
+use crate::{
+    alter_table::{AlterTable, Altered, Dropped, Operation, Renamed},
+    lex::TokenKind,
+    model::same_name,
+    quote::quote_identifier,
+};
+
+/// The names of a column before and after the statement.
+struct ColumnRename {
+    old: String,
+    new: String,
+}
+
+impl ColumnRename {
+    /// Reads a clause that ends with `old TO new`.
+    fn from_clause(edits: &Edits<'_, '_>, range: &Range<usize>) -> Self {
+        Self { old: edits.name(range.end - 3), new: edits.name(range.end - 1) }
+    }
+}
 
 /// The target's table, as SHOW CREATE TABLE prints it.
 pub(super) struct TargetTable<'t, 'a> {
@@ -63,21 +81,33 @@ pub(super) fn adapt_alter_table(
     outline: &Outline,
     table: &TargetTable<'_, '_>,
 ) {
-    let (mut dropped, mut renames) = (Vec::new(), Vec::new());
-    for range in outline.clauses.iter().filter(|clause| !clause.listed).map(|clause| clause.range.clone()) {
-        let at = range.start;
-        if edits.is_any_word(at, &["DROP", "ALTER"]) && edits.is_any_word(at + 1, &["CHECK", "CONSTRAINT"]) {
-            dropped.extend(adapt_constraint_clause(edits, servers, table, range));
-        } else if edits.is_words(at, &["ALTER"]) && !edits.is_any_word(at + 1, &["INDEX", "KEY"]) {
-            adapt_alter_column(edits, servers, outline, table, range);
-        } else if edits.is_words(at, &["RENAME", "COLUMN"]) {
-            renames.push((edits.name(range.end - 3), edits.name(range.end - 1)));
-            if !servers.target.supports(Syntax::RenameColumn) {
-                rename_as_change(edits, outline, table, range);
+    let mut dropped = Vec::new();
+    let mut renames = Vec::new();
+    for clause in &outline.clauses {
+        let range = clause.range.clone();
+        match clause.operation {
+            Some(
+                Operation::Drop(Dropped::Check | Dropped::Constraint)
+                | Operation::Alter(Altered::Check | Altered::Constraint),
+            ) => {
+                dropped.extend(adapt_constraint_clause(edits, servers, table, clause));
             }
+            Some(Operation::Alter(Altered::Column)) => {
+                adapt_alter_column(edits, servers, outline, table, range)
+            }
+            Some(Operation::Rename(Renamed::Column)) => {
+                renames.push(ColumnRename::from_clause(edits, &range));
+                if !servers.target.supports(Syntax::RenameColumn) {
+                    rename_as_change(edits, outline, table, range);
+                }
+            }
+            // An unknown clause stays as it is written, and the target accepts or rejects it.
+            Some(Operation::Unknown) => {}
+            _ => {}
         }
     }
     adapt_columns_of_kept_primary_key(edits, servers, outline, table);
+
     if !servers.source.supports(Syntax::Checks) || !servers.target.supports(Syntax::Checks) {
         return;
     }
@@ -97,12 +127,13 @@ fn adapt_columns_of_kept_primary_key(
     table: &TargetTable<'_, '_>,
 ) {
     let drops_key = outline.clauses.iter().any(|clause| {
-        edits.is_words(clause.range.start, &["DROP"])
+        matches!(clause.operation, Some(Operation::Drop(_)))
             && clause.range.clone().any(|at| same_name(&edits.name(at), "PRIMARY"))
     });
     if drops_key {
         return;
     }
+
     let primary_key = keys::primary_key_columns(&table.text, &table.outline);
     for column in &outline.columns {
         if let Some(old) = &column.replaces {
@@ -117,11 +148,18 @@ pub(super) fn rejection_reason(
     servers: &Servers,
     table: &TargetTable<'_, '_>,
 ) -> Option<String> {
-    let convert = (0..edits.tokens.len()).find(|at| edits.is_words(*at, &["CONVERT", "TO"]))?;
-    let charset = edits.name(convert + 3 + usize::from(edits.is_words(convert + 3, &["SET"])));
+    let alter = AlterTable::from_tokens(edits.tokens).ok()?;
+    let mut operands = alter.clauses_with(Operation::ConvertCharset).next()?.operands();
+    if !operands.eat_word("CHARSET") {
+        // The keywords are CHARACTER SET or CHAR SET.
+        operands.take();
+        operands.eat_word("SET");
+    }
+    let charset = edits.name(operands.index());
     if !servers.is_to_mariadb() || charset.eq_ignore_ascii_case("utf8mb4") {
         return None;
     }
+
     let column = table.checks.iter().find_map(|check| check.json_column(&table.text))?;
     Some(format!(
         "MariaDB stores the JSON column {} as text and would convert it to {charset} too, which MySQL does not; use MODIFY \
@@ -135,15 +173,22 @@ fn adapt_constraint_clause<'n>(
     edits: &mut Edits<'_, '_>,
     servers: &Servers,
     table: &'n TargetTable<'_, '_>,
-    range: Range<usize>,
+    clause: &Clause,
 ) -> Option<&'n str> {
-    let drops = edits.is_words(range.start, &["DROP"]);
+    let range = clause.range.clone();
+    let drops = matches!(clause.operation, Some(Operation::Drop(_)));
     let at = if drops { range.end - 1 } else { range.start + 2 };
     let name = edits.name(at);
     let enables = edits.is_words(at + 1, &["ENFORCED"]);
-    if edits.is_words(range.start + 1, &["CONSTRAINT"]) && table.has_key_constraint(&name) {
+
+    let may_name_key = matches!(
+        clause.operation,
+        Some(Operation::Drop(Dropped::Constraint) | Operation::Alter(Altered::Constraint))
+    );
+    if may_name_key && table.has_key_constraint(&name) {
         return None;
     }
+
     let Some(own) = table.check_name(&name) else {
         // The translation has left the constraint out.
         if !servers.target.supports(Syntax::Checks) || (servers.is_to_mariadb() && !enables) {
@@ -151,6 +196,7 @@ fn adapt_constraint_clause<'n>(
         }
         return None;
     };
+
     if servers.is_to_mariadb() && enables {
         edits.remove(range);
         return None;
@@ -181,18 +227,20 @@ fn adapt_alter_column(
         }
         return;
     }
+
     let Some(column) = table.outline.column(&table.text, &edits.name(verb - 1)) else { return };
     let class = TypeClass::for_column(&table.text, column);
     let is_timestamp = table.text.is_words(column.name + 1, &["TIMESTAMP"]);
     let redefined = outline.column(edits, &edits.name(verb - 1));
     let is_generated =
         redefined.map_or_else(|| column.is_generated(&table.text), |new| new.is_generated(edits));
+
     if is_generated && !matches!(servers.target, ServerVersion::MariaDb(..)) {
         // MariaDB and MySQL 5.7 ignore the clause, and MySQL 8 rejects it.
         edits.remove(range);
     } else if redefined.is_none()
         && let Some(definition) =
-            defaults::redefine_auto_updated_column(edits, servers, (&table.text, column), verb + 2..range.end)
+            defaults::redefine_auto_updated_column(edits, servers, &table.text, column, verb + 2..range.end)
     {
         edits.replace(range, format!("MODIFY COLUMN {definition}"));
     } else if edits.is_words(verb, &["SET", "DEFAULT"]) && verb + 2 < range.end {
@@ -217,24 +265,30 @@ fn rename_as_change(
     table: &TargetTable<'_, '_>,
     range: Range<usize>,
 ) {
-    let (old, new, text) = (edits.name(range.end - 3), edits.name(range.end - 1), &table.text);
+    let ColumnRename { old, new } = ColumnRename::from_clause(edits, &range);
+    let text = &table.text;
     let Some(column) = table.outline.column(text, &old) else { return };
-    let (start, end) = (column.name + 1, column.clause.range.end);
+    let start = column.name + 1;
+    let end = column.clause.range.end;
+
     // Servers print characters outside the Basic Multilingual Plane as `?`.
     let is_lossy = (start..end).any(|at| {
         matches!(text.tokens[at].kind, TokenKind::Str { .. })
             && text.tokens[at].text.contains(['?', char::REPLACEMENT_CHARACTER])
             && !text.is_words(at - 1, &["COMMENT"])
     });
+
     // The printed definition leaves out a character set that is the table's default.
     let changes_charset = outline
         .options(edits)
         .into_iter()
         .any(|at| edits.is_any_word(at, &["CHARSET", "CHARACTER", "COLLATE"]));
+
     let (Some(first), Some(separator)) = (text.tokens.get(start), text.tokens.get(end)) else { return };
     if !is_lossy && !changes_charset {
         let definition = text.sql[first.start..separator.start].trim_end();
-        let (old, new) = (quote_identifier(&old), quote_identifier(&new));
+        let old = quote_identifier(&old);
+        let new = quote_identifier(&new);
         edits.replace(range, format!("CHANGE COLUMN {old} {new} {definition}"));
     }
 }
@@ -246,15 +300,16 @@ fn update_checks_of_changed_columns(
     outline: &Outline,
     table: &TargetTable<'_, '_>,
     existing: &[String],
-    mut renames: Vec<(String, String)>,
+    mut renames: Vec<ColumnRename>,
 ) {
     let mut redefined = Vec::new();
     for column in &outline.columns {
         let Some(old) = &column.replaces else { continue };
         redefined.push(old.as_str());
-        renames.push((old.clone(), edits.name(column.name)));
+        renames.push(ColumnRename { old: old.clone(), new: edits.name(column.name) });
     }
-    renames.retain(|(old, new)| !same_name(old, new));
+    renames.retain(|rename| !same_name(&rename.old, &rename.new));
+
     let text = &table.text;
     for check in &table.checks {
         let Some(name) = check.name.as_ref().filter(|name| existing.contains(name)) else { continue };
@@ -263,17 +318,19 @@ fn update_checks_of_changed_columns(
             edits.insert_before(outline.tail, &drop);
             continue;
         }
+
         let mut renamed = Edits::new(text.sql, text.tokens);
         for at in check.column_names(text) {
-            if let Some((_, new)) = renames.iter().find(|(old, _)| same_name(old, &text.name(at))) {
-                renamed.replace(at..at + 1, quote_identifier(new));
+            if let Some(rename) = renames.iter().find(|rename| same_name(&rename.old, &text.name(at))) {
+                renamed.replace(at..at + 1, quote_identifier(&rename.new));
             }
         }
+
         let expression = renamed.text(check.expression.clone());
         // MySQL prints a four-byte character in an expression as `????`. Such a constraint stays, and blocks the rename.
         if expression != text.text(check.expression.clone()) && !expression.contains("????") {
-            let owner = renames.iter().find(|(old, _)| check.belongs_to(text, old));
-            let new_name = owner.and_then(|(_, new)| checks::mysql_generated_name(&outline.table, new));
+            let owner = renames.iter().find(|rename| check.belongs_to(text, &rename.old));
+            let new_name = owner.and_then(|rename| checks::mysql_generated_name(&outline.table, &rename.new));
             let new_name = quote_identifier(new_name.as_ref().unwrap_or(name));
             edits.insert_before(
                 outline.tail,
@@ -295,12 +352,12 @@ pub(super) fn suspend_checks(
         // The worker has restarted between the two statements.
         return table.check_names().map(str::to_owned).collect();
     }
+
     let mut suspended = Vec::new();
     for name in table.checks.iter().filter(|check| check.enforced).filter_map(|check| check.name.as_ref()) {
-        let is_dropped = outline.clauses.iter().map(|clause| &clause.range).any(|range| {
-            edits.is_words(range.start, &["DROP"])
-                && edits.is_any_word(range.start + 1, &["CHECK", "CONSTRAINT"])
-                && same_name(&edits.name(range.end - 1), name)
+        let is_dropped = outline.clauses.iter().any(|clause| {
+            matches!(clause.operation, Some(Operation::Drop(Dropped::Check | Dropped::Constraint)))
+                && same_name(&edits.name(clause.range.end - 1), name)
         });
         if !is_dropped {
             edits.insert_before(
@@ -310,6 +367,7 @@ pub(super) fn suspend_checks(
             suspended.push(name.clone());
         }
     }
+
     for check in checks::find_checks(edits, outline) {
         if let Some(name) = check.name {
             edits.insert_after(check.expression.end - 1, " NOT ENFORCED");

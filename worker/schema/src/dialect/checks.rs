@@ -71,9 +71,11 @@ pub(super) fn find_checks(edits: &Edits<'_, '_>, outline: &Outline) -> Vec<Check
             if !edits.is_words(at, &["CHECK"]) || !edits.is_punct(at + 1, '(') {
                 continue;
             }
+
             let keyword = (at.saturating_sub(2).max(clause.range.start)..at)
                 .find(|at| edits.is_words(*at, &["CONSTRAINT"]));
             let is_named = keyword == Some(at - 2) || edits.is_words(at - 2, &["EXISTS"]);
+
             let expression = at + 1..edits.after_parens(at + 1);
             let mut c = edits.cursor(expression.end);
             let enforced = c.eat_word("ENFORCED") || !c.eat_words(&["NOT", "ENFORCED"]);
@@ -93,16 +95,18 @@ pub(super) fn find_checks(edits: &Edits<'_, '_>, outline: &Outline) -> Vec<Check
 
 /// Removes the constraints if the source or the target discards them. Returns whether both servers keep constraints.
 pub(super) fn remove_unsupported(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) -> bool {
-    let (on_source, on_target) =
-        (servers.source.supports(Syntax::Checks), servers.target.supports(Syntax::Checks));
+    let on_source = servers.source.supports(Syntax::Checks);
+    let on_target = servers.target.supports(Syntax::Checks);
     if on_source && on_target {
         return true;
     }
+
     for check in find_checks(edits, outline) {
-        match on_source {
-            true => edits.omit(check.removal_range(), "CHECK constraints"),
+        if on_source {
+            edits.omit(check.removal_range(), "CHECK constraints");
+        } else {
             // The source does not enforce the constraint, so its rows may violate it.
-            false => edits.remove(check.removal_range()),
+            edits.remove(check.removal_range());
         }
     }
     false
@@ -130,6 +134,7 @@ fn adapt_for_mariadb(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[S
         .filter_map(|name| generated_name_suffix(name)?.parse::<u32>().ok())
         .max()
         .unwrap_or(0);
+
     for check in find_checks(edits, outline) {
         // Use the name that MySQL generates, because a later statement may drop the constraint by that name.
         let name = check.name.clone().or_else(|| {
@@ -152,6 +157,7 @@ fn adapt_for_mysql(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[Str
     let mut taken: Vec<String> =
         existing.iter().map(|name| generated_name_suffix(name).unwrap_or(name).to_owned()).collect();
     taken.extend(checks.iter().filter_map(|check| check.name.clone()));
+
     for check in checks {
         let column = check.column.as_ref().map(|column| edits.name(column.name));
         let implicit = match (&column, &check.name) {
@@ -163,6 +169,7 @@ fn adapt_for_mysql(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[Str
                 names.find(|name| !taken.contains(name)).unwrap_or_default()
             }
         };
+
         let names_others = column.is_some_and(|column| {
             check.column_names(edits).into_iter().any(|at| !same_name(&edits.name(at), &column))
         });
@@ -181,12 +188,13 @@ fn rewrite_check(edits: &mut Edits<'_, '_>, check: &CheckConstraint, name: Optio
     let head = name
         .map_or_else(|| "CHECK".to_owned(), |name| format!("CONSTRAINT {} CHECK", quote_identifier(name)));
     if moves {
-        let add = if check.clause.listed { "" } else { "ADD " };
+        let add = if check.clause.is_listed() { "" } else { "ADD " };
         let text = format!(", {add}{head} {}", edits.text(check.expression.clone()));
         edits.remove(check.range.clone());
         edits.insert_after(check.clause.range.end - 1, &text);
         return;
     }
+
     if name != check.name.as_deref() {
         match (&check.name, name) {
             (Some(_), Some(name)) => {
@@ -206,6 +214,7 @@ fn regexp_as_operator(edits: &mut Edits<'_, '_>, expression: &Range<usize>) {
         if !edits.is_words(at, &["regexp_like"]) {
             continue;
         }
+
         let close = edits.after_parens(at + 1) - 1;
         let commas: Vec<usize> =
             edits.top_level(at + 2..close).into_iter().filter(|at| edits.is_punct(*at, ',')).collect();

@@ -13,7 +13,8 @@ pub(super) const INVISIBLE_COLUMNS: &str = "the INVISIBLE attribute of columns";
 pub(super) fn adapt_column(edits: &mut Edits<'_, '_>, servers: &Servers, column: &ColumnClause) {
     let target = servers.target;
     for &at in &column.attributes {
-        let (word, with_value) = (at..at + 1, at..edits.option_value_index(at) + 1);
+        let word = at..at + 1;
+        let with_value = at..edits.option_value_index(at) + 1;
         match edits.tokens[at].text.to_ascii_uppercase().as_str() {
             "PERSISTENT" if servers.is_to_mysql() => edits.replace(word, "STORED"),
             "COMPRESSED" if servers.is_to_mysql() => {
@@ -35,16 +36,19 @@ pub(super) fn adapt_column(edits: &mut Edits<'_, '_>, servers: &Servers, column:
             _ => {}
         }
     }
+
     // MariaDB's generated columns are always nullable, and its grammar has neither attribute for them.
     if servers.is_to_mariadb()
         && column.is_generated(edits)
         && let Some(words) = column.nullability(edits)
     {
-        match column.is_not_null(edits) {
-            true => edits.omit(words, "NOT NULL of generated columns"),
-            false => edits.remove(words),
+        if column.is_not_null(edits) {
+            edits.omit(words, "NOT NULL of generated columns");
+        } else {
+            edits.remove(words);
         }
     }
+
     defaults::adapt_column_default(edits, servers, column);
 }
 
@@ -64,6 +68,7 @@ pub(super) fn rejection_reason(
     if !servers.implicit_timestamps || !matches!(servers.target, ServerVersion::MySql(_)) {
         return None;
     }
+
     // A source that prints no NULL here may have the same implicit NOT NULL as the target.
     let nullable_by_default = servers.source.supports(Syntax::ExpressionDefaults);
     let column = outline.columns.iter().find(|column| {

@@ -74,6 +74,7 @@ fn attribute_value_range(edits: &Edits<'_, '_>, column: &ColumnClause, start: us
 pub(super) fn adapt_column_default(edits: &mut Edits<'_, '_>, servers: &Servers, column: &ColumnClause) {
     let class = TypeClass::for_column(edits, column);
     let default = default_value_range(edits, column).filter(|value| !value.is_empty());
+
     if let Some(value) = default.clone() {
         match (class, current_timestamp_precision(edits, &value)) {
             // MariaDB uses the column's precision if the default has none or a higher one.
@@ -95,6 +96,7 @@ pub(super) fn adapt_column_default(edits: &mut Edits<'_, '_>, servers: &Servers,
             _ => adapt_parentheses(edits, servers, class, value),
         }
     }
+
     if let (Some(update), TypeClass::DateTime(own)) = (column.find_attribute(edits, &["UPDATE"]), class) {
         let value = attribute_value_range(edits, column, update + 1);
         if servers.is_to_mysql()
@@ -103,6 +105,7 @@ pub(super) fn adapt_column_default(edits: &mut Edits<'_, '_>, servers: &Servers,
             edits.replace(value, current_timestamp(own));
         }
     }
+
     // Without a default, the target would add DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP.
     let is_nullable = column.nullability(edits).is_some() && !column.is_not_null(edits);
     let is_plain_timestamp = edits.is_words(column.name + 1, &["TIMESTAMP"]) && !column.is_generated(edits);
@@ -135,7 +138,8 @@ pub(super) fn adapt_set_default(
 pub(super) fn redefine_auto_updated_column(
     edits: &Edits<'_, '_>,
     servers: &Servers,
-    (table, column): (&Edits<'_, '_>, &ColumnClause),
+    table: &Edits<'_, '_>,
+    column: &ColumnClause,
     new_default: Range<usize>,
 ) -> Option<String> {
     let is_constant =
@@ -143,9 +147,11 @@ pub(super) fn redefine_auto_updated_column(
     if servers.source.flavor() == servers.target.flavor() || !is_constant {
         return None;
     }
+
     let default = default_value_range(table, column)
         .filter(|value| current_timestamp_precision(table, value).is_some())?;
     let update = column.find_attribute(table, &["UPDATE"])?;
+
     let mut definition = Edits::new(table.sql, table.tokens);
     if !new_default.is_empty() {
         definition.replace(default, edits.text(new_default));
@@ -160,6 +166,7 @@ pub(super) fn redefine_auto_updated_column(
     if servers.is_to_mysql() {
         definition.remove(update - 1..attribute_value_range(table, column, update + 1).end);
     }
+
     // The text includes the end of an executable comment, such as the one around INVISIBLE.
     let end = column.clause.range.end;
     definition.remove(end..end + 1);
@@ -190,9 +197,10 @@ fn string_as_bytes(edits: &mut Edits<'_, '_>, value: Range<usize>) {
 fn adapt_parentheses(edits: &mut Edits<'_, '_>, servers: &Servers, class: TypeClass, value: Range<usize>) {
     let is_plain = is_null(edits, &value) || (is_literal(edits, &value) && class != TypeClass::LargeObject);
     if !servers.target.supports(Syntax::ExpressionDefaults) {
-        let tokens = edits.tokens;
-        for paren in value.filter(|at| is_plain && is_paren(&tokens[*at])) {
-            edits.remove(paren..paren + 1);
+        for at in value {
+            if is_plain && is_paren(&edits.tokens[at]) {
+                edits.remove(at..at + 1);
+            }
         }
     } else if servers.is_to_mysql() && !is_plain && !is_parenthesized(edits, &value) {
         edits.insert_before(value.start, "(");
@@ -237,8 +245,11 @@ fn current_timestamp_precision(edits: &Edits<'_, '_>, value: &Range<usize>) -> O
     const NOW: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
     let tokens = without_parens(edits, value);
     let (function, arguments) = tokens.split_first()?;
+    if !NOW.iter().any(|word| function.is_word(word)) {
+        return None;
+    }
+
     match arguments {
-        _ if !NOW.iter().any(|word| function.is_word(word)) => None,
         [] => Some(0),
         [digits] => digits.text.parse().ok(),
         _ => None,

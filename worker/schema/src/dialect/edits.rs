@@ -28,9 +28,7 @@ impl<'t, 'a> Edits<'t, 'a> {
     }
 
     pub fn cursor(&self, at: usize) -> Cursor<'t, 'a> {
-        let mut cursor = Cursor::new(self.tokens);
-        cursor.seek(at);
-        cursor
+        Cursor::at(self.tokens, at)
     }
 
     /// Returns whether these keywords begin at a token.
@@ -68,7 +66,8 @@ impl<'t, 'a> Edits<'t, 'a> {
 
     /// Returns the indexes of the tokens in a range that are outside parentheses.
     pub fn top_level(&self, range: Range<usize>) -> Vec<usize> {
-        let (mut found, mut at) = (Vec::new(), range.start);
+        let mut found = Vec::new();
+        let mut at = range.start;
         while at < range.end.min(self.tokens.len()) {
             if self.is_punct(at, '(') {
                 at = self.after_parens(at);
@@ -122,28 +121,25 @@ impl<'t, 'a> Edits<'t, 'a> {
         if self.changes.is_empty() {
             return;
         }
+
         let tokens = self.tokens;
         for comma in (0..tokens.len()).filter(|at| tokens[*at].is_punct(',')) {
             let previous = (0..comma).rfind(|at| !self.is_removed(*at));
             let next = (comma + 1..tokens.len()).find(|at| !self.is_removed(*at));
+
             let is_first = previous.is_none_or(|at| {
                 self.is_unchanged_punct(at, '(') || (at < list_start && list_start <= comma)
             });
             let is_last = next.is_none_or(|at| {
                 let ends_list = self.is_unchanged_punct(at, ',')
                     || self.is_unchanged_punct(at, ')')
-                    || self.is_partitioning(at);
+                    || self.cursor(at).is_repartitioning();
                 at > comma + 1 && ends_list
             });
             if is_first || is_last {
                 self.remove(comma..comma + 1);
             }
         }
-    }
-
-    /// Returns whether a clause begins here that follows the last clause of an ALTER TABLE without a comma.
-    pub fn is_partitioning(&self, at: usize) -> bool {
-        self.is_words(at, &["PARTITION", "BY"]) || self.is_words(at, &["REMOVE", "PARTITIONING"])
     }
 
     /// Returns the text of a range of tokens, with the edits applied.
@@ -156,6 +152,7 @@ impl<'t, 'a> Edits<'t, 'a> {
             if !(self.is_removed(at) && gap.trim_ascii().is_empty()) {
                 out.push_str(gap);
             }
+
             match self.changes.get(&at) {
                 Some(change) => {
                     for text in [&change.before, change.text.as_deref().unwrap_or(token.text), &change.after]
@@ -173,9 +170,11 @@ impl<'t, 'a> Edits<'t, 'a> {
 
     /// Returns the edited statement, or `None` if nothing was changed.
     pub fn finish(&self) -> Option<String> {
-        let (first, last) = (self.tokens.first()?, self.tokens.last()?);
-        (!self.changes.is_empty()).then(|| {
-            [&self.sql[..first.start], &self.text(0..self.tokens.len()), &self.sql[last.end..]].concat()
-        })
+        let first = self.tokens.first()?;
+        let last = self.tokens.last()?;
+        if self.changes.is_empty() {
+            return None;
+        }
+        Some([&self.sql[..first.start], &self.text(0..self.tokens.len()), &self.sql[last.end..]].concat())
     }
 }

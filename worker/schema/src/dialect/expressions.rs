@@ -7,7 +7,8 @@ use crate::lex::TokenKind;
 
 /// Returns the token indexes of the parenthesised expressions that follow one of `keywords`.
 fn tokens_of_expressions(edits: &Edits<'_, '_>, keywords: &[&str]) -> Vec<usize> {
-    let (mut found, mut at) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut at = 0;
     while at < edits.tokens.len() {
         let has_expression = edits.is_any_word(at, keywords);
         at += 1;
@@ -28,6 +29,7 @@ pub(super) fn remove_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
     if !servers.is_to_mariadb() {
         return;
     }
+
     let tokens = edits.tokens;
     for at in tokens_of_expressions(edits, &["AS", "CHECK", "DEFAULT"])
         .into_iter()
@@ -36,6 +38,7 @@ pub(super) fn remove_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
         let Some(literal) = tokens.get(at + 1) else { continue };
         let charset = tokens[at].text.trim_start_matches('_').to_ascii_lowercase();
         let needs_escape = |byte: u8| !matches!(byte, b' '..=b'~') || matches!(byte, b'\'' | b'\\');
+
         let bytes = match literal.string_value() {
             Some(text) if !text.bytes().any(needs_escape) => continue,
             // The session's character set is utf8mb4.
@@ -62,6 +65,7 @@ pub(super) fn add_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
     if servers.target.supports(Syntax::StoredLiteralCharsets) {
         return;
     }
+
     let tokens = edits.tokens;
     let is_string = |at: usize| matches!(tokens[at].kind, TokenKind::Str { .. });
     for at in tokens_of_expressions(edits, &["AS"]) {

@@ -7,7 +7,11 @@ use super::{
     outline::{ColumnClause, Outline},
     servers::{ServerVersion, Servers, Syntax},
 };
-use crate::{lex::TokenKind, model::same_name};
+use crate::{
+    alter_table::{Altered, Operation},
+    lex::TokenKind,
+    model::same_name,
+};
 
 /// Translates the indexes that a CREATE TABLE or ALTER TABLE defines or alters.
 pub(super) fn adapt_table_indexes(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) {
@@ -16,24 +20,27 @@ pub(super) fn adapt_table_indexes(edits: &mut Edits<'_, '_>, servers: &Servers, 
         let name = edits.name(column.name);
         adapt_primary_key_column(edits, servers, column, &name, &primary_key);
     }
+
     for clause in outline.clauses.iter().filter(|clause| outline.column_defined_by(clause).is_none()) {
         let range = clause.range.clone();
-        if clause.listed || edits.is_words(range.start, &["ADD"]) {
-            adapt_index_definition(edits, servers, range);
-        } else if edits.is_words(range.start, &["ALTER"])
-            && edits.is_any_word(range.start + 1, &["INDEX", "KEY"])
-        {
-            match servers.target.supports(Syntax::InvisibleIndexes) {
-                true => adapt_index_definition(edits, servers, range),
-                false => edits.remove(range),
+        match clause.operation {
+            None | Some(Operation::Add(_) | Operation::AddList) => {
+                adapt_index_definition(edits, servers, range)
             }
+            Some(Operation::Alter(Altered::Index)) if servers.target.supports(Syntax::InvisibleIndexes) => {
+                adapt_index_definition(edits, servers, range)
+            }
+            Some(Operation::Alter(Altered::Index)) => edits.remove(range),
+            Some(_) => {}
         }
     }
 }
 
 /// Returns the names of the columns in the primary key that a statement defines.
 pub(super) fn primary_key_columns(edits: &Edits<'_, '_>, outline: &Outline) -> Vec<String> {
-    for clause in outline.clauses.iter().filter(|clause| !edits.is_words(clause.range.start, &["DROP"])) {
+    for clause in
+        outline.clauses.iter().filter(|clause| !matches!(clause.operation, Some(Operation::Drop(_))))
+    {
         if let Some(column) = outline.column_defined_by(clause) {
             // In a column definition, KEY alone means PRIMARY KEY.
             let is_primary =
@@ -68,7 +75,10 @@ pub(super) fn adapt_primary_key_column(
     if !servers.is_to_mysql() || would_auto_update || !primary_key.iter().any(|part| same_name(part, name)) {
         return;
     }
-    if let Some(null) = column.nullability(edits).filter(|_| !column.is_not_null(edits)) {
+
+    if !column.is_not_null(edits)
+        && let Some(null) = column.nullability(edits)
+    {
         edits.remove(null);
     }
     if let Some(value) =
@@ -88,21 +98,26 @@ pub(super) fn adapt_index_statement(edits: &mut Edits<'_, '_>, servers: &Servers
     if !c.eat_word("INDEX") {
         return;
     }
+
     let all = 0..edits.tokens.len();
     adapt_index_definition(edits, servers, all.clone());
     let words = edits.top_level(all);
-    for &at in words.iter().filter(|_| servers.source != servers.target) {
-        if edits.is_any_word(at, &["ALGORITHM", "LOCK"]) {
-            edits.remove(at..edits.option_value_index(at) + 1);
+    if servers.source != servers.target {
+        for &at in &words {
+            if edits.is_any_word(at, &["ALGORITHM", "LOCK"]) {
+                edits.remove(at..edits.option_value_index(at) + 1);
+            }
         }
     }
+
     // TiDB rejects this statement, but accepts and ignores the same index in an ALTER TABLE.
     if servers.target == ServerVersion::TiDb
         && edits.is_words(0, &["CREATE", "FULLTEXT", "INDEX"])
         && let Some(on) = words.into_iter().find(|at| edits.is_words(*at, &["ON"]))
         && let Some(parts) = (on..edits.tokens.len()).find(|at| edits.is_punct(*at, '('))
     {
-        let (index, table) = (edits.text(3..on), edits.text(on + 1..parts));
+        let index = edits.text(3..on);
+        let table = edits.text(on + 1..parts);
         edits.replace(0..parts, format!("ALTER TABLE {table} ADD FULLTEXT INDEX {index}"));
     }
 }
@@ -110,26 +125,32 @@ pub(super) fn adapt_index_statement(edits: &mut Edits<'_, '_>, servers: &Servers
 /// Translates DESC and the visibility of one index.
 fn adapt_index_definition(edits: &mut Edits<'_, '_>, servers: &Servers, range: Range<usize>) {
     // A source without descending indexes ignored DESC and built an ascending index.
-    for at in range.clone().filter(|_| !servers.source.supports(Syntax::DescendingIndexes)) {
-        if edits.is_words(at, &["DESC"]) {
-            edits.remove(at..at + 1);
+    if !servers.source.supports(Syntax::DescendingIndexes) {
+        for at in range.clone() {
+            if edits.is_words(at, &["DESC"]) {
+                edits.remove(at..at + 1);
+            }
         }
     }
+
     for at in edits.top_level(range) {
-        let negated = edits.is_words(at, &["IGNORED"]) && edits.is_words(at - 1, &["NOT"]);
         if !edits.is_any_word(at, &["VISIBLE", "INVISIBLE", "IGNORED"]) {
             continue;
         }
+        let negated = edits.is_words(at, &["IGNORED"]) && edits.is_words(at - 1, &["NOT"]);
         let words = at - usize::from(negated)..at + 1;
         let hidden = !negated && !edits.is_words(at, &["VISIBLE"]);
-        match (servers.target.supports(Syntax::InvisibleIndexes), hidden) {
-            (false, true) => edits.omit(words, "the invisibility of indexes"),
-            (false, false) => edits.remove(words),
-            _ if servers.is_to_mariadb() => {
-                edits.replace(words, if hidden { "IGNORED" } else { "NOT IGNORED" })
+
+        if !servers.target.supports(Syntax::InvisibleIndexes) {
+            if hidden {
+                edits.omit(words, "the invisibility of indexes");
+            } else {
+                edits.remove(words);
             }
-            _ if servers.is_to_mysql() => edits.replace(words, if hidden { "INVISIBLE" } else { "VISIBLE" }),
-            _ => {}
+        } else if servers.is_to_mariadb() {
+            edits.replace(words, if hidden { "IGNORED" } else { "NOT IGNORED" });
+        } else if servers.is_to_mysql() {
+            edits.replace(words, if hidden { "INVISIBLE" } else { "VISIBLE" });
         }
     }
 }

@@ -10,13 +10,16 @@ const PAGE_COMPRESSION: &str = "page compression";
 
 /// Translates the table options. Encryption is never dropped: a target that cannot encrypt has to reject the table.
 pub(super) fn adapt_table_options(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) {
-    let (to_mysql, to_mariadb) = (servers.is_to_mysql(), servers.is_to_mariadb());
+    let to_mysql = servers.is_to_mysql();
+    let to_mariadb = servers.is_to_mariadb();
     let has_attributes = servers.target.supports(Syntax::EngineAttributes);
+
     for at in outline.options(edits) {
         // MariaDB prints the options that InnoDB defines in backticks.
         if edits.tokens[at].kind != TokenKind::Word && !edits.is_punct(at + 1, '=') {
             continue;
         }
+
         let option = at..edits.option_value_index(at) + 1;
         let value = edits.name(option.end - 1).to_ascii_uppercase();
         match (edits.name(at).to_ascii_uppercase().as_str(), value.as_str()) {
@@ -37,6 +40,7 @@ pub(super) fn adapt_table_options(edits: &mut Edits<'_, '_>, servers: &Servers, 
             _ => {}
         }
     }
+
     // Columns, indexes and partitions have these too.
     for at in 1..edits.tokens.len() {
         if !has_attributes && edits.is_any_word(at, &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"]) {
@@ -52,6 +56,7 @@ pub(super) fn adapt_table_options(edits: &mut Edits<'_, '_>, servers: &Servers, 
 fn adapt_tablespace(edits: &mut Edits<'_, '_>, servers: &Servers, at: usize) {
     let option = at..edits.option_value_index(at) + 1;
     let name = edits.name(option.end - 1);
+
     // MariaDB parses the option and ignores it.
     if matches!(servers.source, ServerVersion::MariaDb(_)) {
         return edits.remove(option);
@@ -59,6 +64,7 @@ fn adapt_tablespace(edits: &mut Edits<'_, '_>, servers: &Servers, at: usize) {
     if name == "innodb_file_per_table" {
         return;
     }
+
     let is_mysql = matches!(servers.target, ServerVersion::MySql(_));
     let exists = is_mysql && (name == "innodb_system" || servers.tablespaces.contains(&name));
     let is_partitioned = edits.tokens.iter().any(|token| token.is_word("PARTITION"));
@@ -74,6 +80,7 @@ pub(super) fn adapt_database_options(edits: &mut Edits<'_, '_>, servers: &Server
     if !c.eat_any_word(&["DATABASE", "SCHEMA"]) {
         return;
     }
+
     for at in c.index()..edits.tokens.len() {
         let end = edits.option_value_index(at) + 1;
         if edits.is_words(at, &["COMMENT"]) && servers.is_to_mysql() {

@@ -2,14 +2,24 @@
 use std::ops::Range;
 
 use super::edits::Edits;
-use crate::model::{defined_column_tokens, same_name};
+use crate::{
+    alter_table::{AlterTable, Operation, PartitionOperation},
+    model::{ColumnTokens, defined_column_tokens, same_name},
+};
 
 /// An element of a CREATE TABLE, or a clause of an ALTER TABLE.
 #[derive(Debug, Clone)]
 pub(super) struct Clause {
     pub range: Range<usize>,
-    /// The clause is an element of a parenthesized list, where it needs no ADD.
-    pub listed: bool,
+    /// What the clause does. It is `None` for an element of a parenthesized list.
+    pub operation: Option<Operation>,
+}
+
+impl Clause {
+    /// Returns whether the clause is an element of a parenthesized list, where it needs no ADD.
+    pub fn is_listed(&self) -> bool {
+        self.operation.is_none()
+    }
 }
 
 /// The definition of a column.
@@ -53,6 +63,8 @@ impl ColumnClause {
 #[derive(Debug)]
 pub(super) struct Outline {
     pub is_create: bool,
+    /// The token of the IGNORE in ALTER IGNORE TABLE.
+    pub ignore: Option<usize>,
     /// The table's name without its database.
     pub table: String,
     pub clauses: Vec<Clause>,
@@ -65,43 +77,63 @@ impl Outline {
     /// Locates the clauses and columns of a CREATE TABLE or ALTER TABLE. Returns `None` for any other
     /// statement.
     pub fn parse(edits: &Edits<'_, '_>) -> Option<Self> {
+        let mut outline = match AlterTable::from_tokens(edits.tokens) {
+            Ok(alter) => Self::of_alter_table(edits, &alter),
+            Err(_) => Self::of_create_table(edits)?,
+        };
+
+        for names in defined_column_tokens(edits.tokens) {
+            outline.columns.extend(parse_column_clause(edits, &outline.clauses, names));
+        }
+        Some(outline)
+    }
+
+    fn of_alter_table(edits: &Edits<'_, '_>, alter: &AlterTable<'_>) -> Self {
+        let mut clauses = Vec::new();
+        for clause in alter.clauses.iter().filter(|clause| !clause.operation.is_repartitioning()) {
+            clauses.extend(
+                clause.items.iter().map(|item| Clause { range: item.range.clone(), operation: None }),
+            );
+            clauses.push(Clause { range: clause.range.clone(), operation: Some(clause.operation) });
+        }
+        clauses.retain(|clause| !clause.range.is_empty());
+
+        let header = &alter.header;
+        let table = edits.name(header.name.end - 1);
+        Self {
+            is_create: false,
+            ignore: header.ignore,
+            table,
+            clauses,
+            columns: Vec::new(),
+            tail: header.end,
+        }
+    }
+
+    fn of_create_table(edits: &Edits<'_, '_>) -> Option<Self> {
         let mut c = edits.cursor(0);
-        let is_create = c.eat_word("CREATE");
-        if !is_create && !c.eat_word("ALTER") {
+        if !c.eat_word("CREATE") {
             return None;
         }
-        while c.eat_any_word(&["OR", "REPLACE", "TEMPORARY", "ONLINE", "OFFLINE", "IGNORE"]) {}
+        while c.eat_any_word(&["OR", "REPLACE", "TEMPORARY"]) {}
         if !c.eat_word("TABLE") {
             return None;
         }
-        while c.eat_any_word(&["IF", "NOT", "EXISTS"]) {}
+        c.eat_words(&["IF", "NOT", "EXISTS"]);
         let mut table = c.eat_identifier()?;
         if c.eat_punct('.') {
             table = c.eat_identifier()?;
         }
-        if c.eat_word("WAIT") {
-            c.take();
-        }
-        c.eat_word("NOWAIT");
-        let (start, mut clauses) = (c.index(), Vec::new());
-        if is_create {
-            clauses = list_elements(edits, start);
-        } else {
-            for range in split_at_commas(edits, start..edits.tokens.len()) {
-                let mut c = edits.cursor(range.start);
-                if c.eat_word("ADD") {
-                    while c.eat_any_word(&["COLUMN", "IF", "NOT", "EXISTS"]) {}
-                    clauses.extend(list_elements(edits, c.index()));
-                }
-                clauses.push(Clause { range, listed: false });
-            }
-        }
-        let columns = defined_column_tokens(edits.tokens)
-            .into_iter()
-            .filter_map(|name| parse_column_clause(edits, &clauses, name));
-        let columns = columns.collect();
-        let tail = if is_create { edits.after_parens(start) } else { start };
-        Some(Self { is_create, table: table.into_owned(), clauses, columns, tail })
+
+        let list = c.index();
+        Some(Self {
+            is_create: true,
+            ignore: None,
+            table: table.into_owned(),
+            clauses: list_elements(edits, list),
+            columns: Vec::new(),
+            tail: edits.after_parens(list),
+        })
     }
 
     pub fn column(&self, edits: &Edits<'_, '_>, name: &str) -> Option<&ColumnClause> {
@@ -115,49 +147,71 @@ impl Outline {
 
     /// Returns the indexes of the tokens outside parentheses that may be table options.
     pub fn options(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
-        const VERBS: [&str; 7] = ["ADD", "DROP", "MODIFY", "CHANGE", "ALTER", "RENAME", "ORDER"];
         if self.is_create {
             return edits.top_level(self.tail..edits.tokens.len());
         }
-        let options = self.clauses.iter().filter(|c| !c.listed && !edits.is_any_word(c.range.start, &VERBS));
+
+        let options =
+            self.clauses.iter().filter(|clause| clause.operation.is_some_and(may_have_table_options));
         options.flat_map(|clause| edits.top_level(clause.range.clone())).collect()
+    }
+}
+
+fn may_have_table_options(operation: Operation) -> bool {
+    match operation {
+        Operation::Add(_)
+        | Operation::AddList
+        | Operation::Modify
+        | Operation::Change
+        | Operation::Alter(_)
+        | Operation::Rename(_)
+        | Operation::Drop(_)
+        | Operation::OrderBy
+        | Operation::Partition(PartitionOperation::Add | PartitionOperation::Drop) => false,
+        // An unknown clause may be an option that known ones follow.
+        Operation::Unknown
+        | Operation::TableOptions
+        | Operation::ConvertCharset
+        | Operation::Algorithm
+        | Operation::Lock
+        | Operation::Union
+        | Operation::DiscardTablespace
+        | Operation::ImportTablespace
+        | Operation::Partition(_) => true,
     }
 }
 
 /// Returns the elements of the parenthesised list that opens at token `open`.
 fn list_elements(edits: &Edits<'_, '_>, open: usize) -> Vec<Clause> {
-    let inner = open + 1..edits.after_parens(open).saturating_sub(1);
-    split_at_commas(edits, inner).into_iter().map(|range| Clause { range, listed: true }).collect()
-}
+    let close = edits.after_parens(open).saturating_sub(1);
+    let commas = edits.top_level(open + 1..close).into_iter().filter(|at| edits.is_punct(*at, ','));
 
-/// Splits a range of tokens at its top-level commas, and stops at a partitioning clause.
-fn split_at_commas(edits: &Edits<'_, '_>, range: Range<usize>) -> Vec<Range<usize>> {
-    let (mut items, mut start, mut end) = (Vec::new(), range.start, range.end);
-    for at in edits.top_level(range) {
-        if edits.is_partitioning(at) {
-            end = at;
-            break;
+    let mut elements = Vec::new();
+    let mut start = open + 1;
+    for end in commas.chain([close]) {
+        if start < end {
+            elements.push(Clause { range: start..end, operation: None });
         }
-        if edits.is_punct(at, ',') {
-            items.push(start..at);
-            start = at + 1;
-        }
+        start = end + 1;
     }
-    items.push(start..end);
-    items.retain(|item| !item.is_empty());
-    items
+    elements
 }
 
-/// Locates the parts of the column definition whose name is the token at index `name`.
-fn parse_column_clause(edits: &Edits<'_, '_>, clauses: &[Clause], name: usize) -> Option<ColumnClause> {
+/// Locates the parts of a column definition.
+fn parse_column_clause(
+    edits: &Edits<'_, '_>,
+    clauses: &[Clause],
+    names: ColumnTokens,
+) -> Option<ColumnClause> {
+    let name = names.name;
     // The elements of `ADD (...)` come before the clause that holds them.
     let clause = clauses.iter().find(|clause| clause.range.contains(&name))?.clone();
+
     let mut attributes = edits.top_level(name + 2..clause.range.end);
     let end = attributes.iter().copied().find(|at| edits.is_any_word(*at, &["REFERENCES", "FIRST", "AFTER"]));
     let end = end.unwrap_or(clause.range.end);
     attributes.retain(|at| *at < end);
-    let verb = clause.range.start;
-    let replaces = (!clause.listed && edits.is_any_word(verb, &["MODIFY", "CHANGE"]))
-        .then(|| edits.name(name - usize::from(edits.is_words(verb, &["CHANGE"]))));
+
+    let replaces = names.previous.map(|previous| edits.name(previous));
     Some(ColumnClause { clause, name, replaces, attributes, end })
 }

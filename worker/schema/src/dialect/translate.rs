@@ -11,10 +11,11 @@ use super::{
     servers::{ServerVersion, Servers, Syntax},
 };
 use crate::{
+    alter_table::{Added, AlterTable, ConstraintPrefix, IndexKind, Operation, PartitionOperation, Renamed},
     charset::{default_collation, is_charset, normalise_charset},
     collation::KnownCollations,
     default_collations::{DefaultCollations, charset_name},
-    lex::{Token, TokenKind, tokenize},
+    lex::{TextEdit, Token, TokenKind, apply_edits, tokenize, tokenize_or_empty},
     sql_mode::SqlMode,
 };
 
@@ -79,24 +80,29 @@ impl Dialect {
 
     /// Rewrites the clauses that the target's grammar lacks or understands differently, and reports to `omitted` what
     /// the target's definition loses. All names in `sql` must be in backticks.
-    pub fn adapt<'s>(&self, sql: &'s str, omitted: impl FnMut(&str)) -> Cow<'s, str> {
+    pub fn adapt<'s>(&self, sql: &'s str, mut omitted: impl FnMut(&str)) -> Cow<'s, str> {
         let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
-        let (mut edits, servers) = (Edits::new(sql, &tokens), &self.servers);
+        let mut edits = Edits::new(sql, &tokens);
+        let servers = &self.servers;
+
         if let Some(outline) = Outline::parse(&edits) {
             expressions::remove_introducers(&mut edits, servers);
             expressions::add_introducers(&mut edits, servers);
+
             // Where IGNORE has deleted or changed a row on the source, MySQL fails instead.
-            if let Some(ignore) =
-                (1..3).find(|at| servers.is_to_mysql() && edits.is_words(*at, &["IGNORE", "TABLE"]))
+            if servers.is_to_mysql()
+                && let Some(ignore) = outline.ignore
             {
                 edits.remove(ignore..ignore + 1);
             }
+
             for column in &outline.columns {
                 columns::adapt_column(&mut edits, servers, column);
             }
             keys::adapt_table_indexes(&mut edits, servers, &outline);
             foreign_keys::rename_numbered_keys(&mut edits, servers, &outline);
             options::adapt_table_options(&mut edits, servers, &outline);
+
             // The names of the constraints that an ALTER TABLE adds depend on the table.
             if checks::remove_unsupported(&mut edits, servers, &outline) && outline.is_create {
                 checks::adapt_between_families(&mut edits, servers, &outline, &[]);
@@ -106,35 +112,43 @@ impl Dialect {
             keys::adapt_index_statement(&mut edits, servers);
             options::adapt_database_options(&mut edits, servers);
         }
-        edits.omitted.iter().map(String::as_str).for_each(omitted);
+
+        for feature in &edits.omitted {
+            omitted(feature);
+        }
         edits.finish().map_or(Cow::Borrowed(sql), Cow::Owned)
     }
 
     /// Returns whether [`Self::adapt_to_table`] can change a statement, so that the target's definition is worth a query.
     pub fn depends_on_table(&self, sql: &str) -> bool {
-        let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
-        let edits = Edits::new(sql, &tokens);
-        let Some(outline) = Outline::parse(&edits).filter(|outline| !outline.is_create) else { return false };
-        let mut words = outline.tail..tokens.len();
-        words.any(|at| {
-            edits.is_any_word(at, &["CHECK", "CONSTRAINT", "ALTER"])
-                || edits.is_words(at, &["RENAME", "COLUMN"])
-                || (self.is_to_mariadb() && edits.is_words(at, &["CONVERT", "TO"]))
-                || (self.servers.is_to_mysql() && edits.is_any_word(at, &["MODIFY", "CHANGE"]))
+        let Some(alter) = AlterTable::recognise(sql) else { return false };
+        alter.possible_clauses().any(|clause| {
+            let is_adapted = match clause.operation {
+                Operation::Alter(_) | Operation::Rename(Renamed::Column) => true,
+                Operation::ConvertCharset => self.is_to_mariadb(),
+                Operation::Modify | Operation::Change => self.servers.is_to_mysql(),
+                _ => false,
+            };
+            // A constraint can also be part of a column definition or of an unknown clause.
+            is_adapted || clause.mentions_any(&["CHECK", "CONSTRAINT"])
         })
     }
 
     /// Completes the translation of an ALTER TABLE. `create` is the target's SHOW CREATE TABLE, printed in the time zone
     /// in which the statement will run. Returns `None` if the statement stays as it is.
-    pub fn adapt_to_table(&self, sql: &str, create: &str, omitted: impl FnMut(&str)) -> Option<String> {
-        let (tokens, printed) =
-            (tokenize(sql, SqlMode::default()).ok()?, tokenize(create, SqlMode::default()).ok()?);
+    pub fn adapt_to_table(&self, sql: &str, create: &str, mut omitted: impl FnMut(&str)) -> Option<String> {
+        let tokens = tokenize(sql, SqlMode::default()).ok()?;
+        let printed = tokenize(create, SqlMode::default()).ok()?;
         let table = alter::TargetTable::parse(Edits::new(create, &printed))?;
         let mut edits = Edits::new(sql, &tokens);
         let outline = Outline::parse(&edits).filter(|outline| !outline.is_create)?;
+
         alter::adapt_alter_table(&mut edits, &self.servers, &outline, &table);
         edits.remove_stray_commas(outline.tail);
-        edits.omitted.iter().map(String::as_str).for_each(omitted);
+
+        for feature in &edits.omitted {
+            omitted(feature);
+        }
         edits.finish()
     }
 
@@ -148,26 +162,30 @@ impl Dialect {
         let table = alter::TargetTable::parse(Edits::new(create, &printed))?;
         let mut edits = Edits::new(sql, &tokens);
         let outline = Outline::parse(&edits).filter(|outline| !outline.is_create)?;
+
         let names = alter::suspend_checks(&mut edits, &outline, &table, may_have_run);
-        (!names.is_empty()).then(|| (edits.finish().unwrap_or_else(|| sql.to_owned()), names))
+        if names.is_empty() {
+            return None;
+        }
+        Some((edits.finish().unwrap_or_else(|| sql.to_owned()), names))
     }
 
     /// Explains why a translated statement must not run although the target would accept it.
     pub fn rejection_reason(&self, sql: &str) -> Option<String> {
-        let tokens = self.servers.implicit_timestamps.then(|| tokenize(sql, SqlMode::default()).ok())??;
+        if !self.servers.implicit_timestamps {
+            return None;
+        }
+        let tokens = tokenize(sql, SqlMode::default()).ok()?;
         let edits = Edits::new(sql, &tokens);
         columns::rejection_reason(&edits, &self.servers, &Outline::parse(&edits)?)
     }
 
     /// Explains why an ALTER TABLE must not run on the target's table, whose SHOW CREATE TABLE is `create`.
     pub fn rejection_reason_for_table(&self, sql: &str, create: &str) -> Option<String> {
-        let (tokens, printed) =
-            (tokenize(sql, SqlMode::default()).ok()?, tokenize(create, SqlMode::default()).ok()?);
-        alter::rejection_reason(
-            &Edits::new(sql, &tokens),
-            &self.servers,
-            &alter::TargetTable::parse(Edits::new(create, &printed))?,
-        )
+        let tokens = tokenize(sql, SqlMode::default()).ok()?;
+        let printed = tokenize(create, SqlMode::default()).ok()?;
+        let table = alter::TargetTable::parse(Edits::new(create, &printed))?;
+        alter::rejection_reason(&Edits::new(sql, &tokens), &self.servers, &table)
     }
 
     /// Returns a statement that removes NO_ZERO_DATE from the session's `sql_mode`, if the target has
@@ -190,7 +208,8 @@ impl Dialect {
         if !differ || target == ServerVersion::TiDb || !create.contains("CONSTRAINT") {
             return Vec::new();
         }
-        let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
+
+        let tokens = tokenize_or_empty(create, SqlMode::default());
         let edits = Edits::new(create, &tokens);
         let checks =
             Outline::parse(&edits).map(|outline| checks::find_checks(&edits, &outline)).unwrap_or_default();
@@ -214,9 +233,11 @@ impl Dialect {
                 default_collation(charset).map_or_else(|| format!("{charset}_general_ci"), str::to_owned)
             })
         };
-        match DefaultCollations::default().make_explicit_with(sql, SqlMode::default(), default) {
-            named if named == sql => self.replace_words(sql, replaced),
-            named => self.replace_words(&named, replaced).into_owned().into(),
+        let explicit = DefaultCollations::default().make_explicit_with(sql, SqlMode::default(), default);
+        if explicit == sql {
+            self.replace_words(sql, replaced)
+        } else {
+            self.replace_words(&explicit, replaced).into_owned().into()
         }
     }
 
@@ -228,17 +249,14 @@ impl Dialect {
     /// target lacks.
     fn replace_words<'s>(&self, sql: &'s str, mut replaced: impl FnMut(&str, &str)) -> Cow<'s, str> {
         let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
-        let mut changes: Vec<(usize, usize, String)> = Vec::new();
+
+        let mut changes = Vec::new();
         for (index, token) in tokens.iter().enumerate() {
-            if let Some(name) = charset_name(tokens[..index].iter(), token)
-                && let Some(own) = self.collations.supported_charset(&name)
-                // Older servers know utf8mb3 only as utf8, and MariaDB's old_mode can make utf8 mean utf8mb4.
-                && (own != name
-                    || (self.servers.target.flavor() == Flavor::MariaDb && !token.text.to_ascii_lowercase().contains(own)))
-            {
-                changes.push((token.start, token.end, own.to_owned()));
+            if let Some(own) = self.replacement_charset(&tokens[..index], token) {
+                changes.push(TextEdit::replace(token, own));
                 continue;
             }
+
             let to = match collation_name(&tokens[..index], token) {
                 Some(name) => {
                     let Some((to, rules_differ)) = self.replacement_collation(&name) else { continue };
@@ -252,93 +270,107 @@ impl Dialect {
                     None => continue,
                 },
             };
-            changes.push((token.start, token.end, to.to_owned()));
+            changes.push(TextEdit::replace(token, to));
         }
+
         // The operators take no introducer, which `adapt` has added for MySQL 5.7.
         if self.is_to_mariadb() || !self.servers.target.supports(Syntax::StoredLiteralCharsets) {
             changes.extend(json_operator_edits(&tokens));
         }
-        if tokens.first().is_some_and(|t| t.is_word("ALTER")) {
-            changes.extend(self.algorithm_and_lock_edits(&tokens));
+        if let Ok(alter) = AlterTable::from_tokens(&tokens) {
+            changes.extend(self.algorithm_and_lock_edits(&alter));
         }
-        if changes.is_empty() {
-            return Cow::Borrowed(sql);
-        }
-        changes.sort_by_key(|change| change.0);
-        let (mut out, mut at) = (String::with_capacity(sql.len() + 32), 0);
-        for (start, end, text) in changes {
-            out.push_str(&sql[at..start]);
-            out.push_str(&text);
-            at = end;
-        }
-        out.push_str(&sql[at..]);
-        Cow::Owned(out)
+
+        apply_edits(sql, changes)
+    }
+
+    /// Returns the target's spelling of the character set in `token`, if it has to replace the token.
+    fn replacement_charset(&self, before: &[Token<'_>], token: &Token<'_>) -> Option<&str> {
+        let name = charset_name(before.iter(), token)?;
+        let own = self.collations.supported_charset(&name)?;
+
+        // Older servers know utf8mb3 only as utf8, and MariaDB's old_mode can make utf8 mean utf8mb4.
+        let is_ambiguous =
+            self.servers.target.flavor() == Flavor::MariaDb && !token.text.to_ascii_lowercase().contains(own);
+        (own != name || is_ambiguous).then_some(own)
     }
 
     /// Returns the text edits that let the target choose `ALGORITHM` and `LOCK`, or that force a table copy.
     /// MySQL's InnoDB needs a copy to add several FULLTEXT indexes at once, and MariaDB to add another
     /// unnamed foreign key.
-    fn algorithm_and_lock_edits(&self, tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
-        let added =
-            |what: &str| tokens.windows(2).filter(|t| t[0].is_word("ADD") && t[1].is_word(what)).count();
+    fn algorithm_and_lock_edits(&self, alter: &AlterTable<'_>) -> Vec<TextEdit> {
+        let count_added = |added| {
+            alter
+                .clauses_with(Operation::Add(added))
+                .filter(|clause| clause.constraint == ConstraintPrefix::Absent)
+                .count()
+        };
         let needs_copy = match self.servers.target.flavor() {
-            Flavor::MySql => added("FULLTEXT") > 1 && !self.different_alter_algorithms,
+            Flavor::MySql => {
+                count_added(Added::Index(IndexKind::Fulltext)) > 1 && !self.different_alter_algorithms
+            }
             // Without a copy, MariaDB assigns the name of the first unnamed foreign key to the second.
-            Flavor::MariaDb => added("FOREIGN") > 0,
+            Flavor::MariaDb => count_added(Added::ForeignKey) > 0,
         };
         if self.servers.source == self.servers.target && !needs_copy && !self.different_alter_algorithms {
             return Vec::new();
         }
-        let (mut changes, mut has_algorithm, mut depth) = (Vec::new(), false, 0_u32);
-        for (index, token) in tokens.iter().enumerate() {
-            match token.kind {
-                TokenKind::Punct('(') => depth += 1,
-                TokenKind::Punct(')') => depth = depth.saturating_sub(1),
-                _ => {}
-            }
-            let is_algorithm = token.is_word("ALGORITHM");
-            // The ALGORITHM of PARTITION BY KEY is a number and must be kept.
-            let value =
-                tokens[index + 1..].iter().find(|t| !t.is_punct('=')).filter(|t| t.kind == TokenKind::Word);
-            let Some(value) = value.filter(|_| depth == 0 && (is_algorithm || token.is_word("LOCK"))) else {
+
+        let mut changes = Vec::new();
+        let mut has_algorithm = false;
+        for clause in alter.possible_clauses() {
+            let Some(value) = clause.first_operand().filter(|value| value.kind == TokenKind::Word) else {
                 continue;
             };
-            has_algorithm |= is_algorithm;
-            let replacement = if is_algorithm && needs_copy { "COPY" } else { "DEFAULT" };
-            if !value.is_word("COPY") || !is_algorithm {
-                changes.push((value.start, value.end, replacement.to_owned()));
+            match clause.operation {
+                Operation::Lock => changes.push(TextEdit::replace(value, "DEFAULT")),
+                Operation::Algorithm => {
+                    has_algorithm = true;
+                    if !value.is_word("COPY") {
+                        changes.push(TextEdit::replace(value, if needs_copy { "COPY" } else { "DEFAULT" }));
+                    }
+                }
+                _ => {}
             }
         }
+
         // Nothing can be appended after a partitioning clause.
-        let partitions = tokens.windows(2).any(|t| t[0].is_word("PARTITION") && t[1].is_word("BY"));
-        if let Some(last) = tokens.last().filter(|_| needs_copy && !has_algorithm && !partitions) {
-            changes.push((last.end, last.end, ", ALGORITHM=COPY".to_owned()));
+        let repartitions = alter.partition_operation() == Some(PartitionOperation::PartitionBy);
+        if needs_copy
+            && !has_algorithm
+            && !repartitions
+            && let Some(last) = alter.tokens().last()
+        {
+            changes.push(TextEdit::insert(last.end, ", ALGORITHM=COPY"));
         }
         changes
     }
 }
 
 /// Returns the text edits that replace `column->'path'` and `column->>'path'` with the equivalent functions.
-fn json_operator_edits(tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
+fn json_operator_edits(tokens: &[Token<'_>]) -> Vec<TextEdit> {
     let mut changes = Vec::new();
     for (index, token) in tokens.iter().enumerate().skip(1) {
-        let arrow = token.is_punct('-') && tokens.get(index + 1).is_some_and(|t| t.is_punct('>'));
+        let is_arrow = token.is_punct('-') && tokens.get(index + 1).is_some_and(|t| t.is_punct('>'));
+        if !is_arrow {
+            continue;
+        }
         let unquotes = tokens.get(index + 2).is_some_and(|t| t.is_punct('>'));
-        let operand = tokens.get(index + 2 + usize::from(unquotes)..).filter(|_| arrow).unwrap_or_default();
+        let operand = &tokens[index + 2 + usize::from(unquotes)..];
         let path = operand.iter().find(|t| t.kind != TokenKind::Introducer);
         let Some(path) = path.filter(|t| matches!(t.kind, TokenKind::Str { .. })) else { continue };
+
         // The column name may be qualified.
         let mut first = index - 1;
         while first >= 2 && tokens[first - 1].is_punct('.') {
             first -= 2;
         }
-        let (before, after) = match unquotes {
-            true => ("JSON_UNQUOTE(JSON_EXTRACT(", "))"),
-            false => ("JSON_EXTRACT(", ")"),
-        };
-        changes.push((tokens[first].start, tokens[first].start, before.to_owned()));
-        changes.push((token.start, operand[0].start, ", ".to_owned()));
-        changes.push((path.end, path.end, after.to_owned()));
+
+        let (before, after) =
+            if unquotes { ("JSON_UNQUOTE(JSON_EXTRACT(", "))") } else { ("JSON_EXTRACT(", ")") };
+        changes.push(TextEdit::insert(tokens[first].start, before));
+        changes.push(TextEdit::new(token.start..operand[0].start, ", "));
+        changes.push(TextEdit::insert(path.end, after));
     }
     changes
 }

@@ -79,14 +79,34 @@ pub struct UnusedEntry {
     pub overruled_by: Option<&'static str>,
 }
 
+/// A compiled [`TablePattern`].
+#[derive(Debug, Clone)]
+pub(super) struct TableMatcher {
+    schema: Pattern,
+    table: Pattern,
+}
+
+impl TableMatcher {
+    pub fn new(pattern: &TablePattern, case_sensitive: bool) -> Result<Self, FilterError> {
+        Ok(Self {
+            schema: Pattern::new(&pattern.schema, case_sensitive)?,
+            table: Pattern::new(&pattern.table, case_sensitive)?,
+        })
+    }
+
+    pub fn matches(&self, schema: &str, table: &str) -> bool {
+        self.schema.matches(schema) && self.table.matches(table)
+    }
+}
+
 /// A compiled block-allow list. The database and table patterns of the same rule must both match. DM matches
 /// them separately if one of them is a regular expression.
 #[derive(Debug, Clone)]
 pub struct BlockAllowList {
     do_dbs: Vec<Pattern>,
-    do_tables: Vec<(Pattern, Pattern)>,
+    do_tables: Vec<TableMatcher>,
     ignore_dbs: Vec<Pattern>,
-    ignore_tables: Vec<(Pattern, Pattern)>,
+    ignore_tables: Vec<TableMatcher>,
 }
 
 impl BlockAllowList {
@@ -96,12 +116,9 @@ impl BlockAllowList {
             list.iter().map(|p| Pattern::new(p, case_sensitive)).collect::<Result<Vec<_>, FilterError>>()
         };
         let tables = |list: &[TablePattern]| {
-            list.iter()
-                .map(|t| {
-                    Ok((Pattern::new(&t.schema, case_sensitive)?, Pattern::new(&t.table, case_sensitive)?))
-                })
-                .collect::<Result<Vec<_>, FilterError>>()
+            list.iter().map(|t| TableMatcher::new(t, case_sensitive)).collect::<Result<Vec<_>, FilterError>>()
         };
+
         Ok(BlockAllowList {
             do_dbs: names(&rules.do_dbs)?,
             do_tables: tables(&rules.do_tables)?,
@@ -131,52 +148,52 @@ impl BlockAllowList {
 
     /// Returns whether `do-tables` selects tables of a database with a wildcard or a regular expression.
     pub fn selects_by_pattern(&self, schema: &str) -> bool {
-        self.allows_schema(schema) && self.do_tables.iter().any(|(s, t)| s.matches(schema) && !t.is_exact())
+        self.allows_schema(schema)
+            && self.do_tables.iter().any(|entry| entry.schema.matches(schema) && !entry.table.is_exact())
     }
 
     /// Returns an example table name for each table rule that applies to a database.
     pub(super) fn sample_table_names(&self, schema: &str) -> impl Iterator<Item = String> {
         let lists = self.do_tables.iter().chain(&self.ignore_tables);
-        lists.filter(move |(s, _)| s.matches(schema)).filter_map(|(_, table)| table.sample())
+        lists.filter(move |entry| entry.schema.matches(schema)).filter_map(|entry| entry.table.sample())
     }
 
     /// Returns the entries that affect none of these source tables.
     pub fn unused_entries(&self, tables: &[TableName]) -> Vec<UnusedEntry> {
-        let mut idle = Vec::new();
-        let mut note = |list: &'static str, index: usize, matched: bool, by: Option<&'static str>| {
-            if !matched || by.is_some() {
-                idle.push(UnusedEntry { list, index, overruled_by: by });
+        let mut unused = Vec::new();
+        let mut check = |list, index, matches_any: bool, overruled_by: Option<&'static str>| {
+            if !matches_any || overruled_by.is_some() {
+                unused.push(UnusedEntry { list, index, overruled_by });
             }
         };
-        let schemas =
+
+        let matches_any_schema =
             |p: &Pattern| tables.iter().any(|t| !is_system_schema(&t.schema) && p.matches(&t.schema));
         for (index, pattern) in self.do_dbs.iter().enumerate() {
-            note("do-dbs", index, schemas(pattern), None);
+            check("do-dbs", index, matches_any_schema(pattern), None);
         }
-        let by = (!self.do_dbs.is_empty()).then_some("do-dbs");
+        let overruled_by = if self.do_dbs.is_empty() { None } else { Some("do-dbs") };
         for (index, pattern) in self.ignore_dbs.iter().enumerate() {
-            note("ignore-dbs", index, schemas(pattern), by);
+            check("ignore-dbs", index, matches_any_schema(pattern), overruled_by);
         }
-        let hit = |(s, t): &(Pattern, Pattern), name: &TableName| {
-            self.allows_schema(&name.schema) && s.matches(&name.schema) && t.matches(&name.table)
+
+        let applies = |entry: &TableMatcher, name: &TableName| {
+            self.allows_schema(&name.schema) && entry.matches(&name.schema, &name.table)
         };
-        for (index, pair) in self.do_tables.iter().enumerate() {
-            note("do-tables", index, tables.iter().any(|t| hit(pair, t)), None);
+        for (index, entry) in self.do_tables.iter().enumerate() {
+            check("do-tables", index, tables.iter().any(|table| applies(entry, table)), None);
         }
-        for (index, pair) in self.ignore_tables.iter().enumerate() {
-            let mut matched = tables.iter().filter(|t| hit(pair, t)).peekable();
-            let some = matched.peek().is_some();
-            let kept = some && matched.all(|t| self.do_tables.iter().any(|pair| hit(pair, t)));
-            note("ignore-tables", index, some, kept.then_some("do-tables"));
+        for (index, entry) in self.ignore_tables.iter().enumerate() {
+            let matched: Vec<&TableName> = tables.iter().filter(|table| applies(entry, table)).collect();
+            let is_listed = |table: &&TableName| self.do_tables.iter().any(|listed| applies(listed, table));
+            let is_overruled = !matched.is_empty() && matched.iter().all(is_listed);
+            check("ignore-tables", index, !matched.is_empty(), is_overruled.then_some("do-tables"));
         }
-        idle
+        unused
     }
 
     /// Returns why a table is included or excluded.
     pub fn reason(&self, schema: &str, table: &str) -> AllowReason {
-        let hit = |list: &[(Pattern, Pattern)]| {
-            list.iter().position(|(s, t)| s.matches(schema) && t.matches(table))
-        };
         if is_system_schema(schema) {
             return AllowReason::System;
         }
@@ -187,7 +204,9 @@ impl BlockAllowList {
                 _ => AllowReason::NotInDoDbs,
             };
         }
-        match (hit(&self.do_tables), hit(&self.ignore_tables)) {
+
+        let first_match = |list: &[TableMatcher]| list.iter().position(|entry| entry.matches(schema, table));
+        match (first_match(&self.do_tables), first_match(&self.ignore_tables)) {
             (Some(index), _) => AllowReason::DoTable(index),
             (None, Some(index)) => AllowReason::IgnoreTable(index),
             (None, None) if self.do_tables.is_empty() => AllowReason::Allowed,

@@ -5,9 +5,12 @@
 
 use super::events::EventTypes;
 use crate::{
+    alter_table::{
+        AlterClause, Altered, Dropped, Operation, PartitionOperation, Renamed, first_clause, parse_clauses,
+    },
     charset::default_collation,
     ddl::{DdlKind, DdlStatement},
-    lex::{Cursor, Token, tokenize},
+    lex::{Cursor, Token, tokenize_or_empty},
     merge::{
         AlterStatement, Clause, ClauseKind, classify_clause, column_name_after, same_initial_value,
         without_position,
@@ -19,18 +22,6 @@ use crate::{
 
 type Keywords = [(&'static [&'static str], &'static str)];
 
-const PARTITION_EVENTS: &Keywords = &[
-    (&["ADD", "PARTITION"], "add table partition"),
-    (&["DROP", "PARTITION"], "drop table partition"),
-    (&["CONVERT", "PARTITION"], "drop table partition"),
-    (&["TRUNCATE", "PARTITION"], "truncate table partition"),
-    (&["REORGANIZE", "PARTITION"], "reorganize table partition"),
-    (&["REBUILD", "PARTITION"], "rebuild table partition"),
-    (&["COALESCE", "PARTITION"], "coalesce table partition"),
-    (&["EXCHANGE", "PARTITION"], "exchange table partition"),
-    (&["REMOVE", "PARTITIONING"], "remove table partitioning"),
-    (&["PARTITION", "BY"], "alter table partitioning"),
-];
 const OPTION_EVENTS: &Keywords = &[
     (&["COMMENT"], "modify table comment"),
     (&["ENGINE"], "modify storage engine"),
@@ -39,10 +30,6 @@ const OPTION_EVENTS: &Keywords = &[
     (&["CHAR", "SET"], "modify charset"),
     (&["CHARSET"], "modify charset"),
     (&["COLLATE"], "modify collation"),
-    (&["ALTER", "INDEX"], "alter index visibility"),
-    (&["ALTER", "KEY"], "alter index visibility"),
-    (&["ALTER", "CHECK"], "modify constraint"),
-    (&["ALTER", "CONSTRAINT"], "modify constraint"),
 ];
 /// A column definition can declare these constraints too.
 const CONSTRAINT_EVENTS: &Keywords = &[
@@ -63,6 +50,7 @@ pub(super) fn clause_events(
     let common = EventTypes::ddl(if part.kind == DdlKind::AlterTable { &["alter table"] } else { &[] });
     let mut clauses = AlterStatement::parse(part.canonical()).map(|alter| alter.clauses).unwrap_or_default();
     clauses.retain(|clause| clause.kind != ClauseKind::AlgorithmOrLock);
+
     let classify = |clause: &Clause| {
         let mut event = common.clone();
         // A partitioning clause follows the last clause without a comma.
@@ -70,6 +58,7 @@ pub(super) fn clause_events(
             ClauseKind::Other => classify_clause(&clause.text).unwrap_or(ClauseKind::Other),
             kind => kind.clone(),
         };
+
         add_written_events(&mut event, &kind, &clause.text);
         match models {
             Some((before, after)) => {
@@ -82,12 +71,15 @@ pub(super) fn clause_events(
         }
         event
     };
+
     if clauses.is_empty() { vec![common] } else { clauses.iter().map(classify).collect() }
 }
 
 fn needs_definitions(kind: &ClauseKind, text: &str) -> bool {
     match kind {
-        ClauseKind::ChangeColumn(..) => !text.to_ascii_uppercase().starts_with("RENAME"),
+        ClauseKind::ChangeColumn(..) => {
+            !first_clause(text).is_some_and(|clause| clause.operation == Operation::Rename(Renamed::Column))
+        }
         ClauseKind::DropKey(name) => !same_name(name, "PRIMARY"),
         _ => false,
     }
@@ -96,12 +88,15 @@ fn needs_definitions(kind: &ClauseKind, text: &str) -> bool {
 /// Adds the event types that the text of a clause shows.
 fn add_written_events(event: &mut EventTypes, kind: &ClauseKind, text: &str) {
     use ClauseKind::*;
-    let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
-    let starts_with = |words: &[&str]| Cursor::new(&tokens).is_words(words);
+    let tokens = tokenize_or_empty(text, SqlMode::default());
+    // The text has one clause, and perhaps a partitioning clause after it.
+    let clauses = parse_clauses(text).unwrap_or_default();
+    let operation = clauses.first().map_or(Operation::Unknown, |clause| clause.operation);
+
     match kind {
         AddColumn(_) => event.add("add column"),
         DropColumn(_) => event.add("drop column"),
-        ChangeColumn(..) if starts_with(&["RENAME"]) => event.add("rename column"),
+        ChangeColumn(..) if operation == Operation::Rename(Renamed::Column) => event.add("rename column"),
         ChangeColumn(from, to) => {
             event.redefines_column = true;
             if !same_name(from, to) {
@@ -110,7 +105,7 @@ fn add_written_events(event: &mut EventTypes, kind: &ClauseKind, text: &str) {
         }
         AlterColumn(_) if has_words(&tokens, &["DEFAULT"]) => event.add("modify default value"),
         AddKey if !has_words(&tokens, &["PRIMARY", "KEY"]) => event.add("create index"),
-        DropKey(_) if starts_with(&["DROP", "PRIMARY"]) => event.add("drop primary key"),
+        DropKey(_) if operation == Operation::Drop(Dropped::PrimaryKey) => event.add("drop primary key"),
         DropKey(name) => {
             event.add("drop index");
             if same_name(name, "PRIMARY") {
@@ -118,19 +113,48 @@ fn add_written_events(event: &mut EventTypes, kind: &ClauseKind, text: &str) {
             }
         }
         RenameKey(..) => event.add("rename index"),
-        DropConstraint(_) if starts_with(&["DROP", "FOREIGN"]) => event.add("drop foreign key"),
+        DropConstraint(_) if operation == Operation::Drop(Dropped::ForeignKey) => {
+            event.add("drop foreign key")
+        }
         DropConstraint(_) => event.add("modify constraint"),
-        Other if starts_with(&["RENAME"]) => event.add("rename table"),
+        Other if operation == Operation::Rename(Renamed::Table) => event.add("rename table"),
         _ => {}
     }
+
+    // An unknown clause is a `TableOption`, so it has the events of the options that it mentions.
     let keywords = match kind {
         AddColumn(_) | ChangeColumn(..) | AddKey | AddForeignKey | AddCheck => CONSTRAINT_EVENTS,
-        TableOption if !starts_with(&["ORDER"]) => OPTION_EVENTS,
+        TableOption if operation != Operation::OrderBy => OPTION_EVENTS,
         _ => &[],
     };
-    for (_, name) in keywords.iter().chain(PARTITION_EVENTS).filter(|(words, _)| has_words(&tokens, words)) {
+    for (_, name) in keywords.iter().filter(|(words, _)| has_words(&tokens, words)) {
         event.add(name);
     }
+
+    for clause in clauses.iter().flat_map(AlterClause::with_embedded) {
+        if let Some(name) = operation_event(clause.operation) {
+            event.add(name);
+        }
+    }
+}
+
+/// Returns the event type of an operation that the [`ClauseKind`] does not distinguish from others.
+fn operation_event(operation: Operation) -> Option<&'static str> {
+    use PartitionOperation::*;
+    Some(match operation {
+        Operation::Alter(Altered::Index) => "alter index visibility",
+        Operation::Alter(Altered::Check | Altered::Constraint) => "modify constraint",
+        Operation::Partition(Add) => "add table partition",
+        Operation::Partition(Drop | ConvertToTable) => "drop table partition",
+        Operation::Partition(Truncate) => "truncate table partition",
+        Operation::Partition(Reorganize) => "reorganize table partition",
+        Operation::Partition(Rebuild) => "rebuild table partition",
+        Operation::Partition(Coalesce) => "coalesce table partition",
+        Operation::Partition(Exchange) => "exchange table partition",
+        Operation::Partition(Remove) => "remove table partitioning",
+        Operation::Partition(PartitionBy) => "alter table partitioning",
+        _ => return None,
+    })
 }
 
 /// Returns whether a clause has these keywords in a row, outside parentheses.
@@ -160,6 +184,7 @@ impl Change<'_> {
         for key in self.before.unique_keys().filter(is_dropped) {
             event.add(if key.primary { "drop primary key" } else { "drop unique key" });
         }
+
         match kind {
             ClauseKind::DropConstraint(name)
                 if self.before.foreign_keys.iter().any(|key| key.is_named(name)) =>
@@ -223,6 +248,7 @@ fn add_column_events(event: &mut EventTypes, old: &Column, new: &Column) {
         column.ty.decimals = Some(1);
         column
     };
+
     let has_charsets = old.ty.kind.has_charset() && new.ty.kind.has_charset();
     let has_default =
         |column: &Column| column.default.as_ref().is_some_and(|text| !text.eq_ignore_ascii_case("NULL"));
@@ -241,7 +267,12 @@ fn add_column_events(event: &mut EventTypes, old: &Column, new: &Column) {
         (has_charsets && !same_collation([old, new].map(|c| (&c.charset, &c.collation))), "modify collation"),
         (old.auto_increment && !new.auto_increment, "remove auto increment"),
     ];
-    events.into_iter().filter(|(holds, _)| *holds).for_each(|(_, name)| event.add(name));
+    for (holds, name) in events {
+        if holds {
+            event.add(name);
+        }
+    }
+
     event.converts_values = old.generated != new.generated
         || old.has_other_expression(new)
         || old.ty.unsigned != new.ty.unsigned

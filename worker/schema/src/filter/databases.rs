@@ -20,14 +20,19 @@ pub fn target_databases(
     let mut names: BTreeSet<String> = ARBITRARY_TABLE_NAMES.iter().map(ToString::to_string).collect();
     names.extend(allow.sample_table_names(schema));
     names.extend(router.sample_table_names(schema));
-    let (mut found, mut ambiguous) = (BTreeSet::new(), None);
+
+    let mut found = BTreeSet::new();
+    let mut ambiguous = None;
     for name in names.iter().filter(|name| allow.allows_table(schema, name)) {
         match router.route(schema, name) {
-            Ok(target) => drop(found.insert(target.schema)),
+            Ok(target) => {
+                found.insert(target.schema);
+            }
             // The sample table may not exist, so this is an error only if no name can be routed.
             Err(error) => ambiguous = Some(error),
         }
     }
+
     match ambiguous {
         Some(error) if found.is_empty() => Err(error),
         _ => Ok(found.into_iter().collect()),

@@ -72,6 +72,7 @@ impl EventFilter {
             if rule.events.iter().any(|e| !EVENT_NAMES.contains(&e.as_str())) {
                 return Err(FilterError::Rule { index, what: "`events` contains an unknown event type" });
             }
+
             let sql =
                 RegexSetBuilder::new(&rule.sql_patterns).case_insensitive(true).build().map_err(|e| {
                     FilterError::Regex { pattern: rule.sql_patterns.join(" | "), reason: e.to_string() }
@@ -80,6 +81,7 @@ impl EventFilter {
                 "" => None,
                 pattern => Some(Pattern::new(pattern, case_sensitive)?),
             };
+
             Ok(CompiledRule {
                 schema: Pattern::new(&rule.schema_pattern, case_sensitive)?,
                 table,
@@ -103,12 +105,11 @@ impl EventFilter {
     /// Returns whether a rule can apply to a row change or a statement of a table, and not only to its database.
     pub fn can_filter_table(&self, schema: &str, table: &str) -> bool {
         self.matching_rules(schema, table).any(|CompiledRule { rule, .. }| {
+            let is_database_event =
+                |event: &String| event.ends_with(" database") || event.ends_with(" schema");
             rule.action == FilterAction::Do
                 || !rule.sql_patterns.is_empty()
-                || rule
-                    .events
-                    .iter()
-                    .any(|event| !event.ends_with(" database") && !event.ends_with(" schema"))
+                || !rule.events.iter().all(is_database_event)
         })
     }
 
@@ -146,35 +147,9 @@ impl EventFilter {
     /// applies if it matches every table or mentions database statements. A `Do` rule for CREATE TABLE also
     /// allows CREATE DATABASE, and an `Ignore` or `Error` rule for DROP TABLE also covers DROP DATABASE.
     pub fn decide_schema(&self, schema: &str, kind: DdlKind, texts: &[&str]) -> FilterDecision<'_> {
-        let event = |name| EventTypes::ddl(&[name]);
-        let (event, table_event) = match kind {
-            DdlKind::CreateDatabase => {
-                (event("create database"), Some((event("create table"), "CREATE TABLE")))
-            }
-            DdlKind::DropDatabase => (event("drop database"), Some((event("drop table"), "DROP TABLE"))),
-            _ => (EventTypes::ddl(&["alter database", "modify schema charset and collation"]), None),
-        };
-        for rule in
-            self.rules.iter().filter(|rule| rule.schema.matches(schema) && rule.applies_to_databases())
-        {
-            let verdict = rule.decide(Some(&event), texts);
-            let table_event = table_event.as_ref().filter(|_| match rule.rule.action {
-                // A rule that allows CREATE TABLE also needs the database to be created.
-                FilterAction::Do => kind == DdlKind::CreateDatabase && verdict.is_some(),
-                // A rule that blocks DROP TABLE must also keep DROP DATABASE from removing the tables.
-                FilterAction::Ignore | FilterAction::Error => {
-                    kind == DdlKind::DropDatabase && verdict.is_none()
-                }
-            });
-            let verdict = match table_event {
-                Some((event, text)) => rule.decide(Some(event), &[*text]),
-                None => verdict,
-            };
-            if let Some(verdict) = verdict {
-                return verdict;
-            }
-        }
-        FilterDecision::Keep
+        let mut rules =
+            self.rules.iter().filter(|rule| rule.schema.matches(schema) && rule.applies_to_databases());
+        rules.find_map(|rule| rule.decide_schema(kind, texts)).unwrap_or(FilterDecision::Keep)
     }
 }
 
@@ -190,10 +165,35 @@ impl CompiledRule {
             || self.rule.events.iter().chain(&self.rule.sql_patterns).any(names)
     }
 
+    /// Applies the rule to a statement on a database. Returns `None` if the statement passes.
+    fn decide_schema(&self, kind: DdlKind, texts: &[&str]) -> Option<FilterDecision<'_>> {
+        let names: &[&str] = match kind {
+            DdlKind::CreateDatabase => &["create database"],
+            DdlKind::DropDatabase => &["drop database"],
+            _ => &["alter database", "modify schema charset and collation"],
+        };
+        let verdict = self.decide(Some(&EventTypes::ddl(names)), texts);
+
+        match (kind, self.rule.action) {
+            // A rule that allows CREATE TABLE also needs the database to be created.
+            (DdlKind::CreateDatabase, FilterAction::Do) if verdict.is_some() => {
+                self.decide(Some(&EventTypes::ddl(&["create table"])), &["CREATE TABLE"])
+            }
+            // A rule that blocks DROP TABLE must also keep DROP DATABASE from removing the tables.
+            (DdlKind::DropDatabase, FilterAction::Ignore | FilterAction::Error) if verdict.is_none() => {
+                self.decide(Some(&EventTypes::ddl(&["drop table"])), &["DROP TABLE"])
+            }
+            _ => verdict,
+        }
+    }
+
     /// Applies the rule to a change. Returns `None` if the change passes, so that the next rule is checked.
     fn decide(&self, event: Option<&EventTypes>, texts: &[&str]) -> Option<FilterDecision<'_>> {
-        let (rule, name) = (&self.rule, self.rule.name.as_str());
-        let covered = match event {
+        let rule = &self.rule;
+        let name = rule.name.as_str();
+
+        // Each of the two criteria is `None` if it cannot be applied to the change.
+        let by_event = match event {
             Some(event) => {
                 let hit = rule.events.iter().find_map(|entry| event.covered_by(entry));
                 if hit.is_none()
@@ -206,13 +206,13 @@ impl CompiledRule {
             }
             None => None,
         };
-        let by_text = self
-            .sql
-            .as_ref()
-            .filter(|_| !texts.is_empty())
-            .map(|set| texts.iter().any(|text| set.is_match(text)));
-        let hit = [covered, by_text].contains(&Some(true));
-        let missed = [covered, by_text].contains(&Some(false));
+        let by_text = match &self.sql {
+            Some(patterns) if !texts.is_empty() => Some(texts.iter().any(|text| patterns.is_match(text))),
+            _ => None,
+        };
+
+        let hit = by_event == Some(true) || by_text == Some(true);
+        let missed = by_event == Some(false) || by_text == Some(false);
         match rule.action {
             FilterAction::Ignore if hit => Some(FilterDecision::Skip(name)),
             FilterAction::Error if hit => Some(FilterDecision::Reject(name)),

@@ -47,6 +47,8 @@ impl Extractor {
             NamePart::Schema => &table.schema,
             NamePart::Source => source,
         };
+
+        // The value is the concatenation of all capture groups.
         let found = self.regexp.captures(name);
         let unmatched = found.is_none();
         let groups = found.iter().flat_map(|groups| groups.iter().skip(1).flatten());

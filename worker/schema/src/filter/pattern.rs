@@ -56,6 +56,7 @@ impl Pattern {
             None if text.contains(['*', '?', '[']) => Some(wildcard_to_regex(text)),
             None => None,
         };
+
         let kind = match expression {
             Some(expression) => RegexBuilder::new(&expression)
                 .case_insensitive(!case_sensitive)
@@ -75,9 +76,7 @@ impl Pattern {
             PatternKind::Regex(regex) => regex.is_match(name),
         }
     }
-}
 
-impl Pattern {
     /// Returns whether the pattern is a literal name.
     pub fn is_exact(&self) -> bool {
         matches!(self.kind, PatternKind::Exact(_))
@@ -129,20 +128,7 @@ fn wildcard_to_regex(text: &str) -> String {
             '?' => out.push('.'),
             '[' => match rest.find(']').filter(|end| *end > 0) {
                 Some(end) => {
-                    let class = &rest[..end];
-                    let (negated, class) = match class.strip_prefix('!') {
-                        Some(class) if !class.is_empty() => ("^", class),
-                        _ => ("", class),
-                    };
-                    out.push('[');
-                    out.push_str(negated);
-                    for c in class.chars() {
-                        if c != '-' && !c.is_alphanumeric() {
-                            out.push('\\');
-                        }
-                        out.push(c);
-                    }
-                    out.push(']');
+                    push_character_class(&mut out, &rest[..end]);
                     rest = &rest[end + 1..];
                 }
                 None => out.push_str("\\["),
@@ -150,6 +136,24 @@ fn wildcard_to_regex(text: &str) -> String {
             c => out.push_str(&regex::escape(c.encode_utf8(&mut [0; 4]))),
         }
     }
+
     out.push('$');
     out
+}
+
+/// Appends the content of a wildcard's `[..]` as a class of a regular expression.
+fn push_character_class(out: &mut String, content: &str) {
+    let (opening, members) = match content.strip_prefix('!') {
+        Some(members) if !members.is_empty() => ("[^", members),
+        _ => ("[", content),
+    };
+
+    out.push_str(opening);
+    for c in members.chars() {
+        if c != '-' && !c.is_alphanumeric() {
+            out.push('\\');
+        }
+        out.push(c);
+    }
+    out.push(']');
 }

@@ -21,6 +21,11 @@ pub struct RouteRule {
 }
 
 impl RouteRule {
+    /// Returns whether the rule changes only the database of a table.
+    fn keeps_table_name(&self) -> bool {
+        self.target_table.is_empty() || self.table_pattern.is_empty()
+    }
+
     fn describe(&self) -> String {
         if self.table_pattern.is_empty() {
             self.schema_pattern.clone()
@@ -30,10 +35,18 @@ impl RouteRule {
     }
 }
 
+#[derive(Debug, Clone)]
+struct CompiledRoute {
+    schema: Pattern,
+    /// The pattern is `None` in a database-level rule.
+    table: Option<Pattern>,
+    rule: RouteRule,
+}
+
 /// Compiled routes.
 #[derive(Debug, Clone)]
 pub struct Router {
-    rules: Vec<(Pattern, Option<Pattern>, RouteRule)>,
+    rules: Vec<CompiledRoute>,
     /// The column extractors of each rule.
     extractors: Vec<Vec<Extractor>>,
 }
@@ -52,8 +65,13 @@ impl Router {
                 "" => None,
                 pattern => Some(Pattern::new(pattern, case_sensitive)?),
             };
-            Ok((Pattern::new(&rule.schema_pattern, case_sensitive)?, table, rule.clone()))
+            Ok(CompiledRoute {
+                schema: Pattern::new(&rule.schema_pattern, case_sensitive)?,
+                table,
+                rule: rule.clone(),
+            })
         };
+
         Ok(Router {
             rules: rules.iter().enumerate().map(compile).collect::<Result<_, _>>()?,
             extractors: rules
@@ -68,57 +86,54 @@ impl Router {
     /// Table rules take precedence over database rules, and a name that matches no rule is unchanged. Two
     /// matching rules of the same level are an error.
     pub fn route(&self, schema: &str, table: &str) -> Result<TableName, FilterError> {
-        let best = self
-            .matching_rule_index(schema, table)?
-            .and_then(|index| self.rules.get(index))
-            .map(|(_, _, r)| r);
-        Ok(match best {
-            None => TableName::new(schema, table),
-            Some(rule)
-                if table.is_empty() || rule.target_table.is_empty() || rule.table_pattern.is_empty() =>
-            {
-                TableName::new(rule.target_schema.clone(), table)
-            }
-            Some(rule) => TableName::new(rule.target_schema.clone(), rule.target_table.clone()),
-        })
+        let Some(index) = self.matching_rule_index(schema, table)? else {
+            return Ok(TableName::new(schema, table));
+        };
+
+        let rule = &self.rules[index].rule;
+        let target_table =
+            if table.is_empty() || rule.keeps_table_name() { table } else { &rule.target_table };
+        Ok(TableName::new(&rule.target_schema, target_table))
     }
 
     /// Returns the index of the rule that routes a table, or `None` if no rule matches. Table rules take
     /// precedence over database rules. Fails if two rules of the deciding level match.
     pub fn matching_rule_index(&self, schema: &str, table: &str) -> Result<Option<usize>, FilterError> {
-        let mut best: Option<(usize, &RouteRule)> = None;
-        for level_has_table in [true, false] {
-            if level_has_table && table.is_empty() {
-                continue;
-            }
-            for (index, (schema_pattern, table_pattern, rule)) in self.rules.iter().enumerate() {
-                let hit = table_pattern.is_some() == level_has_table
-                    && schema_pattern.matches(schema)
-                    && table_pattern.as_ref().is_none_or(|p| p.matches(table));
-                if !hit {
-                    continue;
-                }
-                if let Some((_, first)) = best {
-                    return Err(FilterError::Ambiguous {
-                        schema: schema.to_owned(),
-                        table: table.to_owned(),
-                        first: first.describe(),
-                        second: rule.describe(),
-                    });
-                }
-                best = Some((index, rule));
-            }
-            if best.is_some() {
-                break;
-            }
+        let is_table_rule = |route: &CompiledRoute| route.table.as_ref().is_some_and(|p| p.matches(table));
+        if !table.is_empty()
+            && let Some(index) = self.only_match(schema, table, is_table_rule)?
+        {
+            return Ok(Some(index));
         }
-        Ok(best.map(|(index, _)| index))
+        self.only_match(schema, table, |route| route.table.is_none())
+    }
+
+    /// Returns the index of the rule for the database `schema` that `applies`. Fails if there are two.
+    fn only_match(
+        &self,
+        schema: &str,
+        table: &str,
+        applies: impl Fn(&CompiledRoute) -> bool,
+    ) -> Result<Option<usize>, FilterError> {
+        let mut matching =
+            self.rules.iter().enumerate().filter(|(_, route)| route.schema.matches(schema) && applies(route));
+        let Some((index, first)) = matching.next() else { return Ok(None) };
+
+        match matching.next() {
+            None => Ok(Some(index)),
+            Some((_, second)) => Err(FilterError::Ambiguous {
+                schema: schema.to_owned(),
+                table: table.to_owned(),
+                first: first.rule.describe(),
+                second: second.rule.describe(),
+            }),
+        }
     }
 
     /// Returns an example table name for each table rule that applies to a database.
     pub(super) fn sample_table_names(&self, schema: &str) -> impl Iterator<Item = String> {
-        let of_schema = self.rules.iter().filter(move |(s, ..)| s.matches(schema));
-        of_schema.filter_map(|(_, table, _)| table.as_ref().and_then(Pattern::sample))
+        let of_schema = self.rules.iter().filter(move |route| route.schema.matches(schema));
+        of_schema.filter_map(|route| route.table.as_ref()?.sample())
     }
 
     /// Returns the columns and values that a table's route adds on the target. `source` is the source ID.
@@ -127,9 +142,8 @@ impl Router {
         name: &TableName,
         source: &str,
     ) -> Result<Vec<ExtractedColumn>, FilterError> {
-        let rule =
-            self.matching_rule_index(&name.schema, &name.table)?.and_then(|index| self.extractors.get(index));
-        Ok(rule.into_iter().flatten().map(|extractor| extractor.extract(name, source)).collect())
+        let Some(index) = self.matching_rule_index(&name.schema, &name.table)? else { return Ok(Vec::new()) };
+        Ok(self.extractors[index].iter().map(|extractor| extractor.extract(name, source)).collect())
     }
 
     /// Returns whether any rule may route a source table to `target`, or into that database if `target` has
@@ -149,14 +163,15 @@ impl Router {
     }
 
     fn rules_into(&self, target: &TableName) -> impl Iterator<Item = &RouteRule> {
-        self.rules.iter().filter_map(move |(_, tables, rule)| {
-            let keeps_name = rule.target_table.is_empty() || rule.table_pattern.is_empty();
-            let table = match (target.is_schema(), keeps_name) {
-                (true, _) => true,
-                (false, true) => tables.as_ref().is_none_or(|p| p.matches(&target.table)),
-                (false, false) => rule.target_table.eq_ignore_ascii_case(&target.table),
+        self.rules.iter().filter_map(move |CompiledRoute { table, rule, .. }| {
+            let has_table = if target.is_schema() {
+                true
+            } else if rule.keeps_table_name() {
+                table.as_ref().is_none_or(|p| p.matches(&target.table))
+            } else {
+                rule.target_table.eq_ignore_ascii_case(&target.table)
             };
-            (rule.target_schema.eq_ignore_ascii_case(&target.schema) && table).then_some(rule)
+            (rule.target_schema.eq_ignore_ascii_case(&target.schema) && has_table).then_some(rule)
         })
     }
 

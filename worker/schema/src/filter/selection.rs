@@ -1,13 +1,20 @@
 //! Selects the tables of a partial load, like Dumpling's `--database`, `--tables-list` and `--filter`.
 
-use super::block_allow::{BlockAllowList, TablePattern, is_system_schema};
+use super::block_allow::{BlockAllowList, TableMatcher, TablePattern, is_system_schema};
 use super::pattern::{FilterError, Pattern};
 
 /// The tables to load, if they differ from those of the block-allow list.
 #[derive(Debug, Clone, Default)]
 pub struct CopySelection {
     databases: Vec<Pattern>,
-    rules: Option<Vec<(bool, Pattern, Pattern)>>,
+    rules: Option<Vec<SelectionRule>>,
+}
+
+#[derive(Debug, Clone)]
+struct SelectionRule {
+    /// Whether the matching tables are included or excluded.
+    includes: bool,
+    tables: TableMatcher,
 }
 
 impl CopySelection {
@@ -20,26 +27,31 @@ impl CopySelection {
         rules: Option<&[(bool, TablePattern)]>,
         case_sensitive: bool,
     ) -> Result<Self, FilterError> {
-        let pattern = |text: &str| Pattern::new(text, case_sensitive);
-        let rule = |(copies, tables): &(bool, TablePattern)| {
-            Ok((*copies, pattern(&tables.schema)?, pattern(&tables.table)?))
-        };
-        Ok(Self {
-            databases: databases.iter().map(|name| pattern(name)).collect::<Result<_, _>>()?,
-            rules: rules.map(|rules| rules.iter().map(rule).collect::<Result<_, _>>()).transpose()?,
-        })
+        let databases =
+            databases.iter().map(|name| Pattern::new(name, case_sensitive)).collect::<Result<_, _>>()?;
+        let Some(rules) = rules else { return Ok(Self { databases, rules: None }) };
+
+        let mut compiled = Vec::new();
+        for (includes, tables) in rules {
+            compiled.push(SelectionRule {
+                includes: *includes,
+                tables: TableMatcher::new(tables, case_sensitive)?,
+            });
+        }
+        Ok(Self { databases, rules: Some(compiled) })
     }
 
     /// Returns whether a table is copied. `list` is the task's block-allow list.
     pub fn includes(&self, list: &BlockAllowList, schema: &str, table: &str) -> bool {
-        if is_system_schema(schema)
-            || !(self.databases.is_empty() || self.databases.iter().any(|p| p.matches(schema)))
-        {
+        let is_selected_database =
+            self.databases.is_empty() || self.databases.iter().any(|p| p.matches(schema));
+        if is_system_schema(schema) || !is_selected_database {
             return false;
         }
+
         let Some(rules) = &self.rules else { return list.allows_table(schema, table) };
-        let matching = rules.iter().rev().find(|(_, s, t)| s.matches(schema) && t.matches(table));
-        matching.is_some_and(|(copies, ..)| *copies)
+        let last_match = rules.iter().rev().find(|rule| rule.tables.matches(schema, table));
+        last_match.is_some_and(|rule| rule.includes)
     }
 }
 

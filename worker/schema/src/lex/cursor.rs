@@ -17,6 +17,11 @@ impl<'t, 'a> Cursor<'t, 'a> {
         Cursor { tokens, at: 0 }
     }
 
+    /// Creates a cursor at the token with this index, or at the end.
+    pub fn at(tokens: &'t [Token<'a>], index: usize) -> Self {
+        Cursor { tokens, at: index.min(tokens.len()) }
+    }
+
     /// Returns the next token without consuming it.
     pub fn peek(&self) -> Option<&'t Token<'a>> {
         self.tokens.get(self.at)
@@ -119,6 +124,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
         if !self.is_punct('(') {
             return true;
         }
+
         let mut depth = 0usize;
         while let Some(token) = self.take() {
             match token.kind {
@@ -159,25 +165,28 @@ impl<'t, 'a> Cursor<'t, 'a> {
         }
     }
 
-    /// Skips one option of ALTER TABLE that is not modelled: at least one token, then to the next "," of this level or
-    /// to a word that starts an option which is modelled.
-    pub fn skip_item_options(&mut self) {
-        self.take();
-        while let Some(token) = self.peek() {
-            let stop = token.is_punct(',')
-                || token.is_punct(')')
-                || ["CHARACTER", "CHARSET", "COLLATE", "ENGINE", "CONVERT"].iter().any(|w| token.is_word(w));
-            if stop {
-                return;
-            }
-            if token.is_punct('(') {
-                if !self.skip_parens() {
-                    return;
-                }
-            } else {
-                self.at += 1;
-            }
+    /// Skips MariaDB's `WAIT n` or `NOWAIT`.
+    pub(crate) fn skip_wait(&mut self) {
+        if self.eat_word("WAIT") {
+            self.take();
+        } else {
+            self.eat_word("NOWAIT");
         }
+    }
+
+    /// Skips to the end of a definition or clause: like [`Self::skip_item`], but also stops at a partitioning clause.
+    pub(crate) fn skip_definition(&mut self) {
+        while !self.at_end() && !self.is_punct(',') && !self.is_punct(')') && !self.is_repartitioning() {
+            self.skip_token_or_group();
+        }
+    }
+
+    /// Returns whether `PARTITION BY` or `REMOVE PARTITIONING` follows, which need no comma before them.
+    pub(crate) fn is_repartitioning(&self) -> bool {
+        // REMOVE and PARTITIONING are not reserved, so they are names unless they end the statement.
+        let has_two_words_left = self.peek_at(2).is_none_or(|token| token.is_punct(';'));
+        self.is_words(&["PARTITION", "BY"])
+            || (self.is_words(&["REMOVE", "PARTITIONING"]) && has_two_words_left)
     }
 
     /// Returns the byte offset at which the last consumed token ends.

@@ -27,6 +27,14 @@ pub fn tokenize(sql: &str, mode: SqlMode) -> Result<Vec<Token<'_>>, LexError> {
     tokens_and_comments(sql, mode).map(|(tokens, _)| tokens)
 }
 
+/// Splits a text into tokens for a caller that treats malformed text like text without the keywords that it searches.
+///
+/// Use it only where a lexing error is impossible or harmless: the text has been parsed before, a server has printed or
+/// accepted it, or the target will reject it anyway. A check that has to fail closed calls [`tokenize`].
+pub fn tokenize_or_empty(sql: &str, mode: SqlMode) -> Vec<Token<'_>> {
+    tokenize(sql, mode).unwrap_or_default()
+}
+
 /// The byte ranges of the two markers of an executable comment.
 pub(crate) struct ExecutableComment {
     /// `/*!` with its version.
@@ -57,9 +65,12 @@ pub fn resolve_executable_comments(
     if !sql.contains("/*") {
         return Ok(Cow::Borrowed(sql));
     }
+
     let mut lexer = Lexer::new(sql, mode);
     lexer.ignores_mariadb_comments = !mariadb;
     lexer.run()?;
+
+    // Spaces of the same length keep the offsets of the other markers valid.
     let mut out = sql.to_owned();
     let marks = lexer.comments.into_iter().flat_map(|comment| [comment.open, comment.close]);
     for mark in marks.chain(lexer.skipped_markers) {
@@ -141,25 +152,26 @@ impl<'a> Lexer<'a> {
     /// Enters the executable comment that starts here, or skips an ordinary block comment.
     fn scan_block_comment(&mut self) -> Result<(), LexError> {
         let start = self.at;
-        let mark = match (self.peek(2), self.peek(3)) {
-            (b'!', _) => Some(3),
-            (b'M', b'!') => Some(4),
-            _ => None,
-        };
-        if let Some(mark) = mark {
-            let digits = (0..6).take_while(|i| self.peek(mark + i).is_ascii_digit()).count();
-            let version: u32 =
-                self.sql.get(start + mark..start + mark + digits).and_then(|v| v.parse().ok()).unwrap_or(0);
+        let is_mariadb_only = self.peek(2) == b'M' && self.peek(3) == b'!';
+        if is_mariadb_only || self.peek(2) == b'!' {
+            let marker_length = if is_mariadb_only { "/*M!".len() } else { "/*!".len() };
+            let marker_end = start + marker_length;
+
             // Versions have five or six digits; fewer digits belong to the content.
-            let digits = if digits >= 5 { digits } else { 0 };
-            let plain = mark == 4 && self.ignores_mariadb_comments;
-            if (digits == 0 || version <= MAX_COMMENT_VERSION) && self.open_comment.is_none() && !plain {
-                self.at = start + mark + digits;
+            let digits = (0..6).take_while(|i| self.peek(marker_length + i).is_ascii_digit()).count();
+            let version_end = if digits >= 5 { marker_end + digits } else { marker_end };
+            let version: u32 = self.sql[marker_end..version_end].parse().unwrap_or(0);
+
+            let is_for_other_server =
+                version > MAX_COMMENT_VERSION || (is_mariadb_only && self.ignores_mariadb_comments);
+            if !is_for_other_server && self.open_comment.is_none() {
+                self.at = version_end;
                 self.open_comment = Some(start..self.at);
                 return Ok(());
             }
-            self.skipped_markers.push(start + 2..start + mark);
+            self.skipped_markers.push(start + 2..marker_end);
         }
+
         self.at += 2;
         while self.at < self.bytes.len() {
             if self.peek(0) == b'*' && self.peek(1) == b'/' {
@@ -339,9 +351,11 @@ impl<'a> Lexer<'a> {
                 TokenKind::Hex => digits.bytes().all(|b| b.is_ascii_hexdigit()),
                 _ => digits.bytes().all(|b| b == b'0' || b == b'1'),
             };
+
             let kind = if valid && !digits.is_empty() { kind } else { TokenKind::Word };
             return self.push(kind, start);
         }
+
         self.skip_digits();
         let integer_end = self.at;
         if self.peek(0) == b'.' {
@@ -349,6 +363,7 @@ impl<'a> Lexer<'a> {
             self.skip_digits();
         }
         self.skip_exponent();
+
         if self.at == integer_end && is_word_byte(self.peek(0)) {
             self.skip_word();
             self.push(TokenKind::Word, start);

@@ -4,12 +4,14 @@ mod append;
 mod cursor;
 mod lexer;
 mod script;
+mod text_edit;
 mod token;
 
 pub(crate) use append::append;
 pub use cursor::Cursor;
 pub(crate) use lexer::{ExecutableComment, tokens_and_comments};
-pub use lexer::{LexError, resolve_executable_comments, tokenize};
+pub use lexer::{LexError, resolve_executable_comments, tokenize, tokenize_or_empty};
 pub use script::{editable_statement, mask_passwords, split_statements};
+pub(crate) use text_edit::{TextEdit, apply_edits};
 pub use token::without_set_statement;
 pub use token::{Token, TokenKind};

@@ -12,7 +12,9 @@ use crate::{
 /// Splits `sql` at its semicolons, and omits the parts that have only comments.
 pub fn split_statements(sql: &str) -> Result<Vec<&str>, LexError> {
     let tokens = tokenize(sql, SqlMode::default())?;
-    let (mut statements, mut start) = (Vec::new(), 0);
+
+    let mut statements = Vec::new();
+    let mut start = 0;
     for part in tokens.split_inclusive(|token| token.is_punct(';')) {
         let end = part.last().filter(|token| token.is_punct(';')).map_or(sql.len(), |token| token.start);
         if part.iter().any(|token| !token.is_punct(';')) {
@@ -43,12 +45,14 @@ pub fn editable_statement(sql: &str, mode: SqlMode) -> Result<String, LexError> 
 pub fn mask_passwords(sql: &str) -> Result<String, LexError> {
     const OPTIONS: [&str; 4] = ["PASSWORD", "REMOTE_PASSWORD", "CONNECTION", "OPTION_LIST"];
     const MARKERS: [&str; 4] = ["password=", "pwd=", "password \"", "password '"];
+
     let tokens = tokenize(sql, SqlMode::default())?;
     let identified = tokens.iter().position(|token| token.is_word("IDENTIFIED"));
     Ok(join_tokens(&tokens, |index, token| {
         let Some(value) = token.string_value().map(|value| value.to_ascii_lowercase()) else {
             return token.text.to_owned();
         };
+
         let option = tokens[..index].iter().rfind(|token| !token.is_punct('=')).and_then(Token::identifier);
         let is_secret = identified.is_some_and(|at| at < index)
             || option.is_some_and(|name| OPTIONS.iter().any(|option| name.eq_ignore_ascii_case(option)))

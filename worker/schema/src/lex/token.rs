@@ -79,6 +79,7 @@ impl<'a> Token<'a> {
         if !escaped && !inner.contains(quote) {
             return Some(Cow::Borrowed(inner));
         }
+
         let mut out = String::with_capacity(inner.len());
         let mut chars = inner.chars();
         while let Some(c) = chars.next() {

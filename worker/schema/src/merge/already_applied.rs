@@ -8,7 +8,8 @@ use super::{
     compatibility::equivalent_keys,
 };
 use crate::{
-    lex::tokenize,
+    alter_table::{Dropped, Operation},
+    lex::{tokenize, tokenize_or_empty},
     model::{Column, Difference, ForeignKey, Key, TableModel, initial_value::InitialValue, same_name},
     quote::quote_identifier,
     row::ColumnFit,
@@ -55,7 +56,9 @@ pub fn remaining_ddl(
 ) -> Result<RemainingDdl, DefinitionConflict> {
     let Some(alter) = AlterStatement::parse(sql) else { return Ok(RemainingDdl::All) };
     let table = ClauseChecker { target, create, before, source: after, alter: &alter };
-    let (mut remaining, mut any_applied) = (Vec::new(), false);
+
+    let mut remaining = Vec::new();
+    let mut any_applied = false;
     for clause in &alter.clauses {
         // The server evaluates `IF [NOT] EXISTS` itself.
         if !is_conditional(&clause.text) && table.is_applied(clause)? {
@@ -64,15 +67,15 @@ pub fn remaining_ddl(
             remaining.push(clause);
         }
     }
+
     if !any_applied {
         return Ok(RemainingDdl::All);
     }
     if remaining.iter().all(|clause| clause.kind == ClauseKind::AlgorithmOrLock) {
         return Ok(RemainingDdl::Nothing);
     }
-    Ok(RemainingDdl::Partial(
-        alter.sql_with(&remaining.iter().map(|clause| clause.text.clone()).collect::<Vec<_>>()),
-    ))
+    let texts: Vec<String> = remaining.iter().map(|clause| clause.text.clone()).collect();
+    Ok(RemainingDdl::Partial(alter.sql_with(&texts)))
 }
 
 /// Returns whether the target has the result of one clause of `alter`. A conflicting object is not that result.
@@ -98,6 +101,7 @@ pub fn describe_table_mismatch(expected: &TableModel, actual: &TableModel) -> Op
         let exists = table.foreign_keys.iter().any(|other| equivalent_foreign_keys(owner, key, other));
         (!exists).then(|| "the foreign keys differ".to_owned())
     };
+
     expected.diff(actual).into_iter().find_map(|difference| match difference {
         Difference::ColumnRemoved(column) => Some(format!("the target table has no column {}", column.name)),
         Difference::ColumnChanged { old, new, .. } if !equivalent_columns(old, new) => {
@@ -216,11 +220,12 @@ impl ClauseChecker<'_> {
     /// That key would keep deleting rows on the target.
     fn may_drop_unknown_foreign_key(&self, clause: &Clause, name: &str) -> bool {
         let Some(before) = self.before else { return false };
-        let tokens = tokenize(&clause.text, SqlMode::default()).unwrap_or_default();
-        // The model has no CHECK constraints, which DROP CONSTRAINT can also name.
-        let names_foreign_key = tokens.get(1).is_some_and(|kind| {
-            kind.is_word("FOREIGN") || (kind.is_word("CONSTRAINT") && name.parse::<u32>().is_ok())
-        });
+        let names_foreign_key = match clause.operation() {
+            Operation::Drop(Dropped::ForeignKey) => true,
+            // The model has no CHECK constraints, which DROP CONSTRAINT can also name.
+            Operation::Drop(Dropped::Constraint) => name.parse::<u32>().is_ok(),
+            _ => false,
+        };
         names_foreign_key
             && !self.target.foreign_keys.is_empty()
             && !before.foreign_keys.iter().any(|key| key.is_named(name))
@@ -271,18 +276,20 @@ impl ClauseChecker<'_> {
     /// keys. Fails if they differ.
     fn is_column_added(&self, clause: &Clause, actual: &Column) -> Result<bool, DefinitionConflict> {
         let without = self.target.without_columns(std::iter::once(actual.name.as_str()));
-        let (keys, foreign) = (without.keys.len(), without.foreign_keys.len());
+        let other_keys = without.keys.len();
+        let other_foreign_keys = without.foreign_keys.len();
         let Some(after) = self.with_clause_applied(without, &without_position(&clause.text)) else {
             return Ok(false);
         };
         let Some(expected) = after.column(&actual.name) else { return Ok(false) };
+
         let has_key = |key: &Key| self.target.keys.iter().any(|other| equivalent_keys(key, other));
         let has_foreign = |key: &ForeignKey| {
             self.target.foreign_keys.iter().any(|other| equivalent_foreign_keys(self.target, key, other))
         };
         let same = equivalent_columns(expected, actual)
-            && after.keys.iter().skip(keys).all(has_key)
-            && after.foreign_keys.iter().skip(foreign).all(has_foreign);
+            && after.keys.iter().skip(other_keys).all(has_key)
+            && after.foreign_keys.iter().skip(other_foreign_keys).all(has_foreign);
         if same { Ok(true) } else { Err(self.conflict(clause, &quote_identifier(&actual.name))) }
     }
 
@@ -317,8 +324,14 @@ impl ClauseChecker<'_> {
         else {
             return Ok(false);
         };
+
         let actual = self.target.keys.iter().find(|key| same_name(&key.name, &expected.name));
-        let Some(actual) = actual.filter(|_| !self.frees_name(&expected.name)) else { return Ok(false) };
+        let Some(actual) = actual else { return Ok(false) };
+        if self.frees_name(&expected.name) {
+            return Ok(false);
+        }
+
+        // Only a clause without a name can be applied to a table in which that name is taken.
         let taken = Key { unique: true, special: false, ..actual.clone() };
         let taken = TableModel { keys: vec![taken], foreign_keys: Vec::new(), ..self.target.clone() };
         if self.with_clause_applied(taken, &clause.text).is_some() {
@@ -329,6 +342,7 @@ impl ClauseChecker<'_> {
             return Ok(equivalent_keys(actual, &expected)
                 && self.source.is_none_or(|s| count(s) <= count(self.target)));
         }
+
         if equivalent_keys(actual, &expected) {
             return Ok(true);
         }
@@ -336,8 +350,12 @@ impl ClauseChecker<'_> {
             // The server replaces an implicit foreign key index.
             return Ok(false);
         }
-        let primary = actual.primary.then(|| "PRIMARY KEY".to_owned());
-        let name = primary.unwrap_or_else(|| format!("KEY {} ", quote_identifier(&actual.name)));
+
+        let name = if actual.primary {
+            "PRIMARY KEY".to_owned()
+        } else {
+            format!("KEY {} ", quote_identifier(&actual.name))
+        };
         Err(self.conflict(clause, &name))
     }
 
@@ -350,6 +368,7 @@ impl ClauseChecker<'_> {
         else {
             return Ok(false);
         };
+
         let same = |key: &ForeignKey| equivalent_foreign_keys(self.target, key, &expected);
         // A generated name does not appear in the clause.
         let Some(name) = expected.name.as_ref().filter(|name| clause.text.contains(name.as_str())) else {
@@ -359,13 +378,15 @@ impl ClauseChecker<'_> {
             let all = |source: &TableModel| count(source) <= count(self.target);
             return Ok(self.target.foreign_keys.iter().any(same) && self.source.is_none_or(all));
         };
+
         let named = |key: &&ForeignKey| key.name.as_ref().is_some_and(|n| same_name(n, name));
-        match self.target.foreign_keys.iter().find(named) {
-            Some(actual) if !self.frees_name(name) => match same(actual) {
-                true => Ok(true),
-                false => Err(self.conflict(clause, &format!("CONSTRAINT {} ", quote_identifier(name)))),
-            },
-            _ => Ok(false),
+        let Some(actual) = self.target.foreign_keys.iter().find(named) else { return Ok(false) };
+        if self.frees_name(name) {
+            Ok(false)
+        } else if same(actual) {
+            Ok(true)
+        } else {
+            Err(self.conflict(clause, &format!("CONSTRAINT {} ", quote_identifier(name))))
         }
     }
 
@@ -373,12 +394,14 @@ impl ClauseChecker<'_> {
     /// conditions differ.
     fn is_check_added(&self, clause: &Clause) -> Result<bool, DefinitionConflict> {
         let Some((head, expected)) = split_check(&clause.text) else { return Ok(false) };
-        let tokens = tokenize(head, SqlMode::default()).unwrap_or_default();
+        let tokens = tokenize_or_empty(head, SqlMode::default());
         let Some(name) = tokens.last().and_then(|name| name.identifier()) else { return Ok(false) };
+
         let constraint = format!("CONSTRAINT {} ", quote_identifier(&name));
         if !self.create.contains(&constraint) || self.frees_name(&name) {
             return Ok(false);
         }
+
         let line = self.definition_line(&constraint);
         match split_check(&line) {
             Some((_, actual))

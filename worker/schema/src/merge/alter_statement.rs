@@ -1,7 +1,13 @@
-//! Splits an ALTER TABLE, CREATE INDEX or DROP INDEX into clauses.
+//! An ALTER TABLE, CREATE INDEX or DROP INDEX as a list of clauses that a merge can edit, omit and run separately.
+
+use std::ops::Range;
 
 use crate::{
-    lex::{Cursor, Token, TokenKind, tokenize},
+    alter_table::{
+        Added, AlterClause, AlterTable, Altered, Dropped, Operation, PartitionOperation, Renamed,
+        first_clause,
+    },
+    lex::{Cursor, TokenKind, tokenize, tokenize_or_empty},
     model::same_name,
     sql_mode::SqlMode,
 };
@@ -36,6 +42,19 @@ pub(crate) struct Clause {
     pub kind: ClauseKind,
 }
 
+impl Clause {
+    /// Classifies a clause by its own text. A text that was cut inside an executable comment cannot run separately.
+    fn classified(text: String) -> Self {
+        let kind = classify_clause(&text).unwrap_or(ClauseKind::Other);
+        Self { text, kind }
+    }
+
+    /// Returns the operation with which the current text starts.
+    pub fn operation(&self) -> Operation {
+        first_clause(&self.text).map_or(Operation::Unknown, |clause| clause.operation)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AlterStatement {
     /// The `ALTER TABLE t` prefix. It is empty for CREATE INDEX and DROP INDEX, whose only clause is the
@@ -49,69 +68,44 @@ impl AlterStatement {
     /// and for invalid syntax.
     pub fn parse(sql: &str) -> Option<Self> {
         let tokens = tokenize(sql, SqlMode::default()).ok()?;
-        let text = |from: usize, to: usize| {
-            sql.get(tokens.get(from)?.start..tokens.get(to.checked_sub(1)?)?.end).map(str::to_owned)
+        let text = |range: Range<usize>| {
+            let first = tokens.get(range.start)?;
+            let last = tokens.get(range.end.checked_sub(1)?)?;
+            sql.get(first.start..last.end).map(str::to_owned)
         };
-        let mut c = Cursor::new(&tokens);
-        if let Some(kind) = classify_index_statement(&mut c.clone()) {
+
+        if let Some(kind) = classify_index_statement(&mut Cursor::new(&tokens)) {
             return Some(Self {
                 head: String::new(),
-                clauses: vec![Clause { text: text(0, tokens.len())?, kind }],
+                clauses: vec![Clause { text: text(0..tokens.len())?, kind }],
             });
         }
-        if !c.eat_word("ALTER") {
-            return None;
-        }
-        c.eat_any_word(&["ONLINE", "OFFLINE"]);
-        c.eat_word("IGNORE");
-        if !c.eat_word("TABLE") {
-            return None;
-        }
-        c.eat_words(&["IF", "EXISTS"]);
-        c.eat_identifier()?;
-        if c.eat_punct('.') {
-            c.eat_identifier()?;
-        }
-        let head = text(0, c.index())?;
-        if c.eat_word("WAIT") {
-            c.take();
-        } else {
-            c.eat_word("NOWAIT");
-        }
+
+        let alter = AlterTable::from_tokens(&tokens).ok()?;
         let mut clauses = Vec::new();
-        while !c.at_end() && !c.is_punct(';') {
-            let from = c.index();
-            if let Some(kind) = classify_trailing_clause(&c) {
-                clauses.push(Clause { text: text(from, tokens.len())?, kind });
+        for (index, clause) in alter.clauses.iter().enumerate().filter(|(_, clause)| !clause.is_suffix) {
+            let to_the_end = clause.range.start..tokens.len();
+            let is_repartitioned = alter.clauses.get(index + 1).is_some_and(|next| next.is_suffix);
+
+            if clause.operation == Operation::OrderBy {
+                clauses.push(Clause { text: text(to_the_end)?, kind: ClauseKind::TableOption });
                 break;
-            }
-            if eat_add_list_start(&mut c) {
-                loop {
-                    let from = c.index();
-                    c.skip_item();
-                    let item = format!("ADD {}", text(from, c.index())?);
-                    let kind = classify_clause(&item).unwrap_or(ClauseKind::Other);
-                    clauses.push(Clause { text: item, kind });
-                    if !c.eat_punct(',') {
-                        break;
-                    }
+            } else if clause.resembles_partition_operation() || clause.operation.is_repartitioning() {
+                clauses.push(Clause { text: text(to_the_end)?, kind: ClauseKind::Partitions });
+                break;
+            } else if clause.operation == Operation::AddList {
+                for item in &clause.items {
+                    clauses.push(Clause::classified(format!("ADD {}", text(item.range.clone())?)));
                 }
-                c.eat_punct(')');
+            } else if is_repartitioned {
+                clauses.push(Clause { text: text(to_the_end)?, kind: ClauseKind::Other });
+            } else if clause.mentions_any(&["PARTITION", "PARTITIONING"]) {
+                clauses.push(Clause { text: text(clause.range.clone())?, kind: ClauseKind::Other });
             } else {
-                c.skip_item();
-                let text = text(from, c.index())?;
-                let partitions = |t: &Token<'_>| t.is_word("PARTITION") || t.is_word("PARTITIONING");
-                let kind = match tokens.get(from..c.index())?.iter().any(partitions) {
-                    true => ClauseKind::Other,
-                    false => classify_clause(&text).unwrap_or(ClauseKind::Other),
-                };
-                clauses.push(Clause { text, kind });
-            }
-            if !c.eat_punct(',') {
-                break;
+                clauses.push(Clause::classified(text(clause.range.clone())?));
             }
         }
-        Some(Self { head, clauses })
+        Some(Self { head: text(0..alter.header.name.end)?, clauses })
     }
 
     /// Sorts the clauses so that they can be applied one by one. For example, a statement may list an index before
@@ -143,9 +137,7 @@ pub fn column_name_after(sql: &str, name: &str) -> Option<String> {
     for clause in AlterStatement::parse(sql)?.clauses {
         // A clause that ends with partitioning options is not classified as a whole.
         match classify_clause(&clause.text) {
-            Some(ClauseKind::DropColumn(dropped))
-                if clause.kind != ClauseKind::Partitions && same_name(&dropped, name) =>
-            {
+            Some(ClauseKind::DropColumn(dropped)) if same_name(&dropped, name) => {
                 return None;
             }
             Some(ClauseKind::ChangeColumn(from, to)) if same_name(&from, name) => return Some(to),
@@ -161,6 +153,7 @@ fn classify_index_statement(c: &mut Cursor<'_, '_>) -> Option<ClauseKind> {
     if !c.eat_any_word(&["CREATE", "DROP"]) {
         return None;
     }
+
     c.eat_words(&["OR", "REPLACE"]);
     c.eat_any_word(&["ONLINE", "OFFLINE"]);
     c.eat_any_word(&["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR"]);
@@ -168,132 +161,58 @@ fn classify_index_statement(c: &mut Cursor<'_, '_>) -> Option<ClauseKind> {
         return None;
     }
     c.eat_words(&["IF", "EXISTS"]);
-    if drops { eat_name(c).map(ClauseKind::DropKey) } else { Some(ClauseKind::AddKey) }
+    if drops { Some(ClauseKind::DropKey(c.eat_identifier()?.into_owned())) } else { Some(ClauseKind::AddKey) }
 }
 
-/// Classifies a partition operation or ORDER BY, which have their own lists and extend to the end of the
-/// statement. Returns `None` for other clauses.
-fn classify_trailing_clause(c: &Cursor<'_, '_>) -> Option<ClauseKind> {
-    if c.is_words(&["ORDER", "BY"]) {
-        return Some(ClauseKind::TableOption);
-    }
-    let partitions = c.is_word("PARTITION")
-        || c.is_words(&["REMOVE", "PARTITIONING"])
-        || c.peek_at(1).is_some_and(|t| t.is_word("PARTITION"));
-    partitions.then_some(ClauseKind::Partitions)
-}
-
-/// Consumes `ADD [COLUMN] (`, which opens a list of columns and indexes, and returns whether it was present.
-fn eat_add_list_start(c: &mut Cursor<'_, '_>) -> bool {
-    let mut ahead = c.clone();
-    let adds = ahead.eat_word("ADD");
-    ahead.eat_word("COLUMN");
-    ahead.eat_words(&["IF", "NOT", "EXISTS"]);
-    let list = adds && ahead.eat_punct('(');
-    if list {
-        *c = ahead;
-    }
-    list
-}
-
-fn eat_name(c: &mut Cursor<'_, '_>) -> Option<String> {
-    c.eat_identifier().map(std::borrow::Cow::into_owned)
-}
-
-/// Classifies one ALTER TABLE clause. Returns `None` if the clause cannot be handled separately.
+/// Classifies the clause at the start of `text`. Returns `None` if the clause cannot be handled separately.
 pub(crate) fn classify_clause(text: &str) -> Option<ClauseKind> {
-    let tokens = tokenize(text, SqlMode::default()).ok()?;
-    let c = &mut Cursor::new(&tokens);
-    let if_exists = |c: &mut Cursor<'_, '_>| c.eat_words(&["IF", "EXISTS"]);
-    if c.eat_word("ADD") {
-        return classify_add_clause(c);
-    }
-    if c.eat_word("DROP") {
-        if c.eat_words(&["PRIMARY", "KEY"]) {
-            return Some(ClauseKind::DropKey("PRIMARY".to_owned()));
-        }
-        if c.eat_any_word(&["INDEX", "KEY"]) {
-            if_exists(c);
-            return eat_name(c).map(ClauseKind::DropKey);
-        }
-        if c.eat_words(&["FOREIGN", "KEY"]) || c.eat_any_word(&["CONSTRAINT", "CHECK"]) {
-            if_exists(c);
-            return eat_name(c).map(ClauseKind::DropConstraint);
-        }
-        if c.is_words(&["SYSTEM", "VERSIONING"]) || c.is_words(&["PERIOD", "FOR"]) {
-            return None;
-        }
-        c.eat_word("COLUMN");
-        if_exists(c);
-        return eat_name(c).map(ClauseKind::DropColumn);
-    }
-    if c.eat_word("MODIFY") {
-        c.eat_word("COLUMN");
-        if_exists(c);
-        return eat_name(c).map(|name| ClauseKind::ChangeColumn(name.clone(), name));
-    }
-    if c.eat_word("CHANGE") {
-        c.eat_word("COLUMN");
-        if_exists(c);
-        return Some(ClauseKind::ChangeColumn(eat_name(c)?, eat_name(c)?));
-    }
-    if c.eat_word("RENAME") {
-        let column = c.eat_word("COLUMN");
-        if !column && !c.eat_any_word(&["INDEX", "KEY"]) {
-            return None;
-        }
-        if_exists(c);
-        let from = eat_name(c)?;
-        c.eat_word("TO");
-        let to = eat_name(c)?;
-        return Some(if column {
-            ClauseKind::ChangeColumn(from, to)
-        } else {
-            ClauseKind::RenameKey(from, to)
-        });
-    }
-    if c.eat_word("ALTER") {
-        if c.is_any_word(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]) {
-            return Some(ClauseKind::TableOption);
-        }
-        c.eat_word("COLUMN");
-        if_exists(c);
-        return eat_name(c).map(ClauseKind::AlterColumn);
-    }
-    Some(if c.is_any_word(&["ALGORITHM", "LOCK"]) {
-        ClauseKind::AlgorithmOrLock
-    } else {
-        ClauseKind::TableOption
-    })
+    kind_of(&first_clause(text)?)
 }
 
-/// Classifies an ADD clause, with the cursor after ADD.
-fn classify_add_clause(c: &mut Cursor<'_, '_>) -> Option<ClauseKind> {
-    if c.eat_word("CONSTRAINT") && !c.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]) {
-        c.eat_words(&["IF", "NOT", "EXISTS"]);
-        eat_name(c)?;
-    }
-    if c.is_word("FOREIGN") {
-        return Some(ClauseKind::AddForeignKey);
-    }
-    if c.is_word("CHECK") {
-        return Some(ClauseKind::AddCheck);
-    }
-    let special = |word: &str| ["INDEX", "KEY"].iter().any(|index| c.is_words(&[word, index]));
-    if c.is_any_word(&["PRIMARY", "UNIQUE", "KEY", "INDEX", "FULLTEXT", "SPATIAL"]) || special("VECTOR") {
-        return Some(ClauseKind::AddKey);
-    }
-    if c.is_words(&["SYSTEM", "VERSIONING"]) || c.is_words(&["PERIOD", "FOR"]) {
-        return None;
-    }
-    c.eat_word("COLUMN");
-    c.eat_words(&["IF", "NOT", "EXISTS"]);
-    eat_name(c).map(ClauseKind::AddColumn)
+/// Returns what a clause means for a merge, or `None` if the clause cannot be handled separately.
+fn kind_of(clause: &AlterClause<'_>) -> Option<ClauseKind> {
+    Some(match clause.operation {
+        Operation::Add(Added::Column) => ClauseKind::AddColumn(clause.name()?),
+        Operation::Drop(Dropped::Column) => ClauseKind::DropColumn(clause.name()?),
+        Operation::Alter(Altered::Column) => ClauseKind::AlterColumn(clause.name()?),
+        Operation::Modify | Operation::Change | Operation::Rename(Renamed::Column) => {
+            ClauseKind::ChangeColumn(clause.name()?, clause.new_name()?)
+        }
+
+        Operation::Add(Added::Index(_)) => ClauseKind::AddKey,
+        Operation::Drop(Dropped::PrimaryKey) => ClauseKind::DropKey("PRIMARY".to_owned()),
+        Operation::Drop(Dropped::Index) => ClauseKind::DropKey(clause.name()?),
+        Operation::Rename(Renamed::Index) => ClauseKind::RenameKey(clause.name()?, clause.new_name()?),
+
+        Operation::Add(Added::ForeignKey) => ClauseKind::AddForeignKey,
+        Operation::Add(Added::Check) => ClauseKind::AddCheck,
+        Operation::Drop(Dropped::ForeignKey | Dropped::Check | Dropped::Constraint) => {
+            ClauseKind::DropConstraint(clause.name()?)
+        }
+
+        Operation::Algorithm | Operation::Lock => ClauseKind::AlgorithmOrLock,
+        // An unknown clause is taken for an option of the table.
+        Operation::Unknown
+        | Operation::TableOptions
+        | Operation::ConvertCharset
+        | Operation::OrderBy
+        | Operation::Union
+        | Operation::DiscardTablespace
+        | Operation::ImportTablespace
+        | Operation::Alter(Altered::Index | Altered::Check | Altered::Constraint)
+        | Operation::Partition(PartitionOperation::ConvertFromTable) => ClauseKind::TableOption,
+        Operation::Partition(_) => ClauseKind::Partitions,
+
+        Operation::AddList
+        | Operation::Add(Added::Period | Added::SystemVersioning)
+        | Operation::Drop(Dropped::Period | Dropped::SystemVersioning)
+        | Operation::Rename(Renamed::Table) => return None,
+    })
 }
 
 /// Returns the byte offset of FIRST or AFTER in a column definition, or its length if it has neither.
 fn position_offset(text: &str) -> usize {
-    let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(text, SqlMode::default());
     match tokens.as_slice() {
         [.., last] if last.is_word("FIRST") => last.start,
         [.., after, _] if after.is_word("AFTER") => after.start,
@@ -315,11 +234,12 @@ pub(super) fn with_default(text: &str, value: &str) -> String {
 
 /// Returns a column clause with NULL in place of NOT NULL.
 pub(super) fn as_nullable(text: &str) -> String {
-    let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(text, SqlMode::default());
     let mut c = Cursor::new(&tokens);
     while !c.at_end() && !c.is_words(&["NOT", "NULL"]) {
         c.skip_token_or_group();
     }
+
     let mut text = text.to_owned();
     if let Some((not, null)) = c.peek().zip(c.peek_at(1)) {
         text.replace_range(not.start..null.start, "");
@@ -343,7 +263,8 @@ pub(super) fn with_charset(text: &str, charset: &str, collation: Option<&str>) -
         "ENUM",
         "SET",
     ];
-    let tokens = tokenize(&text[..position_offset(text)], SqlMode::default()).unwrap_or_default();
+
+    let tokens = tokenize_or_empty(&text[..position_offset(text)], SqlMode::default());
     let mut c = Cursor::new(&tokens);
     let mut type_end = None;
     while !c.at_end() {
@@ -357,6 +278,7 @@ pub(super) fn with_charset(text: &str, charset: &str, collation: Option<&str>) -
             c.skip_token_or_group();
         }
     }
+
     let Some((head, tail)) = type_end.map(|end| text.split_at(end)) else { return text.to_owned() };
     let collation = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
     format!("{head} CHARACTER SET {charset}{collation}{tail}")
@@ -369,15 +291,14 @@ fn without_default(definition: &str) -> Option<String> {
     while !c.at_end() && !c.is_word("DEFAULT") {
         c.skip_token_or_group();
     }
+
     let start = c.peek()?.start;
     c.take();
     while c.eat_punct('-') || c.eat_punct('+') {}
-    if !c.is_punct('(') {
-        let introducer = c.take()?.kind == TokenKind::Introducer;
-        if introducer {
-            c.take();
-        }
+    if !c.is_punct('(') && c.take()?.kind == TokenKind::Introducer {
+        c.take();
     }
+
     c.skip_parens();
     let rest = if c.at_end() { "" } else { definition.get(c.offset()..)? };
     Some(format!("{}{rest}", definition.get(..start)?))
@@ -385,22 +306,18 @@ fn without_default(definition: &str) -> Option<String> {
 
 /// Rewrites ADD COLUMN as MODIFY COLUMN. Returns `None` if the clause also adds an index or a foreign key.
 pub(super) fn add_as_modify(text: &str) -> Option<String> {
-    let tokens = tokenize(text, SqlMode::default()).ok()?;
-    if tokens.iter().any(|t| ["UNIQUE", "PRIMARY", "KEY", "REFERENCES"].iter().any(|w| t.is_word(w))) {
+    let clause = first_clause(text)?;
+    if clause.mentions_any(&["UNIQUE", "PRIMARY", "KEY", "REFERENCES"]) {
         return None;
     }
-    let mut c = Cursor::new(&tokens);
-    c.eat_word("ADD");
-    c.eat_word("COLUMN");
-    c.eat_words(&["IF", "NOT", "EXISTS"]);
-    text.get(c.offset()..).map(|definition| format!("MODIFY COLUMN {}", without_position(definition)))
+    let definition = text.get(clause.operands().offset()..)?;
+    Some(format!("MODIFY COLUMN {}", without_position(definition)))
 }
 
 /// Returns what follows the column's name in an ADD COLUMN clause.
 pub(super) fn added_definition(text: &str) -> Option<&str> {
-    let tokens = tokenize(text, SqlMode::default()).ok()?;
-    let mut c = Cursor::new(&tokens);
-    c.eat_word("ADD");
-    classify_add_clause(&mut c)?;
+    let clause = first_clause(text)?;
+    let mut c = clause.operands();
+    c.eat_identifier()?;
     text.get(c.offset()..)
 }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::alter_statement::{AlterStatement, Clause, ClauseKind};
 use crate::{
+    alter_table::{Operation, Renamed, parse_clauses},
     lex::{Cursor, tokenize},
     model::same_name,
     sql_mode::SqlMode,
@@ -44,17 +45,12 @@ impl AlterClauses {
 
     /// Removes the clauses that rename the table. Returns `None` if there is none, or if no other change would be left.
     pub fn without_rename(mut self) -> Option<Self> {
-        let renames = |part: &Clause| {
-            let tokens = tokenize(&part.text, SqlMode::default()).unwrap_or_default();
-            // A partitioning clause follows the last clause without a comma.
-            let repartitions = tokens.iter().any(|t| t.is_word("PARTITION") || t.is_word("PARTITIONING"));
-            part.kind == ClauseKind::Other && Cursor::new(&tokens).is_word("RENAME") && !repartitions
-        };
         let count = self.0.clauses.len();
-        self.0.clauses.retain(|part| !renames(part));
-        (self.0.clauses.len() < count
-            && self.0.clauses.iter().any(|part| part.kind != ClauseKind::AlgorithmOrLock))
-        .then_some(self)
+        self.0.clauses.retain(|part| !only_renames_table(part));
+
+        let has_renamed = self.0.clauses.len() < count;
+        let has_other_changes = self.0.clauses.iter().any(|part| part.kind != ClauseKind::AlgorithmOrLock);
+        (has_renamed && has_other_changes).then_some(self)
     }
 
     /// Sets the ALGORITHM clause and removes any LOCK clause.
@@ -73,12 +69,14 @@ impl AlterClauses {
 
     /// Returns the name that an existing column has after the statement, or `None` if it is dropped.
     pub fn new_name_of<'n>(&'n self, column: &'n str) -> Option<&'n str> {
-        let changed = self.0.clauses.iter().find_map(|part| match &part.kind {
-            ClauseKind::DropColumn(name) if same_name(name, column) => Some(None),
-            ClauseKind::ChangeColumn(old, new) if same_name(old, column) => Some(Some(new.as_str())),
-            _ => None,
-        });
-        changed.unwrap_or(Some(column))
+        for part in &self.0.clauses {
+            match &part.kind {
+                ClauseKind::DropColumn(name) if same_name(name, column) => return None,
+                ClauseKind::ChangeColumn(old, new) if same_name(old, column) => return Some(new),
+                _ => {}
+            }
+        }
+        Some(column)
     }
 }
 
@@ -89,11 +87,24 @@ impl fmt::Display for AlterClauses {
     }
 }
 
+/// Returns whether a clause renames the table, and no partitioning clause follows it.
+fn only_renames_table(part: &Clause) -> bool {
+    let clauses = parse_clauses(&part.text);
+    matches!(clauses.as_deref(), Ok([clause]) if clause.operation == Operation::Rename(Renamed::Table))
+}
+
 /// Rewrites CREATE INDEX or DROP INDEX as ALTER TABLE, without the ALGORITHM and LOCK options.
 fn index_statement_as_alter(sql: &str) -> Option<String> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
-    let verb = if c.eat_word("CREATE") { "ADD" } else { c.eat_word("DROP").then_some("DROP")? };
+    let verb = if c.eat_word("CREATE") {
+        "ADD"
+    } else if c.eat_word("DROP") {
+        "DROP"
+    } else {
+        return None;
+    };
+
     let index_start = c.offset();
     c.eat_any_word(&["UNIQUE", "FULLTEXT", "SPATIAL"]);
     if !c.eat_word("INDEX") {
@@ -101,10 +112,12 @@ fn index_statement_as_alter(sql: &str) -> Option<String> {
     }
     c.seek(tokens.iter().position(|token| token.is_word("ON"))?);
     let index = &sql[index_start..c.end_of_last()];
+
     c.take();
     let table_start = c.offset();
     while c.eat_identifier().is_some() && c.eat_punct('.') {}
     let table_end = c.end_of_last();
+
     c.skip_parens();
     if c.is_any_word(&["WAIT", "NOWAIT"]) {
         return None;
@@ -112,7 +125,9 @@ fn index_statement_as_alter(sql: &str) -> Option<String> {
     while !c.at_end() && !c.is_any_word(&["ALGORITHM", "LOCK"]) {
         c.take();
     }
-    let (table, rest) = (sql.get(table_start..table_end)?, sql.get(table_end..c.end_of_last())?);
+
+    let table = sql.get(table_start..table_end)?;
+    let rest = sql.get(table_end..c.end_of_last())?;
     Some(format!("ALTER TABLE {table} {verb} {index}{rest}"))
 }
 

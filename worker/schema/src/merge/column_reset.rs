@@ -142,13 +142,18 @@ impl ColumnReset {
             }
             _ => return None,
         };
-        let key = Vec::from_iter(target.identity_key()?.1.into_iter().map(|index| &target.columns[index]));
+
+        let (_, key_indexes) = target.identity_key()?;
+        let key: Vec<&Column> = key_indexes.into_iter().map(|index| &target.columns[index]).collect();
         let literals: Vec<String> = key.iter().copied().map(literal_expression).collect::<Option<_>>()?;
+
+        // An UPDATE would otherwise give the current time to the columns with ON UPDATE CURRENT_TIMESTAMP.
         let mut assignments = format!("{name} = DEFAULT");
         for kept in target.columns.iter().filter(|other| other.on_update_now && !other.is_named(&column.name))
         {
             assignments += &format!(", {0} = {0}", quote_identifier(&kept.name));
         }
+
         Some(Self {
             table: target.name.quoted(),
             key_columns: Vec::from_iter(key.iter().map(|column| quote_identifier(&column.name))),

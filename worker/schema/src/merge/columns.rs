@@ -29,7 +29,7 @@ impl ShardMerge {
 
     /// Returns the clause with the character set that the column has on the shard, because the target table may have
     /// the default of another shard. A wider character set that the user has chosen stays.
-    pub(super) fn with_own_charset(&self, text: &str, (from, to): (&str, &str)) -> String {
+    pub(super) fn with_own_charset(&self, text: &str, from: &str, to: &str) -> String {
         let Some(own) = &self.own else { return text.to_owned() };
         let wanted = own.after.column(to).filter(|column| column.ty.kind.has_charset());
         let Some((charset, default)) =
@@ -37,6 +37,7 @@ impl ShardMerge {
         else {
             return text.to_owned();
         };
+
         let existing = self.target.column(from).filter(|column| column.charset.is_some());
         let same = existing.filter(|column| column.charset.as_deref() == Some(charset));
         let follows_shard =
@@ -54,24 +55,28 @@ impl ShardMerge {
         text: &str,
         name: &str,
     ) -> Result<Option<String>, String> {
-        let text = self.with_own_charset(text, (name, name));
+        let text = self.with_own_charset(text, name, name);
         let mut bare = self.target.without_columns(std::iter::once(name));
         bare.apply_alter(&alter.sql_with(&[without_position(&text)]), SqlMode::default())
             .map_err(|e| e.to_string())?;
         let requested = bare.column(name).ok_or("cannot find the column that the clause defines")?;
+
         if requested.auto_increment && !self.others.is_empty() {
             return Err(format!(
                 "each shard numbers its own rows in column {name}, which the target cannot repeat"
             ));
         }
+
         if let Some(existing) = self.target.column(name).cloned() {
             return self.share_column(alter, &text, requested, &existing);
         }
+
         let text = self.with_valid_position(alter, &text);
         if self.is_keyless() && !InitialValue::for_column(requested).is_constant() {
             // Rows that got a non-constant default could not be distinguished from rows with an explicit value.
             self.require_column_in_all_shards(name)?;
         }
+
         let applied = self.try_apply(alter, text.clone()).or_else(|reason| {
             // The other shards omit the column, so make its implicit default explicit until they have it.
             match explicit_default(requested) {
@@ -97,9 +102,8 @@ impl ShardMerge {
         let name = &requested.name;
         let lower = name.to_lowercase();
         if requested.is_generated() != existing.is_generated() || self.computes_differently(requested) {
-            let describe = |column: &Column| match column.is_generated() {
-                true => column.expression.0.clone(),
-                false => "(none)".to_owned(),
+            let describe = |column: &Column| {
+                if column.is_generated() { column.expression.0.clone() } else { "(none)".to_owned() }
             };
             return Err(format!(
                 "column {lower} has a different expression on this shard {} than on the target {}",
@@ -107,6 +111,7 @@ impl ShardMerge {
                 describe(existing)
             ));
         }
+
         if !same_initial_value(requested, existing) {
             return Err(format!(
                 "column {lower} has a different default on this shard ({}) than on the target ({})",
@@ -114,6 +119,7 @@ impl ShardMerge {
                 existing.default.as_deref().unwrap_or("no default"),
             ));
         }
+
         let values_equal = InitialValue::for_column(requested).is_constant() && !existing.on_update_now;
         if !requested.is_generated() {
             // Another statement may have changed the column in this shard's rows since it was added.
@@ -122,6 +128,7 @@ impl ShardMerge {
         if !values_equal {
             self.doubtful_columns.insert(name.clone());
         }
+
         let modify = add_as_modify(text);
         if let Err(reason) = ColumnFit::between(requested, existing) {
             let wider = modify.ok_or_else(|| format!("column {lower}: {reason}"))?;
@@ -130,6 +137,7 @@ impl ShardMerge {
                 .map(Some)
                 .map_err(|e| format!("column {lower}: {reason}; {e}"));
         }
+
         // A wider column that the user has prepared stays as it is.
         if self.turn.created_columns.contains_key(&lower)
             && !has_same_type(requested, existing)
@@ -138,6 +146,7 @@ impl ShardMerge {
         {
             return Ok(Some(narrowed));
         }
+
         if !requested.nullable && requested.default.is_none() && existing.default.is_some() {
             // If this is the last shard, the temporary default can be removed.
             let bare = format!("ALTER COLUMN {} DROP DEFAULT", quote_identifier(name));
@@ -158,6 +167,7 @@ impl ShardMerge {
         self.state.unreliable_columns.retain(|n| *n != lower);
         self.state.renamed.retain(|_, existing| !existing.eq_ignore_ascii_case(name));
         *self.state.drop_counts.entry(lower.clone()).or_default() += 1;
+
         if self.was_created_while_waiting(&lower) {
             // While this shard was waiting, another shard dropped and recreated the column for both.
             return Ok(None);
@@ -166,6 +176,7 @@ impl ShardMerge {
             self.record_removed_column(lower);
             return Ok(None);
         };
+
         let reason = match self.try_apply(alter, text.to_owned()) {
             Ok(text) => {
                 self.record_removed_column(lower);
@@ -175,6 +186,7 @@ impl ShardMerge {
             }
             Err(reason) => reason,
         };
+
         // The rows that this shard inserts from now on all get the same value.
         let unique: Vec<Key> =
             self.target.unique_keys().filter(|key| key.has_column(name)).cloned().collect();
@@ -188,15 +200,18 @@ impl ShardMerge {
             }
             clauses.push(self.try_apply(alter, format!("DROP INDEX {}", quote_identifier(&key.name)))?);
         }
+
         if self.is_keyless() {
             return Err(format!(
                 "{reason}; the drop cannot be deferred, because rows without a key are matched by all columns"
             ));
         }
+
         if !can_be_omitted(&existing) {
             let text = self.omittable_clause(&existing)?;
             clauses.push(self.try_apply(alter, text).map_err(|_| reason)?);
         }
+
         clauses.extend(self.shorten_unused_indexes(alter, name));
         clauses.extend(self.restore_shortened_keys(alter, name));
         self.state.dropped_columns.insert(lower, self.turn.latest);
@@ -224,9 +239,10 @@ impl ShardMerge {
         name: &str,
     ) -> Result<Option<String>, String> {
         let existing = self.target_column(name)?;
-        let text = self.with_valid_position(alter, &self.with_own_charset(text, (name, name)));
+        let text = self.with_valid_position(alter, &self.with_own_charset(text, name, name));
         let next = self.target_after(alter, &text)?;
         let requested = next.column(name).ok_or("cannot find the column that the clause defines")?;
+
         if existing.ty.kind.is_integer()
             && requested.ty.kind.is_text()
             && self.printed_definition(&existing.name).is_ok_and(|printed| printed.contains(" zerofill"))
@@ -237,16 +253,19 @@ impl ShardMerge {
                 name.to_lowercase()
             ));
         }
+
         if !fits(requested, &existing) {
             let widened = self.widen_column(alter, &text, requested, &existing);
             return widened
                 .or_else(|reason| self.use_interim_type(alter, requested, &existing).ok_or(reason))
                 .map(Some);
         }
+
         // A redundant MODIFY is cheap, and applies attributes that the model does not track, such as a comment.
         if let Ok(text) = self.try_apply(alter, text) {
             return Ok(Some(text));
         }
+
         // The target column stays wider, so it does not reflect how the narrower type has changed existing values.
         let previous = self.own.as_ref().and_then(|own| own.before.column(name)).unwrap_or(&existing);
         self.mark_unreliable(name, keeps_identity(previous, requested))?;
@@ -267,18 +286,19 @@ impl ShardMerge {
         if !is_wider {
             self.require_column_in_all_shards(&existing.name)?;
         }
+
         let Err(reason) = self.try_apply(alter, text.to_owned()) else { return Ok(text.to_owned()) };
-        let mut candidates = Vec::new();
-        if is_wider {
-            let text = if existing.nullable { as_nullable(text) } else { text.to_owned() };
-            // Shards that lack the column rely on its default, which is certain to be valid only in a wider type.
-            let implicit =
-                if existing.nullable { Some("NULL".to_owned()) } else { explicit_default(existing) };
-            let same_default = existing.default.clone().or(implicit).map(|value| with_default(&text, &value));
-            candidates.push(text);
-            candidates.extend(same_default);
+        if !is_wider {
+            return Err(reason);
         }
-        candidates.into_iter().find_map(|text| self.try_apply(alter, text).ok()).ok_or(reason)
+
+        let text = if existing.nullable { as_nullable(text) } else { text.to_owned() };
+        // Shards that lack the column rely on its default, which is certain to be valid only in a wider type.
+        let implicit = if existing.nullable { Some("NULL".to_owned()) } else { explicit_default(existing) };
+        let same_default = existing.default.clone().or(implicit).map(|value| with_default(&text, &value));
+
+        let candidates = [Some(text), same_default];
+        candidates.into_iter().flatten().find_map(|text| self.try_apply(alter, text).ok()).ok_or(reason)
     }
 }
 

@@ -76,6 +76,7 @@ pub fn shard_load_problems(target: &TableModel, shard: &TableModel, with_narrowe
         }
         Incompatibility::UniqueKey(_) => false,
     };
+
     load_incompatibilities(target, shard)
         .into_iter()
         .filter(stops_load)
@@ -96,6 +97,7 @@ pub fn lost_values(before: &TableModel, sql: &str) -> Option<String> {
         // The server rejects such a statement, or the target has its result already.
         return None;
     }
+
     before.columns.iter().filter(|column| !column.is_generated()).find_map(|old| {
         let name = quote_identifier(&old.name);
         match column_name_after(sql, &old.name).and_then(|name| after.column(&name)) {
@@ -170,6 +172,7 @@ pub(super) fn writer_conflict(current: &TableModel, next: &TableModel) -> Option
             _ => {}
         }
     }
+
     match current.identity_key() {
         Some((key, _)) if !next.keys.iter().any(|k| k.name == key.name && equivalent_keys(k, key)) => {
             return Some(format!("the statement changes key {}, which identifies the rows", key.name));
@@ -183,6 +186,7 @@ pub(super) fn writer_conflict(current: &TableModel, next: &TableModel) -> Option
         }
         _ => {}
     }
+
     (next.foreign_keys.len() > current.foreign_keys.len())
         .then(|| "the statement adds a foreign key".to_owned())
 }

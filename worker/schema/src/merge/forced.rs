@@ -71,18 +71,21 @@ impl ShardMerge {
     pub fn force_alter(&mut self, sql: &str) -> Option<String> {
         let Some(mut alter) = AlterStatement::parse(sql) else { return Some(sql.to_owned()) };
         self.follow_missed_promotions(&clause_kinds(sql));
+
         let written = alter.clauses.clone();
         alter.sort_clauses();
         let mut run = Vec::new();
         for clause in &alter.clauses {
             run.extend(self.force_clause(&alter, clause).map(|text| (clause, text)));
         }
+
         if run.len() == written.len() && run.iter().all(|(clause, text)| clause.text == *text) {
             return Some(sql.to_owned());
         }
         if run.iter().all(|(clause, _)| clause.kind == ClauseKind::AlgorithmOrLock) {
             return None;
         }
+
         // Some clauses, such as ORDER BY, must stay last.
         run.sort_by_key(|(clause, _)| written.iter().position(|other| other == *clause));
         Some(alter.sql_with(&run.into_iter().map(|(_, text)| text).collect::<Vec<_>>()))
@@ -93,6 +96,7 @@ impl ShardMerge {
     pub(super) fn force_clause(&mut self, alter: &AlterStatement, clause: &Clause) -> Option<String> {
         use ClauseKind::{AddColumn, AddKey, ChangeColumn, DropColumn};
         self.is_forced = true;
+
         if matches!(clause.kind, AddColumn(_) | DropColumn(_) | ChangeColumn(..)) {
             let mut merged = self.clone();
             if let Ok(run) = merged.merge_clause(alter, clause) {
@@ -100,6 +104,7 @@ impl ShardMerge {
                 return run;
             }
         }
+
         if let AddColumn(name) = &clause.kind
             && self.allows_staging
             && self.state.dropped_columns.contains_key(&name.to_lowercase())
@@ -120,11 +125,13 @@ impl ShardMerge {
             AddKey if self.has_equivalent_key(alter, &clause.text) => true,
             _ => is_clause_applied(alter, &clause, &self.target, &self.create),
         };
+
         let sql = alter.sql_with(std::slice::from_ref(&clause.text));
         if is_applied {
             self.skip_alter(&sql);
             return None;
         }
+
         // The target reports the error if the clause does not fit the table.
         if let Ok(next) = self.target_after(alter, &clause.text) {
             self.target = next;

@@ -27,6 +27,7 @@ impl ShardMerge {
         if existing.is_generated() || requested.is_generated() || !self.others.iter().all(is_on_the_way) {
             return None;
         }
+
         let interim = interim_column(existing, requested)?;
         self.mark_unreliable(&existing.name, keeps_identity(existing, requested)).ok()?;
         self.try_apply(alter, format!("MODIFY COLUMN {}", interim.definition())).ok()
@@ -42,10 +43,12 @@ pub(super) fn keeps_identity(old: &Column, new: &Column) -> bool {
 
 /// Returns `existing` with the narrowest usual type that also holds the values of `requested`.
 pub(super) fn interim_column(existing: &Column, requested: &Column) -> Option<Column> {
-    let [old, new] = [existing, requested].map(|column| &column.ty);
+    let old = &existing.ty;
+    let new = &requested.ty;
     let length = old.length.max(new.length);
     let sized = |kind, length| ColumnType { length, ..ColumnType::plain(kind) };
     let added_members = new.labels.iter().filter(|label| !old.labels.contains(label));
+
     let types = [
         ColumnType { labels: old.labels.iter().chain(added_members).cloned().collect(), ..old.clone() },
         new.clone(),
@@ -57,9 +60,11 @@ pub(super) fn interim_column(existing: &Column, requested: &Column) -> Option<Co
         sized(TypeKind::VarChar, length.max(Some(MAX_INTEGER_CHARS))),
         sized(TypeKind::VarBinary, length.max(Some(1))),
     ];
+
     let charsets = [existing, requested].map(|column| (column.charset.clone(), column.collation.clone()));
     let charsets =
         charsets.into_iter().filter(|(name, _)| name.is_some()).chain([(Some("utf8mb4".to_owned()), None)]);
+
     let mut candidates = charsets.flat_map(|(charset, collation)| {
         types.clone().map(|ty| Column {
             // No shard relies on the default, and the last one sets its own.
@@ -71,6 +76,7 @@ pub(super) fn interim_column(existing: &Column, requested: &Column) -> Option<Co
             ..existing.clone()
         })
     });
+
     candidates.find(|column| {
         fits(existing, column)
             && fits(requested, column)

@@ -7,7 +7,7 @@ use super::{
     shard_merge::ShardMerge,
 };
 use crate::{
-    lex::tokenize,
+    lex::tokenize_or_empty,
     model::{Key, TableModel, format_key, same_name},
     quote::quote_identifier,
     sql_mode::SqlMode,
@@ -55,14 +55,16 @@ impl ShardMerge {
     ) -> Result<Option<String>, String> {
         let Some(key) = self.key_to_drop(name).cloned() else { return Ok(None) };
         let text = &with_index_name(text, name, &key.name);
+
         // The statement recreates the index, and another shard has already applied that change.
         let is_new = |part: &Clause| {
-            let added = (part.kind == ClauseKind::AddKey).then(|| self.added_key(alter, &part.text));
-            matches!(added, Some(Ok(Some(new))) if same_key(&new, &key))
+            part.kind == ClauseKind::AddKey
+                && matches!(self.added_key(alter, &part.text), Ok(Some(new)) if same_key(&new, &key))
         };
         if alter.clauses.iter().any(is_new) {
             return Ok(None);
         }
+
         if key.unique {
             return if self.has_operator_defined_keys() {
                 Ok(None)
@@ -70,6 +72,7 @@ impl ShardMerge {
                 self.try_apply(alter, text.to_owned()).map(Some)
             };
         }
+
         let has = |keys: &[Key]| keys.iter().any(|k| equivalent_keys(k, &key));
         let needed =
             self.others().iter().any(|other| other.shape.as_ref().is_none_or(|shape| has(&shape.keys)));
@@ -83,11 +86,13 @@ impl ShardMerge {
         let named = self.target.keys.iter().find(is_named);
         let Some(own) = &self.own else { return named };
         let Some(dropped) = own.before.keys.iter().find(is_named) else { return named };
+
         let same = Vec::from_iter(self.target.keys.iter().filter(|key| same_key(key, dropped)));
         if same.is_empty() {
             // The user may have extended a unique key, which could still reject the shard's rows.
             return named.filter(|key| key.unique && dropped.unique);
         }
+
         // The target has only one of the shard's duplicate indexes, unless the load has copied them.
         let is_still_needed = same.len() == 1 && own.after.keys.iter().any(|key| same_key(key, dropped));
         if is_still_needed { None } else { same.into_iter().max_by_key(is_named) }
@@ -97,9 +102,15 @@ impl ShardMerge {
     /// dropped the column has removed these keys from the target.
     pub(super) fn restore_shortened_keys(&mut self, alter: &AlterStatement, column: &str) -> Vec<String> {
         let Some(own) = self.own.clone() else { return Vec::new() };
-        let shortened = own.before.unique_keys().filter(|key| key.has_column(column));
-        let remaining = shortened.filter_map(|old| own.after.unique_keys().find(|key| key.name == old.name));
-        remaining.filter_map(|key| self.add_key(alter, &format!("ADD {}", format_key(key))).ok()?).collect()
+        let mut clauses = Vec::new();
+        for old in own.before.unique_keys().filter(|key| key.has_column(column)) {
+            if let Some(rest) = own.after.unique_keys().find(|key| key.name == old.name)
+                && let Ok(Some(added)) = self.add_key(alter, &format!("ADD {}", format_key(rest)))
+            {
+                clauses.push(added);
+            }
+        }
+        clauses
     }
 
     /// Returns the clauses that remove a dropped column from the shard's non-unique indexes. They apply if the column
@@ -129,9 +140,9 @@ impl ShardMerge {
         text: &str,
     ) -> Result<Option<String>, String> {
         let next = self.target_after(alter, text)?;
-        let (existing, new) = (&self.target.foreign_keys, next.foreign_keys.last());
+        let Some(new) = next.foreign_keys.last() else { return Ok(None) };
         let exists =
-            new.is_none_or(|new| existing.iter().any(|f| f.columns == new.columns || f.name == new.name));
+            self.target.foreign_keys.iter().any(|key| key.columns == new.columns || key.name == new.name);
         Ok(if exists { None } else { self.try_apply(alter, text.to_owned()).ok() })
     }
 
@@ -147,6 +158,7 @@ impl ShardMerge {
         if self.own.as_ref().is_some_and(|own| has_key(&own.before) && !has_key(&own.after)) {
             return self.drop_key(alter, &format!("DROP INDEX {}", quote_identifier(name)), name);
         }
+
         match self.target_after(alter, text) {
             Ok(next) if next != self.target => self.try_apply(alter, text.to_owned()).map(Some),
             Ok(_) => Ok(self.has_check_constraint(name).then(|| text.to_owned())),
@@ -161,7 +173,7 @@ fn same_key(a: &Key, b: &Key) -> bool {
 
 /// Returns a DROP INDEX clause or statement with `to` in place of the index name `from`.
 fn with_index_name(text: &str, from: &str, to: &str) -> String {
-    let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(text, SqlMode::default());
     let name = tokens.iter().skip(2).find(|token| token.identifier().is_some_and(|name| name == from));
     let mut text = text.to_owned();
     if let Some(name) = name

@@ -4,34 +4,27 @@
 //! unique in the database, so only a key's definition identifies it on both.
 
 use crate::{
-    lex::tokenize,
+    alter_table::{AlterTable, Dropped, Operation},
     model::{ForeignKey, TableModel, same_name},
     quote::quote_identifier,
-    sql_mode::SqlMode,
 };
 
 /// Returns an ALTER TABLE with the target's name for each numbered foreign key that it drops. `source` is the source's
 /// table before the statement. A name that it does not know stays as it is.
 pub fn resolve_numbered_foreign_keys(sql: &str, source: &TableModel, target: &TableModel) -> String {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let Some(alter) = AlterTable::recognise(sql) else { return sql.to_owned() };
     let mut resolved = sql.to_owned();
     let mut candidates = Vec::from_iter(&target.foreign_keys);
-    for (at, token) in tokens.iter().enumerate().rev() {
-        let mut keywords =
-            tokens[..at].iter().rev().filter(|word| !word.is_word("IF") && !word.is_word("EXISTS"));
-        let is_dropped = match (keywords.next(), keywords.next()) {
-            (Some(last), Some(first)) => {
-                (first.is_word("DROP") && last.is_word("CONSTRAINT"))
-                    || (first.is_word("FOREIGN")
-                        && last.is_word("KEY")
-                        && keywords.next().is_some_and(|word| word.is_word("DROP")))
-            }
-            _ => false,
-        };
-        let Some(name) = token.identifier().filter(|name| is_dropped && name.parse::<u32>().is_ok()) else {
+
+    // The text is edited from its end, so that the earlier offsets stay valid.
+    for clause in alter.clauses.iter().rev() {
+        if !matches!(clause.operation, Operation::Drop(Dropped::ForeignKey | Dropped::Constraint)) {
             continue;
-        };
+        }
+        let Some(token) = clause.first_operand() else { continue };
+        let Some(name) = token.identifier().filter(|name| name.parse::<u32>().is_ok()) else { continue };
         let Some(dropped) = source.foreign_keys.iter().find(|key| key.is_named(&name)) else { continue };
+
         let has_same_parent = |key: &ForeignKey| same_name(&key.parent_table, &dropped.parent_table);
         // A route may have renamed the parent, so its name decides only between several keys.
         let best = (0..candidates.len())
@@ -55,6 +48,7 @@ fn is_same_relation(a: &ForeignKey, b: &ForeignKey) -> bool {
 mod tests {
     use super::*;
     use crate::model::TableDefaults;
+    use crate::sql_mode::SqlMode;
 
     fn table(keys: [&str; 2]) -> TableModel {
         let create = format!(

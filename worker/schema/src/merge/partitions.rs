@@ -2,7 +2,8 @@
 
 use super::shard_merge::ShardMerge;
 use crate::{
-    lex::{Cursor, Token, tokenize},
+    alter_table::{Operation, PartitionOperation, first_clause},
+    lex::{Token, tokenize},
     sql_mode::SqlMode,
 };
 
@@ -12,42 +13,61 @@ impl ShardMerge {
     pub(super) fn change_partitions(&self, text: &str) -> Result<Option<String>, String> {
         let tokens = tokenize(text, SqlMode::default()).map_err(|e| e.to_string())?;
         let target = tokenize(&self.create, SqlMode::default()).map_err(|e| e.to_string())?;
-        let c = Cursor::new(&tokens);
-        if c.is_any_word(&["EXCHANGE", "IMPORT"]) {
-            return Err("the statement adds rows to the shard that the binlog does not contain".to_owned());
-        }
-        if !has_pair(&target, ["PARTITION", "BY"])
-            || c.is_any_word(&["ANALYZE", "CHECK", "COALESCE", "OPTIMIZE", "REBUILD", "REPAIR"])
-        {
-            return Ok(None);
-        }
-        let existing = defined_partitions(&target);
-        let defined = defined_partitions(&tokens);
-        let both_have = |words| has_pair(&tokens, words) && has_pair(&target, words);
-        let is_needed = if c.is_word("ADD") {
-            let is_unbounded = target.iter().any(|token| token.is_word("MAXVALUE"));
-            let missing = Vec::from_iter(defined.iter().filter(|name| !existing.contains(name)));
-            if !missing.is_empty() && missing.len() < defined.len() {
-                return Err(format!(
-                    "the target table has some of the new partitions, but not {}",
-                    missing[0]
-                ));
+        let operation = match first_clause(text).map(|clause| clause.operation) {
+            Some(Operation::Partition(operation)) => Some(operation),
+            // An unknown operation may remove rows, so it is treated like DROP PARTITION.
+            _ => None,
+        };
+
+        let is_needed = match operation {
+            Some(PartitionOperation::Exchange | PartitionOperation::Import) => {
+                return Err(
+                    "the statement adds rows to the shard that the binlog does not contain".to_owned()
+                );
             }
-            !missing.is_empty()
-                && ((both_have(["LESS", "THAN"]) && !is_unbounded) || both_have(["VALUES", "IN"]))
-        } else if c.is_word("REORGANIZE") && both_have(["LESS", "THAN"]) {
-            // The server rejects ranges that do not cover the previous ones, so no row is lost.
-            let names = tokens.iter().skip(2).take_while(|token| !token.is_word("INTO"));
-            let replaced = Vec::from_iter(names.filter_map(|token| Some(token.identifier()?.to_lowercase())));
-            replaced.iter().all(|name| existing.contains(name))
-                && defined.iter().all(|name| replaced.contains(name) || !existing.contains(name))
-        } else if c.is_word("REMOVE") {
-            true
-        } else {
-            return Err("the partitions of the target table hold the rows of all shards".to_owned());
+            _ if !has_pair(&target, ["PARTITION", "BY"]) => false,
+            Some(
+                PartitionOperation::Maintain | PartitionOperation::Coalesce | PartitionOperation::Rebuild,
+            ) => false,
+            Some(PartitionOperation::Add) => needs_added_partitions(&tokens, &target)?,
+            Some(PartitionOperation::Reorganize) if both_have(&tokens, &target, ["LESS", "THAN"]) => {
+                can_reorganize_ranges(&tokens, &target)
+            }
+            Some(PartitionOperation::Remove) => true,
+            _ => return Err("the partitions of the target table hold the rows of all shards".to_owned()),
         };
         Ok(is_needed.then(|| text.to_owned()))
     }
+}
+
+/// Returns whether the target lacks the partitions of an ADD PARTITION, and can take them. Fails if it has only some.
+fn needs_added_partitions(clause: &[Token<'_>], target: &[Token<'_>]) -> Result<bool, String> {
+    let existing = defined_partitions(target);
+    let defined = defined_partitions(clause);
+    let missing: Vec<&String> = defined.iter().filter(|name| !existing.contains(name)).collect();
+    let Some(first_missing) = missing.first() else { return Ok(false) };
+    if missing.len() < defined.len() {
+        return Err(format!("the target table has some of the new partitions, but not {first_missing}"));
+    }
+
+    let is_unbounded = target.iter().any(|token| token.is_word("MAXVALUE"));
+    let extends_ranges = both_have(clause, target, ["LESS", "THAN"]) && !is_unbounded;
+    Ok(extends_ranges || both_have(clause, target, ["VALUES", "IN"]))
+}
+
+/// Returns whether the target has the partitions that a REORGANIZE PARTITION replaces, and none of its new names. The
+/// server rejects ranges that do not cover the previous ones, so no row is lost.
+fn can_reorganize_ranges(clause: &[Token<'_>], target: &[Token<'_>]) -> bool {
+    let existing = defined_partitions(target);
+    let names = clause.iter().skip(2).take_while(|token| !token.is_word("INTO"));
+    let replaced: Vec<String> = names.filter_map(|token| Some(token.identifier()?.to_lowercase())).collect();
+
+    replaced.iter().all(|name| existing.contains(name))
+        && defined_partitions(clause).iter().all(|name| replaced.contains(name) || !existing.contains(name))
+}
+
+fn both_have(clause: &[Token<'_>], target: &[Token<'_>], words: [&str; 2]) -> bool {
+    has_pair(clause, words) && has_pair(target, words)
 }
 
 fn has_pair(tokens: &[Token<'_>], [first, second]: [&str; 2]) -> bool {

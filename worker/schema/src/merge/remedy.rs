@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     ddl::quote_names,
-    lex::{TokenKind, tokenize},
+    lex::{TokenKind, tokenize_or_empty},
     model::{Column, Generated, Key, KeyPart, TableModel},
     name::TableName,
     quote::quote_identifier,
@@ -330,7 +330,7 @@ fn without_backticks(sql: &str) -> String {
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     };
     let mut text = sql.to_owned();
-    for token in tokenize(sql, SqlMode::default()).unwrap_or_default().iter().rev() {
+    for token in tokenize_or_empty(sql, SqlMode::default()).iter().rev() {
         if token.kind == TokenKind::QuotedIdent
             && let Some(name) = token.identifier()
             && is_plain(&name)

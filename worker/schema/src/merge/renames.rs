@@ -10,7 +10,8 @@ use super::{
     shard_state::{ShardMergeState, clause_kinds},
 };
 use crate::{
-    lex::{Cursor, append, tokenize},
+    alter_table::{Operation, first_clause},
+    lex::{append, tokenize_or_empty},
     model::TableModel,
     quote::quote_identifier,
     sql_mode::SqlMode,
@@ -26,23 +27,26 @@ impl ShardMerge {
         from: &str,
         to: &str,
     ) -> Result<Option<String>, String> {
-        let text = &self.with_own_charset(text, (from, to));
+        let text = &self.with_own_charset(text, from, to);
         if let Some(target_name) = self.state.renamed.get(&from.to_lowercase()).cloned() {
             self.state.record_rename(from, to);
             return self.redefine_renamed_column(alter, text, &target_name);
         }
+
         if let Some(unreliable) =
             self.state.unreliable_columns.iter_mut().find(|name| **name == from.to_lowercase())
         {
             *unreliable = to.to_lowercase();
         }
+
         match (self.target.column(from).is_some(), self.target.column(to).is_some()) {
             (true, false) => {
-                self.others.iter_mut().for_each(|other| other.follow_rename(from, to));
+                self.follow_rename_in_other_shards(from, to);
                 self.require_column_in_all_shards(to)?;
+
                 let taken = self.try_apply(alter, self.with_valid_position(alter, text));
                 let text = taken.or_else(|reason| {
-                    self.rename_with_compatible_type(alter, text, (from, to)).map_err(|_| reason)
+                    self.rename_with_compatible_type(alter, text, from, to).map_err(|_| reason)
                 })?;
                 self.record_created_column(to);
                 self.renames.push((from.to_owned(), to.to_owned()));
@@ -52,10 +56,16 @@ impl ShardMerge {
             (false, false) => Err(format!("the target table has neither column {from} nor column {to}")),
             (false, true) => {
                 // Another source has applied the rename while all sources were waiting.
-                self.others.iter_mut().for_each(|other| other.follow_rename(from, to));
+                self.follow_rename_in_other_shards(from, to);
                 self.renames.push((from.to_owned(), to.to_owned()));
                 self.redefine_renamed_column(alter, text, to)
             }
+        }
+    }
+
+    fn follow_rename_in_other_shards(&mut self, from: &str, to: &str) {
+        for other in &mut self.others {
+            other.follow_rename(from, to);
         }
     }
 
@@ -64,23 +74,24 @@ impl ShardMerge {
         &mut self,
         alter: &AlterStatement,
         text: &str,
-        (from, to): (&str, &str),
+        from: &str,
+        to: &str,
     ) -> Result<String, String> {
         let previous = self.printed_definition(from)?;
-        let [from, quoted] = [from, to].map(quote_identifier);
-        let renamed = self.try_apply(alter, format!("CHANGE COLUMN {from} {quoted} {previous}"))?;
-        let Some(definition) = changed_definition(text) else { return Ok(renamed) };
-        let modify = format!("MODIFY COLUMN {quoted} ");
-        let changed = self.change_column(alter, &format!("{modify}{definition}"), to)?;
-        let changed = changed.map(|text| {
-            text.strip_prefix(&modify)
-                .map(str::to_owned)
-                .ok_or("cannot combine the rename with the type change")
-        });
-        Ok(match changed.transpose()? {
-            Some(definition) => format!("CHANGE COLUMN {from} {quoted} {definition}"),
-            None => renamed,
-        })
+        let old_name = quote_identifier(from);
+        let new_name = quote_identifier(to);
+        let renamed = self.try_apply(alter, format!("CHANGE COLUMN {old_name} {new_name} {previous}"))?;
+
+        // The type changes as it would with a MODIFY after the rename.
+        let Some(requested) = changed_definition(text) else { return Ok(renamed) };
+        let modify = format!("MODIFY COLUMN {new_name} ");
+        let Some(modified) = self.change_column(alter, &format!("{modify}{requested}"), to)? else {
+            return Ok(renamed);
+        };
+
+        let definition =
+            modified.strip_prefix(&modify).ok_or("cannot combine the rename with the type change")?;
+        Ok(format!("CHANGE COLUMN {old_name} {new_name} {definition}"))
     }
 
     /// Returns the type and attributes of a target column, as `SHOW CREATE TABLE` has printed them.
@@ -132,13 +143,10 @@ pub(super) fn column_renames(sql: &str) -> Vec<(String, String)> {
 /// Returns the type and attributes in a CHANGE COLUMN clause, without FIRST or AFTER. Returns `None` for
 /// other clauses.
 fn changed_definition(text: &str) -> Option<String> {
-    let tokens = tokenize(text, SqlMode::default()).ok()?;
-    let mut c = Cursor::new(&tokens);
-    if !c.eat_word("CHANGE") {
-        return None;
-    }
-    c.eat_word("COLUMN");
-    c.eat_words(&["IF", "EXISTS"]);
+    let clause = first_clause(text).filter(|clause| clause.operation == Operation::Change)?;
+
+    // The old and the new name come first.
+    let mut c = clause.operands();
     c.take()?;
     c.take()?;
     text.get(c.offset()..).map(without_position)
@@ -153,7 +161,7 @@ impl OtherShard {
             ShardSourceState::Waiting(after) => after.column(from).is_none() && after.column(to).is_some(),
             ShardSourceState::Running | ShardSourceState::Paused => false,
         };
-        if let Some(shape) = self.shape.as_mut().filter(|_| knows) {
+        if knows && let Some(shape) = &mut self.shape {
             let renamed = BTreeMap::from([(from.to_lowercase(), to.to_owned())]);
             *shape = shape.with_renamed_columns(&renamed);
         }
@@ -175,24 +183,32 @@ impl Clause {
             _ => None,
         };
         let Some(kind) = kind else { return self.clone() };
-        let tokens = tokenize(&self.text, SqlMode::default()).unwrap_or_default();
+
         // In an index, every name in parentheses is a column. In other clauses the column comes first, and
         // twice after CHANGE.
-        let (in_brackets, max_names) = match &kind {
-            ClauseKind::AddKey => (true, usize::MAX),
-            _ if self.text.to_ascii_uppercase().starts_with("CHANGE") => (false, 2),
-            _ => (false, 1),
+        let is_index = kind == ClauseKind::AddKey;
+        let mut names_left = if is_index {
+            usize::MAX
+        } else if self.operation() == Operation::Change {
+            2
+        } else {
+            1
         };
-        let (mut text, mut at, mut found, mut depth) = (String::new(), 0, 0, 0);
-        for token in tokens.iter().skip(1) {
+
+        let mut text = String::new();
+        let mut at = 0;
+        let mut depth = 0;
+        for token in tokenize_or_empty(&self.text, SqlMode::default()).iter().skip(1) {
             depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
-            let name = token.identifier().and_then(|name| target_name(&name));
-            let Some(name) = name.filter(|_| found < max_names && (depth > 0 || !in_brackets)) else {
+            if names_left == 0 || (is_index && depth <= 0) {
                 continue;
-            };
+            }
+            let Some(name) = token.identifier().and_then(|name| target_name(&name)) else { continue };
+
             append(&mut text, self.text.get(at..token.start).unwrap_or_default());
             append(&mut text, &quote_identifier(&name));
-            (at, found) = (token.end, found + 1);
+            at = token.end;
+            names_left -= 1;
         }
         append(&mut text, self.text.get(at..).unwrap_or_default());
         Self { text, kind }
@@ -218,9 +234,16 @@ impl TableModel {
     pub fn with_renamed_columns(&self, renamed: &BTreeMap<String, String>) -> Self {
         let mut table = self.clone();
         for (from, to) in renamed {
-            let Some(column) = self.column(from).filter(|_| self.column(to).is_none()) else { continue };
-            let names = [&column.name, to].map(|name| quote_identifier(name));
-            let sql = format!("ALTER TABLE t RENAME COLUMN {} TO {}", names[0], names[1]);
+            let Some(column) = self.column(from) else { continue };
+            if self.column(to).is_some() {
+                continue;
+            }
+
+            let sql = format!(
+                "ALTER TABLE t RENAME COLUMN {} TO {}",
+                quote_identifier(&column.name),
+                quote_identifier(to)
+            );
             let mut next = table.clone();
             if next.apply_alter(&sql, SqlMode::default()).is_ok() {
                 table = next.renamed(self.name.clone());

@@ -38,14 +38,18 @@ impl ShardMerge {
     /// may have another result on the target.
     pub(super) fn remove_void_clauses(&self, alter: &mut AlterStatement) {
         let Some(before) = &self.definition else { return };
-        alter.clauses.retain(|clause| match &clause.kind {
-            _ if !is_conditional(&clause.text) => true,
-            ClauseKind::AddColumn(name) => before.column(name).is_none(),
-            ClauseKind::DropColumn(name) | ClauseKind::ChangeColumn(name, _) => before.column(name).is_some(),
-            ClauseKind::AddKey | ClauseKind::DropKey(_) => {
-                self.own.as_ref().is_none_or(|own| own.before.keys != own.after.keys)
-            }
-            _ => true,
+        alter.clauses.retain(|clause| {
+            !is_conditional(&clause.text)
+                || match &clause.kind {
+                    ClauseKind::AddColumn(name) => before.column(name).is_none(),
+                    ClauseKind::DropColumn(name) | ClauseKind::ChangeColumn(name, _) => {
+                        before.column(name).is_some()
+                    }
+                    ClauseKind::AddKey | ClauseKind::DropKey(_) => {
+                        self.own.as_ref().is_none_or(|own| own.before.keys != own.after.keys)
+                    }
+                    _ => true,
+                }
         });
     }
 
@@ -56,9 +60,11 @@ impl ShardMerge {
         if self.others.is_empty() {
             return;
         }
+
         let Some((before, after)) = before.zip(self.definition.clone()) else {
             return self.doubtful_columns.extend(self.state.unreliable_columns.clone());
         };
+
         for old in &before.columns {
             let Some(new) = column_name_after(sql, &old.name).and_then(|name| after.column(&name)) else {
                 continue;
@@ -66,6 +72,7 @@ impl ShardMerge {
             if new == old && !new.has_other_expression(old) {
                 continue;
             }
+
             let name = self.state.renamed.get(&new.name.to_lowercase()).unwrap_or(&new.name).clone();
             let written = Column { name, ..new.clone() };
             // The target converts the values at another time than the shard, and possibly from another type.

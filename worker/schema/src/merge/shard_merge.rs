@@ -103,14 +103,13 @@ impl ShardMerge {
         extracted_columns: Vec<String>,
         state: ShardMergeState,
     ) -> Self {
-        let (create, turn) = (create.to_owned(), MergeTurn::default());
         Self {
             target,
-            create,
+            create: create.to_owned(),
             others,
             extracted_columns,
             state,
-            turn,
+            turn: MergeTurn::default(),
             allows_staging: false,
             is_forced: false,
             renames: Vec::new(),
@@ -163,11 +162,13 @@ impl ShardMerge {
         self.doubt_other_expressions(shard);
         let target = self.target.without_columns(self.extracted_columns.iter().map(String::as_str));
         // The target's unique keys existed before the shard, so they do not count.
-        let lacking = incompatibilities(&target, shard)
+        let problem = incompatibilities(&target, shard)
             .into_iter()
             .find(|problem| !matches!(problem, Incompatibility::UniqueKey(_)));
-        lacking
-            .map_or(Ok(()), |problem| Err(format!("the new shard does not fit the merged table: {problem}")))
+        match problem {
+            Some(problem) => Err(format!("the new shard does not fit the merged table: {problem}")),
+            None => Ok(()),
+        }
     }
 
     /// Returns the part of a routed statement to run on the target now, if any, and updates the shard state
@@ -175,16 +176,22 @@ impl ShardMerge {
     /// leaves both unchanged.
     pub fn merge_alter(&mut self, sql: &str) -> Result<Option<String>, String> {
         let before = self.clone();
-        self.merge_clauses(sql).inspect_err(|_| *self = before)
+        let merged = self.merge_clauses(sql);
+        if merged.is_err() {
+            *self = before;
+        }
+        merged
     }
 
     /// Implements [`Self::merge_alter`], but may leave the state partly changed after an error.
     fn merge_clauses(&mut self, sql: &str) -> Result<Option<String>, String> {
         let mut alter = AlterStatement::parse(sql)
             .ok_or("the statement cannot be split into separate ALTER TABLE clauses")?;
+
         self.follow_missed_promotions(&clause_kinds(sql));
         self.require_promotions_followed()?;
         self.begin_own_change(sql);
+
         self.remove_void_clauses(&mut alter);
         if !self.others.is_empty() {
             // The column is added with the first shard, and its unique key with the last.
@@ -192,6 +199,7 @@ impl ShardMerge {
             alter.clauses.extend(keys);
         }
         alter.sort_clauses();
+
         let mut whole = self.target.clone();
         let mut run = Vec::new();
         for part in &alter.clauses {
@@ -201,6 +209,8 @@ impl ShardMerge {
         if run.is_empty() {
             return Ok(None);
         }
+
+        // The clauses were merged one by one, and must also be valid as one statement.
         let sql = alter.sql_with(&run);
         whole.apply_alter(&sql, SqlMode::default()).map_err(|e| e.to_string())?;
         Ok(Some(sql))
@@ -258,6 +268,7 @@ impl ShardMerge {
         for other in &self.others {
             self.check_other_shard(other, &next)?;
         }
+
         if let Some(reason) = &self.kept_rows
             && let Some(loss) = lost_values(&self.target, &alter.sql_with(std::slice::from_ref(&text)))
         {
@@ -265,6 +276,7 @@ impl ShardMerge {
                 "the statement would {loss} in rows that no shard has any more, because {reason}"
             ));
         }
+
         self.target = next;
         Ok(text)
     }
@@ -278,6 +290,7 @@ impl ShardMerge {
         {
             return Err(format!("the rows of {} would not fit after the statement: {problem}", other.name));
         }
+
         for (after, before) in next.columns.iter().filter_map(|c| Some((c, self.target.column(&c.name)?))) {
             let is_expected = |own: &Column| !own.has_other_expression(after);
             if before.has_other_expression(after) && !other.column(&after.name).is_none_or(is_expected) {
@@ -296,10 +309,12 @@ impl ShardMerge {
                 ));
             }
         }
-        match writer_conflict(&self.target, next).filter(|_| !other.is_waiting && !other.writer_is_informed) {
-            Some(reason) => Err(format!("{} writes to the table, and {reason}", other.name)),
-            None => Ok(()),
+
+        let is_unaware = !other.is_waiting && !other.writer_is_informed;
+        if is_unaware && let Some(reason) = writer_conflict(&self.target, next) {
+            return Err(format!("{} writes to the table, and {reason}", other.name));
         }
+        Ok(())
     }
 
     /// Returns whether a column was created on the target after this shard had reached its statement.
@@ -317,8 +332,10 @@ impl ShardMerge {
     /// Fails unless every other shard has the column. A shard without it may still be about to add its
     /// previous definition.
     pub(super) fn require_column_in_all_shards(&self, column: &str) -> Result<(), String> {
-        let behind = self.others.iter().find(|other| other.column(column).is_none());
-        behind.map_or(Ok(()), |other| Err(format!("{} has not reached this change yet", other.name)))
+        match self.others.iter().find(|other| other.column(column).is_none()) {
+            Some(behind) => Err(format!("{} has not reached this change yet", behind.name)),
+            None => Ok(()),
+        }
     }
 
     /// Returns a table option clause if it should run now. The error is the reason to wait.
@@ -329,6 +346,7 @@ impl ShardMerge {
             let comment = text.trim_start().to_ascii_uppercase().starts_with("COMMENT");
             return Ok(comment.then(|| text.to_owned()));
         }
+
         let Err(reason) = self.try_apply(alter, text.to_owned()) else { return Ok(Some(text.to_owned())) };
         for column in &next.columns {
             let existing = self.target_column(&column.name)?;
@@ -352,13 +370,15 @@ impl ShardMerge {
         if self.stop_matching_by(name) || values_equal {
             return Ok(());
         }
+
         let lower = name.to_lowercase();
-        Err(match self.is_keyless() {
-            true => format!(
+        if self.is_keyless() {
+            Err(format!(
                 "the table has no key, so rows are matched by column {lower}, whose values may differ on the target"
-            ),
-            false => format!("column {lower} identifies the rows, and its values may differ on the target"),
-        })
+            ))
+        } else {
+            Err(format!("column {lower} identifies the rows, and its values may differ on the target"))
+        }
     }
 
     /// Stops using a column to match this shard's rows. Returns false if the rows cannot be identified without it.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::alter_statement::{AlterStatement, ClauseKind};
-use crate::{lex::tokenize, model::TableModel, sql_mode::SqlMode};
+use crate::{lex::tokenize_or_empty, model::TableModel, sql_mode::SqlMode};
 
 /// How the columns of a shard differ from those of the merged table. Column names are in lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,7 +39,8 @@ impl ShardMergeState {
     /// Records that a statement of the shard was skipped: the columns that it drops keep their old values on
     /// the target, and those that it adds or changes are no longer used to match rows.
     pub fn record_skipped(&mut self, sql: &str, turn: &MergeTurn) {
-        let (mut added, mut dropped) = (Vec::new(), Vec::new());
+        let mut added = Vec::new();
+        let mut dropped = Vec::new();
         for change in clause_kinds(sql) {
             match change {
                 ClauseKind::AddColumn(name) => added.push(name.to_lowercase()),
@@ -54,6 +55,7 @@ impl ShardMergeState {
                 _ => {}
             }
         }
+
         self.dropped_columns.retain(|name, _| !added.contains(name));
         self.dropped_columns
             .extend(dropped.into_iter().filter(|name| !added.contains(name)).map(|name| (name, turn.latest)));
@@ -66,13 +68,17 @@ impl ShardMergeState {
     pub fn shape_while_waiting(&self, after: &TableModel, sql: &str) -> String {
         let changes = clause_kinds(sql);
         let drops = |name: &str| {
-            let dropped = |change: &ClauseKind| matches!(change, ClauseKind::DropColumn(column) if column.eq_ignore_ascii_case(name));
-            self.dropped_columns.contains_key(&name.to_lowercase()) || changes.iter().any(dropped)
+            let is_dropped_now = changes.iter().any(|change| match change {
+                ClauseKind::DropColumn(column) => column.eq_ignore_ascii_case(name),
+                _ => false,
+            });
+            is_dropped_now || self.dropped_columns.contains_key(&name.to_lowercase())
         };
         let recreated = changes.iter().filter_map(|change| match change {
             ClauseKind::AddColumn(name) if drops(name) => Some(name.as_str()),
             _ => None,
         });
+
         let mut next_state = self.clone();
         for change in &changes {
             if let ClauseKind::ChangeColumn(from, to) = change {
@@ -95,7 +101,7 @@ pub fn added_columns(sql: &str) -> Vec<String> {
 
 /// Returns the kind of each clause of the statements in `sql`. Omits the statements that cannot be split.
 pub(super) fn clause_kinds(sql: &str) -> Vec<ClauseKind> {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     let statements = tokens
         .split(|token| token.is_punct(';'))
         .filter_map(|tokens| AlterStatement::parse(sql.get(tokens.first()?.start..tokens.last()?.end)?));

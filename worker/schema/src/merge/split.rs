@@ -3,7 +3,8 @@
 
 use super::alter_statement::{AlterStatement, Clause, ClauseKind, without_position};
 use crate::{
-    lex::{Cursor, tokenize},
+    alter_table::{Operation, first_clause},
+    lex::{tokenize, tokenize_or_empty},
     quote::quote_identifier,
     sql_mode::SqlMode,
 };
@@ -19,16 +20,21 @@ pub fn split_alter(sql: &str) -> Vec<String> {
     if !are_interdependent(&parts) || sets_default_of_new_column(&parts) {
         return Vec::new();
     }
+
     parts.sort_by_key(clause_order);
+
+    // A swap of names needs interim names, which are assigned between the drops and the other renames.
     let first = parts.iter().take_while(|clause| clause_order(clause) < ClauseOrder::InPlace).count();
     let mut interim_renames = Vec::new();
     for index in first..parts.len() {
         let (earlier, rest) = parts.split_at_mut(index);
-        interim_renames.extend(
-            rest.first_mut()
-                .and_then(|clause| rename_through_interim(clause, earlier, &format!("_dm_renamed_{index}"))),
-        );
+        interim_renames.extend(rename_through_interim(
+            &mut rest[0],
+            earlier,
+            &format!("_dm_renamed_{index}"),
+        ));
     }
+
     let mut texts: Vec<String> = parts.into_iter().map(|clause| clause.text).collect();
     texts.splice(first..first, interim_renames);
     texts.into_iter().map(|text| alter.sql_with(&[text])).collect()
@@ -53,9 +59,7 @@ enum ClauseOrder {
 /// Returns the stage at which a clause must run.
 fn clause_order(clause: &Clause) -> ClauseOrder {
     match clause.kind {
-        ClauseKind::TableOption if clause.text.to_ascii_uppercase().starts_with("CONVERT") => {
-            ClauseOrder::AddKey
-        }
+        ClauseKind::TableOption if clause.operation() == Operation::ConvertCharset => ClauseOrder::AddKey,
         ClauseKind::TableOption | ClauseKind::AlgorithmOrLock | ClauseKind::AlterColumn(_) => {
             ClauseOrder::Options
         }
@@ -78,8 +82,9 @@ pub(super) fn extract_unique_key(clause: &mut Clause) -> Option<Clause> {
     let ClauseKind::AddColumn(name) = &clause.kind else { return None };
     let tokens = tokenize(&clause.text, SqlMode::default()).ok()?;
     let at = tokens.iter().position(|token| token.is_word("UNIQUE"))?;
-    let words =
-        tokens[at].start..tokens.get(at + 1).filter(|next| next.is_word("KEY")).unwrap_or(&tokens[at]).end;
+    let last = tokens.get(at + 1).filter(|next| next.is_word("KEY")).unwrap_or(&tokens[at]);
+    let words = tokens[at].start..last.end;
+
     clause.text.replace_range(words, "");
     Some(Clause { text: format!("ADD UNIQUE ({})", quote_identifier(name)), kind: ClauseKind::AddKey })
 }
@@ -89,7 +94,7 @@ fn eq_ignore_case(a: &str, b: &str) -> bool {
 }
 
 fn mentions_identifier(clause: &Clause, name: &str) -> bool {
-    let tokens = tokenize(&clause.text, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(&clause.text, SqlMode::default());
     tokens.iter().filter_map(|token| token.identifier()).any(|word| eq_ignore_case(&word, name))
 }
 
@@ -117,9 +122,10 @@ fn are_interdependent(parts: &[Clause]) -> bool {
 /// statement would give existing rows a different value.
 fn sets_default_of_new_column(parts: &[Clause]) -> bool {
     let is_new = |name: &str| {
-        parts.iter().any(
-            |clause| matches!(&clause.kind, ClauseKind::AddColumn(new) | ClauseKind::ChangeColumn(_, new) if eq_ignore_case(new, name)),
-        )
+        parts.iter().any(|clause| match &clause.kind {
+            ClauseKind::AddColumn(new) | ClauseKind::ChangeColumn(_, new) => eq_ignore_case(new, name),
+            _ => false,
+        })
     };
     parts.iter().any(|clause| matches!(&clause.kind, ClauseKind::AlterColumn(name) if is_new(name)))
 }
@@ -137,12 +143,8 @@ fn rename_through_interim(clause: &mut Clause, earlier: &[Clause], interim: &str
         }
         _ => None,
     })?;
-    let tokens = tokenize(&clause.text, SqlMode::default()).ok()?;
-    let mut c = Cursor::new(&tokens);
-    c.take();
-    c.eat_any_word(&["COLUMN", "INDEX", "KEY"]);
-    c.eat_words(&["IF", "EXISTS"]);
-    let name = c.peek().map(|name| name.start..name.end)?;
+
+    let name = first_clause(&clause.text)?.first_operand().map(|name| name.start..name.end)?;
     let interim = quote_identifier(interim);
     clause.text.replace_range(name, &interim);
     Some(format!("RENAME {kind} {} TO {interim}", quote_identifier(from)))

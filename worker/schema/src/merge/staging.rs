@@ -82,6 +82,7 @@ impl ShardMergeState {
         let Some(target_name) = self.renamed.values_mut().find(|name| *name == staging) else { return };
         column.clone_into(target_name);
         self.renamed.retain(|own, target_name| *own != target_name.to_lowercase());
+
         self.forget_dropped(column);
         let lower = column.to_lowercase();
         self.unreliable_columns.retain(|name| name != staging && *name != lower);
@@ -130,21 +131,25 @@ impl ShardMerge {
     ) -> Result<Option<String>, String> {
         let was_dropped = self.state.dropped_columns.contains_key(&name.to_lowercase());
         let exists = self.target.column(name).is_some();
+
         if self.latest_generation(name).is_some() && (was_dropped || !exists) {
             return self.stage_column(alter, text, name);
         }
         if !was_dropped || !exists {
             return self.add_column(alter, text, name);
         }
+
         if let Some(shared) = self.try_reset(alter, text, name) {
             return shared;
         }
+
         let is_behind = |other: &OtherShard| other.shape.is_none() || other.has_column(name);
         if self.allows_staging
             && self.others.iter().any(|other| other.is_of_same_source() && is_behind(other))
         {
             return self.stage_column(alter, text, name);
         }
+
         // The old column is left over if the last shard that had it was dropped.
         let dropped = self.try_apply(alter, format!("DROP COLUMN {}", quote_identifier(name))).map_err(|_| {
             format!(
@@ -172,7 +177,8 @@ impl ShardMerge {
         }
 
         let definition = added_definition(text).ok_or("cannot find the column that the clause defines")?;
-        self.add_staging_column(alter, definition, (&staging, name))?;
+        self.add_staging_column(alter, definition, &staging, name)?;
+
         // Each source waits here, because a running source would not learn of the promotion. A paused source learns of it
         // only by finding its staging column gone, which makes the table outdated.
         let will_follow = |other: &OtherShard| {
@@ -183,7 +189,7 @@ impl ShardMerge {
         {
             return Err(format!("{} has not dropped column {name} and added it again yet", other.name));
         }
-        self.promote(alter, (&staging, name), &without_position(definition)).map(Some)
+        self.promote(alter, &staging, name, &without_position(definition)).map(Some)
     }
 
     /// Makes the shard write to its next staging column for `name`, and returns the clause that creates it, if any.
@@ -195,7 +201,7 @@ impl ShardMerge {
     ) -> Result<Option<String>, String> {
         let staging = self.state.next_staging_name(name);
         let definition = added_definition(text).ok_or("cannot find the column that the clause defines")?;
-        let added = self.add_staging_column(alter, definition, (&staging, name))?;
+        let added = self.add_staging_column(alter, definition, &staging, name)?;
 
         self.state.created_columns.remove(&staging);
         self.state.renamed.insert(name.to_lowercase(), staging);
@@ -206,7 +212,8 @@ impl ShardMerge {
         &mut self,
         alter: &AlterStatement,
         definition: &str,
-        (staging, name): (&str, &str),
+        staging: &str,
+        name: &str,
     ) -> Result<Option<String>, String> {
         let text = format!("ADD COLUMN {} {definition}", quote_identifier(staging));
         let added = self.add_column(alter, &text, staging)?;
@@ -221,15 +228,18 @@ impl ShardMerge {
     fn promote(
         &mut self,
         alter: &AlterStatement,
-        (staging, name): (&str, &str),
+        staging: &str,
+        name: &str,
         definition: &str,
     ) -> Result<String, String> {
-        let [from, to] = [staging, name].map(quote_identifier);
+        let from = quote_identifier(staging);
+        let to = quote_identifier(name);
         let definition = match self.try_apply(alter, format!("MODIFY COLUMN {from} {definition}")) {
             Ok(_) => definition.to_owned(),
             // MariaDB prints the CHECK of a JSON column as part of its definition.
             Err(_) => self.printed_definition(staging)?.replace(&from, &to),
         };
+
         let mut clauses = Vec::new();
         if self.target.column(name).is_some() {
             clauses.push(self.try_apply(alter, format!("DROP COLUMN {to}"))?);
@@ -237,6 +247,7 @@ impl ShardMerge {
         let change = format!("CHANGE COLUMN {from} {to} {definition}");
         self.target = self.target_after(alter, &change)?;
         clauses.push(change);
+
         self.state.renamed.insert(name.to_lowercase(), staging.to_owned());
         self.follow_promotion(staging, name);
         self.record_created_column(name);
@@ -270,6 +281,7 @@ impl ShardMerge {
                 Some((name.clone(), self.target.successor_of_staging_column(name)?.to_owned()))
             })
             .collect();
+
         for (staging, column) in promoted {
             let lower = column.to_lowercase();
             let adds = |kind: &ClauseKind| matches!(kind, ClauseKind::AddColumn(name) if name.to_lowercase() == lower);

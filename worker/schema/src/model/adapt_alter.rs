@@ -2,13 +2,13 @@
 //! definition.
 
 use super::{
-    alter::skip_alter_header,
     column_parser::{ColumnPosition, parse_column},
     column_tokens::defined_column_tokens,
     table::TableModel,
 };
 use crate::{
-    lex::{Cursor, Token, tokenize},
+    alter_table::AlterTable,
+    lex::{Cursor, Token},
     quote::quote_identifier,
     sql_mode::SqlMode,
 };
@@ -20,40 +20,44 @@ impl TableModel {
     /// them by itself and they must be dropped. Set `keep_key_first` if `FIRST` would put a column before the
     /// invisible primary key on the target, but not on the source.
     pub fn adapt_alter_for_target(&self, sql: &str, keep_key_first: bool) -> Option<String> {
-        let tokens = tokenize(sql, SqlMode::default()).ok()?;
-        let mut c = Cursor::new(&tokens);
-        skip_alter_header(&mut c).ok()?;
-        let start = c.offset();
-        let replaced_keys = self.implicitly_replaced_keys(sql, SqlMode::default()).unwrap_or_default();
-        let drops: String =
-            replaced_keys.iter().map(|key| format!("DROP KEY {}, ", quote_identifier(key))).collect();
-        let mut changes = vec![(start, start, drops)];
-        if let Some(key) = self.columns.first().filter(|_| keep_key_first && self.has_invisible_key()) {
-            let after = format!("AFTER {}", quote_identifier(&key.name));
-            changes.extend(first_keywords(sql, &tokens).map(|first| (first.start, first.end, after.clone())));
-        }
-        changes.retain(|(_, _, text)| !text.is_empty());
-        if changes.is_empty() {
-            return None;
-        }
+        let alter = AlterTable::recognise(sql)?;
         let mut out = sql.to_owned();
-        for (from, to, text) in changes.iter().rev() {
-            out.replace_range(*from..*to, text);
+        let mut has_changed = false;
+
+        // The text is edited from its end, so that the earlier offsets stay valid.
+        if keep_key_first
+            && self.has_invisible_key()
+            && let Some(key) = self.columns.first()
+        {
+            let after = format!("AFTER {}", quote_identifier(&key.name));
+            for first in first_keywords(sql, alter.tokens()).iter().rev() {
+                out.replace_range(first.start..first.end, &after);
+                has_changed = true;
+            }
         }
-        Some(out)
+
+        let replaced_keys = self.implicitly_replaced_keys(sql, SqlMode::default()).unwrap_or_default();
+        let first_clause = Cursor::at(alter.tokens(), alter.header.end).offset();
+        for key in replaced_keys.iter().rev() {
+            out.insert_str(first_clause, &format!("DROP KEY {}, ", quote_identifier(key)));
+            has_changed = true;
+        }
+
+        has_changed.then_some(out)
     }
 }
 
 /// Returns the FIRST keywords of the column definitions in a statement.
-fn first_keywords<'t, 'a>(sql: &'a str, tokens: &'t [Token<'a>]) -> impl Iterator<Item = &'t Token<'a>> {
-    defined_column_tokens(tokens).into_iter().filter_map(move |at| {
-        let mut c = Cursor::new(tokens);
-        c.seek(at);
-        let definition = parse_column(sql, &mut c, SqlMode::default()).ok()?;
-        (definition.position == ColumnPosition::First)
-            .then(|| tokens.get(c.index().checked_sub(1)?))
-            .flatten()
-    })
+fn first_keywords<'t, 'a>(sql: &'a str, tokens: &'t [Token<'a>]) -> Vec<&'t Token<'a>> {
+    let mut keywords = Vec::new();
+    for column in defined_column_tokens(tokens) {
+        let mut c = Cursor::at(tokens, column.name);
+        let definition = parse_column(sql, &mut c, SqlMode::default());
+        if definition.is_ok_and(|definition| definition.position == ColumnPosition::First) {
+            keywords.extend(tokens[..c.index()].last());
+        }
+    }
+    keywords
 }
 
 #[cfg(test)]

@@ -10,69 +10,16 @@ use super::{
     types_parser::convert_to_binary_type,
 };
 use crate::{
+    alter_table::{
+        AlterClause, AlterError, AlterTable, Altered, Dropped, Operation, Renamed, UNMODELLED_OPTIONS,
+    },
     charset::{charset_of_collation, normalise_charset, normalise_collation},
-    lex::{Cursor, tokenize},
+    lex::{Cursor, Token, tokenize},
     name::TableName,
     sql_mode::SqlMode,
 };
 
-/// The first keywords of clauses that do not affect the model.
-pub(super) const IGNORED_CLAUSES: [&str; 54] = [
-    "ALGORITHM",
-    "LOCK",
-    "FORCE",
-    "ORDER",
-    "ENABLE",
-    "DISABLE",
-    "COMMENT",
-    "AUTO_INCREMENT",
-    "ROW_FORMAT",
-    "KEY_BLOCK_SIZE",
-    "STATS_PERSISTENT",
-    "STATS_AUTO_RECALC",
-    "STATS_SAMPLE_PAGES",
-    "PARTITION",
-    "REORGANIZE",
-    "COALESCE",
-    "TRUNCATE",
-    "REMOVE",
-    "REBUILD",
-    "OPTIMIZE",
-    "ANALYZE",
-    "CHECK",
-    "REPAIR",
-    "MAX_ROWS",
-    "MIN_ROWS",
-    "AVG_ROW_LENGTH",
-    "CHECKSUM",
-    "PACK_KEYS",
-    "DELAY_KEY_WRITE",
-    "COMPRESSION",
-    "ENCRYPTION",
-    "INSERT_METHOD",
-    "TABLESPACE",
-    "CONNECTION",
-    "WITH",
-    "WITHOUT",
-    "SECONDARY_LOAD",
-    "SECONDARY_UNLOAD",
-    "SECONDARY_ENGINE",
-    "SECONDARY_ENGINE_ATTRIBUTE",
-    "ENGINE_ATTRIBUTE",
-    "AUTOEXTEND_SIZE",
-    "PAGE_CHECKSUM",
-    "PAGE_COMPRESSED",
-    "PAGE_COMPRESSION_LEVEL",
-    "TRANSACTIONAL",
-    "ENCRYPTED",
-    "ENCRYPTION_KEY_ID",
-    "IETF_QUOTES",
-    "DATA",
-    "INDEX",
-    "PASSWORD",
-    "STORAGE",
-    "UNION",
-];
+pub(super) const UNKNOWN_CLAUSE: &str = "unknown ALTER TABLE clause";
 
 /// One pass over the clauses of an ALTER TABLE. The server applies clauses in this order, regardless of how
 /// they are ordered in the statement.
@@ -100,43 +47,22 @@ impl AlterPass {
         AlterPass::Keys,
         AlterPass::ForeignKeys,
     ];
-
-    /// Returns the pass that handles the clause at the cursor.
-    fn for_clause(c: &Cursor<'_, '_>) -> AlterPass {
-        let mut c = c.clone();
-        if c.eat_word("DROP") {
-            let keys = ["INDEX", "KEY", "PRIMARY", "FOREIGN", "CONSTRAINT", "CHECK"];
-            return if c.is_any_word(&keys) { AlterPass::Drops } else { AlterPass::Columns };
-        }
-        if c.is_any_word(&["MODIFY", "CHANGE"]) || c.is_words(&["RENAME", "COLUMN"]) {
-            return AlterPass::Columns;
-        }
-        if c.is_any_word(&["ADD", "ALTER"])
-            || c.is_words(&["RENAME", "INDEX"])
-            || c.is_words(&["RENAME", "KEY"])
-        {
-            return AlterPass::Keys;
-        }
-        AlterPass::Options
-    }
 }
 
 impl TableModel {
     /// Applies an ALTER TABLE, CREATE INDEX or DROP INDEX to the model, including `RENAME TO`. On an error,
     /// such as an unknown clause, the model is unchanged.
     pub fn apply_alter(&mut self, sql: &str, mode: SqlMode) -> Result<(), ModelError> {
-        let tokens = tokenize(sql, mode)?;
         let mut next = self.clone();
-        next.apply(sql, &mut Cursor::new(&tokens), mode)?;
+        next.apply(sql, mode)?;
         *self = next;
         Ok(())
     }
 
     /// Returns the columns that an ALTER TABLE would add to this table.
     pub fn columns_added(&self, sql: &str, mode: SqlMode) -> Result<Vec<Column>, ModelError> {
-        let tokens = tokenize(sql, mode)?;
         let mut next = self.clone();
-        let added = next.apply(sql, &mut Cursor::new(&tokens), mode)?.added_columns;
+        let added = next.apply(sql, mode)?.added_columns;
         Ok(added.iter().filter_map(|name| next.column(name)).cloned().collect())
     }
 
@@ -147,120 +73,127 @@ impl TableModel {
         sql: &str,
         mode: SqlMode,
     ) -> Result<Vec<String>, ModelError> {
-        let tokens = tokenize(sql, mode)?;
-        Ok(self.clone().apply(sql, &mut Cursor::new(&tokens), mode)?.replaced_keys)
+        Ok(self.clone().apply(sql, mode)?.replaced_keys)
     }
 
     /// Applies the statement in place. On an error, the model may be partly changed.
-    fn apply(
-        &mut self,
-        sql: &str,
-        c: &mut Cursor<'_, '_>,
-        mode: SqlMode,
-    ) -> Result<AlterOutcome, ModelError> {
+    fn apply(&mut self, sql: &str, mode: SqlMode) -> Result<AlterOutcome, ModelError> {
+        let tokens = tokenize(sql, mode)?;
+        let c = &mut Cursor::new(&tokens);
         if c.eat_word("CREATE") {
             let replaced_keys = self.create_index(c)?.into_iter().collect();
             return Ok(AlterOutcome { replaced_keys, ..AlterOutcome::default() });
         }
         if c.eat_word("DROP") {
-            c.eat_any_word(&["ONLINE", "OFFLINE"]);
-            if !c.eat_word("INDEX") {
-                return Err(syntax_error(c, "expected DROP INDEX"));
-            }
-            let if_exists = c.eat_words(&["IF", "EXISTS"]);
-            let key = parse_identifier(c)?;
-            return self.drop_key(&key, if_exists).map(|()| AlterOutcome::default());
+            self.drop_index(c)?;
+            return Ok(AlterOutcome::default());
         }
-        skip_alter_header(c)?;
-        let start = c.index();
+
+        let alter = AlterTable::from_tokens(&tokens).map_err(|error| header_error(error, &tokens))?;
         let mut changes = AlterState::new(self, mode);
         for pass in AlterPass::ALL {
             if pass == AlterPass::Positions {
                 changes.apply_column_changes(self)?;
             }
-            c.seek(start);
-            while !c.at_end() && !c.is_punct(';') {
-                if starts_trailing_clause(c) {
-                    break;
-                }
-                self.apply_clause(sql, c, mode, pass, &mut changes)?;
-                c.skip_item();
-                if !c.eat_punct(',') {
-                    break;
-                }
+            for clause in &alter.clauses {
+                self.apply_clause(sql, clause, mode, pass, &mut changes)?;
             }
         }
         Ok(changes.outcome)
     }
 
-    /// Applies the part of the clause at the cursor that belongs to `pass`.
+    /// Applies the part of a clause that belongs to `pass`.
     fn apply_clause(
         &mut self,
         sql: &str,
-        c: &mut Cursor<'_, '_>,
+        clause: &AlterClause<'_>,
         mode: SqlMode,
         pass: AlterPass,
         changes: &mut AlterState,
     ) -> Result<(), ModelError> {
-        let clause_pass = AlterPass::for_clause(c);
-        match pass {
-            AlterPass::Drops | AlterPass::Options if clause_pass != pass => Ok(()),
-            AlterPass::Drops => {
-                c.take();
-                self.drop_key_or_constraint(c)
+        use Dropped::{Check, Constraint, ForeignKey, Index, PrimaryKey};
+
+        match (pass, clause.operation) {
+            // The model has no partitions and no row order.
+            (_, Operation::Partition(_) | Operation::OrderBy) => Ok(()),
+
+            (AlterPass::Drops, Operation::Drop(PrimaryKey)) => self.drop_key("PRIMARY", false),
+            (AlterPass::Drops, Operation::Drop(Index)) => {
+                self.drop_key(&parse_identifier(&mut clause.operands())?, clause.is_conditional)
             }
-            AlterPass::Options => {
-                changes.converts |= c.is_words(&["CONVERT", "TO"]);
-                self.apply_options(c)
+            (AlterPass::Drops, Operation::Drop(ForeignKey | Check | Constraint)) => {
+                self.drop_constraint(clause)
             }
-            AlterPass::Columns if clause_pass == pass => changes.record_column_change(self, sql, c, mode),
-            AlterPass::Positions if c.is_any_word(&["MODIFY", "CHANGE"]) => {
-                changes.insert_moved_column(self, c)
+
+            // No form of these clauses is expected to change columns or keys.
+            (AlterPass::Options, Operation::Unknown | Operation::TableOptions)
+                if clause.start().is_any_word(&["CONVERT", "EXCHANGE"]) =>
+            {
+                Ok(())
             }
-            AlterPass::Positions if c.is_word("ADD") => changes.apply_add_clause(self, sql, c, mode),
-            AlterPass::Keys if clause_pass == pass && !c.is_word("ADD") => {
-                if c.eat_word("RENAME") {
-                    return self.rename_key(c);
-                }
-                c.take();
-                self.apply_alter_column(sql, c)
+            // Any other unknown clause may change the layout of the rows, which must not be guessed.
+            (AlterPass::Options, Operation::Unknown) => Err(syntax_error(&clause.start(), UNKNOWN_CLAUSE)),
+            (AlterPass::Options, Operation::Rename(Renamed::Table)) => self.rename_to(&mut clause.operands()),
+            (AlterPass::Options, Operation::ConvertCharset) => {
+                changes.converts = true;
+                let mut c = clause.operands();
+                self.convert_charset(&mut c)?;
+                self.apply_options(&mut c)
             }
-            AlterPass::Keys | AlterPass::ForeignKeys => {
-                changes.add_queued_keys(self, pass == AlterPass::ForeignKeys)
+            (
+                AlterPass::Options,
+                Operation::TableOptions | Operation::Algorithm | Operation::Lock | Operation::Union,
+            ) => self.apply_options(&mut clause.start()),
+
+            (AlterPass::Columns, Operation::Drop(Dropped::SystemVersioning)) => {
+                self.system_versioned = false;
+                Ok(())
             }
+            (
+                AlterPass::Columns,
+                Operation::Drop(Dropped::Column)
+                | Operation::Modify
+                | Operation::Change
+                | Operation::Rename(Renamed::Column),
+            ) => changes.record_column_change(self, sql, clause, mode),
+
+            (AlterPass::Positions, Operation::Modify | Operation::Change) => {
+                changes.insert_moved_column(self, clause)
+            }
+            (AlterPass::Positions, Operation::Add(_) | Operation::AddList) => {
+                changes.apply_add_clause(self, sql, clause, mode)
+            }
+
+            (AlterPass::Keys, Operation::Rename(Renamed::Index)) => self.rename_key(clause),
+            (AlterPass::Keys, Operation::Alter(Altered::Column)) => self.apply_alter_column(sql, clause),
+            (AlterPass::Keys, Operation::Alter(_)) => Ok(()),
+            (AlterPass::Keys, _) => changes.add_queued_keys(self),
+
+            (AlterPass::ForeignKeys, _) => changes.add_queued_foreign_keys(self),
+
+            // The clause belongs to another pass.
             _ => Ok(()),
         }
     }
 
-    /// Applies RENAME TO, CONVERT TO or table options. Several options may follow each other without commas.
+    /// Applies table options, which may follow each other without commas.
     fn apply_options(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-        if c.eat_word("RENAME") {
-            return self.rename_to(c);
-        }
-        if c.is_words(&["CONVERT", "TO"]) {
-            self.convert_charset(c)?;
-        } else if c.is_any_word(&["EXCHANGE", "DISCARD", "IMPORT"]) || c.is_word("CONVERT") {
-            return Ok(());
-        }
         while !c.at_end() && !c.is_punct(',') {
             if self.parse_option(c)? {
                 continue;
             }
             // MariaDB's engine-defined options (`name = value`) do not affect rows either.
-            if c.is_any_word(&IGNORED_CLAUSES) || c.peek_at(1).is_some_and(|t| t.is_punct('=')) {
-                c.skip_item_options();
+            if c.is_any_word(&UNMODELLED_OPTIONS) || c.peek_at(1).is_some_and(|t| t.is_punct('=')) {
+                skip_unmodelled_option(c);
             } else {
-                return Err(syntax_error(c, "unknown ALTER TABLE clause"));
+                return Err(syntax_error(c, UNKNOWN_CLAUSE));
             }
         }
         Ok(())
     }
 
-    /// Parses the rest of a `RENAME [TO]` clause and renames the table.
+    /// Parses the name in a `RENAME [TO]` clause and renames the table.
     fn rename_to(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-        if !c.eat_any_word(&["TO", "AS"]) {
-            c.eat_punct('=');
-        }
         let mut target = TableName::new(self.name.schema.clone(), parse_identifier(c)?);
         if c.eat_punct('.') {
             target = TableName::new(target.table, parse_identifier(c)?);
@@ -269,9 +202,8 @@ impl TableModel {
         Ok(())
     }
 
-    /// Applies `CONVERT TO CHARACTER SET x [COLLATE y]` to the table and all its character columns.
+    /// Applies the `CHARACTER SET x [COLLATE y]` after `CONVERT TO` to the table and all its character columns.
     fn convert_charset(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-        c.seek(c.index() + 2);
         if !c.eat_words(&["CHARACTER", "SET"]) && !c.eat_word("CHARSET") {
             return Err(syntax_error(c, "expected CHARACTER SET"));
         }
@@ -281,18 +213,22 @@ impl TableModel {
             c.eat_punct('=');
             collation = Some(normalise_collation(&parse_name_or_string(c)?));
         }
+
         // DEFAULT means the character set of the database, which the model does not know.
         let charset = match (&collation, charset.as_str()) {
             (Some(collation), _) => charset_of_collation(collation).map(str::to_owned).or(Some(charset)),
             (None, "default") => None,
             (None, _) => Some(charset),
         };
+
         let is_text = |c: &&mut Column| c.ty.kind.has_charset() && c.charset.as_deref() != Some("binary");
         for column in self.columns.iter_mut().filter(is_text) {
             if let (Some(old), Some(new)) = (&column.charset, &charset) {
                 column.ty.kind = type_after_charset_conversion(column.ty.kind, old, new);
                 // The length of `TEXT(n)` only described the previous type.
-                column.ty.length.take_if(|_| column.ty.kind.is_sized_text());
+                if column.ty.kind.is_sized_text() {
+                    column.ty.length = None;
+                }
             }
             column.charset.clone_from(&charset);
             column.collation.clone_from(&collation);
@@ -301,53 +237,28 @@ impl TableModel {
                 convert_to_binary_type(column);
             }
         }
+
         self.charset = charset;
         self.collation = collation;
         Ok(())
     }
 }
 
-/// Advances the cursor to the first clause of an ALTER TABLE. Fails for any other statement.
-pub(super) fn skip_alter_header(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-    if !c.eat_word("ALTER") {
-        return Err(syntax_error(c, "expected ALTER TABLE"));
+/// Converts the reason why `tokens` are no ALTER TABLE into a syntax error.
+fn header_error(error: AlterError, tokens: &[Token<'_>]) -> ModelError {
+    match error {
+        AlterError::Lex(error) => error.into(),
+        AlterError::OtherStatement(index) => syntax_error(&Cursor::at(tokens, index), "expected ALTER TABLE"),
+        AlterError::MissingName(index) => syntax_error(&Cursor::at(tokens, index), "expected an identifier"),
     }
-    c.eat_any_word(&["ONLINE", "OFFLINE"]);
-    c.eat_word("IGNORE");
-    if !c.eat_word("TABLE") {
-        return Err(syntax_error(c, "expected ALTER TABLE"));
-    }
-    c.eat_words(&["IF", "EXISTS"]);
-    parse_identifier(c)?;
-    if c.eat_punct('.') {
-        parse_identifier(c)?;
-    }
-    if c.eat_word("WAIT") {
-        c.take();
-    } else {
-        c.eat_word("NOWAIT");
-    }
-    Ok(())
 }
 
-/// Returns whether a partition operation or ORDER BY starts at the cursor. These clauses have their own
-/// comma-separated lists, extend to the end of the statement and do not affect the model.
-pub(super) fn starts_trailing_clause(c: &Cursor<'_, '_>) -> bool {
-    const VERBS: [&str; 13] = [
-        "ADD",
-        "DROP",
-        "TRUNCATE",
-        "REORGANIZE",
-        "COALESCE",
-        "REBUILD",
-        "OPTIMIZE",
-        "ANALYZE",
-        "CHECK",
-        "REPAIR",
-        "EXCHANGE",
-        "DISCARD",
-        "IMPORT",
-    ];
-    let partition = c.peek_at(1).is_some_and(|t| t.is_word("PARTITION"));
-    (c.is_any_word(&VERBS) && partition) || c.is_words(&["PARTITION", "BY"]) || c.is_words(&["ORDER", "BY"])
+/// Skips at least one token, and then to the end of the clause or to an option that the model tracks.
+fn skip_unmodelled_option(c: &mut Cursor<'_, '_>) {
+    const MODELLED_OPTIONS: [&str; 5] = ["CHARACTER", "CHARSET", "COLLATE", "ENGINE", "CONVERT"];
+
+    c.take();
+    while !c.at_end() && !c.is_punct(',') && !c.is_punct(')') && !c.is_any_word(&MODELLED_OPTIONS) {
+        c.skip_token_or_group();
+    }
 }

@@ -14,16 +14,24 @@ use super::{
     table::{INVISIBLE_KEY_COLUMN, TableModel},
     types_parser::BINARY_COLLATION,
 };
-use crate::{lex::Cursor, sql_mode::SqlMode};
+use crate::{
+    alter_table::{Added, AlterClause, Dropped, Operation, Renamed},
+    lex::Cursor,
+    sql_mode::SqlMode,
+};
 
 /// The effect of the statement on an existing column.
 enum ColumnChange {
     Unchanged,
     Renamed(String),
     Changed(Box<Column>),
-    /// The column is removed and inserted again at a new position. The number is the index of the clause's
-    /// first token.
-    Moved(Box<Column>, ColumnPosition, usize),
+    /// The column is removed and inserted again at a new position.
+    Moved {
+        column: Box<Column>,
+        position: ColumnPosition,
+        /// The index of the first token of the clause that moves the column.
+        clause_start: usize,
+    },
     Dropped,
 }
 
@@ -64,49 +72,45 @@ impl AlterState {
         }
     }
 
-    /// Records the DROP, MODIFY, CHANGE or RENAME of an existing column at the cursor.
+    /// Records the DROP, MODIFY, CHANGE or RENAME of an existing column.
     pub fn record_column_change(
         &mut self,
         model: &mut TableModel,
         sql: &str,
-        c: &mut Cursor<'_, '_>,
+        clause: &AlterClause<'_>,
         mode: SqlMode,
     ) -> Result<(), ModelError> {
-        let clause_start = c.index();
-        let verb = c.take().map(|t| t.text.to_ascii_uppercase()).unwrap_or_default();
-        if verb == "DROP" {
-            if c.is_word("PARTITION") || c.eat_word("PERIOD") {
-                return Ok(());
-            }
-            if c.eat_words(&["SYSTEM", "VERSIONING"]) {
-                model.system_versioned = false;
-                return Ok(());
-            }
+        // MariaDB's `DROP PERIOD IF EXISTS FOR p` starts like the DROP of a column.
+        if clause.operation == Operation::Drop(Dropped::Column) && clause.after_verb().is_word("PERIOD") {
+            return Ok(());
         }
-        c.eat_word("COLUMN");
-        let if_exists = c.eat_words(&["IF", "EXISTS"]);
-        let before_name = c.index();
-        let old = parse_identifier(c)?;
-        if if_exists && model.column_index(&old).is_none() {
+
+        let mut c = clause.operands();
+        let old = parse_identifier(&mut c)?;
+        if clause.is_conditional && model.column_index(&old).is_none() {
             return Ok(());
         }
         let index = model.require_column(&old)?;
-        self.column_changes[index] = match verb.as_str() {
-            "DROP" => ColumnChange::Dropped,
-            "RENAME" => {
+
+        self.column_changes[index] = match clause.operation {
+            Operation::Drop(_) => ColumnChange::Dropped,
+            Operation::Rename(Renamed::Column) => {
                 c.eat_word("TO");
-                ColumnChange::Renamed(parse_identifier(c)?)
+                ColumnChange::Renamed(parse_identifier(&mut c)?)
             }
-            _ => {
-                if verb == "MODIFY" {
-                    c.seek(before_name);
+            operation => {
+                // After MODIFY, the old name is also the start of the new definition.
+                if operation == Operation::Modify {
+                    c = clause.operands();
                 }
-                let mut definition = parse_column(sql, c, mode)?;
+                let mut definition = parse_column(sql, &mut c, mode)?;
                 self.resolve_column(model, &mut definition.column, Some(index));
                 self.queue_inline_keys(&mut definition);
+
+                let column = Box::new(definition.column);
                 match definition.position {
-                    ColumnPosition::Unspecified => ColumnChange::Changed(Box::new(definition.column)),
-                    position => ColumnChange::Moved(Box::new(definition.column), position, clause_start),
+                    ColumnPosition::Unspecified => ColumnChange::Changed(column),
+                    position => ColumnChange::Moved { column, position, clause_start: clause.range.start },
                 }
             }
         };
@@ -121,7 +125,10 @@ impl AlterState {
             column.collation.take_if(|c| c != BINARY_COLLATION);
         }
         model.resolve_column_charset(column);
-        if let Some(before) = before.filter(|_| self.converts && !self.mariadb) {
+        if self.converts
+            && !self.mariadb
+            && let Some(before) = before
+        {
             size_from_previous_definition(column, &model.columns[before]);
         }
     }
@@ -129,55 +136,61 @@ impl AlterState {
     /// Applies the recorded column changes to the model and its indexes. Moved columns are absent until
     /// [`Self::insert_moved_column`] inserts them.
     pub fn apply_column_changes(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
-        let renames: Vec<(String, Option<String>)> = model
-            .columns
-            .iter()
-            .zip(&self.column_changes)
-            .filter_map(|(old, change)| match change {
-                ColumnChange::Unchanged => None,
-                ColumnChange::Dropped => Some((old.name.clone(), None)),
-                ColumnChange::Renamed(new) => Some((old.name.clone(), Some(new.clone()))),
-                ColumnChange::Changed(new) | ColumnChange::Moved(new, ..) => {
-                    Some((old.name.clone(), Some(new.name.clone())))
-                }
-            })
-            .collect();
+        self.update_references_to_columns(model);
+
         let mut columns = Vec::with_capacity(model.columns.len());
         for (mut old, change) in std::mem::take(&mut model.columns).into_iter().zip(&self.column_changes) {
             match change {
                 ColumnChange::Unchanged => {}
                 ColumnChange::Renamed(new) => old.name.clone_from(new),
                 ColumnChange::Changed(new) => old = Column::clone(new),
-                ColumnChange::Moved(..) | ColumnChange::Dropped => continue,
+                ColumnChange::Moved { .. } | ColumnChange::Dropped => continue,
             }
             columns.push(old);
         }
         model.columns = columns;
+
         // The invisible key is not kept first if the statement drops or moves it.
-        self.invisible_key &=
-            !matches!(self.column_changes.first(), Some(ColumnChange::Moved(..) | ColumnChange::Dropped));
-        let new_name = |name: &str| renames.iter().find(|(old, _)| same_name(old, name)).map(|(_, new)| new);
-        for key in &mut model.keys {
-            key.parts.retain(|p| p.column.as_deref().is_none_or(|c| new_name(c) != Some(&None)));
-            for column in key.parts.iter_mut().filter_map(|p| p.column.as_mut()) {
-                if let Some(Some(new)) = new_name(column) {
-                    column.clone_from(new);
-                }
-            }
-        }
-        model.keys.retain(|k| !k.parts.is_empty());
-        for column in model.foreign_keys.iter_mut().flat_map(|f| &mut f.columns) {
-            if let Some(Some(new)) = new_name(column) {
-                column.clone_from(new);
-            }
+        if matches!(self.column_changes.first(), Some(ColumnChange::Moved { .. } | ColumnChange::Dropped)) {
+            self.invisible_key = false;
         }
         self.force_primary_key_not_null(model);
+
         for (number, column) in model.columns.iter().enumerate() {
             if model.columns[..number].iter().any(|other| other.is_named(&column.name)) {
                 return Err(duplicate_column_error(model, &column.name));
             }
         }
         Ok(())
+    }
+
+    /// Renames the columns in the model's indexes and foreign keys, and removes dropped columns from its indexes. The
+    /// model must still have its previous columns.
+    fn update_references_to_columns(&self, model: &mut TableModel) {
+        let change_of = |name: &str| {
+            let mut changes = model.columns.iter().zip(&self.column_changes);
+            changes.find(|(old, _)| same_name(&old.name, name)).map(|(_, change)| change)
+        };
+        let is_dropped = |name: &str| matches!(change_of(name), Some(ColumnChange::Dropped));
+        let rename = |name: &mut String| match change_of(name) {
+            Some(ColumnChange::Renamed(new)) => name.clone_from(new),
+            Some(ColumnChange::Changed(column) | ColumnChange::Moved { column, .. }) => {
+                name.clone_from(&column.name)
+            }
+            Some(ColumnChange::Unchanged | ColumnChange::Dropped) | None => {}
+        };
+
+        for key in &mut model.keys {
+            key.parts.retain(|part| !part.column.as_deref().is_some_and(is_dropped));
+            for column in key.parts.iter_mut().filter_map(|part| part.column.as_mut()) {
+                rename(column);
+            }
+        }
+        model.keys.retain(|key| !key.parts.is_empty());
+
+        for column in model.foreign_keys.iter_mut().flat_map(|key| &mut key.columns) {
+            rename(column);
+        }
     }
 
     /// Makes the primary key columns NOT NULL, regardless of their new definitions.
@@ -191,18 +204,17 @@ impl AlterState {
         }
     }
 
-    /// Inserts the column of the MODIFY or CHANGE clause at the cursor, if the clause has FIRST or AFTER.
+    /// Inserts the column of a MODIFY or CHANGE clause, if the clause has FIRST or AFTER.
     pub fn insert_moved_column(
         &mut self,
         model: &mut TableModel,
-        c: &Cursor<'_, '_>,
+        clause: &AlterClause<'_>,
     ) -> Result<(), ModelError> {
-        let at = c.index();
         for change in &self.column_changes {
-            if let ColumnChange::Moved(column, place, token) = change
-                && *token == at
+            if let ColumnChange::Moved { column, position, clause_start } = change
+                && *clause_start == clause.range.start
             {
-                self.insert_column(model, Column::clone(column), place)?;
+                self.insert_column(model, Column::clone(column), position)?;
                 self.force_primary_key_not_null(model);
                 break;
             }
@@ -216,38 +228,49 @@ impl AlterState {
         &mut self,
         model: &mut TableModel,
         sql: &str,
-        c: &mut Cursor<'_, '_>,
+        clause: &AlterClause<'_>,
         mode: SqlMode,
     ) -> Result<(), ModelError> {
-        c.take();
-        if c.is_word("PARTITION") || c.is_words(&["SYSTEM", "VERSIONING"]) {
-            model.system_versioned |= c.is_word("SYSTEM");
-            return Ok(());
-        }
-        let if_not_exists = contains_if_not_exists(c);
-        if let Some(element) = parse_table_element(c)? {
-            self.queue_element(model, element, if_not_exists);
-            return Ok(());
-        }
-        c.eat_word("COLUMN");
-        c.eat_words(&["IF", "NOT", "EXISTS"]);
-        if !c.eat_punct('(') {
-            let definition = parse_column(sql, c, mode)?;
-            return self.add_column(model, definition, if_not_exists);
-        }
-        loop {
-            match parse_table_element(c)? {
-                Some(element) => self.queue_element(model, element, if_not_exists),
-                None => {
-                    let definition = parse_column(sql, c, mode)?;
-                    self.add_column(model, definition, if_not_exists)?;
+        let if_not_exists = contains_if_not_exists(&clause.after_verb());
+        match clause.operation {
+            Operation::Add(Added::SystemVersioning) => {
+                model.system_versioned = true;
+                Ok(())
+            }
+            Operation::AddList => {
+                let mut rest = clause.operands();
+                for item in &clause.items {
+                    rest = self.add_definition(model, sql, item, mode, if_not_exists)?;
+                    if !rest.is_punct(',') {
+                        break;
+                    }
                 }
+                expect_punct(&mut rest, ')')
             }
-            if !c.eat_punct(',') {
-                break;
-            }
+            _ => self.add_definition(model, sql, clause, mode, if_not_exists).map(drop),
         }
-        expect_punct(c, ')')
+    }
+
+    /// Adds the column or queues the index that a clause or an item of a list defines. Returns a cursor after the
+    /// definition.
+    fn add_definition<'c, 'a>(
+        &mut self,
+        model: &mut TableModel,
+        sql: &str,
+        clause: &'c AlterClause<'a>,
+        mode: SqlMode,
+        if_not_exists: bool,
+    ) -> Result<Cursor<'c, 'a>, ModelError> {
+        let mut c = clause.after_verb();
+        if let Some(element) = parse_table_element(&mut c)? {
+            self.queue_element(model, element, if_not_exists);
+            return Ok(c);
+        }
+
+        let mut c = clause.operands();
+        let definition = parse_column(sql, &mut c, mode)?;
+        self.add_column(model, definition, if_not_exists)?;
+        Ok(c)
     }
 
     /// Queues a new index or foreign key, unless IF NOT EXISTS applies.
@@ -258,6 +281,7 @@ impl AlterState {
                 model.foreign_keys.iter().any(|f| f.name.as_deref().is_some_and(|f| same_name(f, n)))
             })
         };
+
         match element {
             TableElement::Key(key) if if_not_exists && exists(&key.name) => {}
             TableElement::Foreign(new)
@@ -282,6 +306,7 @@ impl AlterState {
                 Err(duplicate_column_error(model, &definition.column.name))
             };
         }
+
         self.resolve_column(model, &mut definition.column, None);
         self.queue_inline_keys(&mut definition);
         self.outcome.added_columns.push(definition.column.name.clone());
@@ -312,23 +337,31 @@ impl AlterState {
         self.foreign_keys.extend(definition.foreign.take());
     }
 
-    /// Moves the queued indexes into the model, or the queued foreign keys if `foreign` is set. Also moves a
-    /// generated invisible primary key column back to the first position.
-    pub fn add_queued_keys(&mut self, model: &mut TableModel, foreign: bool) -> Result<(), ModelError> {
-        if let Some(at) = model.column_index(INVISIBLE_KEY_COLUMN).filter(|_| self.invisible_key) {
-            model.columns[..=at].rotate_right(1);
-        }
-        let replaced_keys = &mut self.outcome.replaced_keys;
-        if foreign {
-            for key in self.foreign_keys.drain(..) {
-                replaced_keys.extend(model.add_foreign_key(key, &mut self.foreign_key_names)?);
-            }
-            return Ok(());
-        }
+    /// Moves the queued indexes into the model.
+    pub fn add_queued_keys(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
+        self.move_invisible_key_first(model);
         for key in self.keys.drain(..) {
-            replaced_keys.extend(model.add_key(key)?);
+            self.outcome.replaced_keys.extend(model.add_key(key)?);
         }
         Ok(())
+    }
+
+    /// Moves the queued foreign keys into the model.
+    pub fn add_queued_foreign_keys(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
+        self.move_invisible_key_first(model);
+        for key in self.foreign_keys.drain(..) {
+            self.outcome.replaced_keys.extend(model.add_foreign_key(key, &mut self.foreign_key_names)?);
+        }
+        Ok(())
+    }
+
+    /// Moves a generated invisible primary key column back to the first position.
+    fn move_invisible_key_first(&self, model: &mut TableModel) {
+        if self.invisible_key
+            && let Some(at) = model.column_index(INVISIBLE_KEY_COLUMN)
+        {
+            model.columns[..=at].rotate_right(1);
+        }
     }
 }
 

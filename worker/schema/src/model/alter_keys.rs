@@ -9,7 +9,10 @@ use super::{
     table::TableModel,
     verbatim::Verbatim,
 };
-use crate::lex::Cursor;
+use crate::{
+    alter_table::{AlterClause, Dropped, Operation},
+    lex::Cursor,
+};
 
 impl TableModel {
     /// Applies a CREATE INDEX, with the cursor after CREATE. Returns the name of an implicit index that it
@@ -23,11 +26,13 @@ impl TableModel {
         if !c.eat_word("INDEX") {
             return Err(syntax_error(c, "expected CREATE INDEX"));
         }
+
         let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
         let key_name = parse_identifier(c)?;
         if c.eat_any_word(&["USING", "TYPE"]) {
             c.take();
         }
+
         if !c.eat_word("ON") {
             return Err(syntax_error(c, "expected ON"));
         }
@@ -36,6 +41,7 @@ impl TableModel {
             parse_identifier(c)?;
         }
         let parts = parse_key_parts(c)?;
+
         if self.keys.iter().any(|k| same_name(&k.name, &key_name)) {
             if replace {
                 self.drop_key(&key_name, true)?;
@@ -44,6 +50,16 @@ impl TableModel {
             }
         }
         self.add_key(Key { name: key_name, unique, primary: false, special, keyword, parts, implicit: false })
+    }
+
+    /// Applies a DROP INDEX, with the cursor after DROP.
+    pub(super) fn drop_index(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+        c.eat_any_word(&["ONLINE", "OFFLINE"]);
+        if !c.eat_word("INDEX") {
+            return Err(syntax_error(c, "expected DROP INDEX"));
+        }
+        let if_exists = c.eat_words(&["IF", "EXISTS"]);
+        self.drop_key(&parse_identifier(c)?, if_exists)
     }
 
     /// Drops an index. A missing index is an error, unless `if_exists` is set or the table has foreign keys.
@@ -57,37 +73,24 @@ impl TableModel {
         Ok(())
     }
 
-    /// Drops an index or constraint, with the cursor after DROP.
-    pub(super) fn drop_key_or_constraint(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-        if c.eat_words(&["PRIMARY", "KEY"]) {
-            return self.drop_key("PRIMARY", false);
-        }
-        if c.eat_any_word(&["INDEX", "KEY"]) {
-            let if_exists = c.eat_words(&["IF", "EXISTS"]);
-            let key = parse_identifier(c)?;
-            return self.drop_key(&key, if_exists);
-        }
-        let constraint = c.eat_any_word(&["CONSTRAINT", "CHECK"]);
-        if !constraint && !c.eat_words(&["FOREIGN", "KEY"]) {
-            return Err(syntax_error(c, "expected an index or constraint"));
-        }
-        c.eat_words(&["IF", "EXISTS"]);
-        let key = parse_identifier(c)?;
+    /// Applies DROP FOREIGN KEY, DROP CHECK or DROP CONSTRAINT.
+    pub(super) fn drop_constraint(&mut self, clause: &AlterClause<'_>) -> Result<(), ModelError> {
+        let key = parse_identifier(&mut clause.operands())?;
         self.drop_foreign_key(&key);
-        if constraint {
+        if clause.operation != Operation::Drop(Dropped::ForeignKey) {
             // DROP CONSTRAINT also drops a unique key of that name.
             self.keys.retain(|k| !(k.unique && same_name(&k.name, &key)));
         }
         Ok(())
     }
 
-    /// Applies `RENAME INDEX old TO new`, with the cursor after RENAME.
-    pub(super) fn rename_key(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-        c.take();
-        let if_exists = c.eat_words(&["IF", "EXISTS"]);
+    /// Applies `RENAME INDEX old TO new`.
+    pub(super) fn rename_key(&mut self, clause: &AlterClause<'_>) -> Result<(), ModelError> {
+        let c = &mut clause.operands();
         let old = parse_identifier(c)?;
         c.eat_word("TO");
         let new = parse_identifier(c)?;
+
         let table = self.quoted_name();
         match self.keys.iter_mut().find(|k| same_name(&k.name, &old)) {
             Some(key) => {
@@ -96,25 +99,25 @@ impl TableModel {
                 key.implicit = false;
                 Ok(())
             }
-            None if if_exists || !self.foreign_keys.is_empty() => Ok(()),
+            None if clause.is_conditional || !self.foreign_keys.is_empty() => Ok(()),
             None => Err(ModelError::NoKey { table, key: old }),
         }
     }
 
-    /// Applies an `ALTER [COLUMN]` clause, which changes a default or the visibility. `ALTER INDEX` and
-    /// `ALTER CHECK` are ignored.
-    pub(super) fn apply_alter_column(&mut self, sql: &str, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-        if c.is_any_word(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]) {
-            return Ok(());
-        }
-        c.eat_word("COLUMN");
-        let if_exists = c.eat_words(&["IF", "EXISTS"]);
+    /// Applies an `ALTER [COLUMN]` clause, which changes a default or the visibility.
+    pub(super) fn apply_alter_column(
+        &mut self,
+        sql: &str,
+        clause: &AlterClause<'_>,
+    ) -> Result<(), ModelError> {
+        let c = &mut clause.operands();
         let column = parse_identifier(c)?;
-        if if_exists && self.column_index(&column).is_none() {
+        if clause.is_conditional && self.column_index(&column).is_none() {
             return Ok(());
         }
         let index = self.require_column(&column)?;
         let column = &mut self.columns[index];
+
         if c.eat_words(&["DROP", "DEFAULT"]) {
             column.default = None;
         } else if c.eat_words(&["SET", "INVISIBLE"]) {

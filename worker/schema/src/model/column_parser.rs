@@ -7,6 +7,7 @@ use super::{
     key_parser::NewForeignKey,
     parse_helpers::{parse_identifier, parse_name_or_string, syntax_error},
     types::{ColumnType, TypeKind},
+    types_parser::parse_data_type,
     verbatim::Verbatim,
 };
 use crate::{
@@ -54,7 +55,8 @@ pub(super) fn parse_column(
         expression: Verbatim::default(),
         type_keyword: Verbatim(c.peek().map(|t| t.text.to_owned()).unwrap_or_default()),
     };
-    let serial = super::types_parser::parse_data_type(c, mode, &mut column)?;
+
+    let is_serial = parse_data_type(c, mode, &mut column)?;
     let mut definition = ColumnDefinition {
         column,
         key: None,
@@ -62,15 +64,13 @@ pub(super) fn parse_column(
         foreign: None,
         position: ColumnPosition::Unspecified,
     };
-    if serial {
+    if is_serial {
         definition.column.nullable = false;
         definition.column.auto_increment = true;
         definition.add_unique_key();
     }
-    // Partition options follow the last clause without a comma.
-    let partitions =
-        |c: &Cursor<'_, '_>| c.is_words(&["PARTITION", "BY"]) || c.is_words(&["REMOVE", "PARTITIONING"]);
-    while !c.at_end() && !c.is_punct(',') && !c.is_punct(')') && !partitions(c) {
+
+    while !c.at_end() && !c.is_punct(',') && !c.is_punct(')') && !c.is_repartitioning() {
         definition.parse_attribute(sql, c)?;
     }
     Ok(definition)
@@ -96,8 +96,7 @@ impl ColumnDefinition {
         } else if c.eat_word("DEFAULT") {
             let start = c.offset();
             skip_default_expression(c)?;
-            let end = end_of_previous(c);
-            column.default = sql.get(start..end).map(str::to_owned);
+            column.default = sql.get(start..c.end_of_last()).map(str::to_owned);
         } else if c.eat_words(&["ON", "UPDATE"]) {
             column.on_update_now = true;
             skip_default_expression(c)?;
@@ -140,8 +139,7 @@ impl ColumnDefinition {
             let mut key = super::key_parser::parse_references(c)?;
             key.columns = vec![self.column.name.clone()];
             self.foreign = Some(NewForeignKey { key, index_name: None });
-        } else if c.is_word("FIRST") {
-            c.take();
+        } else if c.eat_word("FIRST") {
             self.position = ColumnPosition::First;
         } else if c.eat_word("AFTER") {
             self.position = ColumnPosition::After(parse_identifier(c)?);
@@ -154,34 +152,38 @@ impl ColumnDefinition {
 
 /// Skips a column attribute that does not affect row events. Fails if the attribute is unknown.
 fn skip_irrelevant_attribute(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-    if c.eat_word("CONSTRAINT") {
-        if !c.is_word("CHECK") {
-            parse_identifier(c)?;
-        }
-        return Ok(());
-    }
-    if c.eat_word("CHECK") {
-        skip_parenthesised(c)?;
-    } else if c.eat_any_word(&[
+    const WITH_VALUE: [&str; 8] = [
         "COMMENT",
         "ENGINE_ATTRIBUTE",
         "SECONDARY_ENGINE_ATTRIBUTE",
         "COLUMN_FORMAT",
         "STORAGE",
-    ]) || c.eat_any_word(&["SRID", "REF_SYSTEM_ID", "COMPRESSED"])
-    {
-        let equals = c.eat_punct('=');
-        let value =
-            equals || c.peek().is_some_and(|t| t.kind != TokenKind::Word) || c.is_any_word(&VALUE_WORDS);
-        if value && !c.is_punct(',') && !c.is_punct(')') {
+        "SRID",
+        "REF_SYSTEM_ID",
+        "COMPRESSED",
+    ];
+
+    if c.eat_word("CONSTRAINT") {
+        if !c.is_word("CHECK") {
+            parse_identifier(c)?;
+        }
+    } else if c.eat_word("CHECK") {
+        skip_parenthesised(c)?;
+    } else if c.eat_any_word(&WITH_VALUE) {
+        // The value of COMPRESSED is optional.
+        let has_value = c.eat_punct('=')
+            || c.peek().is_some_and(|t| t.kind != TokenKind::Word)
+            || c.is_any_word(&VALUE_WORDS);
+        if has_value && !c.is_punct(',') && !c.is_punct(')') {
             c.take();
         }
     } else if c.eat_words(&["WITHOUT", "SYSTEM", "VERSIONING"])
         || c.eat_words(&["WITH", "SYSTEM", "VERSIONING"])
-        || c.eat_any_word(&["ENFORCED"])
+        || c.eat_word("ENFORCED")
         || c.eat_words(&["NOT", "ENFORCED"])
         || c.eat_words(&["NOT", "SECONDARY"])
     {
+        // These attributes have no value.
     } else if c.peek().is_some_and(|t| t.kind == TokenKind::Word)
         && c.peek_at(1).is_some_and(|t| t.is_punct('='))
     {
@@ -202,46 +204,46 @@ fn skip_parenthesised(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
 
 /// Skips a default: a literal, a function call, an expression in parentheses, or (MariaDB) a chain of those.
 fn skip_default_expression(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    let is_operator =
+        |c: &Cursor<'_, '_>| ['+', '-', '*', '/', '%', '|', '&', '^'].iter().any(|p| c.is_punct(*p));
     loop {
-        while c.is_punct('-') || c.is_punct('+') || c.is_punct('~') || c.is_punct('!') {
-            c.take();
-        }
-        if c.is_punct('(') {
-            skip_parenthesised(c)?;
-        } else {
-            let Some(token) = c.peek().filter(|t| !matches!(t.kind, TokenKind::Punct(_))) else {
-                return Err(syntax_error(c, "expected a default value"));
-            };
-            let introducer = token.kind == TokenKind::Introducer;
-            c.take();
-            if introducer {
-                c.take();
-            }
-            // Adjacent string literals are concatenated.
-            let string = matches!(token.kind, TokenKind::Str { .. });
-            while string && c.peek().is_some_and(|t| matches!(t.kind, TokenKind::Str { .. })) {
-                c.take();
-            }
-            while c.eat_punct('.') {
-                c.take();
-            }
-            if c.is_punct('(') {
-                skip_parenthesised(c)?;
-            }
-        }
-        let chained = ['+', '-', '*', '/', '%', '|', '&', '^'].iter().any(|p| c.is_punct(*p));
-        if !chained {
+        skip_operand(c)?;
+        if !is_operator(c) {
             return Ok(());
         }
-        while ['+', '-', '*', '/', '%', '|', '&', '^'].iter().any(|p| c.is_punct(*p)) {
+        while is_operator(c) {
             c.take();
         }
     }
 }
 
-/// Returns the byte offset at which the token before the cursor ends.
-fn end_of_previous(c: &Cursor<'_, '_>) -> usize {
-    let mut before = c.clone();
-    before.seek(c.index().saturating_sub(1));
-    before.peek().map_or(0, |t| t.end)
+/// Skips a literal, a function call or an expression in parentheses, with its unary operators.
+fn skip_operand(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    while c.eat_punct('-') || c.eat_punct('+') || c.eat_punct('~') || c.eat_punct('!') {}
+    if c.is_punct('(') {
+        return skip_parenthesised(c);
+    }
+
+    let Some(first) = c.peek().filter(|t| !matches!(t.kind, TokenKind::Punct(_))) else {
+        return Err(syntax_error(c, "expected a default value"));
+    };
+    c.take();
+    match first.kind {
+        TokenKind::Introducer => {
+            c.take();
+        }
+        // Adjacent string literals are concatenated.
+        TokenKind::Str { .. } => {
+            while c.peek().is_some_and(|t| matches!(t.kind, TokenKind::Str { .. })) {
+                c.take();
+            }
+        }
+        _ => {}
+    }
+
+    // A function has arguments, and may have a qualified name.
+    while c.eat_punct('.') {
+        c.take();
+    }
+    if c.is_punct('(') { skip_parenthesised(c) } else { Ok(()) }
 }

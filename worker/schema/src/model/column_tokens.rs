@@ -1,72 +1,79 @@
 //! Locates the column definitions in a CREATE TABLE or ALTER TABLE.
 
-use super::alter::{skip_alter_header, starts_trailing_clause};
 use super::key_parser::parse_table_element;
-use crate::lex::{Cursor, Token};
+use crate::{
+    alter_table::{Added, AlterClause, AlterTable, Operation},
+    lex::{Cursor, Token},
+};
 
-/// Returns the token index of the name of each column that a CREATE or ALTER TABLE defines. The result is
-/// empty for other statements.
-pub(crate) fn defined_column_tokens(tokens: &[Token<'_>]) -> Vec<usize> {
-    let mut c = Cursor::new(tokens);
-    let mut found = Vec::new();
-    if c.eat_word("CREATE") {
-        c.eat_words(&["OR", "REPLACE"]);
-        c.eat_word("TEMPORARY");
-        if c.eat_word("TABLE") {
-            c.eat_words(&["IF", "NOT", "EXISTS"]);
-            c.eat_identifier();
-            if c.eat_punct('.') {
-                c.eat_identifier();
-            }
-            collect_column_list(&mut c, &mut found);
-        }
-        return found;
-    }
-    if skip_alter_header(&mut c).is_err() {
-        return found;
-    }
-    while !c.at_end() && !starts_trailing_clause(&c) {
-        if c.eat_word("ADD") {
-            if !starts_key_or_constraint(&c) {
-                c.eat_word("COLUMN");
-                c.eat_words(&["IF", "NOT", "EXISTS"]);
-                if c.is_punct('(') {
-                    collect_column_list(&mut c, &mut found);
-                } else {
-                    found.push(skip_to_column_name(&mut c));
-                }
-            }
-        } else if c.is_word("MODIFY") || c.is_word("CHANGE") {
-            let renames = c.take().is_some_and(|verb| verb.is_word("CHANGE"));
-            c.eat_word("COLUMN");
-            c.eat_words(&["IF", "EXISTS"]);
-            let first = skip_to_column_name(&mut c);
-            c.seek(first + usize::from(renames));
-            found.push(if renames { skip_to_column_name(&mut c) } else { first });
-        }
-        c.skip_item();
-        if !c.eat_punct(',') {
-            break;
-        }
-    }
-    found
+/// The token indexes of the names in one column definition.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ColumnTokens {
+    /// The name that starts the definition.
+    pub name: usize,
+    /// The name of the existing column that MODIFY or CHANGE redefines.
+    pub previous: Option<usize>,
 }
 
-/// Appends the token index of each column name in a parenthesised list of definitions.
-fn collect_column_list(c: &mut Cursor<'_, '_>, found: &mut Vec<usize>) {
-    if !c.eat_punct('(') {
-        return;
+/// Locates each column that a CREATE TABLE or ALTER TABLE defines. The result is empty for other statements.
+pub(crate) fn defined_column_tokens(tokens: &[Token<'_>]) -> Vec<ColumnTokens> {
+    let Ok(alter) = AlterTable::from_tokens(tokens) else { return created_columns(tokens) };
+    if alter.header.has_leading_dot || alter.header.has_ignore_before_online() {
+        return Vec::new();
     }
+    alter.clauses.iter().flat_map(columns_of_clause).collect()
+}
+
+fn columns_of_clause(clause: &AlterClause<'_>) -> Vec<ColumnTokens> {
+    let c = &mut clause.operands();
+    match clause.operation {
+        Operation::Add(Added::Column) => vec![ColumnTokens { name: skip_to_column_name(c), previous: None }],
+        Operation::AddList => clause.items.iter().flat_map(columns_of_clause).collect(),
+        Operation::Modify => {
+            let name = skip_to_column_name(c);
+            vec![ColumnTokens { name, previous: Some(name) }]
+        }
+        Operation::Change => {
+            let previous = skip_to_column_name(c);
+            c.take();
+            vec![ColumnTokens { name: skip_to_column_name(c), previous: Some(previous) }]
+        }
+        // The position of a definition in an unknown clause cannot be guessed.
+        Operation::Unknown => Vec::new(),
+        _ => Vec::new(),
+    }
+}
+
+/// Locates the columns of a CREATE TABLE. The result is empty for other statements.
+fn created_columns(tokens: &[Token<'_>]) -> Vec<ColumnTokens> {
+    let c = &mut Cursor::new(tokens);
+    if !c.eat_word("CREATE") {
+        return Vec::new();
+    }
+    c.eat_words(&["OR", "REPLACE"]);
+    c.eat_word("TEMPORARY");
+    if !c.eat_word("TABLE") {
+        return Vec::new();
+    }
+    c.eat_words(&["IF", "NOT", "EXISTS"]);
+    c.eat_identifier();
+    if c.eat_punct('.') {
+        c.eat_identifier();
+    }
+    if !c.eat_punct('(') {
+        return Vec::new();
+    }
+
+    let mut columns = Vec::new();
     loop {
         if !starts_key_or_constraint(c) {
-            found.push(skip_to_column_name(c));
+            columns.push(ColumnTokens { name: skip_to_column_name(c), previous: None });
         }
         c.skip_item();
         if !c.eat_punct(',') {
-            break;
+            return columns;
         }
     }
-    c.eat_punct(')');
 }
 
 /// Skips the table qualifier that MariaDB allows before a column name, and returns the token index of the

@@ -31,6 +31,7 @@ impl TableModel {
     ) -> Result<TableModel, ModelError> {
         let tokens = tokenize(sql, mode)?;
         let c = &mut Cursor::new(&tokens);
+
         if !c.eat_word("CREATE") {
             return Err(syntax_error(c, "expected CREATE TABLE"));
         }
@@ -44,6 +45,7 @@ impl TableModel {
         if c.eat_punct('.') {
             table = TableName::new(table.table, parse_identifier(c)?);
         }
+
         let mut model = TableModel {
             name: table,
             columns: Vec::new(),
@@ -58,12 +60,14 @@ impl TableModel {
             validates_ascii: false,
             lacks_gb18030: false,
         };
+
         // Parse the table options first, because the columns inherit from them.
         let body = c.index();
         if !c.is_punct('(') || !c.skip_parens() {
             return Err(syntax_error(c, "expected a column list"));
         }
         model.parse_options(c, defaults)?;
+
         c.seek(body);
         model.parse_elements(sql, c, mode)?;
         if model.columns.is_empty() {
@@ -74,21 +78,15 @@ impl TableModel {
 
     /// Parses the table options, skipping unknown ones.
     fn parse_options(&mut self, c: &mut Cursor<'_, '_>, defaults: &TableDefaults) -> Result<(), ModelError> {
-        while !c.at_end() {
-            if c.is_word("PARTITION") || c.is_words(&["PARTITION", "BY"]) {
-                break;
-            }
+        while !c.at_end() && !c.is_word("PARTITION") {
             if c.is_word("SELECT") || c.is_word("AS") {
                 return Err(syntax_error(c, "the columns of CREATE TABLE .. SELECT cannot be determined"));
             }
             if !self.parse_option(c)? {
-                if c.is_punct('(') {
-                    c.skip_parens();
-                } else {
-                    c.take();
-                }
+                c.skip_token_or_group();
             }
         }
+
         if self.charset.is_none() {
             self.charset.clone_from(&defaults.charset);
             self.collation.clone_from(&defaults.collation);
@@ -157,12 +155,16 @@ impl TableModel {
             }
         }
         expect_punct(c, ')')?;
+
         // Add foreign keys last: they get an implicit index only if no index in the whole statement covers
         // them.
         let (foreign, others): (Vec<_>, Vec<_>) =
             elements.into_iter().partition(|e| matches!(e, TableElement::Foreign(_)));
         let mut names = ForeignKeyNames::for_table(self, mode);
-        others.into_iter().chain(foreign).try_for_each(|element| self.add_element(element, &mut names))
+        for element in others.into_iter().chain(foreign) {
+            self.add_element(element, &mut names)?;
+        }
+        Ok(())
     }
 
     fn add_element(&mut self, element: TableElement, names: &mut ForeignKeyNames) -> Result<(), ModelError> {

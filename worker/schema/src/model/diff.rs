@@ -86,7 +86,9 @@ impl Difference<'_> {
         let Self::ColumnChanged { old, new, attribute } = self else {
             return matches!(self, Self::ColumnRemoved(_) | Self::ColumnAdded(_) | Self::ColumnMoved(_));
         };
-        let (old, new) = (&old.ty, &new.ty);
+
+        let old = &old.ty;
+        let new = &new.ty;
         match attribute {
             ColumnAttribute::Kind => !old.kind.is_equivalent(new.kind),
             // A definition may omit the default length, and the display width of an integer has no effect.
@@ -141,9 +143,11 @@ impl TableModel {
         let mut differences = Vec::new();
         diff_columns(self, new, &mut differences);
         diff_keys(&self.keys, &new.keys, &mut differences);
+
         let (removed, added) = unmatched(&self.foreign_keys, &new.foreign_keys, ForeignKey::eq);
         differences.extend(removed.into_iter().map(Difference::ForeignKeyRemoved));
         differences.extend(added.into_iter().map(Difference::ForeignKeyAdded));
+
         let options = [
             (TableOption::Charset, self.charset != new.charset),
             (TableOption::Collation, self.collation != new.collation),
@@ -172,6 +176,7 @@ fn diff_columns<'a>(old_table: &'a TableModel, new_table: &'a TableModel, out: &
             out.push(Difference::ColumnRemoved(old));
             continue;
         };
+
         is_matched[new_position] = true;
         if !is_in_place {
             out.push(Difference::ColumnMoved(old));
@@ -183,6 +188,7 @@ fn diff_columns<'a>(old_table: &'a TableModel, new_table: &'a TableModel, out: &
             attribute,
         }));
     }
+
     let added = new_table.columns.iter().zip(is_matched).filter(|(_, is_matched)| !is_matched);
     out.extend(added.map(|(new, _)| Difference::ColumnAdded(new)));
 }
@@ -192,6 +198,7 @@ fn diff_keys<'a>(old_keys: &'a [Key], new_keys: &'a [Key], out: &mut Vec<Differe
     let same_definition = |a: &Key, b: &Key| {
         a.primary == b.primary && a.unique == b.unique && a.special == b.special && a.parts == b.parts
     };
+
     // Match by name first, so that dropping one of two duplicate indexes does not look like a rename.
     let (removed, mut added) =
         unmatched(old_keys, new_keys, |a, b| a.name == b.name && same_definition(a, b));
@@ -210,10 +217,13 @@ fn unmatched<'a, T>(
     new: &'a [T],
     matches: impl Fn(&T, &T) -> bool,
 ) -> (Vec<&'a T>, Vec<&'a T>) {
-    let (mut removed, mut added) = (Vec::new(), Vec::from_iter(new));
+    let mut removed = Vec::new();
+    let mut added = Vec::from_iter(new);
     for item in old {
         match added.iter().position(|other| matches(item, other)) {
-            Some(position) => _ = added.remove(position),
+            Some(position) => {
+                added.remove(position);
+            }
             None => removed.push(item),
         }
     }

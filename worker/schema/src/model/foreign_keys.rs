@@ -30,15 +30,19 @@ impl TableModel {
     ) -> Result<Option<String>, ModelError> {
         let NewForeignKey { key: mut foreign, index_name } = foreign;
         let key_name = foreign.name.clone().or_else(|| index_name.clone()).unwrap_or_default();
-        if foreign.name.is_none() {
-            foreign.name = index_name.filter(|_| names.mariadb).or_else(|| {
-                foreign.number.0 = self.next_foreign_key_number().unwrap_or_default();
-                names.last = names.last.saturating_add(1);
-                Some(format!("{}{GENERATED_NAME_INFIX}{}", self.name.table, names.last))
-            });
+        if foreign.name.is_none() && names.mariadb {
+            // Only MariaDB also gives the name of the index to the constraint.
+            foreign.name = index_name;
         }
+        if foreign.name.is_none() {
+            foreign.number.0 = self.next_foreign_key_number().unwrap_or_default();
+            names.last = names.last.saturating_add(1);
+            foreign.name = Some(format!("{}{GENERATED_NAME_INFIX}{}", self.name.table, names.last));
+        }
+
         let key = Key { implicit: true, ..Key::from_columns(key_name, &foreign.columns) };
         self.foreign_keys.push(foreign);
+
         // If two implicit indexes have the same columns, the server keeps the newer one.
         let equal = |old: &Key| old.implicit && old.parts.len() == key.parts.len();
         if self.keys.iter().any(|old| old.covers(&key) && !equal(old)) {

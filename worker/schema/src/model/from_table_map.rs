@@ -17,11 +17,13 @@ pub fn create_table_from_map(
     let names =
         map.columns.iter().map(|c| std::str::from_utf8(c.name.as_deref()?).ok().map(quote_identifier));
     let names: Vec<String> = names.collect::<Option<Vec<_>>>().filter(|names| !names.is_empty())?;
+
     let mut lines = Vec::with_capacity(names.len() + 1);
     for (name, column) in names.iter().zip(&map.columns) {
         let null = if column.nullable { "NULL" } else { "NOT NULL" };
         lines.push(format!("{name} {} {null}", format_logged_type(column, &charset_of)?));
     }
+
     if let Some(key) = &map.primary_key {
         let part = |p: &dm_binlog::KeyPart| {
             let name = names.get(p.column as usize)?;
@@ -29,6 +31,7 @@ pub fn create_table_from_map(
         };
         lines.push(format!("PRIMARY KEY ({})", key.iter().map(part).collect::<Option<Vec<_>>>()?.join(", ")));
     }
+
     let table = quote_identifier(std::str::from_utf8(&map.table).ok()?);
     Some(format!("CREATE TABLE {table} (\n  {}\n)", lines.join(",\n  ")))
 }
@@ -59,6 +62,7 @@ pub(super) fn format_logged_type(
         let is_readable = charset.starts_with("utf8") || ascii;
         is_readable.then(|| format!("{name}({labels}) CHARACTER SET {charset}"))
     };
+
     match column.kind {
         B::Tiny => unsigned("TINYINT"),
         B::Short => unsigned("SMALLINT"),

@@ -2,7 +2,7 @@
 
 use super::column::Column;
 use crate::{
-    lex::{Token, TokenKind, tokenize},
+    lex::{Token, TokenKind, tokenize_or_empty},
     quote::{quote_identifier, quote_string},
     sql_mode::SqlMode,
 };
@@ -37,10 +37,11 @@ impl Column {
 
     /// Returns the expression with uniform names and quotes, and without introducers and redundant parentheses.
     pub(crate) fn canonical_expression(&self) -> String {
-        let tokens = tokenize(&self.expression.0, SqlMode::default()).unwrap_or_default();
+        let tokens = tokenize_or_empty(&self.expression.0, SqlMode::default());
         let mut words =
             Vec::from_iter(tokens.iter().filter(|t| t.kind != TokenKind::Introducer).map(canonical_word));
         expand_json_operators(&mut words);
+
         // Each closing parenthesis replaces its group by the group's content, or else by one operand.
         let mut output: Vec<String> = Vec::new();
         for (index, word) in words.iter().enumerate() {
@@ -49,6 +50,7 @@ impl Column {
                 output.push(word.clone());
                 continue;
             };
+
             let content = output.split_off(open + 1);
             output.pop();
             if are_parentheses_redundant(output.last(), &content, words.get(index + 1)) {

@@ -1,6 +1,6 @@
 //! The value that existing rows get when a column is added.
 
-use crate::lex::{Token, TokenKind, tokenize};
+use crate::lex::{Token, TokenKind, tokenize_or_empty};
 use crate::model::{Column, TypeKind};
 use crate::quote::{quote_identifier, quote_string};
 use crate::sql_mode::SqlMode;
@@ -19,12 +19,15 @@ impl InitialValue {
     /// Returns the value that existing rows get when `column` is added.
     pub fn for_column(column: &Column) -> Self {
         let Some(text) = column.default.as_deref().map(str::trim) else {
+            if column.nullable {
+                return InitialValue::Null;
+            }
             return match implicit_default(column) {
-                _ if column.nullable => InitialValue::Null,
                 Some(value) => InitialValue::from_literal(column, &value),
                 None => InitialValue::Value(String::new()),
             };
         };
+
         let upper = text.to_ascii_uppercase();
         if upper == "NULL" {
             return InitialValue::Null;
@@ -38,7 +41,7 @@ impl InitialValue {
     /// Normalises a DEFAULT literal, so that different spellings of one value compare as equal.
     fn from_literal(column: &Column, text: &str) -> Self {
         let bare = text.strip_prefix('(').and_then(|t| t.strip_suffix(')')).unwrap_or(text);
-        let tokens = tokenize(bare, SqlMode::default()).unwrap_or_default();
+        let tokens = tokenize_or_empty(bare, SqlMode::default());
         let value = match tokens.as_slice() {
             [one] if one.is_word("TRUE") => "1".to_owned(),
             [one] if one.is_word("FALSE") => "0".to_owned(),
@@ -56,6 +59,7 @@ impl InitialValue {
             },
             _ => return InitialValue::Unknown,
         };
+
         InitialValue::Value(match column.ty.kind {
             // This is the implicit default.
             TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp

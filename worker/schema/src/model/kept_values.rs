@@ -16,6 +16,7 @@ pub fn keeps_values(old: &Column, new: &Column) -> bool {
             (old.charset.as_deref(), new.charset.as_deref()),
             (Some("utf8" | "utf8mb3"), Some("utf8mb4"))
         );
+
     new.generated == Generated::Virtual
         || (!is_recomputed && !is_filled && keeps_charset && is_same_or_wider(&old.ty, &new.ty))
 }
@@ -31,6 +32,7 @@ fn is_same_or_wider(old: &ColumnType, new: &ColumnType) -> bool {
             || [TinyText, VarChar].iter().any(|first| ascends(&[*first, Text, MediumText, LongText]))
             || [TinyBlob, VarBinary].iter().any(|first| ascends(&[*first, Blob, MediumBlob, LongBlob]));
     }
+
     let scale = |ty: &ColumnType| ty.decimals.unwrap_or(0);
     let integer_digits = |ty: &ColumnType| ty.length.unwrap_or(10).saturating_sub(scale(ty));
     old.unsigned == new.unsigned

@@ -42,6 +42,7 @@ pub(super) fn parse_table_element(c: &mut Cursor<'_, '_>) -> Result<Option<Table
     } else if !starts_key(c) {
         return Ok(None);
     }
+
     if c.eat_word("CHECK") {
         c.skip_item();
         return Ok(Some(TableElement::Check));
@@ -49,6 +50,7 @@ pub(super) fn parse_table_element(c: &mut Cursor<'_, '_>) -> Result<Option<Table
     if c.eat_words(&["FOREIGN", "KEY"]) {
         return parse_foreign_key(c, constraint).map(Some);
     }
+
     let primary = c.eat_words(&["PRIMARY", "KEY"]);
     let unique = primary || c.eat_word("UNIQUE");
     let keyword = Verbatim(c.peek().map(|t| t.text.to_owned()).unwrap_or_default());
@@ -57,6 +59,7 @@ pub(super) fn parse_table_element(c: &mut Cursor<'_, '_>) -> Result<Option<Table
         c.eat_any_word(&["KEY", "INDEX"]);
     }
     c.eat_words(&["IF", "NOT", "EXISTS"]);
+
     let mut index_name = None;
     if !c.is_punct('(') && !starts_index_type(c) {
         index_name = Some(parse_identifier(c)?);
@@ -64,6 +67,7 @@ pub(super) fn parse_table_element(c: &mut Cursor<'_, '_>) -> Result<Option<Table
     if starts_index_type(c) {
         c.seek(c.index() + 2);
     }
+
     let parts = parse_key_parts(c)?;
     c.skip_item();
     let name = index_name.or(constraint).unwrap_or_default();
@@ -103,6 +107,7 @@ pub(super) fn parse_key_parts(c: &mut Cursor<'_, '_>) -> Result<Vec<KeyPart>, Mo
                 expect_punct(c, ')')?;
             }
         }
+
         part.expression = Verbatim(c.text(start, c.index()));
         if !c.eat_word("ASC") {
             part.descending = c.eat_word("DESC");
@@ -111,6 +116,7 @@ pub(super) fn parse_key_parts(c: &mut Cursor<'_, '_>) -> Result<Vec<KeyPart>, Mo
             part.column = None;
             part.expression = Verbatim(c.text(start, c.index()));
         }
+
         parts.push(part);
         if !c.eat_punct(',') {
             break;
@@ -148,13 +154,17 @@ pub(super) fn parse_references(c: &mut Cursor<'_, '_>) -> Result<ForeignKey, Mod
         number: Verbatim::default(),
     };
     if c.eat_punct('.') {
-        key.parent_schema = Some(std::mem::replace(&mut key.parent_table, parse_identifier(c)?));
+        let table = parse_identifier(c)?;
+        key.parent_schema = Some(key.parent_table);
+        key.parent_table = table;
     }
+
     let start = c.index();
     c.skip_parens();
     if c.eat_word("MATCH") {
         c.take();
     }
+
     while c.is_words(&["ON", "DELETE"]) || c.is_words(&["ON", "UPDATE"]) {
         c.seek(c.index() + 2);
         if c.eat_word("CASCADE") || c.eat_words(&["SET", "NULL"]) || c.eat_words(&["SET", "DEFAULT"]) {

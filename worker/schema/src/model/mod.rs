@@ -36,7 +36,7 @@ mod verify;
 
 pub(crate) use column::same_name;
 pub use column::{Column, Generated};
-pub(crate) use column_tokens::defined_column_tokens;
+pub(crate) use column_tokens::{ColumnTokens, defined_column_tokens};
 pub use diff::{ColumnAttribute, Difference, TableOption};
 pub use error::ModelError;
 pub use from_table_map::create_table_from_map;

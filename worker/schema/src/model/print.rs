@@ -23,6 +23,7 @@ impl TableModel {
         let foreign = self.foreign_keys.iter().map(format_foreign_key);
         let lines: Vec<String> = columns.chain(keys).chain(foreign).collect();
         let mut text = format!("CREATE TABLE {} ({})", self.name.quoted(), lines.join(", "));
+
         if let Some(engine) = &self.engine {
             text.push_str(&format!(" ENGINE={engine}"));
         }
@@ -49,17 +50,20 @@ impl Column {
 fn format_column(column: &Column) -> String {
     let mut text = format!("{} {}", quote_identifier(&column.name), format_data_type(column));
     column.push_charset(&mut text);
+
     match column.generated {
         Generated::No => {}
         Generated::Virtual => text.push_str(&format!(" GENERATED ALWAYS AS {} VIRTUAL", column.expression.0)),
         Generated::Stored => text.push_str(&format!(" GENERATED ALWAYS AS {} STORED", column.expression.0)),
         Generated::RowPeriod => text.push_str(&format!(" GENERATED ALWAYS AS {}", column.expression.0)),
     }
-    match (column.nullable, column.is_generated()) {
-        (false, _) if column.generated != Generated::RowPeriod => text.push_str(" NOT NULL"),
-        (true, false) if !column.auto_increment => text.push_str(" NULL"),
-        _ => {}
+
+    if !column.nullable && column.generated != Generated::RowPeriod {
+        text.push_str(" NOT NULL");
+    } else if column.nullable && !column.is_generated() && !column.auto_increment {
+        text.push_str(" NULL");
     }
+
     if let Some(default) = &column.default {
         text.push_str(&format!(" DEFAULT {default}"));
     }
@@ -101,6 +105,7 @@ pub(crate) fn format_key(key: &Key) -> String {
         text
     };
     let parts: Vec<String> = key.parts.iter().map(part).collect();
+
     let kind = match key {
         Key { primary: true, .. } => return format!("PRIMARY KEY ({})", parts.join(",")),
         Key { unique: true, .. } => "UNIQUE ".to_owned(),

@@ -7,32 +7,48 @@ use super::{
 };
 use crate::{charset::max_char_bytes, sql_mode::SqlMode};
 
+/// How a string column stores its values.
+struct StringEncoding<'a> {
+    charset: &'a str,
+    /// The maximum length, unless the type is TEXT or BLOB.
+    bytes: Option<u64>,
+}
+
 impl Column {
     /// Returns whether this definition would misread values of `actual`, although their sizes in the binlog can agree.
     /// By default, the binlog has no signedness, character sets or members.
     pub fn misreads(&self, actual: &Column) -> bool {
-        let (own, other) = (&self.ty, &actual.ty);
-        match (own.kind, self.string_encoding().zip(actual.string_encoding())) {
-            (_, Some(((charset, bytes), (actual_charset, actual_bytes)))) => {
-                charset != actual_charset && bytes == actual_bytes
-            }
-            (kind, _) if kind != other.kind => false,
-            (TypeKind::Enum | TypeKind::Set, _) => {
+        if let Some(own) = self.string_encoding()
+            && let Some(other) = actual.string_encoding()
+        {
+            return own.charset != other.charset && own.bytes == other.bytes;
+        }
+
+        let own = &self.ty;
+        let other = &actual.ty;
+        if own.kind != other.kind {
+            return false;
+        }
+        match own.kind {
+            TypeKind::Enum | TypeKind::Set => {
                 own.labels.len() < other.labels.len() || !own.members_agree(other)
             }
-            (kind, _) => kind.is_integer() && own.unsigned != other.unsigned,
+            kind => kind.is_integer() && own.unsigned != other.unsigned,
         }
     }
 
-    /// Returns the character set of a string column if it is known, with the byte length unless the type is TEXT or BLOB.
-    fn string_encoding(&self) -> Option<(&str, Option<u64>)> {
+    /// Returns the encoding of a string column whose character set is known.
+    fn string_encoding(&self) -> Option<StringEncoding<'_>> {
         let kind = self.ty.kind;
         let (charset, width) = match self.charset.as_deref() {
             _ if kind.is_binary() => ("binary", 1),
             Some(charset) if kind.is_text() => (charset, max_char_bytes(charset)),
             _ => return None,
         };
-        Some((charset, (!kind.is_text_or_blob()).then(|| u64::from(self.ty.length.unwrap_or(1)) * width)))
+
+        let bytes =
+            if kind.is_text_or_blob() { None } else { Some(u64::from(self.ty.length.unwrap_or(1)) * width) };
+        Some(StringEncoding { charset, bytes })
     }
 
     /// Returns this column with the data type of `other`.
@@ -57,6 +73,7 @@ impl TableModel {
         for (column, meta) in model.columns.iter_mut().zip(&map.columns) {
             column.nullable = meta.nullable;
             let given = column.clone();
+
             let logged = logged_column(meta, &charset_of).filter(|logged| accepts(logged, &given));
             let named = references.iter().filter_map(|table| table.column(&given.name));
             let mut candidates =
@@ -72,6 +89,7 @@ fn logged_column(meta: &ColumnMeta, charset_of: &impl Fn(u16) -> Option<&'static
     // Only integers need their signedness to be decoded.
     let is_signed = matches!(meta.kind, BinlogType::Float | BinlogType::Double | BinlogType::Decimal { .. });
     let meta = ColumnMeta { unsigned: meta.unsigned.or(is_signed.then_some(false)), ..meta.clone() };
+
     let create = format!("CREATE TABLE t (c {} NOT NULL)", format_logged_type(&meta, charset_of)?);
     let mut table =
         TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default()).ok()?;

@@ -22,6 +22,7 @@ fn with_hex_literals(mut rest: &[u8]) -> String {
         out.push_str(&String::from_utf8_lossy(&rest[..start]));
         let (value, length) = unquote(&rest[start..]);
         let quoted = &rest[start..start + length];
+
         // A comment has to be a quoted string.
         let is_value = rest[start] == b'\'' && !out.trim_end_matches([' ', '=']).ends_with("COMMENT");
         if is_value && std::str::from_utf8(quoted).is_err() {
@@ -40,7 +41,9 @@ fn with_hex_literals(mut rest: &[u8]) -> String {
 
 /// Returns the value of the string or identifier at the start of `text`, and its length with the quotes.
 fn unquote(text: &[u8]) -> (Vec<u8>, usize) {
-    let (quote, mut value, mut at) = (text[0], Vec::new(), 1);
+    let quote = text[0];
+    let mut value = Vec::new();
+    let mut at = 1;
     loop {
         let (byte, length) = match text[at..] {
             [] => return (value, at),
@@ -71,6 +74,7 @@ fn with_nullable_auto_increment(create: &str) -> Cow<'_, str> {
     if occurrences.all(is_unambiguous) {
         return Cow::Borrowed(create);
     }
+
     let Ok(tokens) = tokenize(create, SqlMode::default()) else { return Cow::Borrowed(create) };
     let mut out = create.to_owned();
     for (at, token) in tokens.iter().enumerate().rev().filter(|(_, t)| t.is_word(COUNTER)) {

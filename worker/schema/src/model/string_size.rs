@@ -19,6 +19,7 @@ pub(super) fn resolve_type_by_length(column: &mut Column) {
         None if kind == TypeKind::VarChar => return,
         None => 1,
     };
+
     let bytes = length * longest;
     if kind.is_sized_text() {
         column.ty.kind = TypeKind::smallest_for_length(bytes, true);
@@ -40,9 +41,12 @@ pub(super) fn may_be_text(column: &Column) -> bool {
 /// Returns the TEXT type that holds as many characters in the character set `new` as `kind` does in `old`.
 /// The type never shrinks.
 pub(super) fn type_after_charset_conversion(kind: TypeKind, old: &str, new: &str) -> TypeKind {
-    let (old, new) = (max_char_bytes(old), max_char_bytes(new));
+    let old_width = max_char_bytes(old);
+    let new_width = max_char_bytes(new);
     match max_text_bytes(kind) {
-        Some(bytes) if new > old => TypeKind::smallest_for_length(bytes / old * new, true),
+        Some(bytes) if new_width > old_width => {
+            TypeKind::smallest_for_length(bytes / old_width * new_width, true)
+        }
         _ => kind,
     }
 }
@@ -56,6 +60,7 @@ pub(super) fn size_from_previous_definition(column: &mut Column, before: &Column
     if !sized || column.ty.length.is_some() {
         return;
     }
+
     let longest = |c: &Column| c.charset.as_deref().map_or(1, max_char_bytes);
     let characters = match before.ty.kind {
         Char | VarChar | Binary | VarBinary => u64::from(before.ty.length.unwrap_or(1)),

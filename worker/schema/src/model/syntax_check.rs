@@ -1,21 +1,18 @@
 //! Finds typing errors in a statement without knowing the definition of its table.
 
 use super::{
-    alter::{IGNORED_CLAUSES, skip_alter_header, starts_trailing_clause},
+    alter::UNKNOWN_CLAUSE,
     column_parser::parse_column,
     error::ModelError,
     key_parser::{parse_key_parts, parse_table_element},
     parse_helpers::{expect_punct, parse_identifier, syntax_error},
 };
 use crate::{
+    alter_table::{AlterClause, AlterTable, Altered, Dropped, Operation},
     lex::{Cursor, TokenKind, tokenize, without_set_statement},
     sql_mode::SqlMode,
 };
 
-/// The first keywords of further ALTER TABLE clauses, including TiDB's, whose operands are not checked.
-const UNCHECKED_CLAUSES: &str = "RENAME CONVERT DEFAULT CHARACTER CHAR CHARSET COLLATE ENGINE DISCARD IMPORT \
-    UPGRADE SEQUENCE TABLE_CHECKSUM SET CACHE NOCACHE COMPACT ATTRIBUTES PLACEMENT SHARD_ROW_ID_BITS \
-    AUTO_ID_CACHE AUTO_RANDOM_BASE TTL TTL_ENABLE TTL_JOB_INTERVAL";
 /// The keywords of valid column definitions at which the column parser fails.
 const UNMODELLED_KEYWORDS: &str = "VALUE AUTO_RANDOM CLUSTERED NONCLUSTERED GLOBAL LOCAL BINARY ENABLE WHEN \
     CLOB RAW SQL_TSI_YEAR";
@@ -25,10 +22,12 @@ const UNMODELLED_KEYWORDS: &str = "VALUE AUTO_RANDOM CLUSTERED NONCLUSTERED GLOB
 pub fn check_ddl_syntax(sql: &str, mode: SqlMode) -> Result<(), ModelError> {
     let tokens = tokenize(sql, mode)?;
     let tokens = without_set_statement(&tokens);
-    let c = &mut Cursor::new(tokens);
-    if skip_alter_header(c).is_ok() {
-        return check_clauses(sql, c, mode);
+    if let Ok(alter) = AlterTable::from_tokens(tokens) {
+        // Legacy names are not checked, here as in definitions.
+        return if alter.header.has_leading_dot { Ok(()) } else { check_clauses(sql, &alter, mode) };
     }
+
+    let c = &mut Cursor::new(tokens);
     let Some(list) = tokens.iter().position(|token| token.is_punct('(')) else { return Ok(()) };
     let creates = |object| {
         tokens[0].is_word("CREATE") && tokens[..list].iter().take(5).any(|token| token.is_word(object))
@@ -43,62 +42,86 @@ pub fn check_ddl_syntax(sql: &str, mode: SqlMode) -> Result<(), ModelError> {
     }
 }
 
-fn check_clauses(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), ModelError> {
-    while !c.at_end() && !starts_trailing_clause(c) {
-        check_clause(sql, &mut c.clone(), mode)?;
-        c.skip_item();
-        if !c.eat_punct(',') {
-            break;
-        }
-        if c.at_end() {
-            return Err(syntax_error(c, "expected a clause after the comma"));
-        }
+fn check_clauses(sql: &str, alter: &AlterTable<'_>, mode: SqlMode) -> Result<(), ModelError> {
+    for clause in &alter.clauses {
+        check_clause(sql, clause, mode)?;
+    }
+
+    let end = alter.clauses.last().map_or(alter.header.end, |clause| clause.range.end);
+    let mut rest = Cursor::at(alter.tokens(), end);
+    if rest.eat_punct(',') && rest.at_end() {
+        return Err(syntax_error(&rest, "expected a clause after the comma"));
+    }
+    if rest.is_punct(';') {
+        return Err(syntax_error(&rest, UNKNOWN_CLAUSE));
     }
     Ok(())
 }
 
-fn check_clause(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), ModelError> {
-    let verb = ["ADD", "MODIFY", "CHANGE", "DROP", "ALTER"].into_iter().find(|verb| c.eat_word(verb));
-    let Some(verb) = verb else {
-        let is_known = c.is_any_word(&IGNORED_CLAUSES)
-            || is_listed(c, UNCHECKED_CLAUSES)
-            || c.peek_at(1).is_some_and(|token| token.is_punct('='));
-        return if is_known { Ok(()) } else { Err(syntax_error(c, "unknown ALTER TABLE clause")) };
-    };
-    if c.is_words(&["SYSTEM", "VERSIONING"]) || c.is_word("PERIOD") {
+fn check_clause(sql: &str, clause: &AlterClause<'_>, mode: SqlMode) -> Result<(), ModelError> {
+    match clause.operation {
+        Operation::Unknown => return Err(syntax_error(&clause.start(), UNKNOWN_CLAUSE)),
+        Operation::Add(_)
+        | Operation::AddList
+        | Operation::Modify
+        | Operation::Change
+        | Operation::Drop(_)
+        | Operation::Alter(Altered::Column) => {}
+        // The operands of these clauses are not checked.
+        Operation::Alter(_)
+        | Operation::Rename(_)
+        | Operation::ConvertCharset
+        | Operation::Algorithm
+        | Operation::Lock
+        | Operation::OrderBy
+        | Operation::Union
+        | Operation::DiscardTablespace
+        | Operation::ImportTablespace
+        | Operation::TableOptions
+        | Operation::Partition(_) => return Ok(()),
+    }
+
+    let verb_object = clause.after_verb();
+    if verb_object.is_words(&["SYSTEM", "VERSIONING"]) || verb_object.is_word("PERIOD") {
         return Ok(());
     }
-    c.eat_word("COLUMN");
+
+    // The definition of an index or constraint includes its keywords.
+    let defines_key = matches!(clause.operation, Operation::Add(_)) && !verb_object.is_word("COLUMN");
+    let c = &mut if defines_key { verb_object } else { clause.operands() };
+    // A condition of the wrong kind is left for the target to reject.
     c.eat_words(&["IF", "NOT", "EXISTS"]);
     c.eat_words(&["IF", "EXISTS"]);
-    match verb {
-        "ADD" if c.is_punct('(') => check_definition_list(sql, c, mode),
-        "DROP" => check_drop(c),
-        "ALTER" if c.is_any_word(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]) => Ok(()),
-        "ALTER" => {
+
+    match clause.operation {
+        Operation::AddList => check_definition_list(sql, c, mode),
+        Operation::Drop(dropped) => check_drop(c, dropped),
+        Operation::Alter(_) => check_alter_column(c),
+        Operation::Change => {
             skip_name(c)?;
-            if c.is_any_word(&["SET", "DROP"]) {
-                Ok(())
-            } else {
-                Err(syntax_error(c, "expected SET or DROP"))
-            }
+            check_definition(sql, c, mode)
         }
-        "CHANGE" => skip_name(c).and_then(|()| check_definition(sql, c, mode)),
         _ => check_definition(sql, c, mode),
     }
 }
 
-fn check_drop(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-    if !c.eat_words(&["PRIMARY", "KEY"]) {
+fn check_alter_column(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    skip_name(c)?;
+    if c.is_any_word(&["SET", "DROP"]) { Ok(()) } else { Err(syntax_error(c, "expected SET or DROP")) }
+}
+
+fn check_drop(c: &mut Cursor<'_, '_>, dropped: Dropped) -> Result<(), ModelError> {
+    if dropped != Dropped::PrimaryKey {
+        // A FOREIGN that lacks its KEY is left for the target to reject.
         c.eat_word("FOREIGN");
-        c.eat_any_word(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]);
-        c.eat_words(&["IF", "EXISTS"]);
         skip_name(c)?;
         c.eat_any_word(&["RESTRICT", "CASCADE"]);
     }
-    match c.at_end() || c.is_punct(',') || c.is_any_word(&["PARTITION", "REMOVE"]) {
-        true => Ok(()),
-        false => Err(syntax_error(c, "expected the end of the DROP clause")),
+
+    if c.at_end() || c.is_punct(',') || c.is_any_word(&["PARTITION", "REMOVE"]) {
+        Ok(())
+    } else {
+        Err(syntax_error(c, "expected the end of the DROP clause"))
     }
 }
 
@@ -119,6 +142,7 @@ fn check_definition(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<
         return Ok(());
     }
     let Err(error) = parse_column(sql, c, mode) else { return Ok(()) };
+
     // The parser also fails at some valid literals and operators, as in `DEFAULT DATE '2000-01-01'`.
     let is_certain = c.peek().is_none_or(|token| {
         matches!(token.kind, TokenKind::Word | TokenKind::QuotedIdent | TokenKind::Punct(',' | ')'))

@@ -56,13 +56,13 @@ impl TableModel {
     /// remains the first column.
     pub(super) fn has_invisible_key(&self) -> bool {
         let Some(first) = self.columns.first() else { return false };
-        let alone = |key: &Key| matches!(key.parts.as_slice(), [part] if part.column.as_deref().is_some_and(|c| first.is_named(c)));
+        let is_only_first = |key: &Key| key.parts.len() == 1 && key.has_column(&first.name);
         first.is_named(INVISIBLE_KEY_COLUMN)
             && first.ty.kind == TypeKind::BigInt
             && first.ty.unsigned
             && first.invisible
             && first.auto_increment
-            && self.primary_key().is_some_and(alone)
+            && self.primary_key().is_some_and(is_only_first)
     }
 
     /// Returns the position of the column with this name, ignoring case.
@@ -148,6 +148,7 @@ impl TableModel {
         } else if key.name.is_empty() {
             key.name = self.generate_key_name(&key);
         }
+
         let mut replaced = None;
         if let Some(old) = self.keys.iter().position(|k| same_name(&k.name, &key.name)) {
             // The server silently replaces an implicit foreign key index.
@@ -162,6 +163,7 @@ impl TableModel {
             }
             replaced = Some(self.keys.remove(old).name);
         }
+
         for part in &key.parts {
             let Some(column) = &part.column else { continue };
             let index = self.require_column(column)?;
@@ -194,11 +196,11 @@ impl TableModel {
             self.charset.clone_from(&defaults.charset);
             self.collation.clone_from(&defaults.collation);
         }
+
         let mut columns = std::mem::take(&mut self.columns);
-        columns
-            .iter_mut()
-            .filter(|c| c.charset.is_none())
-            .for_each(|column| self.resolve_column_charset(column));
+        for column in columns.iter_mut().filter(|c| c.charset.is_none()) {
+            self.resolve_column_charset(column);
+        }
         self.columns = columns;
     }
 
@@ -245,6 +247,7 @@ fn resolve_charset(column: &mut Column, charset: Option<&String>, collation: Opt
             column.collation = Some(format!("{charset}_{collation}"));
         }
     }
+
     if column.generated == Generated::RowPeriod {
         column.nullable = false;
     }

@@ -26,12 +26,13 @@ pub fn implicit_timestamp_attributes(
         }
         None => TableModel::parse_create(sql, mode, "", &TableDefaults::default()).ok()?,
     };
+
     let first = after.columns.iter().find(|c| c.ty.kind == TypeKind::Timestamp);
     let tokens = tokenize(sql, mode).ok()?;
+
     let mut insertions = Vec::new();
     for at in (1..tokens.len()).filter(|at| tokens[*at].is_word("TIMESTAMP")) {
-        let mut c = Cursor::new(&tokens);
-        c.seek(at - 1);
+        let mut c = Cursor::at(&tokens, at - 1);
         // TIMESTAMP may also be an identifier or the prefix of a literal.
         let Ok(definition) = parse_column(sql, &mut c, mode) else { continue };
         let end = c.index();
@@ -40,12 +41,14 @@ pub fn implicit_timestamp_attributes(
         else {
             continue;
         };
+
         c.seek(at + 1);
         c.skip_parens();
         let attributes = c.index();
         if definition.generated != Generated::No || has_null_attribute(&mut c, end) {
             continue;
         }
+
         let offset = tokens[attributes - 1].end;
         let text = if explicit {
             if resulting.nullable { " NULL".to_owned() } else { String::new() }
@@ -83,12 +86,13 @@ fn has_null_attribute(c: &mut Cursor<'_, '_>, end: usize) -> bool {
 fn legacy_timestamp_attributes(definition: &Column, is_first: bool, precision: &str) -> String {
     let mut text = if definition.nullable { " NOT NULL".to_owned() } else { String::new() };
     if definition.default.is_none() {
-        text.push_str(&match is_first && !definition.on_update_now {
-            true => {
-                format!(" DEFAULT CURRENT_TIMESTAMP{precision} ON UPDATE CURRENT_TIMESTAMP{precision}")
-            }
-            false => " DEFAULT '0000-00-00 00:00:00'".to_owned(),
-        });
+        if is_first && !definition.on_update_now {
+            text.push_str(&format!(
+                " DEFAULT CURRENT_TIMESTAMP{precision} ON UPDATE CURRENT_TIMESTAMP{precision}"
+            ));
+        } else {
+            text.push_str(" DEFAULT '0000-00-00 00:00:00'");
+        }
     }
     text
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::column_tokens::defined_column_tokens;
+use super::column_tokens::{ColumnTokens, defined_column_tokens};
 use crate::{
     lex::{Cursor, Token, TokenKind, tokenize, without_set_statement},
     sql_mode::SqlMode,
@@ -19,22 +19,30 @@ pub fn with_portable_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
     if !oracle && !mode.is_maxdb() && !["_SCHEMA", "SERIAL", "JSON"].iter().any(|word| upper.contains(word)) {
         return Cow::Borrowed(sql);
     }
+
     let Ok(tokens) = tokenize(sql, mode) else { return Cow::Borrowed(sql) };
     let tokens = without_set_statement(&tokens);
+
     let mut out = String::new();
     let mut copied = 0;
-    for name in defined_column_tokens(tokens) {
+    for ColumnTokens { name, .. } in defined_column_tokens(tokens) {
         let Some(mut ty) = tokens.get(name + 1) else { continue };
         let start = ty.start;
         let mut after = name + 2;
-        let mut meaning = (oracle, mode.is_maxdb());
+
+        // A qualifier overrides the session's mode for DATE and TIMESTAMP.
+        let mut is_oracle_type = oracle;
+        let mut is_maxdb_type = mode.is_maxdb();
         if let (Some(dot), Some(named)) = (tokens.get(after), tokens.get(after + 1))
             && dot.is_punct('.')
         {
-            meaning = (ty.is_word("oracle_schema"), ty.is_word("maxdb_schema"));
-            (ty, after) = (named, after + 2);
+            is_oracle_type = ty.is_word("oracle_schema");
+            is_maxdb_type = ty.is_word("maxdb_schema");
+            ty = named;
+            after += 2;
         }
-        if oracle && !meaning.0 && ty.is_word("DATE") {
+
+        if oracle && !is_oracle_type && ty.is_word("DATE") {
             // Keep the qualifier of `mariadb_schema.date`, or the target session would read the type as
             // DATETIME.
             continue;
@@ -44,11 +52,14 @@ pub fn with_portable_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
             copied = json_as_longtext(sql, tokens, name, after, &mut out);
             continue;
         }
+
         let sized = tokens.get(after).is_some_and(|t| t.is_punct('('));
         let of_oracle = |word: &str| oracle && ty.is_word(word);
-        let portable = if ty.kind != TokenKind::Word {
+        if ty.kind != TokenKind::Word {
             continue;
-        } else if ty.is_word("DATE") && meaning.0 || ty.is_word("TIMESTAMP") && meaning.1 {
+        }
+        let portable = if (ty.is_word("DATE") && is_oracle_type) || (ty.is_word("TIMESTAMP") && is_maxdb_type)
+        {
             "DATETIME"
         } else if ty.is_word("SERIAL") && tokens.get(after).is_some_and(|t| t.is_word("NULL")) {
             // MariaDB does not accept NULL after SERIAL.
@@ -70,6 +81,7 @@ pub fn with_portable_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
         out.push_str(portable);
         copied = ty.end;
     }
+
     if copied == 0 {
         return Cow::Borrowed(sql);
     }
@@ -86,14 +98,15 @@ fn json_as_longtext(
     attributes: usize,
     out: &mut String,
 ) -> usize {
-    let mut c = Cursor::new(tokens);
-    c.seek(attributes);
+    let mut c = Cursor::at(tokens, attributes);
     let type_end = c.end_of_last();
     if c.eat_word("COMPRESSED") && c.eat_punct('=') {
         c.take();
     }
     let charset_at = c.end_of_last();
-    let (mut has_collation, mut has_check) = (false, false);
+
+    let mut has_collation = false;
+    let mut has_check = false;
     let ends = |c: &Cursor<'_, '_>| {
         c.is_punct(',')
             || c.is_punct(')')
@@ -102,12 +115,9 @@ fn json_as_longtext(
     while !c.at_end() && !ends(&c) && !c.is_punct(';') {
         has_collation |= c.is_word("COLLATE");
         has_check |= c.is_word("CHECK");
-        if c.is_punct('(') {
-            c.skip_parens();
-        } else {
-            c.take();
-        }
+        c.skip_token_or_group();
     }
+
     out.extend(["LONGTEXT", &sql[type_end..charset_at]]);
     if !has_collation {
         out.push_str(" CHARACTER SET utf8mb4 COLLATE utf8mb4_bin");

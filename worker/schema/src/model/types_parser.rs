@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     charset::{normalise_charset, normalise_collation},
-    lex::Cursor,
+    lex::{Cursor, Token, TokenKind},
     sql_mode::SqlMode,
 };
 
@@ -92,14 +92,14 @@ pub(super) fn parse_data_type(
     if c.peek_at(1).is_some_and(|t| t.is_punct('.')) {
         c.seek(c.index() + 2);
     }
+
     let national = c.eat_word("NATIONAL") || c.is_any_word(&["NCHAR", "NVARCHAR"]);
     if c.eat_word("SERIAL") {
         column.ty.kind = TypeKind::BigInt;
         column.ty.unsigned = true;
         return Ok(true);
     }
-    if c.is_any_word(&["GEOMCOLLECTION"]) {
-        c.take();
+    if c.eat_word("GEOMCOLLECTION") {
         column.ty.kind = TypeKind::Geometry;
         return Ok(false);
     }
@@ -111,6 +111,7 @@ pub(super) fn parse_data_type(
         parse_type_modifiers(c, column)?;
         return Ok(false);
     }
+
     let Some((word, mut kind)) = TYPE_KEYWORDS.iter().find(|(word, _)| c.is_word(word)).copied() else {
         return Err(syntax_error(c, "unknown data type"));
     };
@@ -127,6 +128,7 @@ pub(super) fn parse_data_type(
         _ => {}
     }
     column.ty.kind = kind;
+
     parse_type_parameters(c, column)?;
     if national {
         column.charset = Some("utf8mb3".to_owned());
@@ -137,9 +139,12 @@ pub(super) fn parse_data_type(
 
 /// Returns the label of a member that is written as `X'..'` or `0x..`. If its bytes are not UTF-8, the label is their
 /// digits after a replacement character.
-fn hex_label(token: &crate::lex::Token<'_>) -> Option<String> {
-    let digits =
-        token.text.get(2..).filter(|_| token.kind == crate::lex::TokenKind::Hex)?.trim_end_matches('\'');
+fn hex_label(token: &Token<'_>) -> Option<String> {
+    if token.kind != TokenKind::Hex {
+        return None;
+    }
+
+    let digits = token.text.get(2..)?.trim_end_matches('\'');
     let digits = format!("{}{}", "0".repeat(digits.len() % 2), digits.to_ascii_lowercase());
     let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
     let bytes = (0..digits.len()).step_by(2).map(byte).collect::<Option<Vec<_>>>()?;
@@ -148,33 +153,22 @@ fn hex_label(token: &crate::lex::Token<'_>) -> Option<String> {
 
 /// Parses the optional length, scale or member list of a data type into `column`.
 fn parse_type_parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelError> {
-    if !c.is_punct('(') {
+    if !c.eat_punct('(') {
         return Ok(());
     }
     let ty = &mut column.ty;
     if matches!(ty.kind, TypeKind::Enum | TypeKind::Set) {
-        c.take();
-        loop {
-            if c.peek().is_some_and(|t| t.kind == crate::lex::TokenKind::Introducer) {
-                c.take();
-            }
-            let label = c.peek().and_then(|t| t.string_value().or_else(|| hex_label(t).map(Into::into)));
-            let Some(label) = label else { return Err(syntax_error(c, "expected an ENUM or SET member")) };
-            c.take();
-            ty.labels.push(label.into_owned());
-            if !c.eat_punct(',') {
-                break;
-            }
-        }
+        ty.labels = parse_members(c)?;
         return expect_punct(c, ')');
     }
-    c.take();
+
     let number = |c: &mut Cursor<'_, '_>| -> Result<u64, ModelError> {
         c.eat_number().ok_or_else(|| syntax_error(c, "expected a number"))
     };
     let first = number(c)?;
     let second = if c.eat_punct(',') { Some(number(c)?) } else { None };
     expect_punct(c, ')')?;
+
     match ty.kind {
         TypeKind::Text => ty.kind = TypeKind::smallest_for_length(first, true),
         TypeKind::Blob => ty.kind = TypeKind::smallest_for_length(first, false),
@@ -187,10 +181,29 @@ fn parse_type_parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<
         }
         _ => {}
     }
+
     let narrow = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
     ty.length = Some(narrow(first));
     ty.decimals = second.map(narrow);
     Ok(())
+}
+
+/// Parses the members of an ENUM or SET, without the parentheses.
+fn parse_members(c: &mut Cursor<'_, '_>) -> Result<Vec<String>, ModelError> {
+    let mut labels = Vec::new();
+    loop {
+        if c.peek().is_some_and(|t| t.kind == TokenKind::Introducer) {
+            c.take();
+        }
+        let label = c.peek().and_then(|t| t.string_value().or_else(|| hex_label(t).map(Into::into)));
+        let Some(label) = label else { return Err(syntax_error(c, "expected an ENUM or SET member")) };
+        c.take();
+        labels.push(label.into_owned());
+
+        if !c.eat_punct(',') {
+            return Ok(labels);
+        }
+    }
 }
 
 /// Parses the modifiers that directly follow a data type, such as UNSIGNED or CHARACTER SET. The attribute
@@ -221,6 +234,7 @@ fn parse_type_modifiers(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(
             break;
         }
     }
+
     if column.charset.as_deref() == Some("binary") {
         convert_to_binary_type(column);
     }
@@ -238,9 +252,9 @@ pub(super) fn convert_to_binary_type(column: &mut Column) {
         Text => Blob,
         MediumText => MediumBlob,
         LongText => LongBlob,
-        other => {
+        _ => {
+            // ENUM and SET keep their type.
             column.collation = Some("binary".to_owned());
-            column.ty.kind = other;
             return;
         }
     };

@@ -8,22 +8,28 @@ use crate::sql_mode::SqlMode;
 pub fn utf8_alias_offsets(sql: &str) -> Vec<usize> {
     const NAME: &str = "utf8";
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Vec::new() };
-    let names = tokens.iter().enumerate().filter(|(at, token)| {
+
+    let mut offsets = Vec::new();
+    for (at, token) in tokens.iter().enumerate() {
         let name = match token.kind {
             TokenKind::Str { .. } => token.string_value(),
             TokenKind::Word | TokenKind::QuotedIdent => token.identifier(),
             _ => None,
         };
-        let Some(name) = name.map(|name| name.to_ascii_lowercase()) else { return false };
-        let rest = name.strip_prefix(NAME);
-        match expected_name_kind(&tokens[..*at]) {
-            Some(NameKind::Charset) => rest == Some(""),
-            Some(NameKind::Collation) => rest.is_some_and(|rest| rest.starts_with('_')),
+        let name = name.unwrap_or_default().to_ascii_lowercase();
+        let Some(rest) = name.strip_prefix(NAME) else { continue };
+
+        let is_alias = match expected_name_kind(&tokens[..at]) {
+            Some(NameKind::Charset) => rest.is_empty(),
+            Some(NameKind::Collation) => rest.starts_with('_'),
             None => false,
+        };
+        if is_alias {
+            let opening_quote = usize::from(token.kind != TokenKind::Word);
+            offsets.push(token.start + opening_quote + NAME.len());
         }
-    });
-    let quote = |token: &Token<'_>| usize::from(token.kind != TokenKind::Word);
-    names.map(|(_, token)| token.start + quote(token) + NAME.len()).collect()
+    }
+    offsets
 }
 
 enum NameKind {

@@ -19,6 +19,7 @@ impl TableModel {
     /// reliably.
     pub fn verify_against(&self, map: &TableMap) -> Result<(), ModelError> {
         let mismatch = |reason: String| Err(ModelError::Mismatch { table: self.quoted_name(), reason });
+
         let hashes = map.columns.get(self.columns.len()..).unwrap_or_default();
         let has_hashes = hashes.len() == self.hidden_hash_column_count()
             && hashes.iter().all(|c| c.kind == BinlogType::LongLong);
@@ -29,6 +30,7 @@ impl TableModel {
                 self.columns.len()
             ));
         }
+
         for (i, (column, meta)) in self.columns.iter().zip(&map.columns).enumerate() {
             if let Some(reason) = column_mismatch(column, meta) {
                 return mismatch(format!("column {} ({}): {reason}", i + 1, column.name));
@@ -39,23 +41,18 @@ impl TableModel {
 
     /// Returns the column properties that the row decoder needs and that events may omit, such as signedness.
     pub fn column_hints(&self) -> Vec<ColumnHint> {
-        self.columns
-            .iter()
-            .map(|c| ColumnHint {
-                unsigned: c.ty.unsigned,
-                old_temporal_decimals: c
-                    .ty
-                    .length
-                    .and_then(|n| u8::try_from(n).ok())
-                    .filter(|n| *n <= 6)
-                    .unwrap_or(0),
+        let hint = |column: &Column| {
+            let decimals = column.ty.length.and_then(|n| u8::try_from(n).ok()).filter(|n| *n <= 6);
+            ColumnHint {
+                unsigned: column.ty.unsigned,
+                old_temporal_decimals: decimals.unwrap_or(0),
                 hidden: false,
-            })
-            .chain(std::iter::repeat_n(
-                ColumnHint { hidden: true, ..ColumnHint::default() },
-                self.hidden_hash_column_count(),
-            ))
-            .collect()
+            }
+        };
+        let hash_column = ColumnHint { hidden: true, ..ColumnHint::default() };
+        let hash_columns = std::iter::repeat_n(hash_column, self.hidden_hash_column_count());
+
+        self.columns.iter().map(hint).chain(hash_columns).collect()
     }
 
     /// Counts the unique keys that are too long for a B-tree. MariaDB enforces each with a hidden BIGINT column after the
@@ -65,6 +62,7 @@ impl TableModel {
             Some(engine) if engine.eq_ignore_ascii_case("MyISAM") => MAX_MYISAM_KEY_BYTES,
             _ => MAX_INNODB_KEY_BYTES,
         };
+
         let part_bytes = |part: &KeyPart| {
             let Some(column) = part.column.as_deref().and_then(|name| self.column(name)) else { return 0 };
             let width = column.charset.as_deref().map_or(1, max_char_bytes);
@@ -78,6 +76,7 @@ impl TableModel {
                 (None, _) => 1,
             }
         };
+
         let unique = self.keys.iter().filter(|key| key.unique && !key.primary);
         unique.filter(|key| key.parts.iter().map(part_bytes).sum::<u64>() > limit).count()
     }
@@ -160,16 +159,17 @@ fn length_mismatch(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
         }
         _ => return None,
     };
+
     let characters = u64::from(column.ty.length.unwrap_or(1));
-    let (bytes, other) = match (column.ty.kind, column.charset.as_deref()) {
+    let (char_bytes, other_char_bytes) = match (column.ty.kind, column.charset.as_deref()) {
         (T::Binary | T::VarBinary, _) => (1, 1),
         // Some servers read `utf8` as utf8mb4.
         (T::Char | T::VarChar, Some("utf8mb3")) => (3, 4),
         (T::Char | T::VarChar, Some(charset)) => (max_char_bytes(charset), max_char_bytes(charset)),
         _ => return None,
     };
-    let fits = [bytes, other].iter().any(|b| characters * b == logged);
-    (!fits).then_some((logged, characters * bytes))
+    let fits = characters * char_bytes == logged || characters * other_char_bytes == logged;
+    if fits { None } else { Some((logged, characters * char_bytes)) }
 }
 
 /// Returns whether the logged storage type and its parameters match the column's data type.

@@ -1,8 +1,9 @@
 //! Decides whether a DDL statement can run concurrently with the row changes of other tables.
 use dm_schema::{
     SqlMode, TableName,
+    alter_table::{Added, AlterTable, IndexKind, Operation},
     ddl::DdlKind,
-    lex::{Token, tokenize},
+    lex::{Token, tokenize_or_empty},
 };
 use dm_worker_core::{
     checkpoint::stored::{PendingDdl, StoredTable},
@@ -107,7 +108,7 @@ pub fn allows_writes(
 
 /// Returns whether a statement only adds non-unique indexes on columns, and asks for no lock.
 fn only_adds_indexes(sql: &str) -> bool {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     let is_any = |token: &Token<'_>, words: &[&str]| words.iter().any(|word| token.is_word(word));
     let has_expression = tokens
         .windows(2)
@@ -119,26 +120,24 @@ fn only_adds_indexes(sql: &str) -> bool {
     {
         return false;
     }
-    let clauses = match tokens.as_slice() {
-        [create, index, ..] if create.is_word("CREATE") => return index.is_word("INDEX"),
-        [alter, table, _, rest @ ..] if alter.is_word("ALTER") && table.is_word("TABLE") => match rest {
-            [dot, _, clauses @ ..] if dot.is_punct('.') => clauses,
-            clauses => clauses,
-        },
-        _ => return false,
+
+    if let [create, index, ..] = tokens.as_slice()
+        && create.is_word("CREATE")
+    {
+        return index.is_word("INDEX");
+    }
+
+    let Ok(alter) = AlterTable::from_tokens(&tokens) else { return false };
+    // Any other clause, even an unknown one, may change the result of a row change.
+    let is_harmless = |operation| {
+        matches!(
+            operation,
+            Operation::Add(Added::Index(IndexKind::Plain)) | Operation::Algorithm | Operation::Lock
+        )
     };
-    let mut depth = 0;
-    let ends_clause = |token: &Token<'_>| {
-        depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
-        depth == 0 && token.is_punct(',')
-    };
-    clauses.split(ends_clause).all(|clause| match clause {
-        [first, second, ..] => {
-            is_any(first, &["ALGORITHM", "LOCK"])
-                || (first.is_word("ADD") && is_any(second, &["INDEX", "KEY"]))
-        }
-        _ => false,
-    })
+    alter.header.is_plain()
+        && !alter.clauses.is_empty()
+        && alter.clauses.iter().all(|clause| is_harmless(clause.operation))
 }
 
 #[cfg(test)]

@@ -2,13 +2,12 @@
 //! shard merge. A repair must not delete these rows: the target has the only copy.
 use dm_schema::{
     TableName,
+    alter_table::PartitionOperation,
     ddl::{DdlKind, DdlStatement},
 };
 use dm_target::DdlStep;
 use dm_worker_core::{tables::schema_tracker::SchemaTracker, verification::TableEvent};
 use dm_worker_db::failure::Failure;
-
-use super::table_events::has_words;
 
 /// A part of a DDL event that should remove rows from a target table.
 pub struct RowRemoval {
@@ -61,17 +60,20 @@ pub fn row_removals(catalog: &SchemaTracker, parts: &[DdlStatement]) -> Result<V
 
 /// Describes a statement that removes rows from its subject, and returns `None` for any other.
 pub fn removing_action(part: &DdlStatement) -> Option<&'static str> {
-    let removes_partition = |verb: &&str| has_words(part.canonical(), &[verb, "PARTITION"]);
     match part.kind {
         _ if part.new_name.is_some() => Some("a RENAME"),
         DdlKind::TruncateTable => Some("a TRUNCATE"),
         DdlKind::DropTable | DdlKind::DropDatabase => Some("a DROP"),
-        DdlKind::AlterTable if ["DROP", "TRUNCATE", "EXCHANGE", "CONVERT"].iter().any(removes_partition) => {
-            Some("the removal of a partition")
-        }
+        DdlKind::AlterTable if removes_partition(part) => Some("the removal of a partition"),
         DdlKind::CreateTable | DdlKind::CreateTableLike | DdlKind::CreateDatabase => {
             part.is_create_or_replace().then_some("a CREATE OR REPLACE")
         }
         _ => None,
     }
+}
+
+/// Returns whether an ALTER TABLE takes the rows of a partition out of its table.
+fn removes_partition(part: &DdlStatement) -> bool {
+    use PartitionOperation::{ConvertToTable, Drop, Exchange, Truncate};
+    matches!(part.partition_operation(), Some(Drop | Truncate | Exchange | ConvertToTable))
 }

@@ -45,4 +45,3 @@ pub use planning::catalog_changes::no_catalog_changes;
 pub use planning::routing::catalog_changes_of_skipped_event;
 pub use shards::{coordinator::Coordination, registration::register_shards};
 pub use suspicions::removes_rows;
-pub use table_events::{has_words, redefines_columns};

@@ -1,6 +1,7 @@
 //! Finds what a task with `auto-repair` must verify after a DDL statement.
 use dm_schema::{
     Generated, TableName,
+    alter_table::PartitionOperation,
     ddl::{DdlKind, DdlStatement},
 };
 use dm_table_state::Obstacle;
@@ -15,7 +16,7 @@ use dm_worker_db::failure::Failure;
 use super::{
     facts::{Facts, RuleError},
     plan::{Plan, step_table},
-    table_events::{has_words, table_events},
+    table_events::table_events,
 };
 
 /// Returns whether the task may heal every table of a statement.
@@ -139,8 +140,7 @@ fn has_stored_columns(facts: &Facts<'_>, table: &TableName) -> Result<bool, Rule
 
 /// Returns whether an ALTER TABLE can remove rows without logging them.
 pub fn removes_rows(part: &DdlStatement) -> bool {
-    part.kind == DdlKind::AlterTable
-        && (has_words(part.canonical(), &["IGNORE", "TABLE"])
-            || moves_partition(part)
-            || ["DROP", "TRUNCATE"].iter().any(|verb| has_words(part.canonical(), &[verb, "PARTITION"])))
+    part.ignores_duplicates()
+        || moves_partition(part)
+        || matches!(part.partition_operation(), Some(PartitionOperation::Drop | PartitionOperation::Truncate))
 }

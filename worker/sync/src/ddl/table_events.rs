@@ -3,10 +3,11 @@ use std::collections::HashMap;
 
 use dm_schema::{
     Column, Generated, SqlMode, TableDefaults, TableModel, TableName, TypeKind,
+    alter_table::{AlterTable, Operation, PartitionOperation},
     charset::is_wide_charset,
     ddl::{DdlKind, DdlStatement, DefinedColumn, defined_columns, parse},
     keeps_values,
-    lex::tokenize,
+    lex::tokenize_or_empty,
     quote_identifier,
 };
 use dm_worker_core::verification::TableEvent;
@@ -55,14 +56,25 @@ pub fn parse_definition(create: &str) -> Option<TableModel> {
     TableModel::parse_create(create, SqlMode::default(), "", &TableDefaults::default()).ok()
 }
 
-/// Returns whether `sql` has these keywords in a row, outside quotes.
+/// Returns whether `sql` has these keywords in a row, outside quotes. [`AlterTable`] has the clauses of an ALTER TABLE.
 pub fn has_words(sql: &str, words: &[&str]) -> bool {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     tokens.windows(words.len()).any(|run| run.iter().zip(words).all(|(token, word)| token.is_word(word)))
 }
 
+/// Returns whether `sql` is an ALTER TABLE that can give existing columns another type or character set.
 pub fn redefines_columns(sql: &str) -> bool {
-    [&["MODIFY"][..], &["CHANGE"], &["CONVERT", "TO"]].iter().any(|words| has_words(sql, words))
+    AlterTable::recognise(sql).is_some_and(|alter| alter.redefines_columns())
+}
+
+/// Returns whether a statement may remove the rows of a partition, or move them to or from another table.
+fn may_move_partition_rows(part: &DdlStatement) -> bool {
+    let Some(alter) = part.alter_table() else { return false };
+    alter.clauses.iter().any(|clause| match clause.operation {
+        Operation::Partition(operation) => operation != PartitionOperation::Remove,
+        Operation::Unknown | Operation::TableOptions => clause.mentions_any(&["PARTITION"]),
+        _ => false,
+    })
 }
 
 /// Returns the events of a statement that removes rows or moves them to another name.
@@ -71,6 +83,7 @@ fn row_movements(part: &DdlStatement) -> Vec<TableEvent> {
     if let Some(new) = &part.new_name {
         return vec![TableEvent::Renamed { from: table.clone(), to: new.name.clone() }];
     }
+
     let received = |from: &TableName, to: &TableName| TableEvent::RowsReceived {
         from: Some(from.clone()),
         to: to.clone(),
@@ -78,7 +91,7 @@ fn row_movements(part: &DdlStatement) -> Vec<TableEvent> {
     match part.kind {
         DdlKind::DropTable | DdlKind::DropDatabase => vec![TableEvent::Dropped(table.clone())],
         DdlKind::TruncateTable => vec![TableEvent::Truncated(table.clone())],
-        DdlKind::AlterTable if has_words(part.canonical(), &["PARTITION"]) => match part.tables.as_slice() {
+        DdlKind::AlterTable if may_move_partition_rows(part) => match part.tables.as_slice() {
             [_, other] => vec![received(table, other), received(other, table)],
             _ => vec![TableEvent::RowsRemoved],
         },
@@ -97,14 +110,18 @@ fn value_change(sql: &str, model: &mut Option<TableModel>) -> Option<String> {
             before.as_ref().and_then(|m| m.column(old)).zip(model.as_ref().and_then(|m| m.column(new)));
         columns.is_some_and(|(old, new)| keeps_values(old, new))
     };
-    if has_words(sql, &["IGNORE", "TABLE"]) {
+
+    let alter = AlterTable::recognise(sql)?;
+    if alter.ignores_duplicates() {
         return Some("ALTER IGNORE TABLE may have removed rows".to_owned());
     }
+
     let keeps_all =
         |table: &TableModel| table.columns.iter().all(|column| is_kept(&column.name, &column.name));
-    if has_words(sql, &["CONVERT", "TO"]) && !before.as_ref().is_some_and(keeps_all) {
+    if alter.has(Operation::ConvertCharset) && !before.as_ref().is_some_and(keeps_all) {
         return Some("ALTER TABLE converted its character set".to_owned());
     }
+
     defined_columns(sql).into_iter().find_map(|DefinedColumn { column, previous, .. }| {
         let verb = match previous {
             Some(previous) => (!is_kept(&previous, &column.name)).then_some("converted"),

@@ -3,7 +3,11 @@ use std::sync::Arc;
 
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::{error::Code, worker::OperatorKind};
-use dm_schema::{SqlMode, TableName, ddl};
+use dm_schema::{
+    SqlMode, TableName,
+    alter_table::{AlterTable, Operation, Renamed},
+    ddl,
+};
 use dm_target::{Attachment, DdlClass, DdlDecision, DdlRecord, ExecutedSet, TargetError, TxnId};
 use dm_worker_core::{
     added::{moves_partition, objects_changed_by},
@@ -18,7 +22,6 @@ use dm_worker_db::failure::Failure;
 use tracing::{info, warn};
 
 use crate::{
-    ddl::{has_words, redefines_columns},
     pending_operators::{PendingOperators, is_step_of_operator},
     target::with_detail,
 };
@@ -178,7 +181,8 @@ fn risks_of_skip(record: &DdlRecord) -> Vec<TableEvent> {
 /// Returns the risks of executing a statement that the target has rejected before. The user may have executed it
 /// meanwhile, which the task cannot see if it only moves rows or values.
 fn risks_of_repetition(sql: &str) -> Vec<TableEvent> {
-    let renames_columns = redefines_columns(sql) || has_words(sql, &["RENAME", "COLUMN"]);
+    let renames_columns = AlterTable::recognise(sql)
+        .is_some_and(|alter| alter.redefines_columns() || alter.has(Operation::Rename(Renamed::Column)));
     let reason = "a statement that moves its rows or values was repeated after the target had rejected it";
 
     let mut risks = Vec::new();

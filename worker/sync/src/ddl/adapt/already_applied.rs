@@ -3,6 +3,7 @@
 use dm_proto::error::{Code, Scope};
 use dm_schema::{
     RemainingDdl, SqlMode, TableDefaults, TableModel, TableName,
+    alter_table::{AlterTable, Dropped, Operation},
     ddl::{DdlKind, DdlStatement, SequenceUse, parse},
     describe_table_mismatch, remaining_ddl, resolve_numbered_foreign_keys,
 };
@@ -14,7 +15,6 @@ use crate::ddl::{
     facts::{Facts, RuleError},
     plan::{Plan, PlanNote, step_table},
     session::source::SessionVariable,
-    table_events::has_words,
 };
 
 /// A table that exists on the target.
@@ -190,8 +190,14 @@ fn source_definitions(
 pub fn resolve_foreign_key_names(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
     for step in &mut plan.steps {
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
-        let drops_key = has_words(&sql, &["DROP", "FOREIGN"]) || has_words(&sql, &["DROP", "CONSTRAINT"]);
-        let Some(table) = step_table(step).filter(|_| drops_key) else { continue };
+        let may_drop_foreign_key = AlterTable::recognise(&sql).is_some_and(|alter| {
+            alter.has(Operation::Drop(Dropped::ForeignKey)) || alter.has(Operation::Drop(Dropped::Constraint))
+        });
+        if !may_drop_foreign_key {
+            continue;
+        }
+
+        let Some(table) = step_table(step) else { continue };
         let (Some(source), _) = source_definitions(facts, &table, &plan.pending) else { continue };
         if let Some(target) = existing_table(facts, &table, None)?.and_then(|existing| existing.model) {
             let resolved = resolve_numbered_foreign_keys(&sql, &source, &target);

@@ -6,10 +6,11 @@ use dm_binlog::Flavor;
 use dm_proto::error::Code;
 use dm_schema::{
     SqlMode, TableName,
+    alter_table::{AlterTable, Dropped, Operation},
     ddl::{
         DdlKind, DdlStatement, Rewritten, TableObjects, drop_checks_as_constraints, parse, without_if_exists,
     },
-    lex::{Cursor, tokenize},
+    lex::{Cursor, tokenize, tokenize_or_empty},
 };
 use dm_target::{DdlStep, Feature};
 use dm_worker_db::failure::{Failure, UNPARSEABLE_TARGET_TABLE_WORKAROUND};
@@ -33,12 +34,17 @@ pub fn resolve_conditional_clauses(facts: &Facts<'_>, plan: &mut Plan) -> Result
         }
         return Ok(());
     }
+
     if facts.source.flavor == Flavor::MariaDb {
-        plan.steps.iter_mut().for_each(|step| step.sql = to_mysql_syntax(&text(step)).into_bytes());
+        for step in &mut plan.steps {
+            step.sql = to_mysql_syntax(&text(step)).into_bytes();
+        }
     }
+
     if !plan.steps.iter().any(|step| has_conditional_clause(&text(step))) {
         return Ok(());
     }
+
     // The tables as the earlier steps leave them; `None` if a table does not exist.
     let mut tables: BTreeMap<TableName, Option<TableObjects>> = BTreeMap::new();
     for mut step in std::mem::take(&mut plan.steps) {
@@ -48,6 +54,7 @@ pub fn resolve_conditional_clauses(facts: &Facts<'_>, plan: &mut Plan) -> Result
             plan.steps.push(step);
             continue;
         };
+
         let mut table = match tables.remove(&name) {
             Some(table) => table,
             None => target_table_objects(facts, &name)?,
@@ -60,6 +67,7 @@ pub fn resolve_conditional_clauses(facts: &Facts<'_>, plan: &mut Plan) -> Result
             tables.insert(name, table);
             continue;
         };
+
         if let Some(table) = &mut table {
             // The model stays as it is after any other kind of statement.
             table.model.apply_alter(&resolved, SqlMode::default()).unwrap_or_default();
@@ -88,14 +96,16 @@ fn target_table_objects(facts: &Facts<'_>, name: &TableName) -> Result<Option<Ta
 
 /// Returns whether a statement has a clause that can be resolved only with the table's definition.
 fn has_conditional_clause(sql: &str) -> bool {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     let mut c = Cursor::new(&tokens);
     if c.eat_any_word(&["CREATE", "DROP"]) && c.is_any_word(&["TABLE", "DATABASE", "SCHEMA"]) {
         return false;
     }
-    c.is_words(&["OR", "REPLACE"])
-        || tokens.iter().any(|token| token.is_word("EXISTS"))
-        || tokens.windows(2).any(|t| t[0].is_word("DROP") && is_any_keyword(&t[1], &["CONSTRAINT", "CHECK"]))
+
+    let drops_constraint = AlterTable::from_tokens(&tokens).is_ok_and(|alter| {
+        alter.has(Operation::Drop(Dropped::Constraint)) || alter.has(Operation::Drop(Dropped::Check))
+    });
+    drops_constraint || c.is_words(&["OR", "REPLACE"]) || tokens.iter().any(|token| token.is_word("EXISTS"))
 }
 
 /// Returns the statement with its conditions resolved against `table`, or `None` if it has no effect.
@@ -136,10 +146,12 @@ fn parse_index_statement(sql: &str, table: &TableObjects) -> Option<(String, Opt
     let index = tokens.iter().position(|token| token.is_word("INDEX"))?;
     let name_token = tokens.get(index + 1)?;
     let name = name_token.identifier()?.into_owned();
+
     let mut c = Cursor::new(&tokens);
     if !c.eat_words(&["CREATE", "OR", "REPLACE"]) {
         return Some((name, None));
     }
+
     let on = tokens.iter().position(|token| token.is_word("ON"))?;
     let columns = tokens.iter().position(|token| token.is_punct('('))?;
     // ALTER TABLE separates these options by commas; the target chooses its own.
@@ -150,7 +162,8 @@ fn parse_index_statement(sql: &str, table: &TableObjects) -> Option<(String, Opt
         .map(|n| columns + n);
     let drop =
         if table.has_index(&name) { format!("DROP INDEX {}, ", name_token.text) } else { String::new() };
-    let (head, parts) = (c.text(c.index(), on), c.text(columns, end.unwrap_or(tokens.len())));
+    let head = c.text(c.index(), on);
+    let parts = c.text(columns, end.unwrap_or(tokens.len()));
     Some((name, Some(format!("ALTER TABLE {} {drop}ADD {head} {parts}", c.text(on + 1, columns)))))
 }
 
@@ -158,16 +171,23 @@ fn parse_index_statement(sql: &str, table: &TableObjects) -> Option<(String, Opt
 /// Keeps the names of foreign keys: MySQL takes the name in `FOREIGN KEY name`
 /// only for the index, so that a later DROP FOREIGN KEY would not find the key.
 fn to_mysql_syntax(sql: &str) -> String {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
+    let header = AlterTable::from_tokens(&tokens).ok().map(|alter| alter.header);
+    let is_modifier =
+        |at| header.as_ref().is_some_and(|header| header.online == Some(at) || header.ignore == Some(at));
+
+    // The text is edited from its end, so that the earlier offsets stay valid.
     let mut out = sql.to_owned();
     for (at, token) in tokens.iter().enumerate().rev() {
-        let mut c = Cursor::new(&tokens);
-        c.seek(at);
+        let mut c = Cursor::at(&tokens, at);
         let follows_table = at >= 2 && tokens[at - 2].is_punct('.');
         let waits =
             follows_table && (c.eat_word("NOWAIT") || (c.eat_word("WAIT") && c.eat_number().is_some()));
-        if waits || (at <= 2 && tokens[0].is_word("ALTER") && c.eat_any_word(&["ONLINE", "IGNORE"])) {
+
+        if waits {
             out.replace_range(token.start..c.end_of_last(), "");
+        } else if is_modifier(at) {
+            out.replace_range(token.start..token.end, "");
         } else if c.eat_words(&["FOREIGN", "KEY"]) {
             c.eat_words(&["IF", "NOT", "EXISTS"]);
             let starts_item =

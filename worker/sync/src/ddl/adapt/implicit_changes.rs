@@ -4,7 +4,7 @@
 //! change on the target's table, and applies it only if the source's present table shows it.
 use dm_schema::{
     AlterClauses, Column, Key, KeyPart, SqlMode, TableModel, TableName, TypeKind, ddl::defined_columns,
-    lex::tokenize, quote_identifier,
+    lex::tokenize_or_empty, quote_identifier,
 };
 use dm_target::DdlStep;
 use dm_worker_core::transaction::assembler::Statement;
@@ -143,7 +143,7 @@ fn implicit_timestamp_clause(
     let Some(create) = facts.target_create_table(&alteration.target_name, None)? else { return Ok(None) };
     let printed = defined_columns(create).into_iter().find(|printed| printed.column.is_named(&column.name));
     let Some(span) = printed.map(|printed| printed.span) else { return Ok(None) };
-    let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(create, SqlMode::default());
     let kept = tokens
         .iter()
         .find(|token| span.contains(&token.start) && is_any_keyword(token, &["COMMENT", "CHECK"]));

@@ -1,6 +1,7 @@
 //! JSON columns of a MySQL source on a MariaDB target, which stores JSON as LONGTEXT.
 use dm_schema::{
     AlterClauses, SqlMode, TableName, TypeKind,
+    alter_table::{AlterTable, Operation},
     ddl::{DefinedColumn, defined_columns},
     lex::{Cursor, Token, tokenize},
     quote_identifier,
@@ -31,17 +32,20 @@ pub fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<Dd
         return Ok(vec![step]);
     };
     let new_name = TableName::new(schema, table);
-    let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
-    let converts = tokens.windows(2).any(|pair| pair[0].is_word("CONVERT") && pair[1].is_word("TO"));
+    let Some(alter) = AlterTable::recognise(&sql) else { return Ok(vec![step]) };
+    let converts = alter.has(Operation::ConvertCharset);
     let defined = defined_columns(&sql);
-    let (mut with_defaults, mut corrections) = (sql.clone(), Vec::new());
+
+    let mut with_defaults = sql.clone();
+    let mut corrections = Vec::new();
     for DefinedColumn { column, previous, span } in
         defined.iter().rev().filter(|d| d.column.ty.kind == TypeKind::Json)
     {
-        let own: Vec<&Token<'_>> = tokens.iter().filter(|token| span.contains(&token.start)).collect();
+        let own: Vec<&Token<'_>> =
+            alter.tokens().iter().filter(|token| span.contains(&token.start)).collect();
         let is_filled =
             previous.is_none() && !column.nullable && column.default.is_none() && !column.is_generated();
-        if let Some(ty) = own.get(1).filter(|_| is_filled) {
+        if is_filled && let Some(ty) = own.get(1) {
             with_defaults.insert_str(ty.end, " DEFAULT 'null'");
         }
         if converts {
@@ -52,6 +56,7 @@ pub fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<Dd
             corrections.push(format!("ALTER COLUMN {} DROP DEFAULT", quote_identifier(&column.name)));
         }
     }
+
     let mut new_defaults = Vec::new();
     if converts {
         for (name, attributes) in existing_json_columns(facts, &step, &new_name)? {
@@ -62,9 +67,11 @@ pub fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<Dd
             new_defaults.extend(clauses.alter_column(&name));
         }
     }
+
     if corrections.is_empty() {
         return Ok(vec![step]);
     }
+
     let correction = format!("ALTER TABLE {} {}", new_name.quoted(), corrections.join(", "));
     let second = second_step(&step, correction, DdlClass::Repeatable);
     step.sql = with_defaults.into_bytes();
@@ -88,6 +95,7 @@ fn existing_json_columns<'a>(
         // The worker has restarted between the two steps.
         None => facts.target_create_table(new_name, None)?.unwrap_or_default(),
     };
+
     let read = |DefinedColumn { column, span, .. }| {
         let check = format!(" CHECK (json_valid({}))", quote_identifier(&column.name));
         let definition = create.get(span)?.strip_suffix(&check)?;

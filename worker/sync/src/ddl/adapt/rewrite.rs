@@ -6,7 +6,7 @@ use dm_proto::error::{Code, Scope};
 use dm_schema::{
     AlterClauses, SqlMode, TableName,
     ddl::parse,
-    lex::{Cursor, tokenize},
+    lex::{Cursor, tokenize_or_empty},
     quote_identifier,
 };
 use dm_target::{DdlClass, DdlObject, DdlStep};
@@ -66,7 +66,7 @@ pub fn rewrite_for_target(
 /// Splits MariaDB's `CREATE OR REPLACE` of a table or database into the two statements that it stands for.
 fn split_create_or_replace(step: DdlStep) -> Vec<DdlStep> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
-    let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(&sql, SqlMode::default());
     let mut c = Cursor::new(&tokens);
     let replaces =
         c.eat_words(&["CREATE", "OR", "REPLACE"]) && c.is_any_word(&["TABLE", "DATABASE", "SCHEMA"]);
@@ -124,7 +124,7 @@ fn reject_untranslatable(sql: &str, reason: Option<String>) -> Result<(), Failur
 /// Returns whether the translation has removed the only option of an ALTER DATABASE. No server accepts what
 /// is left.
 fn is_alter_database_without_options(sql: &str) -> bool {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     matches!(tokens.as_slice(), [alter, kind, _] if alter.is_word("ALTER") && (kind.is_word("DATABASE") || kind.is_word("SCHEMA")))
 }
 

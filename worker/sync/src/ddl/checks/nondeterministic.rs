@@ -2,7 +2,8 @@
 //! later changes would match the wrong rows.
 use dm_schema::{
     SqlMode, TableModel, TableName,
-    lex::{TokenKind, tokenize},
+    alter_table::{AlterTable, Operation},
+    lex::tokenize,
 };
 use dm_target::DdlStep;
 use dm_worker_core::checkpoint::reload_advice::reload_table_steps;
@@ -66,12 +67,12 @@ pub fn check_new_column_values(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(
 
 /// Returns whether the keywords of a statement call for the full check, which queries the target.
 fn may_add_nondeterministic_column(sql: &str) -> bool {
-    let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return false };
-    let words = || tokens.iter().filter(|t| t.kind == TokenKind::Word);
-    let counts = || words().any(|t| t.is_word("AUTO_INCREMENT") || t.is_word("SERIAL"));
-    words().any(|t| t.is_word("ADD"))
-        && (counts()
-            || words().any(|t| NONDETERMINISTIC_FUNCTIONS.iter().any(|function| t.is_word(function))))
+    let Some(alter) = AlterTable::recognise(sql) else { return false };
+    alter.possible_clauses().any(|clause| matches!(clause.operation, Operation::Add(_) | Operation::AddList))
+        && alter.clauses.iter().any(|clause| {
+            clause.mentions_any(&["AUTO_INCREMENT", "SERIAL"])
+                || clause.mentions_any(&NONDETERMINISTIC_FUNCTIONS)
+        })
 }
 
 /// Returns the first added column whose values would differ between servers, with the reason.

@@ -5,10 +5,11 @@
 use dm_proto::error::Code;
 use dm_schema::{
     Column, SqlMode, TableName, TypeKind,
+    alter_table::{AlterTable, Operation, PartitionOperation},
     charset::default_collation,
     collation::same_rules,
     ddl::{DdlKind, TableObjects},
-    lex::{Cursor, Token, tokenize},
+    lex::{Cursor, tokenize},
     quote_identifier,
 };
 use dm_target::DdlStep;
@@ -18,7 +19,6 @@ use dm_worker_db::failure::Failure;
 use crate::ddl::{
     facts::{Facts, RuleError},
     plan::{ResultMismatch, step_table},
-    tokens::is_any_keyword,
 };
 
 #[derive(Debug, PartialEq, Eq)]
@@ -66,18 +66,20 @@ pub fn check_partition_rows(
 pub fn adapt_drop_partition(
     facts: &Facts<'_>,
     step: &mut DdlStep,
-    tokens: &[Token<'_>],
+    alter: Option<&AlterTable<'_>>,
 ) -> Result<Option<ResultMismatch>, RuleError> {
-    if !tokens.windows(2).any(|t| t[0].is_word("DROP") && t[1].is_word("PARTITION")) {
+    let Some(alter) = alter.filter(|alter| alter.partition_operation() == Some(PartitionOperation::Drop))
+    else {
         return Ok(None);
-    }
-    let mut algorithm =
-        tokens.iter().skip_while(|t| !t.is_word("ALGORITHM")).skip(1).filter(|t| !t.is_punct('='));
+    };
+
+    let algorithm = alter.clauses_with(Operation::Algorithm).next().and_then(|clause| clause.first_operand());
     let keeps_rows = facts.source_is_mysql_8()
-        && match algorithm.next().filter(|name| !name.is_word("DEFAULT")) {
+        && match algorithm.filter(|name| !name.is_word("DEFAULT")) {
             Some(name) => name.is_word("COPY"),
             None => facts.source_has_old_alter_table()?,
         };
+
     if facts.target_is_mysql_8() {
         step.session.push(format!("SET old_alter_table = {}", u8::from(keeps_rows)));
         return Ok(None);
@@ -92,16 +94,17 @@ pub fn adapt_drop_partition(
 
 /// Returns the partitions that a statement truncates, exchanges or drops; `None` for other statements and for ALL.
 fn emptied_partitions(sql: &str) -> Option<Vec<String>> {
-    let tokens = tokenize(sql, SqlMode::default()).ok()?;
-    let at = tokens.windows(2).position(|t| {
-        is_any_keyword(&t[0], &["TRUNCATE", "EXCHANGE", "DROP"]) && t[1].is_word("PARTITION")
-    })?;
-    let mut c = Cursor::new(&tokens);
-    c.seek(at + 2);
-    c.eat_words(&["IF", "EXISTS"]);
+    use PartitionOperation::{Drop, Exchange, Truncate};
+
+    let alter = AlterTable::recognise(sql)?;
+    let clause = alter
+        .possible_clauses()
+        .find(|clause| matches!(clause.operation, Operation::Partition(Truncate | Exchange | Drop)))?;
+    let mut c = clause.operands();
     if c.is_word("ALL") {
         return None;
     }
+
     let mut names = vec![c.eat_identifier()?.into_owned()];
     while c.eat_punct(',') {
         names.push(c.eat_identifier()?.into_owned());

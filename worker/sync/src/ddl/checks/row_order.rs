@@ -3,8 +3,8 @@
 use dm_proto::error::Code;
 use dm_schema::{
     Key, KeyPart, SqlMode, TableModel, TableName,
+    alter_table::AlterTable,
     ddl::{DefinedColumn, defined_columns},
-    lex::{Cursor, tokenize},
     quote_identifier,
 };
 use dm_target::DdlStep;
@@ -55,21 +55,18 @@ fn order_dependent_effect(
     statement: &Statement,
 ) -> Result<Option<&'static str>, RuleError> {
     const NO_AUTO_VALUE_ON_ZERO: u64 = 1 << 19;
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
-    let mut c = Cursor::new(&tokens);
-    if !c.eat_word("ALTER") {
-        return Ok(None);
-    }
-    c.eat_word("ONLINE");
-    let ignores = c.is_word("IGNORE");
+    let Some(alter) = AlterTable::recognise(sql) else { return Ok(None) };
+    let ignores = alter.ignores_duplicates();
     let numbered = defined_columns(sql).into_iter().find(|d| d.column.auto_increment);
     if !ignores && numbered.is_none() {
         return Ok(None);
     }
+
     let Some(before) = facts.target_table(table)? else { return Ok(None) };
     if has_same_row_order(facts, statement, table, before)? {
         return Ok(None);
     }
+
     let has_rows = |clauses: String| -> Result<bool, RuleError> {
         Ok(!facts.target_scan(format!("SELECT 1, 1 FROM {} {clauses} LIMIT 1", table.quoted()))?.is_empty())
     };
@@ -78,6 +75,7 @@ fn order_dependent_effect(
     if numbered.as_ref().is_some_and(is_new) && facts.target_has_rows(table)? {
         return Ok(Some(NUMBERING_EFFECT));
     }
+
     let converted = numbered.and_then(|d| before.column(&d.previous?));
     if let Some(column) = converted.filter(|column| !column.auto_increment) {
         let name = quote_identifier(&column.name);
@@ -90,6 +88,7 @@ fn order_dependent_effect(
             return Ok(Some(NUMBERING_EFFECT));
         }
     }
+
     let mut after = before.clone();
     if ignores && after.apply_alter(sql, SqlMode::default()).is_ok() {
         for key in after.unique_keys().filter(|key| !before.keys.contains(key)) {

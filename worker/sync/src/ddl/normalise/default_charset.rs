@@ -5,7 +5,7 @@ use dm_schema::{
     SqlMode, TableName,
     charset::{charset_of_collation, default_collation},
     ddl::{DdlKind, DdlStatement},
-    lex::{Cursor, tokenize},
+    lex::{Cursor, tokenize_or_empty},
 };
 use dm_worker_core::transaction::assembler::Statement;
 
@@ -16,7 +16,7 @@ pub fn resolve_default_charset(facts: &Facts<'_>, statement: &mut Statement) -> 
     let server_collation = statement.variables.collation_server.as_deref();
     for part in statement.statements.iter_mut().filter(|part| part.kind.is_ddl()) {
         let sql = part.canonical().to_owned();
-        let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
+        let tokens = tokenize_or_empty(&sql, SqlMode::default());
         for at in (1..tokens.len()).rev() {
             let mut c = Cursor::new(&tokens);
             c.seek(at);

@@ -7,7 +7,7 @@ use dm_schema::{
     SqlMode, TableModel, TableName, TypeKind,
     charset::default_collation,
     ddl::{DdlStatement, defined_columns},
-    lex::{Cursor, Token, TokenKind, tokenize},
+    lex::{Cursor, Token, TokenKind, tokenize_or_empty},
 };
 use dm_worker_core::transaction::{assembler::Statement, statement::PrintedDefinition};
 use dm_worker_db::failure::Failure;
@@ -73,7 +73,7 @@ fn add_table_charset(
             ),
         }));
     }
-    let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(part.canonical(), SqlMode::default());
     if let Some(columns) = tokens.iter().position(|token| token.is_punct('(')) {
         let mut c = Cursor::new(&tokens);
         c.seek(columns);
@@ -93,8 +93,7 @@ fn restore_literals(facts: &Facts<'_>, part: &mut DdlStatement, table: &TableNam
         return Ok(());
     }
     let Some(exact) = facts.source_create_table(table)? else { return Ok(()) };
-    let [logged_tokens, exact_tokens] =
-        [&sql, exact].map(|text| tokenize(text, SqlMode::default()).unwrap_or_default());
+    let [logged_tokens, exact_tokens] = [&sql, exact].map(|text| tokenize_or_empty(text, SqlMode::default()));
     let exact_columns = defined_columns(exact);
     // Replace the last literal first, so that the positions of the others stay valid.
     for logged in suspects.iter().rev() {

@@ -1,8 +1,8 @@
 //! Dropping a column of a composite unique key. MySQL shortens the key, while MariaDB rejects the statement.
 use dm_schema::{
     Key, SqlMode, TableModel,
+    alter_table::{AlterTable, Dropped, Operation},
     ddl::DdlKind,
-    lex::{Cursor, tokenize},
     quote_identifier,
 };
 use dm_worker_core::transaction::assembler::Statement;
@@ -57,24 +57,17 @@ fn shortened_key_clauses(before: &TableModel, sql: &str) -> String {
     added
 }
 
-/// Returns whether a statement drops the key explicitly.
+/// Returns whether a statement drops the key explicitly. A statement that cannot be parsed may do so.
 fn drops_key(sql: &str, key: &Key) -> bool {
-    let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return true };
-    let mut c = Cursor::new(&tokens);
-    while !c.at_end() {
-        let drops = c.eat_word("DROP");
-        if drops && key.primary && c.is_word("PRIMARY") {
-            return true;
+    let Ok(alter) = AlterTable::parse(sql) else { return true };
+    alter.possible_clauses().any(|clause| match clause.operation {
+        Operation::Drop(Dropped::PrimaryKey) => key.primary,
+        Operation::Drop(Dropped::Index | Dropped::Constraint) => {
+            // Only MariaDB has IF EXISTS, and its statements need no shortened keys.
+            !clause.is_conditional && clause.name().is_some_and(|name| name.eq_ignore_ascii_case(&key.name))
         }
-        if drops && c.eat_any_word(&["KEY", "INDEX", "CONSTRAINT"]) {
-            if c.eat_identifier().is_some_and(|name| name.eq_ignore_ascii_case(&key.name)) {
-                return true;
-            }
-        } else if !drops {
-            c.take();
-        }
-    }
-    false
+        _ => false,
+    })
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 use dm_schema::{
     Key, SqlMode, TableDefaults, TableModel, becomes_innodb,
     ddl::{DdlKind, DdlStatement},
-    lex::{Cursor, tokenize},
+    lex::{Cursor, tokenize, tokenize_or_empty},
     quote_identifier,
 };
 use dm_worker_core::{checkpoint::stored::StoredTable, transaction::assembler::Statement};
@@ -96,7 +96,7 @@ struct ForeignKeySpan {
 
 /// Returns the byte ranges of the foreign keys that a statement defines.
 fn foreign_key_spans(sql: &str) -> Vec<ForeignKeySpan> {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     let mut items = Vec::new();
     for at in (2..tokens.len()).filter(|at| tokens[*at].is_word("FOREIGN") && !tokens[at - 1].is_word("DROP"))
     {

@@ -4,7 +4,6 @@ use dm_schema::{
     DefaultCollations, SqlMode, TableDefaults, TableModel, TableName,
     charset::default_collation,
     ddl::{DdlKind, DdlStatement, defined_columns},
-    lex::tokenize,
     normalise_charset, utf8_alias_offsets,
 };
 use dm_worker_core::{checkpoint::stored::StoredTable, transaction::assembler::Statement};
@@ -75,8 +74,11 @@ fn may_change_all_charsets(part: &DdlStatement) -> bool {
     match part.kind {
         DdlKind::CreateIndex | DdlKind::DropIndex | DdlKind::TruncateTable => false,
         DdlKind::AlterTable => {
-            let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
-            part.new_name.is_some() || tokens.iter().any(|token| token.is_word("CONVERT"))
+            // This also finds the function CONVERT, which only makes the caller ignore some evidence.
+            let converts = part
+                .alter_table()
+                .is_some_and(|alter| alter.clauses.iter().any(|clause| clause.mentions_any(&["CONVERT"])));
+            part.new_name.is_some() || converts
         }
         _ => true,
     }

@@ -2,14 +2,14 @@
 //!
 //! The binlog has none of these rows, and the target lacks the excluded table, so the statement has no equivalent there.
 //! A task that heals copies the migrated tables again. Otherwise the advice depends on what enters and leaves the task.
-use dm_schema::{TableName, ddl::DdlStatement};
+use dm_schema::{TableName, alter_table::PartitionOperation, ddl::DdlStatement};
 use dm_worker_core::{
     added::moves_partition, checkpoint::reload_advice::reload_command, rules::Rules,
     transaction::assembler::abbreviate_sql,
 };
 use dm_worker_db::failure::Failure;
 
-use crate::ddl::{plan::ddl_rejection, table_events::has_words};
+use crate::ddl::plan::ddl_rejection;
 
 /// Rejects an EXCHANGE PARTITION, or a conversion between a partition and a table, that changes a migrated table
 /// together with an excluded one.
@@ -25,7 +25,8 @@ pub fn check_partition_move(part: &DdlStatement, rules: &Rules) -> Result<(), Fa
 
     let (migrated, excluded) = if migrates_partitioned { (partitioned, plain) } else { (plain, partitioned) };
     let sql = part.canonical();
-    let advice = if has_words(sql, &["EXCHANGE", "PARTITION"]) {
+    let operation = part.partition_operation();
+    let advice = if operation == Some(PartitionOperation::Exchange) {
         let shortcut = if migrates_partitioned {
             format!(
                 "If {excluded} was empty, use binlog replace to replace the statement with a TRUNCATE PARTITION of {migrated}."
@@ -39,7 +40,7 @@ pub fn check_partition_move(part: &DdlStatement, rules: &Rules) -> Result<(), Fa
             "{shortcut} Otherwise skip the statement with `binlog skip`, then run `dmctl diff --repair`, which gives \
              {migrated} the source's rows."
         )
-    } else if has_words(sql, &["TO", "TABLE"]) {
+    } else if operation == Some(PartitionOperation::ConvertToTable) {
         if migrates_partitioned {
             // The partition's rows only leave the task, and the target has them.
             return Ok(());

@@ -5,6 +5,7 @@
 use dm_proto::error::Code;
 use dm_schema::{
     SqlMode, TableName,
+    alter_table::{AlterTable, Operation, PartitionOperation},
     ddl::{DdlKind, DdlStatement, parse},
     lost_values,
 };
@@ -101,9 +102,10 @@ fn check_statement(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<Refu
     if part.new_name.is_some() {
         return check_permit::<action::Rename>(facts, table, "rename");
     }
-    if removing_action(part).is_some() || ignores_duplicates(sql) {
+    if removing_action(part).is_some() || part.ignores_duplicates() {
         // EXCHANGE PARTITION removes rows from both of its tables.
-        let tables = if has_words(sql, &["EXCHANGE", "PARTITION"]) { &part.tables } else { table };
+        let exchanges = part.partition_operation() == Some(PartitionOperation::Exchange);
+        let tables = if exchanges { &part.tables } else { table };
         return check_permit::<action::Empty>(facts, tables, "remove rows from");
     }
     Ok(None)
@@ -111,11 +113,12 @@ fn check_statement(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<Refu
 
 /// Returns whether a statement is an ALTER IGNORE TABLE, which deletes the rows that violate a new unique key.
 fn ignores_duplicates(sql: &str) -> bool {
-    has_words(sql, &["IGNORE", "TABLE"])
+    AlterTable::recognise(sql).is_some_and(|alter| alter.ignores_duplicates())
 }
 
 /// Returns false for an ALTER TABLE that certainly keeps all values, so that most statements need no query.
 pub fn may_lose_values(sql: &str) -> bool {
+    // The keyword also counts in an unknown clause.
     redefines_columns(sql) || has_words(sql, &["DROP"])
 }
 
@@ -170,12 +173,15 @@ impl Refusal {
 pub fn check_tablespace_steps(plan: &mut Plan, heals: bool) -> Result<(), Failure> {
     for step in std::mem::take(&mut plan.steps) {
         let sql = String::from_utf8_lossy(&step.sql);
-        let has_clause = |verb: &str| {
-            has_words(&sql, &[verb, "TABLESPACE"])
-                || (has_words(&sql, &[verb, "PARTITION"]) && has_words(&sql, &["TABLESPACE"]))
+        let alter = AlterTable::recognise(&sql);
+        let has_clause = |of_table, of_partitions| {
+            alter
+                .as_ref()
+                .is_some_and(|alter| alter.has(of_table) || alter.has(Operation::Partition(of_partitions)))
         };
-        let imports = has_clause("IMPORT");
-        let table = if imports || has_clause("DISCARD") { step_table(&step) } else { None };
+        let imports = has_clause(Operation::ImportTablespace, PartitionOperation::Import);
+        let discards = has_clause(Operation::DiscardTablespace, PartitionOperation::Discard);
+        let table = if imports || discards { step_table(&step) } else { None };
         let Some(table) = table else {
             plan.steps.push(step);
             continue;

@@ -4,7 +4,7 @@
 //! the ALTER TABLE, and the other algorithms keep it. Each server version has its own rules for choosing the algorithm.
 use dm_schema::{
     AlterClauses, Column, Generated, SqlMode, TableModel, TableName, TypeKind, ddl::defined_columns,
-    lex::tokenize, quote_identifier,
+    lex::tokenize_or_empty, quote_identifier,
 };
 use dm_target::DdlStep;
 use dm_worker_core::transaction::assembler::Statement;
@@ -85,7 +85,7 @@ pub fn adapt_column_recomputation(
 
 /// Returns whether every server copies the table for this statement.
 fn requires_copy(sql: &str, table: &TableModel) -> bool {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     tokens.iter().any(|token| token.is_word("COPY"))
         || defined_columns(sql).iter().any(|defined| match &defined.previous {
             Some(previous) => table.column(previous).is_some_and(|old| old.ty.kind != defined.column.ty.kind),

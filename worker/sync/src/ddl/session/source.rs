@@ -9,7 +9,7 @@
 use dm_schema::{
     SqlMode,
     ddl::DdlKind,
-    lex::{TokenKind, tokenize},
+    lex::{TokenKind, tokenize_or_empty},
     quote_string,
 };
 use dm_worker_core::transaction::assembler::Statement;
@@ -106,13 +106,13 @@ pub fn source_session(statement: &Statement) -> Vec<String> {
     let (mode, variables) = (statement.sql_mode, &statement.variables);
     let part = statement.statements.first();
     let text = part.map(|part| part.canonical()).unwrap_or_default();
-    let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(text, SqlMode::default());
     let alters = part.is_some_and(|part| part.kind == DdlKind::AlterTable);
     let has = |words: &[&str]| tokens.windows(2).any(|t| is_any_keyword(&t[0], words) && t[1].is_punct('('));
     let computes_values = has(&["AS", "DEFAULT"]);
     let stores_values =
         has(&["DEFAULT"]) || tokens.iter().any(|t| is_any_keyword(t, &["STORED", "PERSISTENT"]));
-    let ignores = alters && tokens.iter().take(3).any(|t| t.is_word("IGNORE"));
+    let ignores = part.is_some_and(|part| part.ignores_duplicates());
     // Where a date mode can only reject a statement, it is relaxed, because the source has accepted this one: it may not
     // have rebuilt the table, and MySQL 5.7 logs zero defaults of its own for CREATE TABLE ... SELECT.
     let bits = match (alters && stores_values, mode.is_strict() && !ignores) {

@@ -1,8 +1,9 @@
 //! Adapts the source's session to the target, which may know other time zones, collations and variables.
 use dm_schema::{
     SqlMode,
+    alter_table::AlterTable,
     collation::KnownCollations,
-    lex::{Token, tokenize},
+    lex::{Token, tokenize_or_empty},
 };
 use dm_target::DdlStep;
 use dm_worker_core::transaction::assembler::Statement;
@@ -36,15 +37,19 @@ pub fn adapt_steps_to_target(
         );
         plan.notes.push(PlanNote::warning(&statement.sql, text));
     }
+
     let mut mismatch = None;
     for step in &mut plan.steps {
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
-        let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
+        let tokens = tokenize_or_empty(&sql, SqlMode::default());
+        let alter = AlterTable::from_tokens(&tokens).ok();
+
         translate_collation(facts, step);
-        set_unlogged_variables(facts, step, &tokens)?;
+        set_unlogged_variables(facts, step, &tokens, alter.as_ref())?;
+        // Every rule runs and adapts the step, even after a mismatch.
         mismatch = mismatch
-            .or(remove_locale_for_tidb(facts, step, &tokens))
-            .or(partitions::adapt_drop_partition(facts, step, &tokens)?)
+            .or(remove_locale_for_tidb(facts, step, alter.as_ref()))
+            .or(partitions::adapt_drop_partition(facts, step, alter.as_ref())?)
             .or(fractional_seconds::adapt_fraction_rounding(facts, step)?)
             .or(time_zone::adapt_time_zone(facts, step, statement.timestamp, plan.is_cutover)?);
     }
@@ -68,6 +73,7 @@ fn set_unlogged_variables(
     facts: &Facts<'_>,
     step: &mut DdlStep,
     tokens: &[Token<'_>],
+    alter: Option<&AlterTable<'_>>,
 ) -> Result<(), RuleError> {
     let variables = [
         ("div_precision_increment", 4, tokens.iter().any(|t| t.is_punct('/'))),
@@ -79,20 +85,23 @@ fn set_unlogged_variables(
         let value = value.filter(|value| *value != default || !facts.target_is_tidb());
         step.session.extend(value.map(|value| format!("SET {variable} = {value}")));
     }
+
     // With an increment of 3, the COPY algorithm numbers existing rows from 1, and INPLACE from 4.
-    if tokens.first().is_some_and(|token| token.is_word("ALTER"))
+    if alter.is_some()
         && tokens.iter().any(|token| is_any_keyword(token, &["AUTO_INCREMENT", "SERIAL"]))
         && !facts.target_is_tidb()
     {
         step.session.push(format!("SET old_alter_table = {}", u8::from(facts.source_has_old_alter_table()?)));
     }
+
     // An event omits the locale if it is en_US.
     if calls_any_function(tokens, LOCALE_FUNCTIONS)
         && SessionVariable::LcTimeNames.find_statement(&step.session).is_none()
     {
         step.session.push(SessionVariable::LcTimeNames.set_number(0));
     }
-    if facts.target.mariadb && tokens.iter().any(|token| is_any_keyword(token, &["MODIFY", "CHANGE"])) {
+
+    if facts.target.mariadb && alter.is_some_and(AlterTable::modifies_columns) {
         let flag = if casts_time_to_zero_date(facts) { ZERO_DATE_TIME_CAST } else { "" };
         step.session.push(format!(
             "SET old_mode = CONCAT(REPLACE(@@old_mode, '{ZERO_DATE_TIME_CAST}', ''), ',{flag}')"
@@ -106,14 +115,16 @@ fn set_unlogged_variables(
 fn remove_locale_for_tidb(
     facts: &Facts<'_>,
     step: &mut DdlStep,
-    tokens: &[Token<'_>],
+    alter: Option<&AlterTable<'_>>,
 ) -> Option<ResultMismatch> {
     if !facts.target_is_tidb() {
         return None;
     }
     let locale = SessionVariable::LcTimeNames.take_value(&mut step.session)?;
-    let computes_rows = tokens.first().is_some_and(|t| t.is_word("ALTER"));
-    (locale != "0" && computes_rows && calls_any_function(tokens, LOCALE_FUNCTIONS)).then(|| ResultMismatch {
+
+    // Only ALTER TABLE computes values for existing rows.
+    let formats_dates = alter.is_some_and(|alter| calls_any_function(alter.tokens(), LOCALE_FUNCTIONS));
+    (locale != "0" && formats_dates).then(|| ResultMismatch {
         reason: "the statement formats dates, and the target cannot set the source's lc_time_names"
             .to_owned(),
         advice: "If English names of months and days are acceptable, use binlog replace to replace the \

@@ -4,8 +4,9 @@ use std::ops::Range;
 use chrono::{DateTime, Datelike as _, NaiveDate};
 use dm_schema::{
     Column, Generated, SqlMode, TableModel, TypeKind,
+    alter_table::{AlterTable, Altered, Operation},
     ddl::{DefinedColumn, defined_columns},
-    lex::{Cursor, Token, TokenKind, tokenize},
+    lex::{Cursor, Token, TokenKind, tokenize_or_empty},
 };
 
 use crate::ddl::tokens::is_any_keyword;
@@ -40,19 +41,19 @@ pub enum ZoneDependence {
 /// Returns the dependences of the definition itself: TIMESTAMP defaults and partition bounds. `before` is the table that
 /// an ALTER TABLE changes.
 pub fn literal_dependences(sql: &str, before: Option<&TableModel>) -> Vec<ZoneDependence> {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
+    let alter = AlterTable::from_tokens(&tokens).ok();
     let defined = defined_columns(sql);
+
     let is_timestamp_default = |at: usize| {
         let in_definition = |d: &DefinedColumn| is_timestamp(&d.column) && d.span.contains(&tokens[at].start);
-        let altered = match &tokens[..at] {
-            [.., name, set] if set.is_word("SET") => name.identifier(),
-            _ => None,
-        };
+        let altered = alter.as_ref().and_then(|alter| column_with_new_default(alter, at));
         let altered = altered.and_then(|name| {
             defined.iter().map(|d| &d.column).find(|c| c.is_named(&name)).or_else(|| before?.column(&name))
         });
         defined.iter().any(in_definition) || altered.is_some_and(is_timestamp)
     };
+
     let mut found = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
         let mut c = Cursor::new(&tokens);
@@ -167,7 +168,7 @@ fn add_expression_dependences(
     defined: &[DefinedColumn],
     found: &mut Vec<ZoneDependence>,
 ) {
-    let tokens = tokenize(expression, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(expression, SqlMode::default());
     let has = |words: &[&str]| tokens.iter().any(|token| is_any_keyword(token, words));
     let is_bare_now = tokens.first().is_some_and(|token| is_any_keyword(token, &CURRENT_TIME_FUNCTIONS))
         && tokens.len() <= 4;
@@ -191,6 +192,16 @@ fn add_expression_dependences(
             inputs.into_iter().filter(|input| converts_local != is_timestamp(input)).map(column_dependence),
         );
     }
+}
+
+/// Returns the column of the `ALTER COLUMN name SET DEFAULT` whose DEFAULT is the token at `index`.
+fn column_with_new_default(alter: &AlterTable<'_>, index: usize) -> Option<String> {
+    let sets_default_there =
+        |mut c: Cursor<'_, '_>| c.take().is_some() && c.eat_word("SET") && c.index() == index;
+    alter
+        .clauses_with(Operation::Alter(Altered::Column))
+        .find(|clause| sets_default_there(clause.operands()))?
+        .name()
 }
 
 /// Returns the time zone dependence of converting a column's existing values.

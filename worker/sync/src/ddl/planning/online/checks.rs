@@ -2,7 +2,7 @@
 //! renames them, and so does MySQL's CREATE TABLE ... LIKE.
 use dm_schema::{
     SqlMode, TableModel,
-    lex::{Cursor, tokenize},
+    lex::{Cursor, tokenize_or_empty},
     quote_identifier,
 };
 use dm_worker_core::translation::log_omission;
@@ -140,7 +140,7 @@ fn replacement_clauses(
 
 /// Returns the CHECK constraints that a statement defines. The statement has been parsed before.
 fn find_checks(sql: &str) -> Vec<Check> {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     let mut checks = Vec::new();
     for (index, window) in tokens.windows(4).enumerate() {
         let [constraint, name, keyword, parenthesis] = window else { continue };
