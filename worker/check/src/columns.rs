@@ -89,14 +89,13 @@ async fn compare_tables(
 
     let source_names: Vec<&TableName> = routes.iter().map(|route| &route.source).collect();
     let target_names: Vec<&TableName> = routes.iter().map(|route| &route.target).collect();
-    let on_source =
-        context.cache.read_definitions(context.source, &source_names).await.map_err(|e| {
-            from_mysql(&e, Scope::Upstream, "cannot read the definitions of the source's tables")
-        })?;
-    let on_target =
-        catalog::query_each_table(context.target, &target_names, show_create_table_sql).await.map_err(
-            |e| from_mysql(&e, Scope::Downstream, "cannot read the definitions of the target's tables"),
-        )?;
+    let on_source = context.cache.read_definitions(context.source, &source_names).await;
+    let on_source = on_source
+        .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the definitions of the source's tables"))?;
+    let on_target = catalog::query_each_table(context.target, &target_names, show_create_table_sql).await;
+    let on_target = on_target.map_err(|e| {
+        from_mysql(&e, Scope::Downstream, "cannot read the definitions of the target's tables")
+    })?;
 
     let mut findings = Findings::default();
     for (route, (create, on_target)) in routes.iter().zip(on_source.into_iter().zip(on_target)) {

@@ -50,8 +50,15 @@ impl Barrier {
         }
     }
 
+    /// Returns the database of the table with the counters.
+    fn meta_schema(&self) -> &str {
+        let (schema, _) = &self.table;
+        schema
+    }
+
     fn table(&self) -> String {
-        TableName::new(&self.table.0, &self.table.1).quoted()
+        let (schema, name) = &self.table;
+        TableName::new(schema, name).quoted()
     }
 
     fn row(&self, action: &str) -> String {
@@ -96,8 +103,8 @@ impl Barrier {
              `count` BIGINT NOT NULL, PRIMARY KEY (`id`, `action`)) ENGINE=InnoDB CHARACTER SET utf8mb4"
         );
         let statements = [
-            format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&self.table.0)),
-            use_sql(&self.table.0),
+            format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(self.meta_schema())),
+            use_sql(self.meta_schema()),
             create,
             format!("INSERT IGNORE INTO {table} VALUES ({0}, 'close', 0), ({0}, 'open', 0)", self.id),
         ];
@@ -203,7 +210,7 @@ impl Barrier {
             // The table is dropped with its last barrier.
             if exists && gate.main.rows::<u32>(action, format!("SELECT `id` FROM {table}")).await?.is_empty()
             {
-                let drop = vec![use_sql(&self.table.0), format!("DROP TABLE IF EXISTS {table}")];
+                let drop = vec![use_sql(self.meta_schema()), format!("DROP TABLE IF EXISTS {table}")];
                 try_blocking(&gate.main, action, drop).await?;
             }
         }

@@ -1,29 +1,31 @@
 //! Creates, replaces and drops objects on the target.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_dial::{Query as _, error_number::ER_WRONG_OBJECT};
+use dm_dial::Query as _;
 use dm_proto::{
     config::{ObjectGroup, SourceConfig, SubtaskConfig},
     error::Scope,
 };
-use dm_schema::{TableName, quote_identifier};
-use dm_worker_db::{connection::BatchQuery, failure::Failure, problem::Problem, server::ServerInfo, source};
+use dm_schema::TableName;
+use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo, source};
 use mysql_async::{Conn, Error};
 use tracing::info;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    compare::{Comparison, Need, PendingWrite, SourceObjects, TARGET_ERROR},
+    compare::Comparison,
     definition::{ObjectKey, ObjectKind},
     lost_clauses::compare_headers,
-    pipeline::{LEAVE_DATABASE_SQL, run_scripts},
+    need::{Need, PendingWrite},
+    pipeline::run_scripts,
     privileges::unreadable,
     problem::{OBJECTS, Rejection, from_failure, untranslatable},
     read::{list_objects, show_definitions},
     records::{Record, create_table, delete_record, store_records},
-    replace::replace_object,
+    replace::{drop_object, replace_object},
     routes::{dotted_names, folded},
-    server::{TARGET_TIMEOUT, connect_target},
+    server::{TARGET_ERROR, TARGET_TIMEOUT, connect_target},
+    source_objects::SourceObjects,
 };
 use crate::accounts::copy_accounts;
 
@@ -33,6 +35,12 @@ pub const WRITE_ERROR: &str = "cannot update the views and stored programs of th
 const SESSION_SQL: &str = "SET SESSION lock_wait_timeout = 2, wait_timeout = 120";
 const LOCK_TIMEOUT_SECONDS: u32 = 150;
 const WRITES_PER_BATCH: usize = 64;
+
+/// What the objects need at one point of a reconciliation, and the problems that are known by then.
+pub struct Reconciliation {
+    pub comparison: Comparison,
+    pub problems: Vec<Problem>,
+}
 
 /// The only session that may change the objects of a task on its target.
 pub struct ObjectWriter<'a> {
@@ -47,6 +55,7 @@ impl<'a> ObjectWriter<'a> {
     /// only under this lock, so an earlier definition never overwrites a later one.
     pub async fn open(config: &'a SourceConfig, subtask: &'a SubtaskConfig) -> Result<Self, Failure> {
         let mut target = connect_target(subtask).await?;
+
         let id = xxh3_64(format!("{}\0{}", subtask.meta_schema, subtask.task).as_bytes());
         let locking = async {
             target.query_drop(SESSION_SQL).await?;
@@ -57,36 +66,33 @@ impl<'a> ObjectWriter<'a> {
             }
         };
         TARGET_TIMEOUT.query(WRITE_ERROR, locking).await?;
+
         Ok(Self { config, subtask, source: source::connect(config).await?, target })
     }
 
     /// Makes the accounts and the objects of `groups` current, except for triggers. Returns what the objects
     /// need afterwards, and the problems that remain.
-    pub async fn reconcile(
-        &mut self,
-        groups: &BTreeSet<ObjectGroup>,
-    ) -> Result<(Comparison, Vec<Problem>), Failure> {
+    pub async fn reconcile(&mut self, groups: &BTreeSet<ObjectGroup>) -> Result<Reconciliation, Failure> {
         let compared = self.compare(groups).await?;
         Box::pin(self.apply(compared, groups)).await
     }
 
     /// The first half of [`Self::reconcile`]: copies the accounts, and only reads the other objects.
-    pub async fn compare(
-        &mut self,
-        groups: &BTreeSet<ObjectGroup>,
-    ) -> Result<(Comparison, Vec<Problem>), Failure> {
+    pub async fn compare(&mut self, groups: &BTreeSet<ObjectGroup>) -> Result<Reconciliation, Failure> {
         let account_problems = Box::pin(self.copy_accounts()).await?;
         let comparison =
             Box::pin(Comparison::read(&mut self.source, &mut self.target, self.subtask, groups)).await?;
-        Ok((comparison, account_problems))
+        Ok(Reconciliation { comparison, problems: account_problems })
     }
 
     /// The second half of [`Self::reconcile`].
     pub async fn apply(
         &mut self,
-        (mut comparison, mut account_problems): (Comparison, Vec<Problem>),
+        compared: Reconciliation,
         groups: &BTreeSet<ObjectGroup>,
-    ) -> Result<(Comparison, Vec<Problem>), Failure> {
+    ) -> Result<Reconciliation, Failure> {
+        let Reconciliation { mut comparison, problems: mut account_problems } = compared;
+
         let mut problems =
             TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.drop_obsolete(&comparison))).await?;
         let mut results = Box::pin(self.write_all(&comparison, groups)).await?;
@@ -94,6 +100,7 @@ impl<'a> ObjectWriter<'a> {
             // A grant on a view or a routine needs its object.
             account_problems = Box::pin(self.copy_accounts()).await?;
         }
+
         for object in &mut comparison.objects {
             if let Some(need) = results.remove(&object.key) {
                 object.need = need;
@@ -102,10 +109,11 @@ impl<'a> ObjectWriter<'a> {
             }
         }
         TARGET_TIMEOUT.query(WRITE_ERROR, self.record_current(&comparison)).await?;
+
         problems.extend(comparison.missing_definers());
         problems.extend(account_problems);
         problems.extend(comparison.problems(self.subtask));
-        Ok((comparison, problems))
+        Ok(Reconciliation { comparison, problems })
     }
 
     /// Copies the accounts if the task selects them. Their failure does not hold up the other objects.
@@ -128,6 +136,7 @@ impl<'a> ObjectWriter<'a> {
                 kept.insert(key, problem.with_statements([key.drop_sql()]));
             }
         }
+
         for key in &comparison.obsolete_records {
             if !kept.contains_key(key) {
                 delete_record(&mut self.target, self.subtask, key).await?;
@@ -144,10 +153,11 @@ impl<'a> ObjectWriter<'a> {
     ) -> Result<BTreeMap<ObjectKey, Need>, Failure> {
         let mut writes = in_dependency_order(comparison.writes());
         writes.retain(|write| write.wanted.key.kind != ObjectKind::Trigger);
-        let (mut results, mut written) = (BTreeMap::new(), BTreeMap::new());
+        let mut results = BTreeMap::new();
         if writes.is_empty() {
             return Ok(results);
         }
+
         if comparison.records.is_empty() {
             TARGET_TIMEOUT.query(WRITE_ERROR, create_table(&mut self.target, self.subtask)).await?;
         }
@@ -157,16 +167,18 @@ impl<'a> ObjectWriter<'a> {
                 TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.write(batch, &comparison.target))).await?,
             );
         }
+
+        let mut written = BTreeMap::new();
         for (write, record) in writes.into_iter().zip(records) {
-            if record.rejection.is_some() {
-                results.insert(
-                    record.key.clone(),
-                    Need::Write(Box::new(PendingWrite { record, ..write.clone() })),
-                );
+            let key = record.key.clone();
+            let write = PendingWrite { record, ..write.clone() };
+            if write.record.rejection.is_some() {
+                results.insert(key, Need::Write(Box::new(write)));
             } else {
-                written.insert(record.key.clone(), PendingWrite { record, ..write.clone() });
+                written.insert(key, write);
             }
         }
+
         // Later comparisons read without a default database, and a session cannot return to having none.
         let mut reader = connect_target(self.subtask).await?;
         let reading = Box::pin(Self::read_back(&mut reader, comparison, groups, written));
@@ -196,10 +208,13 @@ impl<'a> ObjectWriter<'a> {
             ..write.record.clone()
         };
         let is_new = |write: &PendingWrite| write.record.target_hash.is_empty();
+
         // After a crash an object must be known as ours. A rejection stays visible during its retry, though.
         let claims =
             Vec::from_iter(writes.iter().filter(|write| write.record.rejection.is_none()).map(claim));
         store_records(&mut self.target, self.subtask, &claims).await?;
+
+        // Consecutive new objects share their requests. An object that exists is replaced on its own.
         let mut rejections = Vec::new();
         let mut rest = writes;
         while let Some(first) = rest.first() {
@@ -214,6 +229,7 @@ impl<'a> ObjectWriter<'a> {
             rejections.extend(errors.into_iter().map(|error| error.map(Rejection::from)));
             rest = &writes[rejections.len()..];
         }
+
         let mut records = Vec::new();
         let mut changed = Vec::new();
         for (write, rejection) in writes.iter().zip(rejections) {
@@ -223,10 +239,13 @@ impl<'a> ObjectWriter<'a> {
                 info!(object = %write.wanted.key, "created an object on the target");
                 claim(write)
             };
-            changed.extend((record.rejection != write.record.rejection).then(|| record.clone()));
+            if record.rejection != write.record.rejection {
+                changed.push(record.clone());
+            }
             records.push(record);
         }
-        store_records(&mut self.target, self.subtask, &changed).await.map(|()| records)
+        store_records(&mut self.target, self.subtask, &changed).await?;
+        Ok(records)
     }
 
     /// Completes the records of new objects with the definitions that the target prints, and verifies their headers.
@@ -239,6 +258,7 @@ impl<'a> ObjectWriter<'a> {
         let schemas = written.keys().map(|key| key.name.schema.clone()).collect();
         let mut listed = list_objects(reader, groups, &schemas).await?;
         listed.retain(|object| written.contains_key(&object.key));
+
         let mut results = Vec::new();
         for (object, shown) in show_definitions(reader, listed).await? {
             let Some(mut write) = written.remove(&object.key) else { continue };
@@ -258,6 +278,7 @@ impl<'a> ObjectWriter<'a> {
             };
             results.push((object.key, need));
         }
+
         for key in written.into_keys() {
             let problem =
                 untranslatable(&key, "the target dropped it at once, as it does with an expired event");
@@ -277,6 +298,7 @@ impl<'a> ObjectWriter<'a> {
                 records.push(record.clone());
             }
         }
+
         if comparison.records.is_empty() && !records.is_empty() {
             create_table(&mut self.target, self.subtask).await?;
         }
@@ -284,36 +306,18 @@ impl<'a> ObjectWriter<'a> {
     }
 }
 
-/// Drops an object unless it or its database is already gone.
-pub async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Result<()> {
-    let is_package = matches!(key.kind, ObjectKind::Package | ObjectKind::PackageBody);
-    if is_package {
-        target.query_drop("SET sql_mode = 'ORACLE'").await?;
-    }
-    // A replica with `replicate-do-db` filters DDL by the default database.
-    let dropped =
-        target.query_batch(&[format!("USE {}", quote_identifier(&key.name.schema)), key.drop_sql()]).await;
-    target.query_drop(LEAVE_DATABASE_SQL).await?;
-    if is_package {
-        target.query_drop("SET sql_mode = ''").await?;
-    }
-    match dropped {
-        // A table has taken the name of the view.
-        Err(Error::Server(e)) if e.code == ER_WRONG_OBJECT => Ok(()),
-        dropped => dropped.map(|_| info!(object = %key, "dropped an object on the target")),
-    }
-}
-
 /// Puts each view after the views that it selects from. Routines are already first,
 /// and a server resolves their names only when they run.
 pub fn in_dependency_order(writes: Vec<&PendingWrite>) -> Vec<&PendingWrite> {
-    let (mut ordered, mut views) = (Vec::new(), Vec::new());
+    let mut ordered = Vec::new();
+    let mut views = Vec::new();
     for write in writes {
         match write.wanted.key.kind {
             ObjectKind::View => views.push((write, selected_names(write))),
             _ => ordered.push(write),
         }
     }
+
     while !views.is_empty() {
         let waiting: BTreeSet<TableName> = views
             .iter()

@@ -32,14 +32,16 @@ impl LostDefaults<'_> {
     pub fn make_explicit(&self, body: &str, tokens: &[Token<'_>], is_routine: bool) -> String {
         let mut edits = Vec::new();
         let after = |token: &Token<'_>, text: String| (token.end..token.end, text);
-        if let Some((collation, charset)) =
-            self.database.and_then(|name| Some((name, charset_of_collation(name)?)))
+
+        if let Some(collation) = self.database
+            && let Some(charset) = charset_of_collation(collation)
         {
             let ends = declared_types(tokens, is_routine)
                 .into_iter()
                 .filter_map(|at| end_of_plain_text_type(tokens, at));
             edits.extend(ends.map(|end| after(end, format!(" CHARACTER SET {charset} COLLATE {collation}"))));
         }
+
         if let Some(collation) = self.utf8mb4 {
             for (at, token) in tokens.iter().enumerate() {
                 if let Some(end) = self.end_of_default_utf8mb4(tokens, at) {
@@ -52,6 +54,8 @@ impl LostDefaults<'_> {
                 }
             }
         }
+
+        // The edits are applied from the end, which keeps the offsets of the earlier ones valid.
         edits.sort_by_key(|(range, _)| range.start);
         let mut body = body.to_owned();
         for (range, text) in edits.into_iter().rev() {
@@ -72,6 +76,8 @@ impl LostDefaults<'_> {
         {
             return None;
         }
+
+        // This is the parenthesis that encloses the name.
         let mut depth = 0;
         let open = tokens[..at].iter().rposition(|token| {
             depth += i32::from(token.is_punct(')')) - i32::from(token.is_punct('('));
@@ -80,7 +86,8 @@ impl LostDefaults<'_> {
         match open.filter(|open| *open > 0 && is_any(&tokens[open - 1], &["CAST", "CONVERT"])) {
             Some(open) => {
                 let close = tokens.get(at + 1).filter(|next| next.is_punct(')'))?;
-                (!self.has_stronger_operand(&tokens[..open], &tokens[at + 2..])).then_some(close)
+                let is_overruled = self.has_stronger_operand(&tokens[..open], &tokens[at + 2..]);
+                if is_overruled { None } else { Some(close) }
             }
             None if tokens[at - 1].is_word("USING") => None,
             None => {
@@ -90,8 +97,8 @@ impl LostDefaults<'_> {
                     tokens[at..].iter().take_while(|token| ![",", ";", ")"].contains(&token.text));
                 let is_column = open.is_some_and(|open| open > 0)
                     || tokens[at..].get(1).is_some_and(|next| next.is_word("NOT"));
-                (!(is_statement || is_column && attributes.any(|token| token.is_word("COLLATE"))))
-                    .then_some(&tokens[at])
+                let has_collation = is_column && attributes.any(|token| token.is_word("COLLATE"));
+                if is_statement || has_collation { None } else { Some(&tokens[at]) }
             }
         }
     }
@@ -105,6 +112,7 @@ impl LostDefaults<'_> {
         };
         let earlier = before.windows(2).rev().take_while(is_inside);
         let later = after.windows(2).take_while(is_inside);
+
         // The last token before a bound is the alias of the previous item, unless the bound is a keyword.
         let earlier = Vec::from_iter(earlier.map(|pair| &pair[0]));
         let has_alias =
@@ -129,9 +137,12 @@ fn declared_types(tokens: &[Token<'_>], is_routine: bool) -> Vec<usize> {
         c.skip_item();
         has_parameter = c.eat_punct(',');
     }
+
     while let Some(token) = c.take() {
         if token.is_word("DECLARE") {
-            while c.take().is_some() && c.eat_punct(',') {}
+            while c.take().is_some() && c.eat_punct(',') {
+                // One type follows all names of the statement.
+            }
             types.push(c.index());
         }
     }
@@ -145,9 +156,10 @@ fn end_of_plain_text_type<'t, 'a>(tokens: &'t [Token<'a>], at: usize) -> Option<
     if !c.eat_any_word(&TEXT_TYPES) {
         return None;
     }
+
     c.eat_word("VARYING");
     c.skip_parens();
-    (!c.is_any_word(&CHARSET_ATTRIBUTES)).then(|| &tokens[c.index() - 1])
+    if c.is_any_word(&CHARSET_ATTRIBUTES) { None } else { Some(&tokens[c.index() - 1]) }
 }
 
 #[cfg(test)]

@@ -6,142 +6,26 @@ use dm_proto::{
     config::{ObjectGroup, SubtaskConfig},
     error::Scope,
 };
-use dm_schema::TableName;
-use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, rules::Rules};
-use dm_worker_db::{
-    catalog, connection::none_if_denied, failure::Failure, problem::Problem, server::ServerInfo,
-};
+use dm_worker_core::rules::Rules;
+use dm_worker_db::{connection::none_if_denied, failure::Failure, problem::Problem, server::ServerInfo};
 use mysql_async::Conn;
 
 use super::{
     definers::{TargetAccounts, map_definer},
     definition::{Definition, ObjectKey, ObjectKind},
+    need::{ComparedObject, MigratedObject, Need, PendingWrite},
     privileges::{check_creation, hidden_on_source, unreadable},
     problem::{Rejection, occupied, untranslatable},
     read::{ListedObject, ShownDefinition, list_objects, show_definitions},
     records::{Record, read_opposite_records, read_records},
-    routes::{Routes, names_object},
-    server::{SOURCE_TIMEOUT, TARGET_TIMEOUT},
+    server::{SOURCE_ERROR, SOURCE_TIMEOUT, TARGET_ERROR, TARGET_TIMEOUT},
+    source_objects::SourceObjects,
     substitutes::{recognise_substitutes, substituted},
     translate::{SourceDefaults, Translator},
     verdict::{History, Verdict},
 };
-use crate::accounts::Account;
 
 pub const FOREIGN_ORIGIN: &str = "was not created by the task";
-const SOURCE_ERROR: &str = "cannot read the views and stored programs of the source";
-pub const TARGET_ERROR: &str = "cannot read the views and stored programs of the target";
-
-/// The objects of the source that the task's filters select.
-pub struct SourceObjects {
-    pub facts: ServerInfo,
-    pub routes: Routes,
-    pub listed: Vec<ListedObject>,
-    /// The objects that `exclude-objects` names, which are not among `listed`.
-    pub excluded: Vec<ObjectKey>,
-    /// The routed name of each object, and of a trigger's table.
-    names: BTreeMap<ObjectKey, (TableName, Option<String>)>,
-}
-
-impl SourceObjects {
-    pub async fn list(
-        source: &mut Conn,
-        subtask: &SubtaskConfig,
-        groups: &BTreeSet<ObjectGroup>,
-    ) -> Result<Self, Failure> {
-        let facts = SOURCE_TIMEOUT.query(SOURCE_ERROR, ServerInfo::read(source)).await?;
-        let schemas = SOURCE_TIMEOUT.query(SOURCE_ERROR, catalog::list_databases(source)).await?;
-        let mut tables = SOURCE_TIMEOUT.query(SOURCE_ERROR, catalog::list_all_tables(source)).await?;
-        tables.retain(|table| table.schema != subtask.meta_schema);
-        let rules = Rules::new(subtask)?;
-        read_lookalikes(&rules, subtask, &tables).await?;
-        let routes = Routes::new(rules, schemas, tables)?;
-        let schemas = routes.source_schemas();
-        let mut listed = SOURCE_TIMEOUT.query(SOURCE_ERROR, list_objects(source, groups, &schemas)).await?;
-        let mut names = BTreeMap::new();
-        for object in &listed {
-            names.extend(routes.target_of(object)?.map(|name| (object.key.clone(), name)));
-        }
-        listed.retain(|object| names.contains_key(&object.key));
-        let mut objects = Self { facts, routes, listed: Vec::new(), excluded: Vec::new(), names };
-        for object in listed {
-            let is_named =
-                |name: &&TableName| subtask.exclude_objects.iter().any(|entry| names_object(entry, name));
-            if objects.both_names(&object.key).iter().any(is_named) {
-                objects.excluded.push(object.key);
-            } else {
-                objects.listed.push(object);
-            }
-        }
-        Ok(objects)
-    }
-
-    /// Returns an object's names on both sides. Either excludes it, so that a reverse task can have the same list.
-    pub fn both_names<'a>(&'a self, key: &'a ObjectKey) -> [&'a TableName; 2] {
-        [&key.name, &self.names[key].0]
-    }
-
-    /// Returns the definers of the selected objects of all groups.
-    pub async fn definers(source: &mut Conn, subtask: &SubtaskConfig) -> Result<BTreeSet<Account>, Failure> {
-        let objects = Box::pin(Self::list(source, subtask, &ObjectGroup::ALL.into())).await?;
-        let definers =
-            objects.listed.into_iter().map(|object| map_definer(&subtask.definers, &object.definer));
-        Ok(definers.filter(|definer| !definer.user.is_empty()).collect())
-    }
-
-    /// Returns the name under which the target stores a listed object.
-    pub fn target_key(&self, key: &ObjectKey, target: &ServerInfo) -> ObjectKey {
-        let TableName { schema, table } = &self.names[key].0;
-        let table = if key.kind == ObjectKind::View { target.stored_name(table) } else { table.clone() };
-        ObjectKey { kind: key.kind, name: TableName::new(target.stored_name(schema), table) }
-    }
-
-    pub fn target_schemas(&self, target: &ServerInfo) -> BTreeSet<String> {
-        let schemas = self.routes.target_schemas().into_iter();
-        schemas
-            .chain(self.names.values().map(|(name, _)| &name.schema))
-            .map(|s| target.stored_name(s))
-            .collect()
-    }
-}
-
-/// What an object of the source needs on the target.
-pub enum Need {
-    /// The object is current. The record says so.
-    Nothing(Record),
-    Write(Box<PendingWrite>),
-    /// The target has another object of that name, which the task has not created.
-    Occupied(Box<PendingWrite>),
-    /// The user has replaced an object that cannot be copied. The record keeps a reverse task from touching the original.
-    Substitute(Record),
-    /// The task cannot make the object equal.
-    Attention(Problem),
-    /// One of the servers did not return its definition.
-    Access(Problem),
-}
-
-/// An object to create or replace.
-#[derive(Clone)]
-pub struct PendingWrite {
-    pub wanted: Definition,
-    /// Has the fingerprint of the copy to replace, and the last rejection of the same definition.
-    pub record: Record,
-    /// The properties in which the target's object differs.
-    pub differences: Vec<&'static str>,
-}
-
-/// An object of the source, under its name on the target.
-pub struct ComparedObject {
-    pub key: ObjectKey,
-    pub exists: bool,
-    pub need: Need,
-}
-
-/// An object that the target has or will get.
-pub struct MigratedObject {
-    pub original: Definition,
-    pub wanted: Definition,
-}
 
 /// The result of a comparison.
 pub struct Comparison {
@@ -177,22 +61,18 @@ impl Comparison {
         let opposite = SOURCE_TIMEOUT.query(SOURCE_ERROR, read_opposite_records(source, subtask)).await?;
         let defaults =
             SOURCE_TIMEOUT.query(SOURCE_ERROR, SourceDefaults::read(source, &objects.routes, &shown)).await?;
+
         let comparing = async {
             let facts = ServerInfo::read(target).await?;
-            let state = TargetState::read(
-                (target, &facts),
-                subtask,
-                groups,
-                objects.target_schemas(&facts),
-                opposite,
-            )
-            .await?;
-            let servers = (&objects.facts, &facts);
-            let translator = Translator::probe(target, &objects.routes, servers, defaults).await?;
+            let schemas = objects.target_schemas(&facts);
+            let state = TargetState::read(target, &facts, subtask, groups, schemas, opposite).await?;
+            let translator =
+                Translator::probe(target, &objects.routes, &objects.facts, &facts, defaults).await?;
             let definers = Vec::from_iter(
                 objects.listed.iter().map(|object| map_definer(&subtask.definers, &object.definer)),
             );
             let accounts = TargetAccounts::read(target, &facts, &definers).await?;
+
             let comparer = Comparer {
                 source: &objects,
                 facts: &facts,
@@ -201,7 +81,7 @@ impl Comparison {
                 accounts: &accounts,
                 subtask,
             };
-            let (compared, migrated, caveats) = comparer.compare_all(&shown);
+            let ComparedObjects { objects: compared, migrated, caveats } = comparer.compare_all(&shown);
             let hidden = |group: &ObjectGroup| {
                 Some((*group, hidden_on_source(&objects.facts, &objects.routes, *group)?))
             };
@@ -221,6 +101,7 @@ impl Comparison {
             comparison.find_obsolete(&state, groups, &objects.routes.rules);
             Ok(comparison)
         };
+
         let mut comparison = TARGET_TIMEOUT.query(TARGET_ERROR, Box::pin(comparing)).await?;
         Box::pin(recognise_substitutes(subtask, &comparison.target, &mut comparison.objects)).await?;
         Ok(comparison)
@@ -238,11 +119,13 @@ impl Comparison {
                 && (key.kind != ObjectKind::View || rules.may_write_to(&key.name))
                 && !wanted.contains(key)
         };
+
         let is_only_ours = |key: &&ObjectKey| {
             let actual = state.fingerprint(key);
             let history = state.history(key, &actual);
             history.owns(&actual) && history.others.is_empty()
         };
+
         self.obsolete = state.objects.keys().filter(is_gone).filter(is_only_ours).cloned().collect();
         self.obsolete_records = state.own.keys().filter(is_gone).cloned().collect();
     }
@@ -268,6 +151,7 @@ impl Comparison {
         let mut problems: Vec<Problem> = self.hidden.values().cloned().collect();
         let pending: Vec<&Definition> = self.writes().into_iter().map(|write| &write.wanted).collect();
         problems.extend(check_creation(&self.target, &self.accounts, subtask, &pending));
+
         for object in &self.objects {
             match &object.need {
                 Need::Nothing(_) => {}
@@ -275,17 +159,20 @@ impl Comparison {
                 Need::Substitute(_) => problems.push(substituted(&object.key)),
                 Need::Write(write) => {
                     // The cause may be gone, which only a running task finds out.
-                    let rejected =
-                        write.record.rejection.as_ref().map(|rejection| rejection.problem(&object.key));
-                    problems.extend(rejected.map(|problem| Problem { waits_for_copy: true, ..problem }))
+                    if let Some(rejection) = &write.record.rejection {
+                        problems.push(Problem { waits_for_copy: true, ..rejection.problem(&object.key) });
+                    }
                 }
-                // One grant usually reveals many objects.
-                Need::Access(problem)
-                    if !problem.statements.is_empty()
-                        && problems.iter().any(|p| {
-                            (&p.statements, &p.advice) == (&problem.statements, &problem.advice)
-                        }) => {}
-                Need::Access(problem) | Need::Attention(problem) => problems.push(problem.clone()),
+                Need::Access(problem) => {
+                    // One grant usually reveals many objects.
+                    let has_same_remedy = |other: &Problem| {
+                        other.statements == problem.statements && other.advice == problem.advice
+                    };
+                    if problem.statements.is_empty() || !problems.iter().any(has_same_remedy) {
+                        problems.push(problem.clone());
+                    }
+                }
+                Need::Attention(problem) => problems.push(problem.clone()),
             }
         }
         problems
@@ -305,7 +192,8 @@ struct TargetState {
 
 impl TargetState {
     async fn read(
-        (target, facts): (&mut Conn, &ServerInfo),
+        target: &mut Conn,
+        facts: &ServerInfo,
         subtask: &SubtaskConfig,
         groups: &BTreeSet<ObjectGroup>,
         schemas: BTreeSet<String>,
@@ -313,12 +201,15 @@ impl TargetState {
     ) -> mysql_async::Result<Self> {
         let listed = list_objects(target, groups, &schemas).await?;
         let shown = show_definitions(target, listed).await?;
-        let (mut own, mut others) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+
         let mut records = read_records(target, subtask).await;
         if !facts.grants.has_on_schema(&subtask.meta_schema, &["SELECT"]) {
             // No task can have run with this account. The pre-check must still find the other missing privileges.
             records = none_if_denied(records).map(Option::unwrap_or_default);
         }
+
+        let mut own = BTreeMap::new();
+        let mut others: BTreeMap<ObjectKey, Vec<Record>> = BTreeMap::new();
         for record in records? {
             if record.source_id == subtask.source_id {
                 own.insert(record.key.clone(), record);
@@ -326,6 +217,7 @@ impl TargetState {
                 others.entry(record.key.clone()).or_default().push(record);
             }
         }
+
         let objects = shown.into_iter().map(|(object, shown)| (object.key, shown)).collect();
         let opposite = opposite.into_iter().map(|record| (record.source_hash.clone(), record)).collect();
         Ok(Self { source_id: subtask.source_id.clone(), schemas, objects, own, others, opposite })
@@ -346,6 +238,15 @@ impl TargetState {
     }
 }
 
+/// The result of comparing all objects of the source.
+#[derive(Default)]
+struct ComparedObjects {
+    objects: Vec<ComparedObject>,
+    /// The objects that the task copies.
+    migrated: Vec<MigratedObject>,
+    caveats: Vec<Problem>,
+}
+
 struct Comparer<'a> {
     source: &'a SourceObjects,
     facts: &'a ServerInfo,
@@ -356,13 +257,11 @@ struct Comparer<'a> {
 }
 
 impl Comparer<'_> {
-    /// Returns what each object needs, the objects that the task copies, and the warnings about objects.
-    fn compare_all(
-        &self,
-        shown: &[(ListedObject, ShownDefinition)],
-    ) -> (Vec<ComparedObject>, Vec<MigratedObject>, Vec<Problem>) {
-        let mut migrated = Vec::new();
-        let (mut objects, mut caveats, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
+    fn compare_all(&self, shown: &[(ListedObject, ShownDefinition)]) -> ComparedObjects {
+        let mut result = ComparedObjects::default();
+        // The fingerprint of the translation that each name on the target has received, if there is a translation.
+        let mut seen = BTreeMap::new();
+
         for (listed, shown) in shown {
             let key = self.source.target_key(&listed.key, self.facts);
             let need = match shown {
@@ -370,11 +269,7 @@ impl Comparer<'_> {
                     Need::Access(unreadable(&self.source.facts, Scope::Upstream, &listed.key, reason))
                 }
                 Ok(original) => {
-                    let (name, table) = &self.source.names[&listed.key];
-                    let wanted = self.translator.translate(original, &key, &name.schema, table.as_deref());
-                    let definer = map_definer(&self.subtask.definers, &original.definer);
-                    let definer = self.accounts.translate(definer, &self.source.facts, self.facts);
-                    let wanted = wanted.map(|wanted| Definition { definer, ..wanted });
+                    let wanted = self.translate(listed, original, &key);
                     let fingerprint = wanted.as_ref().ok().map(Definition::fingerprint);
                     // Merged databases usually have the same objects.
                     match seen.insert(key.clone(), fingerprint.clone()) {
@@ -383,23 +278,50 @@ impl Comparer<'_> {
                             let reason = format!("routes also lead a different definition to {}", key.name);
                             Need::Attention(untranslatable(&listed.key, &reason))
                         }
-                        None => {
-                            caveats.extend(self.translator.caveats(original, &key));
-                            let need = match &wanted {
-                                Ok(wanted) => self.need(original, wanted.clone()),
-                                Err(reason) => self.without_translation(original, &key, reason),
-                            };
-                            if let (Ok(wanted), Need::Nothing(_) | Need::Write(_)) = (wanted, &need) {
-                                migrated.push(MigratedObject { original: original.clone(), wanted });
-                            }
-                            need
-                        }
+                        None => self.compare_one(original, &key, wanted, &mut result),
                     }
                 }
             };
-            objects.push(ComparedObject { exists: self.state.objects.contains_key(&key), key, need });
+            result.objects.push(ComparedObject { exists: self.state.objects.contains_key(&key), key, need });
         }
-        (objects, migrated, caveats)
+        result
+    }
+
+    /// Returns the definition that the target needs under the name `key`, or the reason why there is none.
+    fn translate(
+        &self,
+        listed: &ListedObject,
+        original: &Definition,
+        key: &ObjectKey,
+    ) -> Result<Definition, String> {
+        let routed = &self.source.names[&listed.key];
+        let wanted =
+            self.translator.translate(original, key, &routed.name.schema, routed.table.as_deref())?;
+
+        let definer = map_definer(&self.subtask.definers, &original.definer);
+        let definer = self.accounts.translate(definer, &self.source.facts, self.facts);
+        Ok(Definition { definer, ..wanted })
+    }
+
+    /// Returns what an object needs. Adds its caveats to `result`, and also the object if the task copies it.
+    fn compare_one(
+        &self,
+        original: &Definition,
+        key: &ObjectKey,
+        wanted: Result<Definition, String>,
+        result: &mut ComparedObjects,
+    ) -> Need {
+        result.caveats.extend(self.translator.caveats(original, key));
+        let wanted = match wanted {
+            Ok(wanted) => wanted,
+            Err(reason) => return self.without_translation(original, key, &reason),
+        };
+
+        let need = self.need(original, wanted.clone());
+        if matches!(need, Need::Nothing(_) | Need::Write(_)) {
+            result.migrated.push(MigratedObject { original: original.clone(), wanted });
+        }
+        need
     }
 
     /// Accepts the user's substitute for an object that cannot be translated, but not an outdated copy.
@@ -413,6 +335,7 @@ impl Comparer<'_> {
                 ..untranslatable(key, reason)
             });
         }
+
         Need::Substitute(Record {
             source_id: self.state.source_id.clone(),
             key: key.clone(),
@@ -423,6 +346,7 @@ impl Comparer<'_> {
         })
     }
 
+    /// Decides what a translated object needs, from the target's definition and the records.
     fn need(&self, original: &Definition, wanted: Definition) -> Need {
         let key = &wanted.key;
         let mut record = Record {
@@ -433,6 +357,7 @@ impl Comparer<'_> {
             target_hash: self.state.fingerprint(key),
             rejection: None,
         };
+
         let history = self.state.history(key, &record.target_hash);
         let attempt = history.own.filter(|own| own.wanted_hash == record.wanted_hash);
         let verdict = history.judge(&record.source_hash, &record.wanted_hash, &record.target_hash);
@@ -457,9 +382,11 @@ impl Comparer<'_> {
                 return Need::Occupied(Box::new(PendingWrite { wanted, record, differences: Vec::new() }));
             }
         };
+
         // Only a switch retries an event, so a stored rejection would block every later switch.
-        record.rejection =
-            attempt.and_then(|own| own.rejection.clone()).filter(|_| key.kind != ObjectKind::Event);
+        if key.kind != ObjectKind::Event {
+            record.rejection = attempt.and_then(|own| own.rejection.clone());
+        }
         Need::Write(Box::new(PendingWrite { wanted, record, differences }))
     }
 }

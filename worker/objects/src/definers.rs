@@ -24,8 +24,11 @@ use super::{
 /// Applies the task's `definers`.
 pub fn map_definer(mapping: &DefinerMap, definer: &Account) -> Account {
     let find = |host: &str| mapping.get(&format!("{}@{host}", definer.user));
+    let mut mapped = find(&definer.host.to_lowercase());
     // A role of MariaDB is written without a host.
-    let mapped = find(&definer.host.to_lowercase()).or(find("%").filter(|_| definer.host.is_empty()));
+    if mapped.is_none() && definer.host.is_empty() {
+        mapped = find("%");
+    }
     mapped.map_or_else(|| definer.clone(), |name| Account::parse(name))
 }
 
@@ -66,6 +69,7 @@ impl TargetAccounts {
     pub async fn read(conn: &mut Conn, target: &ServerInfo, definers: &[Account]) -> Result<Self> {
         let own = Account::parse(&conn.query::<String, _>("SELECT CURRENT_USER()").await?.concat());
         let mut accounts = Self { own, existing: None, with_system_user: None };
+
         if definers.iter().any(|definer| *definer != accounts.own) {
             accounts.existing = list_accounts(conn, "mysql.user").await?;
             if !target.is_tidb() && !target.can(Capability::ManageSystemUsers) {
@@ -108,11 +112,13 @@ impl TargetAccounts {
         if definers.is_empty() || missing.is_empty() {
             return None;
         }
+
         let provider =
             target.provider().filter(|_| missing.iter().any(|name| target.withholds_privilege(name)));
         if provider.is_some() && !is_withheld {
             definers.retain(|definer| self.has_system_user(definer));
         }
+
         let what = format!("create objects with the definer {}", list_definers(&definers));
         Some(match provider {
             Some(provider) => {
@@ -142,11 +148,14 @@ impl TargetAccounts {
         let missing = BTreeSet::from_iter(
             definers.iter().filter(|definer| **definer != self.own && self.has(definer) != Some(true)),
         );
-        missing.first()?;
+        if missing.is_empty() {
+            return None;
+        }
         if self.existing.is_none() {
             let grant = format!("GRANT SELECT (User, Host) ON mysql.user TO {}", target.grants.account());
             return Some(lacking(Scope::Downstream, "check that the definers exist", [grant]));
         }
+
         let message =
             format!("the target lacks these definers of migrated objects: {}", list_definers(&missing));
         let advice = |alternative| {

@@ -136,7 +136,9 @@ impl Definition {
         self.algorithm = parts.before_definer;
         self.modifier = parts.after_definer;
         self.body = parts.body;
-        if let Some((firing, action)) = self.firing.as_mut().zip(parts.action) {
+        if let Some(firing) = &mut self.firing
+            && let Some(action) = parts.action
+        {
             // Only the body stays raw. The names of columns are valid in the character set.
             firing.action =
                 if self.is_raw { self.settings.decode(&RAW_BYTES.encode(&action).0)? } else { action };
@@ -161,6 +163,7 @@ impl Definition {
         // `TRADITIONAL` includes this mode only on some servers.
         let modes: BTreeSet<&str> = self.settings.modes().filter(|m| *m != "NO_AUTO_CREATE_USER").collect();
         let firing = self.firing.as_ref().map(|f| format!("{} {} {}", f.order, f.action, f.table));
+
         [
             ("definition", format!("{}{}{}", self.algorithm, self.modifier, self.body)),
             ("definer", definer_sql(&self.definer)),
@@ -187,17 +190,23 @@ impl Definition {
     /// object's character set cannot express one of its names.
     pub fn create_statements(&self, drop: Option<String>, verb: &str) -> Option<Vec<Vec<u8>>> {
         let Self { key, algorithm, modifier, settings, .. } = self;
-        let (keyword, name) = (key.kind.keyword(), quote_identifier(&key.name.table));
         let mut statements = Vec::new();
         if let Some(drop) = drop {
             statements.push(settings.encode(&drop)?);
         }
+
         let firing = self.firing.as_ref().map(|f| format!("{} ON {} ", f.action, quote_identifier(&f.table)));
-        let (definer, firing) = (definer_sql(&self.definer), firing.unwrap_or_default());
+        let firing = firing.unwrap_or_default();
+        let definer = definer_sql(&self.definer);
+        let keyword = key.kind.keyword();
+        let name = quote_identifier(&key.name.table);
         let head = format!("{verb} {algorithm}DEFINER={definer} {modifier}{keyword} {name} {firing}");
-        let body = match self.is_raw {
-            true => RAW_BYTES.encode(&self.body).0.into_owned(),
-            false => settings.encode(&self.body)?,
+
+        let body = if self.is_raw {
+            let (bytes, ..) = RAW_BYTES.encode(&self.body);
+            bytes.into_owned()
+        } else {
+            settings.encode(&self.body)?
         };
         statements.push([settings.encode(&head)?, body].concat());
         Some(statements)
@@ -210,14 +219,19 @@ impl Definition {
 
     /// Creates the object with a statement that begins with `verb`, in the same request as the statement `drop`.
     pub async fn create_with(&self, conn: &mut Conn, drop: Option<String>, verb: &str) -> Result<()> {
-        let error = run_scripts(conn, &[self.script_with(drop, verb)?], |_| true).await?.pop().flatten();
-        error.map_or(Ok(()), |error| Err(error.into()))
+        let mut outcomes = run_scripts(conn, &[self.script_with(drop, verb)?], |_| true).await?;
+        match outcomes.pop().flatten() {
+            Some(error) => Err(error.into()),
+            None => Ok(()),
+        }
     }
 
     /// Returns the script that creates the object on `server`.
     pub fn script(&self, server: &ServerInfo) -> Result<DdlScript> {
         let mut script = self.script_with(None, "CREATE")?;
-        script.ends_request &= !server.is_mariadb();
+        if server.is_mariadb() {
+            script.ends_request = false;
+        }
         Ok(script)
     }
 
@@ -235,6 +249,7 @@ impl Definition {
         let statements = self.create_statements(drop, verb).ok_or_else(|| {
             Error::Other(format!("the character set of {} cannot express its names", self.key).into())
         })?;
+
         let mut script =
             DdlScript::new(&self.key.name.schema, [format!("SET {}", self.settings.assignments())]);
         script.statements.extend(statements);

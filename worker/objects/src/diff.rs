@@ -7,10 +7,12 @@ use dm_worker_db::{failure::Failure, problem::Problem, source};
 use futures::future::BoxFuture;
 
 use super::{
-    compare::{ComparedObject, Comparison, FOREIGN_ORIGIN, Need, SourceObjects},
+    compare::{Comparison, FOREIGN_ORIGIN},
     definition::ObjectKey,
+    need::{ComparedObject, Need},
     problem::{occupied, to_failure},
     server::connect_target,
+    source_objects::SourceObjects,
     substitutes::substituted,
 };
 use crate::accounts::diff_accounts;
@@ -25,8 +27,10 @@ pub fn diff_objects<'a>(
     Box::pin(async move {
         let mut groups = subtask.objects.clone();
         groups.retain(|group| switched || !matches!(group, ObjectGroup::Triggers | ObjectGroup::Events));
-        let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
+        let mut conn = source::connect(source).await?;
+        let mut target = connect_target(subtask).await?;
         let comparison = Box::pin(Comparison::read(&mut conn, &mut target, subtask, &groups)).await?;
+
         let mut differences: Vec<DiffObject> = comparison.objects.iter().filter_map(difference).collect();
         for key in &comparison.obsolete {
             differences.push(entry(
@@ -42,6 +46,7 @@ pub fn diff_objects<'a>(
             reason: with_advice(problem),
             is_substitute: false,
         }));
+
         let mut count =
             (comparison.objects.len() + comparison.obsolete.len() + comparison.hidden.len()) as u64;
         if groups.contains(&ObjectGroup::Accounts) {

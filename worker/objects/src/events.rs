@@ -67,16 +67,20 @@ pub async fn read_event_states(conn: &mut Conn, schemas: &BTreeSet<String>) -> R
         Err(Error::Server(e)) if e.code == ER_EVENTS_DB_ERROR => Vec::new(),
         rows => rows?,
     };
+
     let mut events = Vec::new();
     for (schema, name, definer, status, charset, collation, body) in rows {
         let body = String::from_utf8_lossy(&body.unwrap_or_default()).into_owned();
         if !schemas.contains(&schema) && !schemas.iter().any(|schema| mentions_database(&body, schema)) {
             continue;
         }
-        let (name, definer) = (TableName::new(schema, name), Account::parse(&definer));
+
+        let name = TableName::new(schema, name);
+        let definer = Account::parse(&definer);
         let enabled = status == "ENABLED";
         let is_replicated = !enabled && status != "DISABLED";
         let event = EventState { name, definer, enabled, is_replicated, charset, collation };
+
         if !body.is_ascii() && event.encoded_statement(enabled).is_none() {
             let message = format!(
                 "event {} has a non-ASCII name and body in character set {}; create it again in a utf8mb4 session",

@@ -1,4 +1,5 @@
-//! Migrates views and stored programs by comparing the catalogs of the source and the target.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
+
 pub mod accounts;
 mod apply;
 mod collations;
@@ -8,6 +9,7 @@ mod definition;
 mod diff;
 mod events;
 mod lost_clauses;
+mod need;
 mod pipeline;
 mod preview;
 mod printed;
@@ -20,6 +22,7 @@ mod replace;
 mod routes;
 mod server;
 mod settings;
+mod source_objects;
 mod statistics;
 mod substitutes;
 mod switch;
@@ -30,10 +33,10 @@ mod view_trial;
 mod watch;
 
 pub use self::{
-    compare::MigratedObject,
     definition::{Definition, ObjectKind},
     diff::diff_objects,
     events::{EventState, read_event_states},
+    need::MigratedObject,
     pipeline::{DdlScript, LEAVE_DATABASE_SQL, run_scripts},
     preview::{ObjectTrial, preview_accounts, preview_objects},
     problem::ITEM,

@@ -40,12 +40,15 @@ pub async fn run_scripts(
 ) -> Result<Vec<Option<ServerError>>> {
     let (save, restore) = Settings::save_and_restore_all_sql();
     let reset = [LEAVE_DATABASE_SQL.as_bytes(), restore.as_bytes()];
+
     let mut outcomes: Vec<Option<ServerError>> = Vec::new();
+    // Whether the session has its own settings again, and has left the last script's database.
     let mut is_reset = true;
     let mut scripts_per_request = MAX_REQUEST_SCRIPTS;
     while outcomes.len() < scripts.len() && !outcomes.last().and_then(Option::as_ref).is_some_and(&stops) {
         let was_reset = is_reset;
         let mut request = if is_reset { vec![save.as_bytes()] } else { reset.to_vec() };
+        // For each script of this request, the indexes of its statements.
         let mut ranges = Vec::new();
         let mut bytes = 0;
         for script in scripts[outcomes.len()..].iter().take(scripts_per_request) {
@@ -61,9 +64,11 @@ pub async fn run_scripts(
             }
             request.extend(reset);
         }
+
         let mut succeeded = 0;
         let outcome = send_request(conn, &request, &mut succeeded).await;
-        outcomes.resize(outcomes.len() + ranges.partition_point(|range| range.end <= succeeded), None);
+        let completed = ranges.partition_point(|range| range.end <= succeeded);
+        outcomes.resize(outcomes.len() + completed, None);
         match outcome {
             Err(Error::Server(error)) if ranges.iter().any(|range| range.contains(&succeeded)) => {
                 outcomes.push(Some(error));
@@ -82,6 +87,7 @@ pub async fn run_scripts(
             outcome => outcome?,
         }
     }
+
     if !is_reset {
         send_request(conn, &reset, &mut 0).await?;
     }
@@ -92,6 +98,7 @@ fn is_permanent(error: &ServerError) -> bool {
     classify_server_error(error.code, &error.message) == ServerErrorClass::Permanent
 }
 
+/// Sends the statements as one request, and counts in `succeeded` those before the first error.
 async fn send_request(conn: &mut Conn, request: &[&[u8]], succeeded: &mut usize) -> Result<()> {
     let mut results = conn.query_iter(request.join(SEPARATOR)).await?;
     while *succeeded < request.len() {

@@ -18,12 +18,13 @@ use mysql_async::Conn;
 use super::{
     accounts::review_accounts,
     apply::in_dependency_order,
-    compare::{Comparison, SourceObjects},
+    compare::Comparison,
     definition::{Definition, ObjectKind},
     privileges::{creation_capability, hidden_on_source},
     problem::{ITEM, OBJECTS, PRIVILEGES, UNTRUSTED_CREATOR},
     rehearsal::{Outcome, Rehearsal},
     routes::names_object,
+    source_objects::SourceObjects,
     switch::review_selected,
 };
 
@@ -49,6 +50,7 @@ async fn check_exclusions(source: &mut Conn, subtask: &SubtaskConfig) -> Result<
     if subtask.exclude_objects.is_empty() {
         return Ok(None);
     }
+
     let objects = SourceObjects::list(source, subtask, &ObjectGroup::ALL.into()).await?;
     let mut unmatched = subtask.exclude_objects.clone();
     unmatched.retain(|entry| {
@@ -57,16 +59,20 @@ async fn check_exclusions(source: &mut Conn, subtask: &SubtaskConfig) -> Result<
             .iter()
             .any(|key| objects.both_names(key).iter().any(|name| names_object(entry, name)))
     });
+
     let may_be_hidden = objects.routes.source_schemas().is_empty()
         || ObjectGroup::ALL
             .iter()
             .any(|group| hidden_on_source(&objects.facts, &objects.routes, *group).is_some());
+    if unmatched.is_empty() || may_be_hidden {
+        return Ok(None);
+    }
+
     let message = format!(
         "these entries of `exclude-objects` match no object of the source: {}",
         format_name_list(&unmatched)
     );
-    Ok((!unmatched.is_empty() && !may_be_hidden)
-        .then(|| Problem::warning(OBJECTS, message, "Correct the names.").with_code(Code::CheckFailed)))
+    Ok(Some(Problem::warning(OBJECTS, message, "Correct the names.").with_code(Code::CheckFailed)))
 }
 
 /// The pre-check reports every problem as a warning. The code shows `dmctl migrate` which must be solved before the copy.
@@ -113,11 +119,17 @@ impl ObjectTrial {
         writes.retain(|write| write.record.rejection.is_none());
         let wanted =
             Vec::from_iter(in_dependency_order(writes).into_iter().map(|write| write.wanted.clone()));
+
+        if wanted.is_empty() {
+            return Ok(None);
+        }
+
         let functions = comparison
             .objects
             .iter()
             .map(|object| &object.key)
             .filter(|key| key.kind == ObjectKind::Function);
+
         // The definers may not exist yet, and one report must name both a missing privilege and a rejected body.
         let own =
             |object: &Definition| Definition { definer: comparison.accounts.own.clone(), ..object.clone() };
@@ -129,8 +141,9 @@ impl ObjectTrial {
                 .map(|key| TableName::new(&key.name.schema, key.name.table.to_lowercase()))
                 .collect(),
         };
+
         let lacks_privileges = comparison.problems(subtask).iter().any(|problem| problem.name == PRIVILEGES);
-        Ok((!wanted.is_empty()).then_some(Self { rehearsal, wanted, lacks_privileges }))
+        Ok(Some(Self { rehearsal, wanted, lacks_privileges }))
     }
 
     /// Returns a problem for each rejected object, and one warning for those that could not be tried. `missing` has the
@@ -143,10 +156,12 @@ impl ObjectTrial {
         let server = &self.rehearsal.server;
         let meta_schema = TableName::schema_only(&self.rehearsal.meta_schema);
         let mut privileges = MissingPrivileges::new(server);
+
         let mut problems = Vec::new();
         let mut untried = Vec::new();
         for (object, outcome) in self.wanted.iter().zip(Box::pin(self.rehearsal.run(conn, missing)).await?) {
             let key = &object.key;
+            // This also collects the missing privileges for the warning below.
             let mut lacks_privilege = || {
                 let may_not_call = key.kind == ObjectKind::View
                     && !self.rehearsal.functions.is_empty()
@@ -173,6 +188,7 @@ impl ObjectTrial {
             };
             problems.push(problem.with_code(Code::ObjectNotMigrated));
         }
+
         if !untried.is_empty() {
             let message =
                 format!("these objects could not be tried on the target yet: {}", format_name_list(&untried));

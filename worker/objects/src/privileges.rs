@@ -53,7 +53,8 @@ pub fn unreadable(server: &ServerInfo, scope: Scope, key: &ObjectKey, reason: &s
 pub fn hidden_on_source(source: &ServerInfo, routes: &Routes, group: ObjectGroup) -> Option<Problem> {
     /// Represents any name that no filter mentions.
     const ANY_NAME: &str = "\u{1}";
-    let (grants, allow) = (&source.grants, &routes.rules.allow);
+    let grants = &source.grants;
+    let allow = &routes.rules.allow;
     let sees = |schema: &str| match group {
         ObjectGroup::Views => {
             grants.has_on_schema(schema, &["SELECT"])
@@ -66,12 +67,17 @@ pub fn hidden_on_source(source: &ServerInfo, routes: &Routes, group: ObjectGroup
         ObjectGroup::Events => grants.sees_events(schema),
         ObjectGroup::Accounts => true,
     };
+
     let hidden: Vec<String> = routes.source_schemas().into_iter().filter(|schema| !sees(schema)).collect();
+    if hidden.is_empty() {
+        return None;
+    }
+
     let names: Vec<String> = hidden.iter().map(|schema| quote_identifier(schema)).collect();
     let statements: BTreeSet<String> =
         hidden.iter().map(|schema| read_grant(source, group, schema)).collect();
     let what = format!("see all {} of {}", group.as_str(), format_name_list(&names));
-    (!hidden.is_empty()).then(|| lacking(Scope::Upstream, &what, statements))
+    Some(lacking(Scope::Upstream, &what, statements))
 }
 
 /// Returns what the target's account lacks to create these objects and to read them back.
@@ -88,11 +94,13 @@ pub fn check_creation(
     {
         statements.push(read_grant(target, ObjectGroup::Routines, ""));
     }
+
     let mut problems = Vec::new();
     if !statements.is_empty() {
         problems.push(lacking(Scope::Downstream, "create and read the migrated objects", statements));
     }
     problems.extend(accounts.check_privilege(target, foreign.iter().map(|object| &object.definer).collect()));
+
     let is_restricted =
         |object: &&Definition| matches!(object.key.kind, ObjectKind::Function | ObjectKind::Trigger);
     if !target.can(Capability::LogPrograms) && objects.iter().any(is_restricted) {

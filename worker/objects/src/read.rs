@@ -98,6 +98,7 @@ pub async fn list_objects(
             Err(Error::Server(e)) if e.code == ER_EVENTS_DB_ERROR => continue,
             results => results?,
         };
+
         let rows: Vec<Columns> = convert_rows(results.into_iter().flatten().flatten().collect())?;
         for (kind, schema, name, definer, comment, table, action, order) in rows {
             let kind = ObjectKind::from_keyword(&kind)
@@ -113,9 +114,11 @@ pub async fn list_objects(
             }
         }
     }
+
     objects.sort_by_cached_key(|object| (object.firing.as_ref().map(|f| f.order), object.key.clone()));
     objects.dedup_by(|a, b| a.key == b.key);
     objects.retain(|object| !object.key.name.table.starts_with(OWN_OBJECT_PREFIX));
+
     // The triggers of a write barrier must not count in the order.
     let mut counts: BTreeMap<_, u64> = BTreeMap::new();
     for ListedObject { key, firing, .. } in &mut objects {
@@ -137,15 +140,18 @@ pub async fn show_definitions(
     if listed.is_empty() {
         return Ok(Vec::new());
     }
+
     let show = |o: &ListedObject| format!("SHOW CREATE {} {}", o.key.kind.keyword(), o.key.name);
     let statements: Vec<String> = listed.iter().map(show).collect();
     // A conversion would change the bytes of binary strings.
     conn.query_drop("SET @dm_results = @@character_set_results, character_set_results = 'binary'").await?;
+    // A request ends at its first error, so the next request starts after the last reply.
     let mut replies = Vec::new();
     while let Some(batch) = statements[replies.len()..].chunks(MAX_STATEMENTS_PER_REQUEST).next() {
         replies.extend(query_until_error(conn, batch).await?);
     }
     conn.query_drop("SET character_set_results = @dm_results").await?;
+
     let mut objects = Vec::new();
     for (object, reply) in listed.into_iter().zip(replies) {
         let shown = match reply {
@@ -172,12 +178,14 @@ fn parse_definition(object: &ListedObject, row: Option<&Row>) -> ShownDefinition
     };
     let printed = row.get_opt::<Vec<u8>, _>(index).and_then(std::result::Result::ok);
     let printed = printed.ok_or("the account may not see the body")?;
+
     let settings = Settings {
         sql_mode: text("sql_mode").unwrap_or_default(),
         charset: text("character_set_client").unwrap_or_default(),
         collation: text("collation_connection").unwrap_or_default(),
         time_zone: text("time_zone"),
     };
+
     let printed = repair_comment(printed, &object.comment, &settings);
     let definition = Definition {
         key: object.key.clone(),
@@ -202,6 +210,7 @@ fn repair_comment(printed: Vec<u8>, comment: &str, settings: &Settings) -> Vec<u
     let Some(wanted) = settings.encode(wanted).filter(|wanted| wanted != escaped.as_bytes()) else {
         return printed;
     };
+
     match printed.windows(escaped.len()).position(|window| window == escaped.as_bytes()) {
         Some(at) => [&printed[..at], &wanted, &printed[at + escaped.len()..]].concat(),
         None => printed,

@@ -50,6 +50,7 @@ pub async fn read_opposite_records(source: &mut Conn, subtask: &SubtaskConfig) -
          AND COLUMN_NAME = 'wanted_hash' AND PRIVILEGES LIKE '%select%'",
         quote_string(&subtask.meta_schema)
     );
+
     let mut records = Vec::new();
     for table in source.query::<String, _>(sql).await? {
         records.extend(read_table(source, &TableName::new(&subtask.meta_schema, table)).await?);
@@ -60,6 +61,7 @@ pub async fn read_opposite_records(source: &mut Conn, subtask: &SubtaskConfig) -
 async fn read_table(server: &mut impl BatchQuery, table: &TableName) -> Result<Vec<Record>> {
     type Columns = (String, String, String, String, String, String, String, u16, String);
     let rows: Vec<Columns> = server.query_rows(format!("SELECT {COLUMNS} FROM {table}")).await?;
+
     let convert =
         |(source_id, kind, schema, name, source_hash, wanted_hash, target_hash, code, message): Columns| {
             let key =
@@ -105,7 +107,8 @@ fn key_sql(source_id: &str, key: &ObjectKey) -> String {
 
 /// Deletes the subtask's record of an object.
 pub async fn delete_record(target: &mut Conn, subtask: &SubtaskConfig, key: &ObjectKey) -> Result<()> {
-    let (table, key) = (table_of(subtask), key_sql(&subtask.source_id, key));
+    let table = table_of(subtask);
+    let key = key_sql(&subtask.source_id, key);
     let sql =
         format!("DELETE FROM {table} WHERE (`source_id`, `kind`, `schema_name`, `object_name`) = ({key})");
     target.query_drop(sql).await

@@ -73,7 +73,9 @@ impl Rehearsal {
         conn.query_drop("SET SESSION wait_timeout = 120").await?;
         let sql =
             format!("SELECT GET_LOCK('raft-dm trial {:016x}', 5)", xxh3_64(self.meta_schema.as_bytes()));
-        while conn.query_first::<Option<u8>, _>(&sql).await?.flatten() == Some(0) {}
+        while conn.query_first::<Option<u8>, _>(&sql).await?.flatten() == Some(0) {
+            // GET_LOCK has timed out. The caller's timeout limits the attempts.
+        }
         Ok(())
     }
 
@@ -106,10 +108,12 @@ impl Rehearsal {
         conn: &mut Conn,
         missing: Vec<(TableName, Option<String>)>,
     ) -> Result<Vec<Outcome>> {
+        // The scratch tables come first, because the objects use them.
         let existing = self.objects.iter().filter_map(table_of_trigger).map(|table| {
             let create = format!("CREATE TABLE {} LIKE {table}", self.scratch_table(&table));
             (table, Some(create))
         });
+
         let mut originals = BTreeMap::new();
         let mut scratch = Vec::new();
         for (table, create) in missing.into_iter().chain(existing) {
@@ -125,6 +129,7 @@ impl Rehearsal {
                 });
             }
         }
+
         let tables = scratch.len();
         for Definition { key, .. } in &self.objects {
             originals.insert(self.scratch_name(key.kind, &key.name), key.name.clone());
@@ -155,7 +160,9 @@ impl Rehearsal {
             match &outcome {
                 Outcome::Accepted if !prepared.contains(&index) => {}
                 Outcome::Rejected(rejection) if rejection.concerns_definition() => {}
-                _ => unavailable.extend([name]),
+                _ => {
+                    unavailable.insert(name);
+                }
             }
             outcomes.push(outcome);
         }
@@ -171,6 +178,7 @@ impl Rehearsal {
         if !self.server.is_mariadb() {
             return Ok(BTreeSet::new());
         }
+
         let used = scratch.iter().flat_map(|object| &object.uses);
         let schemas = used
             .map(|name| self.server.stored_name(&name.schema))
@@ -230,10 +238,13 @@ impl Rehearsal {
         let ObjectKey { kind, name } = &object.key;
         let mut trial = object.clone();
         trial.key.name = self.scratch_name(*kind, name);
+
         let mut uses = Vec::new();
         let mut calls_real_function = false;
         let mut can_be_tried = true;
-        if let Some((firing, table)) = trial.firing.as_mut().zip(table_of_trigger(object)) {
+        if let Some(firing) = &mut trial.firing
+            && let Some(table) = table_of_trigger(object)
+        {
             uses.push(self.scratch_table(&table));
             firing.table.clone_from(&uses[0].table);
         } else if *kind == ObjectKind::View {
@@ -246,12 +257,14 @@ impl Rehearsal {
                 !object.tokens().iter().any(|token| token.is_word("NEXTVAL") || token.is_word("LASTVAL"));
         } else {
             // In this mode, a body can repeat the routine's name.
-            can_be_tried &= !matches!(kind, ObjectKind::Package | ObjectKind::PackageBody)
+            can_be_tried = !matches!(kind, ObjectKind::Package | ObjectKind::PackageBody)
                 && !object.settings.modes().any(|mode| mode == "ORACLE");
         }
+
         if *kind == ObjectKind::Function && self.server.is_mariadb() {
             prevent_early_calls(&mut trial);
         }
+
         let script = if can_be_tried { trial.script(&self.server).ok() } else { None };
         ScratchObject {
             name: trial.key.name.clone(),
@@ -275,6 +288,8 @@ impl Rehearsal {
             uses.push(used.clone());
             used.quoted()
         };
+
+        // Replacing from the end keeps the offsets of the earlier names valid.
         for DottedName { parts, first } in dotted_names(&tokens).into_iter().rev() {
             let last = first + 2 * (parts.len() - 1);
             let next = tokens.get(last + 1).map_or("", |token| token.text);
@@ -317,7 +332,9 @@ impl Rehearsal {
         conn: &mut Conn,
         mut scripts: Vec<DdlScript>,
     ) -> Result<Vec<Option<ServerError>>> {
-        scripts.iter_mut().for_each(|script| script.ends_request = self.server.is_tidb());
+        for script in &mut scripts {
+            script.ends_request = self.server.is_tidb();
+        }
         run_scripts(conn, &scripts, |_| false).await
     }
 
@@ -336,6 +353,7 @@ impl Rehearsal {
                 quote_string(schema)
             )
         });
+
         let mut scripts = Vec::new();
         for reply in query_until_error(conn, &queries).await? {
             if reply.as_ref().is_err_and(|error| error.code == ER_EVENTS_DB_ERROR) {
@@ -348,8 +366,11 @@ impl Rehearsal {
                 ));
             }
         }
-        let error = self.execute(conn, scripts).await?.into_iter().flatten().next();
-        error.map_or(Ok(()), |error| Err(error.into()))
+
+        match self.execute(conn, scripts).await?.into_iter().flatten().next() {
+            Some(error) => Err(error.into()),
+            None => Ok(()),
+        }
     }
 }
 

@@ -1,16 +1,18 @@
-//! Replaces a routine or an event. MySQL can only drop it and create it again, which would lose its grants, and would
-//! leave nothing if the server rejects the new definition.
+//! Replaces and drops objects. MySQL can replace a routine or an event only by dropping it and creating it again, which
+//! would lose its grants, and would leave nothing if the server rejects the new definition.
 
-use dm_dial::{Query as _, error_number::OTHER_KIND_OF_VIEW};
+use dm_dial::{
+    Query as _,
+    error_number::{ER_WRONG_OBJECT, OTHER_KIND_OF_VIEW},
+};
 use dm_schema::{TableName, quote_identifier, quote_string};
-use dm_worker_db::{catalog::OWN_OBJECT_PREFIX, server::ServerInfo};
+use dm_worker_db::{catalog::OWN_OBJECT_PREFIX, connection::BatchQuery as _, server::ServerInfo};
 use mysql_async::{Conn, Error, Result};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{
-    apply::drop_object,
     definition::{Definition, ObjectKey, ObjectKind},
-    pipeline::{DdlScript, run_scripts},
+    pipeline::{DdlScript, LEAVE_DATABASE_SQL, run_scripts},
     privileges::ACCESS_DENIED,
 };
 use crate::accounts::Account;
@@ -28,6 +30,7 @@ pub async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Defin
     // MariaDB keeps the grants itself.
     let has_or_replace = is_atomic || server.is_mariadb();
     let grants = if has_or_replace { Vec::new() } else { read_grants(conn, server, key).await? };
+
     // In this mode, a body can repeat the routine's name.
     if !is_atomic && !wanted.settings.modes().any(|mode| mode == "ORACLE") {
         let mut trial = wanted.clone();
@@ -36,6 +39,7 @@ pub async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Defin
         let outcome = recreate(conn, &trial, &grants).await;
         outcome.and(drop_object(conn, &trial.key).await)?;
     }
+
     if !has_or_replace {
         return recreate(conn, wanted, &grants).await;
     }
@@ -45,10 +49,33 @@ pub async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Defin
     }
 }
 
+/// Drops an object unless it or its database is already gone.
+pub async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Result<()> {
+    let is_package = matches!(key.kind, ObjectKind::Package | ObjectKind::PackageBody);
+    if is_package {
+        target.query_drop("SET sql_mode = 'ORACLE'").await?;
+    }
+
+    // A replica with `replicate-do-db` filters DDL by the default database.
+    let dropped =
+        target.query_batch(&[format!("USE {}", quote_identifier(&key.name.schema)), key.drop_sql()]).await;
+    target.query_drop(LEAVE_DATABASE_SQL).await?;
+    if is_package {
+        target.query_drop("SET sql_mode = ''").await?;
+    }
+
+    match dropped {
+        // A table has taken the name of the view.
+        Err(Error::Server(e)) if e.code == ER_WRONG_OBJECT => Ok(()),
+        dropped => dropped.map(|_| info!(object = %key, "dropped an object on the target")),
+    }
+}
+
 async fn recreate(conn: &mut Conn, definition: &Definition, grants: &[RoutineGrant]) -> Result<()> {
     let ObjectKey { kind, name } = &definition.key;
     let drop = format!("DROP {} IF EXISTS {}", kind.keyword(), quote_identifier(&name.table));
     definition.create_with(conn, Some(drop), "CREATE").await?;
+
     let grant = |RoutineGrant { grantee, privileges }: &RoutineGrant| {
         DdlScript::new(
             &name.schema,
@@ -56,7 +83,10 @@ async fn recreate(conn: &mut Conn, definition: &Definition, grants: &[RoutineGra
         )
     };
     let scripts = Vec::from_iter(grants.iter().map(grant));
-    run_scripts(conn, &scripts, |_| true).await?.pop().flatten().map_or(Ok(()), |error| Err(error.into()))
+    match run_scripts(conn, &scripts, |_| true).await?.pop().flatten() {
+        Some(error) => Err(error.into()),
+        None => Ok(()),
+    }
 }
 
 /// Reads the grants of other accounts on a routine.
@@ -64,6 +94,7 @@ async fn read_grants(conn: &mut Conn, server: &ServerInfo, key: &ObjectKey) -> R
     if key.kind == ObjectKind::Event {
         return Ok(Vec::new());
     }
+
     let sql = format!(
         "SELECT User, Host, Proc_priv FROM mysql.procs_priv WHERE Db = {} AND Routine_name = {} AND Routine_type = '{}' \
          AND Proc_priv <> '' AND CONCAT(User, '@', Host) <> CURRENT_USER()",
@@ -78,6 +109,7 @@ async fn read_grants(conn: &mut Conn, server: &ServerInfo, key: &ObjectKey) -> R
         }
         rows => rows?,
     };
+
     let grant = |(user, host, names): (String, String, String)| RoutineGrant {
         grantee: Account { user, host },
         privileges: names.to_uppercase().replace("GRANT", "GRANT OPTION"),

@@ -42,7 +42,8 @@ fn is_name_character(c: char) -> bool {
 
 /// Returns whether `text` has the database as a qualifier. Strings count, because they can be dynamic SQL.
 pub fn mentions_database(text: &str, schema: &str) -> bool {
-    let (text, schema) = (text.to_lowercase(), schema.to_lowercase().replace('`', "``"));
+    let text = text.to_lowercase();
+    let schema = schema.to_lowercase().replace('`', "``");
     text.match_indices(&schema).any(|(at, _)| {
         let rest = text[at + schema.len()..].trim_start_matches(['`', '"']);
         !text[..at].ends_with(is_name_character) && rest.trim_start().starts_with('.')
@@ -60,6 +61,13 @@ pub fn folded(schema: &str, table: &str) -> TableName {
     TableName::new(schema.to_lowercase(), table.to_lowercase())
 }
 
+/// The name of an object on the target.
+pub struct RoutedName {
+    pub name: TableName,
+    /// The table of a trigger.
+    pub table: Option<String>,
+}
+
 /// Where the source's databases, tables and views are on the target.
 pub struct Routes {
     pub rules: Rules,
@@ -74,13 +82,17 @@ pub struct Routes {
 impl Routes {
     /// Routes the source's databases, and its tables and views.
     pub fn new(rules: Rules, schemas: Vec<String>, names: Vec<TableName>) -> Result<Self, Failure> {
-        let (mut homes, mut tables) = (BTreeMap::new(), BTreeMap::new());
+        let mut homes = BTreeMap::new();
         for schema in schemas {
             let database = TableName::schema_only(&schema);
             let targets = rules.target_databases(&database)?;
             let routed = rules.router.route_name(&database).ok().filter(|routed| targets.contains(routed));
-            homes.extend(routed.or(targets.into_iter().next()).map(|home| (schema, home.schema)));
+            if let Some(home) = routed.or(targets.into_iter().next()) {
+                homes.insert(schema, home.schema);
+            }
         }
+
+        let mut tables = BTreeMap::new();
         for name in names {
             let target = rules.target_of(&name)?;
             if let Some(target) = &target {
@@ -88,6 +100,7 @@ impl Routes {
             }
             tables.insert(name, target);
         }
+
         tables.retain(|name, _| homes.contains_key(&name.schema));
         let spellings = tables.keys().map(|name| (folded(&name.schema, &name.table), name.clone())).collect();
         Ok(Self { rules, homes, tables, spellings })
@@ -109,27 +122,38 @@ impl Routes {
     }
 
     /// Returns the target name of an object and of a trigger's table, or `None` if the task excludes the object.
-    pub fn target_of(&self, object: &ListedObject) -> Result<Option<(TableName, Option<String>)>, Failure> {
+    pub fn target_of(&self, object: &ListedObject) -> Result<Option<RoutedName>, Failure> {
         let name = &object.key.name;
-        Ok(match (&object.firing, object.key.kind) {
-            (Some(firing), _) => {
-                let table = self.rules.target_of(&TableName::new(&name.schema, &firing.table))?;
-                table.map(|table| (TableName::new(table.schema, &name.table), Some(table.table)))
-            }
-            (None, ObjectKind::View) => self.rules.target_of(name)?.map(|name| (name, None)),
-            (None, _) => self.homes.get(&name.schema).map(|home| (TableName::new(home, &name.table), None)),
-        })
+        if let Some(firing) = &object.firing {
+            // A trigger follows its table into that table's database.
+            let table = self.rules.target_of(&TableName::new(&name.schema, &firing.table))?;
+            return Ok(table.map(|table| RoutedName {
+                name: TableName::new(table.schema, &name.table),
+                table: Some(table.table),
+            }));
+        }
+
+        let routed = if object.key.kind == ObjectKind::View {
+            self.rules.target_of(name)?
+        } else {
+            self.homes.get(&name.schema).map(|home| TableName::new(home, &name.table))
+        };
+        Ok(routed.map(|name| RoutedName { name, table: None }))
     }
 
     /// Returns a view's body with the target's names. A server prints every table with its database. A renamed
     /// table gets its previous name as an alias, so that references to its columns stay valid.
     pub fn route_view(&self, view: &Definition, target_schema: &str) -> String {
-        let (tokens, mut body) = (view.tokens(), view.body.clone());
+        let tokens = view.tokens();
+        let mut body = view.body.clone();
+
+        // Replacing from the end keeps the offsets of the earlier names valid.
         for DottedName { parts, first } in dotted_names(&tokens).into_iter().rev() {
             let last = first + 2 * (parts.len() - 1);
             let is_call = tokens.get(last + 1).is_some_and(|next| next.is_punct('('));
             let has_alias = tokens.get(last + 1).is_some_and(|next| next.kind == TokenKind::QuotedIdent);
             let table = |schema: &str, table: &str| self.tables.get(&TableName::new(schema, table));
+
             let replacement = match parts.as_slice() {
                 [name] if is_call && tokens[first].kind == TokenKind::QuotedIdent => {
                     let home = self.homes.get(&view.key.name.schema).filter(|home| *home != target_schema);
@@ -138,12 +162,11 @@ impl Routes {
                 [schema, name] if is_call => {
                     self.homes.get(schema).map(|to| TableName::new(to, name).quoted())
                 }
-                [schema, name] if expects_table(&tokens[..first]) => table(schema, name)
-                    .and_then(Option::as_ref)
-                    .map(|to| match has_alias || to.table == *name {
-                        true => to.quoted(),
-                        false => format!("{to} {}", quote_identifier(name)),
-                    }),
+                [schema, name] if expects_table(&tokens[..first]) => match table(schema, name) {
+                    Some(Some(to)) if has_alias || to.table == *name => Some(to.quoted()),
+                    Some(Some(to)) => Some(format!("{to} {}", quote_identifier(name))),
+                    _ => None,
+                },
                 [schema, name, column] => {
                     // MySQL 8.0 also qualifies the alias of a view with a database.
                     let to = table(schema, name)
@@ -166,6 +189,7 @@ impl Routes {
         if let Some((schema, _)) = moved.find(|(schema, _)| mentions_database(&program.body, schema)) {
             return Some(TableName::schema_only(schema));
         }
+
         self.named_tables(program).into_iter().find_map(|(name, is_qualified)| {
             let target = self.tables.get(name)?.as_ref()?;
             let reached = if is_qualified { &name.schema } else { target_schema };
@@ -181,8 +205,10 @@ impl Routes {
 
     /// Returns the tables whose names occur in a program, each with whether its database is named too.
     fn named_tables(&self, program: &Definition) -> Vec<(&TableName, bool)> {
-        let (tokens, home) = (program.tokens(), &program.key.name.schema);
+        let tokens = program.tokens();
+        let home = &program.key.name.schema;
         let mut names: Vec<Vec<String>> = dotted_names(&tokens).into_iter().map(|name| name.parts).collect();
+        // The strings of a program with EXECUTE can be dynamic SQL.
         if tokens.iter().any(|token| token.is_word("EXECUTE")) {
             for text in tokens.iter().filter_map(Token::string_value) {
                 let text = text.replace('`', "");
@@ -190,6 +216,7 @@ impl Routes {
                 names.extend(words.map(|word| word.split('.').map(str::to_owned).collect()));
             }
         }
+
         let find = |schema: &str, table: &str| {
             let exact = self.tables.get_key_value(&TableName::new(schema, table)).map(|(name, _)| name);
             exact.or_else(|| self.spellings.get(&folded(schema, table)))

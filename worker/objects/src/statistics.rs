@@ -43,10 +43,12 @@ async fn analyze_tables(context: &SubtaskContext, rules: &Rules) -> Result<(), F
     let migrated = SOURCE_TIMEOUT.run(ERROR_MESSAGE, MigratedTables::read(&mut source, rules)).await?;
     let mut histograms = SOURCE_TIMEOUT.query(ERROR_MESSAGE, read_histograms(&mut source)).await?;
     drop(source);
+
     let mut tables: BTreeMap<TableName, Histograms> = BTreeMap::new();
     for table in migrated.tables.into_iter().filter(|table| rules.selects_for_load(&table.source)) {
         tables.entry(table.target).or_default().extend(histograms.remove(&table.source).unwrap_or_default());
     }
+
     info!(tables = tables.len(), "refreshing the statistics on the target");
     let mut target = connect_target(&context.subtask).await?;
     let facts = TARGET_TIMEOUT.query(ERROR_MESSAGE, ServerInfo::read(&mut target)).await?;
@@ -62,9 +64,11 @@ async fn analyze_tables(context: &SubtaskContext, rules: &Rules) -> Result<(), F
 async fn analyze(target: &mut Conn, sql: &str) -> mysql_async::Result<()> {
     let errors: Vec<String> = match target.query::<(String, String, String, String), _>(sql).await {
         Err(Error::Server(error)) => vec![error.message],
-        rows => {
-            rows?.into_iter().filter(|row| row.2.eq_ignore_ascii_case("error")).map(|row| row.3).collect()
-        }
+        rows => rows?
+            .into_iter()
+            .filter(|(_, _, message_type, _)| message_type.eq_ignore_ascii_case("error"))
+            .map(|(.., message)| message)
+            .collect(),
     };
     for error in errors {
         warn!(sql, error, "cannot refresh the statistics of a table");
@@ -73,12 +77,15 @@ async fn analyze(target: &mut Conn, sql: &str) -> mysql_async::Result<()> {
 }
 
 async fn read_histograms(source: &mut Conn) -> mysql_async::Result<BTreeMap<TableName, Histograms>> {
-    let (facts, mut tables) = (ServerInfo::read(source).await?, BTreeMap::<_, Histograms>::new());
-    let sql = match facts.is_mariadb() {
-        true => MARIADB_HISTOGRAMS_SQL,
-        false if facts.is_mysql_since([8]) => MYSQL_HISTOGRAMS_SQL,
-        false => return Ok(tables),
+    let facts = ServerInfo::read(source).await?;
+    let sql = if facts.is_mariadb() {
+        MARIADB_HISTOGRAMS_SQL
+    } else if facts.is_mysql_since([8]) {
+        MYSQL_HISTOGRAMS_SQL
+    } else {
+        return Ok(BTreeMap::new());
     };
+
     let rows: Vec<(String, String, String, u32)> = match source.query(sql).await {
         Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => {
             warn!(%error, "the source's histograms are not recreated, because its account cannot list them");
@@ -86,6 +93,8 @@ async fn read_histograms(source: &mut Conn) -> mysql_async::Result<BTreeMap<Tabl
         }
         rows => rows?,
     };
+
+    let mut tables: BTreeMap<TableName, Histograms> = BTreeMap::new();
     for (schema, table, column, buckets) in rows {
         tables.entry(TableName::new(schema, table)).or_default().insert(column, buckets);
     }

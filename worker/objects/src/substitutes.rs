@@ -9,12 +9,12 @@ use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 use mysql_async::prelude::Queryable;
 
 use super::{
-    apply::drop_object,
-    compare::{ComparedObject, Need, TARGET_ERROR},
     definition::{ObjectKey, ObjectKind},
+    need::{ComparedObject, Need},
     problem::{OBJECTS, Rejection},
     records::Record,
-    server::{TARGET_TIMEOUT, connect_target},
+    replace::drop_object,
+    server::{TARGET_ERROR, TARGET_TIMEOUT, connect_target},
     view_trial::prepare_views,
 };
 
@@ -36,6 +36,7 @@ pub async fn recognise_substitutes(
             Some(conn) => conn,
             None => connection.insert(connect_target(subtask).await?),
         };
+
         let probing = async {
             // The statement queues the object's other users while it waits for its lock.
             conn.query_drop("SET SESSION lock_wait_timeout = 1").await?;
@@ -46,6 +47,7 @@ pub async fn recognise_substitutes(
                     .map(Rejection::from);
                 return Ok(rejection.filter(Rejection::concerns_definition));
             }
+
             let rejection = Rejection::of(write.wanted.create(conn).await)?;
             if rejection.is_none() {
                 // The user has just dropped the object, and only the task's writer may create the copy.
@@ -53,7 +55,9 @@ pub async fn recognise_substitutes(
             }
             Ok(rejection.filter(|error| error.concerns_definition() && !ALREADY_EXISTS.contains(&error.code)))
         };
-        if let rejection @ Some(_) = TARGET_TIMEOUT.query(TARGET_ERROR, probing).await? {
+
+        let rejection = TARGET_TIMEOUT.query(TARGET_ERROR, probing).await?;
+        if rejection.is_some() {
             object.need =
                 Need::Substitute(Record { target_hash: String::new(), rejection, ..write.record.clone() });
         }

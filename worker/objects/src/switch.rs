@@ -12,14 +12,16 @@ use mysql_async::Conn;
 use tracing::warn;
 
 use super::{
-    apply::ObjectWriter,
-    compare::{ComparedObject, Comparison, MigratedObject, Need, SourceObjects, TARGET_ERROR},
+    apply::{ObjectWriter, Reconciliation},
+    compare::Comparison,
     definition::ObjectKey,
+    need::{ComparedObject, MigratedObject, Need},
     privileges::hidden_on_source,
     problem::{ITEM, OBJECTS, PRIVILEGES, abbreviate, ignore_advice, to_failure},
     read::list_objects,
     rehearsal::{Outcome, Rehearsal},
-    server::{TARGET_TIMEOUT, connect_target},
+    server::{TARGET_ERROR, TARGET_TIMEOUT, connect_target},
+    source_objects::SourceObjects,
     triggers::Trigger,
 };
 use crate::accounts::review_accounts;
@@ -66,7 +68,9 @@ pub fn review_objects<'a>(
     tolerance: Tolerance,
 ) -> BoxFuture<'a, Result<Vec<Problem>, Failure>> {
     Box::pin(async move {
-        let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
+        let mut conn = source::connect(source).await?;
+        let mut target = connect_target(subtask).await?;
+
         let mut lines = Box::pin(review_unselected(&mut conn, &mut target, subtask)).await?;
         let Review { count, problems, endangered } =
             Box::pin(review_selected(&mut conn, &mut target, subtask)).await?;
@@ -78,10 +82,12 @@ pub fn review_objects<'a>(
             };
             lines.push(Problem::passed(OBJECTS, message));
         }
+
         if subtask.objects.contains(&ObjectGroup::Accounts) {
             let definers = SourceObjects::definers(&mut conn, subtask).await?;
             lines.extend(review_accounts(source, subtask, &definers).await?);
         }
+
         tolerance.apply(subtask, &mut lines);
         if !endangered.is_empty() && !lines.iter().any(Problem::is_blocker) {
             let message = format!(
@@ -134,57 +140,30 @@ pub fn prepare_switch<'a>(
         if subtask.objects.is_empty() {
             return Ok(PreparedObjects::default());
         }
+
         let mut writer = Box::pin(ObjectWriter::open(source, subtask)).await?;
-        let (comparison, mut problems) = Box::pin(writer.reconcile(&subtask.objects)).await?;
-        let mut triggers: Vec<Trigger> =
-            comparison.writes().into_iter().filter_map(|write| Trigger::new(write.wanted.clone())).collect();
-        for trigger in restored {
-            if !triggers
-                .iter()
-                .any(|other| (&other.table.schema, &other.name) == (&trigger.table.schema, &trigger.name))
-            {
-                triggers.push(trigger.clone());
-            }
-        }
+        let Reconciliation { comparison, mut problems } =
+            Box::pin(writer.reconcile(&subtask.objects)).await?;
         tolerance.apply(subtask, &mut problems);
+
         let tried_from = problems.len();
         let mut prepared = PreparedObjects::default();
+        let triggers = triggers_to_create(&comparison, restored);
         if !triggers.is_empty() && !problems.iter().any(Problem::is_blocker) {
-            let rehearsal = Rehearsal {
-                server: comparison.target.clone(),
-                meta_schema: subtask.meta_schema.clone(),
-                objects: triggers.iter().map(|trigger| trigger.definition.clone()).collect(),
-                functions: BTreeSet::new(),
-            };
-            let trying = async {
-                rehearsal.lock(&mut writer.target).await?;
-                rehearsal.run(&mut writer.target, Vec::new()).await
-            };
             let outcomes =
-                TARGET_TIMEOUT.query("cannot try the triggers on the target", Box::pin(trying)).await?;
+                rehearse_triggers(&mut writer.target, &comparison.target, subtask, &triggers).await?;
             for (trigger, outcome) in triggers.into_iter().zip(outcomes) {
-                let key = &trigger.definition.key;
-                problems.push(match outcome {
-                    Outcome::Accepted => {
-                        prepared.triggers.push(trigger);
-                        continue;
+                match outcome {
+                    Outcome::Accepted => prepared.triggers.push(trigger),
+                    Outcome::Rejected(rejection) => {
+                        problems.push(rejection.problem(&trigger.definition.key));
+                        prepared.left_behind.push(trigger.definition.key.to_string());
                     }
-                    Outcome::Rejected(rejection) => rejection.problem(key),
-                    Outcome::Untried => {
-                        let message = format!(
-                            "cannot try {key} on a copy of {} in the meta schema of the target",
-                            trigger.table
-                        );
-                        return Err(to_failure(&Problem::blocker(
-                            OBJECTS,
-                            message,
-                            "Check that the target has the table.",
-                        )));
-                    }
-                });
-                prepared.left_behind.push(key.to_string());
+                    Outcome::Untried => return Err(untried_failure(&trigger)),
+                }
             }
         }
+
         tolerance.apply(subtask, &mut problems[tried_from..]);
         for problem in &problems {
             if problem.is_blocker() {
@@ -192,6 +171,7 @@ pub fn prepare_switch<'a>(
             }
             warn!(problem = problem.message, "ignoring an object that is not migrated");
         }
+
         prepared.left_behind.extend(comparison.excluded.iter().map(ToString::to_string));
         for ComparedObject { key, need, .. } in &comparison.objects {
             match need {
@@ -203,6 +183,48 @@ pub fn prepare_switch<'a>(
         }
         Ok(prepared)
     })
+}
+
+/// Returns the triggers that the target lacks, followed by those of `restored` that have other names.
+fn triggers_to_create(comparison: &Comparison, restored: &[Trigger]) -> Vec<Trigger> {
+    let mut triggers: Vec<Trigger> =
+        comparison.writes().into_iter().filter_map(|write| Trigger::new(write.wanted.clone())).collect();
+
+    for trigger in restored {
+        let has_same_name =
+            |other: &Trigger| other.table.schema == trigger.table.schema && other.name == trigger.name;
+        if !triggers.iter().any(has_same_name) {
+            triggers.push(trigger.clone());
+        }
+    }
+    triggers
+}
+
+/// Tries each trigger on a scratch copy of its table.
+async fn rehearse_triggers(
+    target: &mut Conn,
+    server: &ServerInfo,
+    subtask: &SubtaskConfig,
+    triggers: &[Trigger],
+) -> Result<Vec<Outcome>, Failure> {
+    let rehearsal = Rehearsal {
+        server: server.clone(),
+        meta_schema: subtask.meta_schema.clone(),
+        objects: triggers.iter().map(|trigger| trigger.definition.clone()).collect(),
+        functions: BTreeSet::new(),
+    };
+
+    let trying = async {
+        rehearsal.lock(target).await?;
+        rehearsal.run(target, Vec::new()).await
+    };
+    TARGET_TIMEOUT.query("cannot try the triggers on the target", Box::pin(trying)).await
+}
+
+fn untried_failure(trigger: &Trigger) -> Failure {
+    let key = &trigger.definition.key;
+    let message = format!("cannot try {key} on a copy of {} in the meta schema of the target", trigger.table);
+    to_failure(&Problem::blocker(OBJECTS, message, "Check that the target has the table."))
 }
 
 /// The state of the objects in the groups that the task selects.
@@ -223,15 +245,19 @@ pub async fn review_selected(
         return Ok(Review::default());
     }
     let comparison = Box::pin(Comparison::read(source, target, subtask, &subtask.objects)).await?;
+
     let mut problems = Vec::new();
     if !subtask.objects.contains(&ObjectGroup::Accounts) {
         problems.extend(comparison.missing_definers());
     }
     problems.extend(comparison.problems(subtask));
+
     let mut triggers = Vec::from_iter(comparison.writes().into_iter().map(|write| &write.wanted.key));
     triggers.retain(|key| key.kind.group() == ObjectGroup::Triggers);
     let may_reject = problems.iter().any(|problem| problem.name == PRIVILEGES);
-    let endangered = triggers.iter().filter(|_| may_reject).map(|key| key.name.quoted()).collect();
+    let endangered =
+        if may_reject { triggers.iter().map(|key| key.name.quoted()).collect() } else { Vec::new() };
+
     if !comparison.excluded.is_empty() {
         let names = format_name_list(&Vec::from_iter(comparison.excluded.iter().map(ToString::to_string)));
         problems.push(
@@ -255,11 +281,13 @@ async fn review_unselected(
     if groups.is_empty() {
         return Ok(Vec::new());
     }
+
     let objects = Box::pin(SourceObjects::list(source, subtask, &groups)).await?;
     let facts = TARGET_TIMEOUT.query(TARGET_ERROR, ServerInfo::read(target)).await?;
     let schemas = objects.target_schemas(&facts);
     let existing = TARGET_TIMEOUT.query(TARGET_ERROR, list_objects(target, &groups, &schemas)).await?;
     let existing: BTreeSet<ObjectKey> = existing.into_iter().map(|object| object.key).collect();
+
     let mut lines = Vec::new();
     for group in groups {
         let keys = objects.listed.iter().map(|object| &object.key).filter(|key| key.kind.group() == group);

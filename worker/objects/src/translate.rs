@@ -39,6 +39,7 @@ impl SourceDefaults {
         let modes =
             definitions.iter().flat_map(|object| object.settings.modes()).map(str::to_owned).collect();
         let mut defaults = Self { modes, utf8mb4: None, binary_columns: BTreeSet::new() };
+
         if definitions.iter().any(|object| object.body.to_lowercase().contains("utf8mb4")) {
             defaults.utf8mb4 = source.query_first(UTF8MB4_DEFAULT_SQL).await?;
             let condition = "COLLATION_NAME = 'utf8mb4_bin' OR DATA_TYPE LIKE '%binary' OR DATA_TYPE LIKE '%blob' OR DATA_TYPE = 'json'";
@@ -66,11 +67,13 @@ impl<'a> Translator<'a> {
     pub async fn probe(
         conn: &mut Conn,
         routes: &'a Routes,
-        (source, target): (&'a ServerInfo, &'a ServerInfo),
+        source: &'a ServerInfo,
+        target: &'a ServerInfo,
         defaults: SourceDefaults,
     ) -> mysql_async::Result<Self> {
         let mut unknown_modes = BTreeSet::new();
-        for mode in defaults.modes.iter().filter(|_| !target.is_tidb()).cloned().collect::<Vec<_>>() {
+        let modes = if target.is_tidb() { BTreeSet::new() } else { defaults.modes.clone() };
+        for mode in modes {
             let request = [format!("SET sql_mode = {}", quote_string(&mode)), "SET sql_mode = 0".to_owned()];
             match query_until_error(conn, &request).await?.pop() {
                 Some(Err(e)) if e.code == ER_WRONG_VALUE_FOR_VAR => unknown_modes.extend([mode]),
@@ -82,9 +85,11 @@ impl<'a> Translator<'a> {
             // The families expand this mode differently, and a definition lists its parts anyway.
             unknown_modes.insert("ANSI".to_owned());
         }
-        let collations: Vec<String> = match target.is_mariadb() {
-            true => catalog::list_collations(conn).await?.into_iter().map(|(_, name)| name).collect(),
-            false => conn.query("SELECT COLLATION_NAME FROM information_schema.COLLATIONS").await?,
+
+        let collations: Vec<String> = if target.is_mariadb() {
+            catalog::list_collations(conn).await?.into_iter().map(|(_, name)| name).collect()
+        } else {
+            conn.query("SELECT COLLATION_NAME FROM information_schema.COLLATIONS").await?
         };
         let collations = KnownCollations::new(collations);
         let database_collations = catalog::list_database_collations(conn).await?.into_iter().collect();
@@ -109,9 +114,12 @@ impl<'a> Translator<'a> {
         } else if let Some(name) = self.routes.misdirected_name(original, routed_schema) {
             return Err(format!("its body names {name}, which a route renames or moves"));
         }
-        if let Some((firing, table)) = wanted.firing.as_mut().zip(table) {
+        if let Some(firing) = &mut wanted.firing
+            && let Some(table) = table
+        {
             firing.table = self.target.stored_name(table);
         }
+
         let (lost, kept): (Vec<&str>, Vec<&str>) =
             original.settings.modes().partition(|mode| self.unknown_modes.contains(*mode));
         if let Some(mode) =
@@ -120,6 +128,7 @@ impl<'a> Translator<'a> {
             return Err(format!("it depends on the sql_mode {mode}, which the target lacks"));
         }
         wanted.settings.sql_mode = kept.join(",");
+
         self.keep_default_collations(&mut wanted);
         if self.target.is_tidb() && !wanted.settings.charset.starts_with("utf8") && !wanted.body.is_ascii() {
             // TiDB would take the bytes of a latin1 session for UTF-8.
@@ -127,11 +136,13 @@ impl<'a> Translator<'a> {
             "utf8mb4_general_ci".clone_into(&mut wanted.settings.collation);
         }
         self.replace_collations(&mut wanted);
+
         if self.target.is_mariadb() && !self.source.is_mariadb() {
             // MariaDB would execute a comment that the source ignores.
             let resolved = resolve_executable_comments(&wanted.body, wanted.settings.lexer_mode(), false);
             wanted.body = resolved.map_err(|error| error.to_string())?.into_owned();
         }
+
         match wanted.create_statements(None, "CREATE") {
             Some(_) => Ok(wanted),
             None => Err(format!("its character set {} cannot express its names", wanted.settings.charset)),
@@ -144,6 +155,7 @@ impl<'a> Translator<'a> {
             let kept = self.collations.server_spelling(name).or_else(|| self.collations.closest(name))?;
             (normalise_collation(kept) != normalise_collation(default?)).then_some(kept)
         };
+
         let source_default = self.defaults.utf8mb4.as_deref();
         let settings = &definition.settings;
         let lost = LostDefaults {
@@ -156,6 +168,7 @@ impl<'a> Translator<'a> {
                 && source_default == Some(&settings.collation),
             binary_columns: &self.defaults.binary_columns,
         };
+
         let is_routine = matches!(definition.key.kind, ObjectKind::Function | ObjectKind::Procedure);
         definition.body = lost.make_explicit(&definition.body, &definition.tokens(), is_routine);
     }
@@ -166,6 +179,7 @@ impl<'a> Translator<'a> {
             Some(_) => None,
             None => self.collations.closest(name),
         };
+
         let mut body = definition.body.clone();
         for pair in definition.tokens().windows(2).rev().filter(|pair| pair[0].is_word("COLLATE")) {
             let name = pair[1].identifier().or_else(|| pair[1].string_value());
@@ -174,6 +188,7 @@ impl<'a> Translator<'a> {
             }
         }
         definition.body = body;
+
         let collation = &mut definition.settings.collation;
         if let Some(own) = self.collations.server_spelling(collation).or_else(|| replacement(collation)) {
             own.clone_into(collation);

@@ -58,7 +58,9 @@ pub async fn verify_triggers(conn: &mut Conn, created: &[Trigger]) -> Result<Vec
 
     let mut changed = Vec::new();
     for (definition, rejection) in definitions.into_iter().zip(rejections) {
-        changed.extend(rejection.map(|rejection| (definition.key.name.clone(), rejection.message)));
+        if let Some(rejection) = rejection {
+            changed.push((definition.key.name.clone(), rejection.message));
+        }
     }
     Ok(changed)
 }

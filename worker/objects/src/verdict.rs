@@ -37,6 +37,7 @@ impl History<'_> {
         let is_copy = self.own.iter().chain(&self.others).any(|r| created(r) && r.wanted_hash == wanted);
         let is_original = self.opposite.is_some_and(|r| r.rejection.is_none() && r.target_hash == source);
         let has_changed = self.own.is_some_and(|own| own.wanted_hash != wanted || own.target_hash.is_empty());
+
         if wanted == actual || is_copy || is_original {
             Verdict::Current
         } else if self.others.iter().any(|other| created(other)) && !has_changed {

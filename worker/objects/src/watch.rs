@@ -30,10 +30,11 @@ use tokio::{
 };
 
 use super::{
-    apply::{ObjectWriter, WRITE_ERROR, drop_object},
+    apply::{ObjectWriter, WRITE_ERROR},
     definition::{ObjectKey, ObjectKind},
     problem::{ITEM, OBJECTS, abbreviate, from_failure, to_failure},
     records::{Record, delete_record, read_records},
+    replace::drop_object,
     server::{SOURCE_TIMEOUT, TARGET_TIMEOUT, connect_target},
 };
 
@@ -66,14 +67,17 @@ pub fn copy_objects(context: &SubtaskContext) -> BoxFuture<'_, Result<(), Failur
 /// updates. Returns only if the task selects no such objects.
 pub fn keep_objects_current(context: &SubtaskContext) -> BoxFuture<'_, ()> {
     Box::pin(async move {
-        let (guards, mut known) = (&context.status.guards, Vec::new());
+        let guards = &context.status.guards;
         if live_groups(context).is_empty() {
             guards.objects.set_applied(guards.objects.changes());
             return report(context, &[]);
         }
+
         guards.objects.count_change();
+        let mut known = Vec::new();
         loop {
-            let (changes, began) = (guards.objects.changes(), Instant::now());
+            let changes = guards.objects.changes();
+            let began = Instant::now();
             match Box::pin(update_and_confirm(context, &known)).await {
                 Ok(problems) => {
                     known = problems;
@@ -86,10 +90,13 @@ pub fn keep_objects_current(context: &SubtaskContext) -> BoxFuture<'_, ()> {
                     report(context, &known);
                 }
             }
-            let interval = match (known.iter().any(Problem::is_blocker), known.is_empty()) {
-                (true, _) => (began.elapsed() * RETRY_BACKOFF).clamp(RETRY_INTERVAL, MAX_RETRY_INTERVAL),
-                (false, false) => MAX_RETRY_INTERVAL,
-                (false, true) => REFRESH_INTERVAL,
+
+            let interval = if known.iter().any(Problem::is_blocker) {
+                (began.elapsed() * RETRY_BACKOFF).clamp(RETRY_INTERVAL, MAX_RETRY_INTERVAL)
+            } else if known.is_empty() {
+                REFRESH_INTERVAL
+            } else {
+                MAX_RETRY_INTERVAL
             };
             if timeout(interval, guards.objects.changed_since(changes)).await.is_ok() {
                 sleep(SETTLE_TIME).await;
@@ -105,13 +112,16 @@ async fn update_and_confirm(context: &SubtaskContext, known: &[Problem]) -> Resu
     if problems.iter().all(|problem| known.contains(problem)) {
         return Ok(problems);
     }
-    let (sync, compared_at) = (&context.status.sync, Instant::now());
+
+    let sync = &context.status.sync;
+    let compared_at = Instant::now();
     let end = {
         let mut source = source::connect(&context.source).await?;
         let status =
             SOURCE_TIMEOUT.run("cannot read the source's binlog position", read_binlog_status(&mut source));
         status.await?.unwrap_or_default().location.position
     };
+
     let catching_up = async {
         while !sync.has_applied(&end) && sync.reached_end().is_none_or(|end| end.read_at < compared_at) {
             sleep(CATCH_UP_POLL_INTERVAL).await;
@@ -144,19 +154,23 @@ async fn reconcile(context: &SubtaskContext) -> Result<Vec<Problem>, Failure> {
     loop {
         let changes = objects.changes();
         let mut writer = Box::pin(ObjectWriter::open(&context.source, &context.subtask)).await?;
+
         let epoch = writer.target.query_first::<u64, _>(OwnerSql::new(&target_spec(context)).epoch_query);
         if TARGET_TIMEOUT.query(WRITE_ERROR, epoch).await?.is_none_or(|epoch| epoch > context.epoch) {
             return Err(Failure::new(Code::ObjectNotMigrated, WRITE_ERROR)
                 .cause("another worker has taken over the source"));
         }
-        let (comparison, problems) = writer.compare(&groups).await?;
-        let has_writes = !comparison.writes().is_empty() || !comparison.obsolete_records.is_empty();
+
+        let compared = writer.compare(&groups).await?;
+        let has_writes =
+            !compared.comparison.writes().is_empty() || !compared.comparison.obsolete_records.is_empty();
         if has_writes && names.is_none() && objects.changes() == changes {
             names = objects.names.try_lock().ok();
         }
         if !has_writes || names.is_some() {
-            return Ok(Box::pin(writer.apply((comparison, problems), &groups)).await?.1);
+            return Ok(Box::pin(writer.apply(compared, &groups)).await?.problems);
         }
+
         // The stream can hold the names while it waits for other sources, which need the writer's lock on the target.
         drop(writer);
         names = Some(objects.names.lock().await);
@@ -180,6 +194,7 @@ pub fn count_object_changes(context: &SubtaskContext, statement: &Statement) {
         DdlKind::Skip(_) => groups.contains(&ObjectGroup::Accounts) && changes_accounts(&statement.sql),
         _ => false,
     };
+
     if !groups.is_empty() && statement.statements.iter().any(changes_objects) {
         context.status.guards.objects.count_change();
     }
@@ -201,17 +216,21 @@ pub fn release_names<'context: 'a, 'a>(
     statement: &'a Statement,
 ) -> BoxFuture<'a, Result<Option<MutexGuard<'context, ()>>, Failure>> {
     Box::pin(async move {
-        let (subtask, objects) = (&context.subtask, &context.status.guards.objects);
+        let subtask = &context.subtask;
+        let objects = &context.status.guards.objects;
         let names = if subtask.objects.is_empty() { Vec::new() } else { needed_names(rules, statement)? };
         if names.is_empty() {
             return Ok(None);
         }
+
         let lock = objects.names.lock().await;
         let mut shared = context.target_connection.clone();
         let records = TARGET_TIMEOUT.query(WRITE_ERROR, read_records(&mut shared, subtask)).await?;
+        // Comparing in lower case finds every possible obstacle, without a connection to ask how the target stores names.
         if obstacles(&records, &subtask.source_id, &names, str::to_lowercase).is_empty() {
             return Ok(Some(lock));
         }
+
         let mut target = connect_target(subtask).await?;
         let dropping = async {
             let facts = ServerInfo::read(&mut target).await?;
@@ -222,6 +241,7 @@ pub fn release_names<'context: 'a, 'a>(
             Ok(())
         };
         TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(dropping)).await?;
+
         if !live_groups(context).is_empty() {
             // The source may have the objects again by now.
             objects.count_change();
@@ -262,6 +282,7 @@ fn obstacles<'r>(
             && (name.is_schema()
                 || (key.kind == ObjectKind::View && fold(&key.name.table) == fold(&name.table)))
     };
+
     let (own, others): (Vec<&Record>, Vec<&Record>) = records
         .iter()
         .filter(|record| record.rejection.is_none() || !record.target_hash.is_empty())

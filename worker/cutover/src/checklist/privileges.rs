@@ -122,7 +122,9 @@ impl<'a> Missing<'a> {
             lines.push(Problem::blocker(name, message, advice).with_grants(server.scope(), statements));
         }
 
-        if let Some(provider) = info.provider().filter(|_| !self.impossible.is_empty()) {
+        if let Some(provider) = info.provider()
+            && !self.impossible.is_empty()
+        {
             let message = format!(
                 "{provider} makes it impossible for account {account} on {server} to {}",
                 Vec::from_iter(self.impossible).join(", ")

@@ -17,7 +17,7 @@ use super::{
     selection::supported_right,
     snapshot::AccountSnapshot,
 };
-use crate::{MigratedObject, definers::advise_mapping, definition::ObjectKind};
+use crate::{definers::advise_mapping, definition::ObjectKind, need::MigratedObject};
 
 const NAME: &str = "accounts";
 /// Without one of these, ordinary requests fail.
@@ -82,17 +82,23 @@ impl AccessCheck<'_> {
     pub fn run(&self) -> Result<Vec<Problem>, Failure> {
         let AccountSnapshot { source, .. } = self.snapshot;
         let plans = if self.copies_accounts { plan_accounts(self.snapshot) } else { Vec::new() };
+
         let mut clients = Vec::new();
         for (account, user) in &source.accounts {
-            if !(user.locked || user.is_role || account.user.is_empty() || source.is_system(account)) {
-                clients
-                    .extend(Some(self.describe_client(account)?).filter(|client| !client.needs.is_empty()));
+            if user.locked || user.is_role || account.user.is_empty() || source.is_system(account) {
+                continue;
+            }
+            let client = self.describe_client(account)?;
+            if !client.needs.is_empty() {
+                clients.push(client);
             }
         }
+
         let is_exempt = |account: &Account| {
             *account == source.own || account.is_default_administrator() || (self.switch.is_admin)(account)
         };
         let has_own_account = clients.iter().any(|client| client.writes() && !is_exempt(client.account));
+
         let mut lines = Vec::new();
         let mut checked = Vec::new();
         for client in &clients {
@@ -103,17 +109,21 @@ impl AccessCheck<'_> {
             if (is_exempt(account) && !uses_root) || (self.switch.is_back && !client.has_named_grant) {
                 continue;
             }
+
             let mut found = match plans.iter().find(|plan| plan.account == *account && plan.is_held) {
                 Some(plan) => self.check_copy(client, plan),
                 None => self.check_client(client),
             };
             if !(client.has_named_grant || client.writes() || is_active) {
-                found.iter_mut().for_each(Problem::tolerate);
+                for problem in &mut found {
+                    problem.tolerate();
+                }
             }
             lines.extend(found);
             lines.extend(self.check_remote_login(account));
             checked.push(account.to_string());
         }
+
         lines.extend(self.check_definers(&plans)?);
         if self.snapshot.is_after_switch {
             for account in
@@ -122,6 +132,7 @@ impl AccessCheck<'_> {
                 lines.extend(self.check_revoked(account)?);
             }
         }
+
         if lines.is_empty() && !checked.is_empty() {
             let message = format!(
                 "these accounts will have their privileges on the target: {}",
@@ -143,6 +154,7 @@ impl AccessCheck<'_> {
                 }
             }
         }
+
         for grantee in source.with_roles(source.login_roles(account)).into_iter().chain([account]) {
             for right in router.route_rights(source, grantee)?.into_iter().filter(Right::concerns_data) {
                 let Right::Privilege { level, name } = &right else { continue };
@@ -156,7 +168,9 @@ impl AccessCheck<'_> {
                     Level::Column(table, _) if !target.enforces_column_privileges() => {
                         client.needs.insert(Right::privilege(Level::Table(table.clone()), name));
                     }
-                    _ if target.privileges.contains(name) => client.needs.extend([right]),
+                    _ if target.privileges.contains(name) => {
+                        client.needs.insert(right);
+                    }
                     _ => {}
                 }
             }
@@ -192,6 +206,7 @@ impl AccessCheck<'_> {
         let user = &target.accounts[account];
         let mut lines =
             Vec::from_iter(self.check_rights("account", account, client.needs.iter(), &REQUEST_PRIVILEGES));
+
         let alter =
             |problem: Problem, sql: String| problem.with_statements([sql]).on_server(Scope::Downstream);
         if user.locked && !self.switch.unlocked.contains(account) {
@@ -201,8 +216,10 @@ impl AccessCheck<'_> {
                 Problem::blocker(NAME, message, "If the application uses it, unlock it on the target.");
             lines.push(alter(problem, format!("ALTER USER {} ACCOUNT UNLOCK", account.quoted())));
         }
+
         let original = &source.accounts[client.account].credential;
-        let is_same = if (client.account, account) == (&source.own, &target.own) {
+        let is_tasks_account = *client.account == source.own && *account == target.own;
+        let is_same = if is_tasks_account {
             Some(self.has_one_password)
         } else {
             user.credential.has_same_password(original)
@@ -243,6 +260,7 @@ impl AccessCheck<'_> {
         let matching = users
             .map(|(other, _)| other)
             .filter(|other| *other == account || other.host_includes(account) || account.is_local());
+        // The same host is the best match, and otherwise the most specific pattern.
         matching.max_by_key(|other| (*other == account, other.host.replace('%', "").len()))
     }
 
@@ -251,6 +269,7 @@ impl AccessCheck<'_> {
         let lock = if self.switch.unlocks_prepared && !is_root { " ACCOUNT LOCK" } else { "" };
         let mut statements = vec![Step::CreateUser.sql(account, &self.snapshot.target) + lock];
         statements.extend(grant_statements(needs.iter(), account));
+
         let mut advice = "Create it on the target, with its password in place of <password>".to_owned();
         let mut problem = Problem::blocker(
             NAME,
@@ -265,6 +284,7 @@ impl AccessCheck<'_> {
             problem.advice = format!("{advice} add `accounts` to the task's `objects`.").into();
             problem.flag_advice = format!("{advice} run `dmctl migrate` with --objects all.");
         }
+
         let early = statements[..1]
             .iter()
             .cloned()
@@ -284,6 +304,7 @@ impl AccessCheck<'_> {
             Vec::from_iter(needs.filter(|right| !has_effective_right(&self.snapshot.target, account, right)));
         missing.sort_by_key(|right| !is_among(right, essential));
         let is_blocker = is_among(missing.first()?, essential);
+
         let labels = format_name_list(&Vec::from_iter(group_by_level(missing.iter().copied())));
         let mut problem = Problem::blocker(
             NAME,
@@ -293,6 +314,7 @@ impl AccessCheck<'_> {
         if !is_blocker {
             problem.tolerate();
         }
+
         let early =
             grant_statements(missing.iter().copied().filter(|right| right.needs_no_object()), account);
         problem.waits_for_copy = early.is_empty();
@@ -310,10 +332,12 @@ impl AccessCheck<'_> {
         if !target.accounts.get(account).is_some_and(|user| is_reopened || user.is_role || !user.locked) {
             return Ok(None);
         }
+
         let mut kept = BTreeSet::new();
         for grantee in source.with_roles([account]) {
             kept.extend(router.route_rights(source, grantee)?);
         }
+
         let rights = target.rights(account);
         let revoked = Vec::from_iter(rights.iter().filter(|right| {
             // Each server has its own monitors, which have only global privileges.
@@ -325,13 +349,17 @@ impl AccessCheck<'_> {
                 && !kept.iter().any(|held| held.includes(right, target.names))
         }));
         let labels = group_by_level(revoked.into_iter());
+        if labels.is_empty() {
+            return Ok(None);
+        }
+
         let message = format!(
             "account {account} regains {}, which it has only on the target",
             format_name_list(&labels)
         );
         let statements = labels.iter().map(|label| format!("REVOKE {label} FROM {}", target.quote(account)));
         let problem = Problem::warning(NAME, message, "To keep that revoked, run this SQL on the target.");
-        Ok((!labels.is_empty()).then(|| problem.with_statements(statements).into_consequence()))
+        Ok(Some(problem.with_statements(statements).into_consequence()))
     }
 
     /// Warns about a user that can log in only on the database's own machine, which changes with the switch.
@@ -343,6 +371,7 @@ impl AccessCheck<'_> {
         {
             return None;
         }
+
         let message = format!("account {account} can log in only on the machine of its server");
         Some(Problem::warning(
             NAME,
@@ -370,14 +399,17 @@ impl AccessCheck<'_> {
                 _ => "EXECUTE",
             });
         }
+
         let mut lines = Vec::new();
         for ((original, definer), names) in used {
-            if plans.iter().any(|plan| {
+            let is_covered_by_copy = plans.iter().any(|plan| {
                 plan.account == *definer
                     && (plan.shadows.is_some() || (plan.is_held && original.user == definer.user))
-            }) {
+            });
+            if is_covered_by_copy {
                 continue;
             }
+
             if target.accounts.contains_key(definer) {
                 let needs = self.describe_client(original)?.needs;
                 lines.extend(self.check_rights(

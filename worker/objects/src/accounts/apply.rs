@@ -18,7 +18,8 @@ use super::{
     credential::{CACHING_SHA2, Credential},
     plan::{AccountPlan, Step, plan_accounts},
     right::{Level, Right},
-    snapshot::{AccountSnapshot, TARGET_TIMEOUT},
+    snapshot::AccountSnapshot,
+    timeouts::TARGET_TIMEOUT,
 };
 
 /// The first pass creates accounts, and the second changes them. The third repairs side effects: for example, revoking
@@ -35,7 +36,9 @@ pub async fn converge(conn: &mut Conn, snapshot: &mut AccountSnapshot) -> Result
         let sql = "SET SESSION sql_mode = 'NO_AUTO_CREATE_USER'";
         TARGET_TIMEOUT.query("cannot set `sql_mode` on the target", conn.query_drop(sql)).await?;
     }
+
     let mut runner = StepRunner { conn, refusals: Refusals::new() };
+    // The last iteration only stores the records, so that the ledger reflects what the last pass has done.
     for pass in 0..=MAX_PASSES {
         let plans = plan_accounts(snapshot);
         for plan in &plans {
@@ -44,6 +47,7 @@ pub async fn converge(conn: &mut Conn, snapshot: &mut AccountSnapshot) -> Result
         if pass == MAX_PASSES || !runner.run_pass(snapshot, &plans).await? {
             break;
         }
+
         let message = "cannot read the accounts of the target";
         snapshot.target = TARGET_TIMEOUT.query(message, AccountCatalog::read(runner.conn)).await?;
     }
@@ -60,6 +64,7 @@ impl StepRunner<'_> {
     async fn run_pass(&mut self, snapshot: &AccountSnapshot, plans: &[AccountPlan]) -> Result<bool, Failure> {
         let (missing, existing): (Vec<_>, Vec<_>) =
             plans.iter().partition(|plan| plan.steps.first().is_some_and(Step::is_create));
+
         let mut changed = false;
         for plan in missing {
             changed |= self.run_step(snapshot, &plan.account, &plan.steps[0]).await?;
@@ -68,6 +73,7 @@ impl StepRunner<'_> {
             // The ledger must record the new users before their placeholder hashes are replaced.
             return Ok(true);
         }
+
         for plan in existing {
             for steps in group_by_level(&plan.steps) {
                 changed |= self.run_group(snapshot, &plan.account, steps).await?;
@@ -95,6 +101,7 @@ impl StepRunner<'_> {
                 return Ok(true);
             }
         }
+
         let mut changed = false;
         for step in steps {
             changed |= self.run_step(snapshot, account, step).await?;
@@ -112,6 +119,7 @@ impl StepRunner<'_> {
         if self.refusals.contains_key(&key) {
             return Ok(false);
         }
+
         let target = &snapshot.target;
         let secret = match (step, snapshot.wanted.get(account)) {
             (Step::CreateUser, _) => {
@@ -129,6 +137,7 @@ impl StepRunner<'_> {
             }
             _ => None,
         };
+
         let Some(error) = self.execute(account, &step.sql(account, target), secret.as_deref()).await? else {
             return Ok(true);
         };
@@ -157,6 +166,7 @@ impl StepRunner<'_> {
             }
             if is_permanent { Ok(Some(error)) } else { Err(Error::Server(error)) }
         };
+
         let refusal =
             TARGET_TIMEOUT.query(&format!("cannot copy account {account} to the target"), run).await?;
         if refusal.is_none() {
@@ -192,7 +202,9 @@ fn groupable_grant(step: &Step) -> Option<(&Level, &str)> {
 
 /// Splits steps into grants on the same level, and single other steps.
 fn group_by_level(steps: &[Step]) -> Vec<&[Step]> {
-    steps
-        .chunk_by(|a, b| groupable_grant(a).zip(groupable_grant(b)).is_some_and(|(a, b)| a.0 == b.0))
-        .collect()
+    let have_same_level = |a: &Step, b: &Step| match (groupable_grant(a), groupable_grant(b)) {
+        (Some((first, _)), Some((second, _))) => first == second,
+        _ => false,
+    };
+    steps.chunk_by(have_same_level).collect()
 }

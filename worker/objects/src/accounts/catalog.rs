@@ -60,7 +60,9 @@ const MARIADB_ACCESS_BITS: [(u32, &str); 10] = [
 ];
 
 /// The rows of each query whose table exists.
-struct QueryResults(BTreeMap<&'static str, Vec<GrantRow>>);
+struct QueryResults {
+    by_name: BTreeMap<&'static str, Vec<GrantRow>>,
+}
 
 impl QueryResults {
     async fn read(conn: &mut Conn) -> Result<Self> {
@@ -68,16 +70,18 @@ impl QueryResults {
         let (names, statements): (Vec<_>, Vec<_>) =
             tables.into_iter().chain(SERVER_QUERIES.map(|(name, sql)| (name, sql.to_owned()))).unzip();
         let results = conn.query_batch(&statements).await?;
-        let results = names.into_iter().zip(results);
-        Ok(Self(
-            results
-                .filter_map(|(name, rows)| Some((name, rows?.iter().map(GrantRow::new).collect())))
-                .collect(),
-        ))
+
+        let mut by_name = BTreeMap::new();
+        for (name, rows) in names.into_iter().zip(results) {
+            if let Some(rows) = rows {
+                by_name.insert(name, rows.iter().map(GrantRow::new).collect());
+            }
+        }
+        Ok(Self { by_name })
     }
 
     fn rows(&self, name: &str) -> impl Iterator<Item = &GrantRow> + use<'_> {
-        self.0.get(name).into_iter().flatten()
+        self.by_name.get(name).into_iter().flatten()
     }
 
     fn variable(&self, name: &str) -> &str {
@@ -125,11 +129,16 @@ impl AccountCatalog {
     pub async fn read(conn: &mut Conn) -> Result<Self> {
         let results = QueryResults::read(conn).await?;
         let mut catalog = Self::without_accounts(&results, ServerInfo::read(conn).await?)?;
-        let documents = results.rows("global_priv").map(|row| Ok((row.account(""), row.json("priv")?)));
-        let documents = documents.collect::<Result<BTreeMap<_, _>>>()?;
+
+        // MariaDB keeps most properties of an account in a JSON document.
+        let mut documents = BTreeMap::new();
+        for row in results.rows("global_priv") {
+            documents.insert(row.account(""), row.json("priv")?);
+        }
         for row in results.rows("user") {
             catalog.add_account(row, documents.get(&row.account("")).unwrap_or(&Value::Null))?;
         }
+
         catalog.add_privileges(&results);
         catalog.add_roles(&results);
         Ok(catalog)
@@ -139,6 +148,7 @@ impl AccountCatalog {
         let (Some(session), Some(_)) = (results.rows("session").next(), results.rows("user").next()) else {
             return Err(Error::Other("the table mysql.user is missing or empty".into()));
         };
+
         let is_mariadb = server.is_mariadb();
         let active = results.rows("plugins").filter(|row| row.text("status") == "ACTIVE");
         let mut plugins: BTreeSet<String> = active.map(|row| row.text("name").to_lowercase()).collect();
@@ -146,6 +156,7 @@ impl AccountCatalog {
             // TiDB does not list its built-in authentication methods.
             plugins.extend([NATIVE, CACHING_SHA2, "auth_socket"].map(str::to_owned));
         }
+
         let privileges = results.rows("privileges").map(|row| row.text("privilege").to_uppercase());
         Ok(Self {
             accounts: BTreeMap::new(),
@@ -154,10 +165,11 @@ impl AccountCatalog {
             names: server.name_matching(),
             is_mariadb,
             server,
-            has_roles: is_mariadb || results.0.contains_key("role_edges"),
-            mandatory_roles: match is_mariadb {
-                true => BTreeSet::from([public_role()]),
-                false => parse_role_list(results.variable("mandatory_roles")),
+            has_roles: is_mariadb || results.by_name.contains_key("role_edges"),
+            mandatory_roles: if is_mariadb {
+                BTreeSet::from([public_role()])
+            } else {
+                parse_role_list(results.variable("mandatory_roles"))
             },
             activates_all_roles: results.variable("activate_all_roles_on_login") == "ON",
             activates_mandatory_roles: is_mariadb || results.variable("activate_mandatory_roles") == "ON",
@@ -172,12 +184,15 @@ impl AccountCatalog {
         let credential = Credential::read(row, &attributes, document);
         let locked = row.flag("account_locked") || document["account_locked"] == true;
         let default_role = row.get("default_role").filter(|role| !role.is_empty());
-        let definition = Definition {
+        let is_role = if self.is_mariadb {
+            row.flag("is_role")
+        } else {
             // MySQL has no flag for roles. CREATE ROLE creates an account with these properties.
-            is_role: match self.is_mariadb {
-                true => row.flag("is_role"),
-                false => self.has_roles && locked && credential.expired && credential.is_empty(),
-            },
+            self.has_roles && locked && credential.expired && credential.is_empty()
+        };
+
+        let definition = Definition {
+            is_role,
             locked,
             credential,
             password_changed: row
@@ -195,6 +210,7 @@ impl AccountCatalog {
             .filter(|(bit, name)| access & (1 << bit) != 0 && self.privileges.contains(*name));
         let global = bits.map(|(_, name)| (*name).to_owned()).chain(row.flagged_privileges()).collect();
         self.add_level(row, &Level::Global, global);
+
         for restriction in attributes["Restrictions"].as_array().into_iter().flatten() {
             for name in restriction["Privileges"].as_array().into_iter().flatten().filter_map(Value::as_str) {
                 let database = restriction["Database"].as_str().unwrap_or_default().to_owned();
@@ -208,6 +224,7 @@ impl AccountCatalog {
         let folds = self.names.folds_names;
         let fold = |name: &str| if folds { name.to_lowercase() } else { name.to_owned() };
         let table = |row: &GrantRow| TableName::new(fold(row.text("db")), fold(row.text("table_name")));
+
         for row in results.rows("db") {
             self.add_level(row, &Level::Database(fold(row.text("db"))), row.flagged_privileges());
         }
@@ -297,7 +314,8 @@ impl AccountCatalog {
         &'a self,
         accounts: impl IntoIterator<Item = &'a Account>,
     ) -> BTreeSet<&'a Account> {
-        let (mut found, mut pending) = (BTreeSet::new(), Vec::from_iter(accounts));
+        let mut found = BTreeSet::new();
+        let mut pending = Vec::from_iter(accounts);
         while let Some(account) = pending.pop() {
             if found.insert(account) {
                 pending.extend(self.roles(account));
@@ -318,6 +336,7 @@ impl AccountCatalog {
             // A role's partial revoke does not limit the account's own privilege.
             _ => matches!(held, Right::PartialRevoke { .. }),
         };
+
         self.rights(account).contains(right)
             || matches!(right, Right::Role { role, grantable: false } if self.mandatory_roles.contains(role))
             || self.with_roles(self.login_roles(account)).into_iter().chain([account]).any(|grantee| {
@@ -364,11 +383,13 @@ impl AccountCatalog {
         if dropped.is_empty() {
             return Ok(());
         }
+
         let schemas = dropped.iter().map(|(table, _)| table.schema.clone()).collect();
         let fold = |name: String| if self.names.folds_names { name.to_lowercase() } else { name };
         for (table, name) in list_columns(conn, &schemas, "TRUE").await? {
             dropped.remove(&(TableName::new(fold(table.schema), fold(table.table)), name.to_lowercase()));
         }
+
         for rights in self.rights.values_mut() {
             rights.retain(|right| column_of(right).is_none_or(|column| !dropped.contains(&column)));
         }
@@ -397,17 +418,25 @@ pub fn public_role() -> Account {
 /// Parses the value of `mandatory_roles`, in which quotes and hosts are optional.
 fn parse_role_list(list: &str) -> BTreeSet<Account> {
     let mut roles = BTreeSet::new();
-    let (mut user, mut text, mut quote) = (None, String::new(), None);
+    let mut user = None;
+    let mut text = String::new();
+    let mut quote = None;
+
     let mut chars = list.chars().chain([',']).peekable();
     while let Some(c) = chars.next() {
         match (quote, c) {
+            // A doubled quote stands for one quote, and does not end the name.
             (Some(open), _) if c == open && chars.next_if_eq(&open).is_none() => quote = None,
             (None, '`' | '\'' | '"') => quote = Some(c),
             (None, '@') => user = Some(std::mem::take(&mut text)),
-            (None, ',') => match (user.take(), std::mem::take(&mut text)) {
-                (Some(user), host) => roles.extend([Account::new(user, host.to_lowercase())]),
-                (None, user) => roles.extend((!user.is_empty()).then(|| Account::new(user, "%"))),
-            },
+            (None, ',') => {
+                let last_part = std::mem::take(&mut text);
+                if let Some(user) = user.take() {
+                    roles.insert(Account::new(user, last_part.to_lowercase()));
+                } else if !last_part.is_empty() {
+                    roles.insert(Account::new(last_part, "%"));
+                }
+            }
             (None, _) if c.is_whitespace() => {}
             _ => text.push(c),
         }

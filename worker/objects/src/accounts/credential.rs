@@ -36,6 +36,7 @@ impl Credential {
             plugin: if plugin.is_empty() { NATIVE } else { plugin }.to_owned(),
             hash: hash.to_owned(),
         };
+
         // Grant tables that were not upgraded have the hash in the column `Password`.
         let hash = row.get("authentication_string").filter(|hash| !hash.is_empty());
         let main = method(row.text("plugin"), hash.unwrap_or(row.text("password")));
@@ -43,6 +44,7 @@ impl Credential {
             Some(plugin) => method(plugin, entry["authentication_string"].as_str().unwrap_or_default()),
             None => main.clone(),
         };
+
         Self {
             methods: match document["auth_or"].as_array() {
                 Some(entries) if !entries.is_empty() => entries.iter().map(alternative).collect(),
@@ -79,7 +81,10 @@ impl Credential {
     pub fn supported_by(&self, plugins: &BTreeSet<String>, is_mariadb: bool) -> Option<Self> {
         let usable = self.methods.iter().filter(|method| plugins.contains(&method.plugin.to_lowercase()));
         let methods: Vec<Method> = usable.take(if is_mariadb { usize::MAX } else { 1 }).cloned().collect();
-        (!methods.is_empty() && !self.multi_factor).then_some(Self { methods, ..*self })
+        if methods.is_empty() || self.multi_factor {
+            return None;
+        }
+        Some(Self { methods, ..*self })
     }
 
     /// Returns whether both have the same password, or `None` if different plugins or salts hide that.
@@ -88,7 +93,7 @@ impl Credential {
         let is_equal = self.methods == other.methods;
         let is_comparable =
             self.plugins() == other.plugins() && (is_unsalted || self.is_empty() || other.is_empty());
-        (is_equal || is_comparable).then_some(is_equal)
+        if is_equal || is_comparable { Some(is_equal) } else { None }
     }
 
     /// Returns the IDENTIFIED clause. Salts consist of 7-bit characters, so a string literal can hold every hash.

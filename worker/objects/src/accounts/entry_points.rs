@@ -67,6 +67,7 @@ impl EntryPoints {
         if self.server.is_tidb() || !(privilege == "EXECUTE" || DML_AND_SELECT.contains(&privilege)) {
             return false;
         }
+
         let is_visible = |object: &TableName| match privilege {
             "EXECUTE" => self.server.grants.sees_routines(&object.schema),
             "SELECT" => self.server.grants.has_on_table(object, &["SELECT"]),
@@ -75,6 +76,7 @@ impl EntryPoints {
                     && self.server.grants.has_on_table(object, &["SELECT"])
             }
         };
+
         // A pattern also stands for the matching databases that are not listed.
         let named = level.object();
         let listed = self
@@ -90,20 +92,27 @@ async fn list_entry_points(conn: &mut Conn) -> Result<Vec<EntryPoint>> {
     let views = query(conn, VIEWS_SQL).await?;
     let mut triggers = query(conn, TRIGGERS_SQL).await?;
     triggers.retain(|trigger| !trigger.text("trigger_name").starts_with(OWN_OBJECT_PREFIX));
+
     let writing = names_that_write_when_read(&routines, &views);
-    let views = views.iter().map(|view| {
-        (view, if writing.contains(&view.text("name").to_lowercase()) { DML_AND_SELECT } else { DML })
-    });
-    let all = views
-        .chain(routines.iter().map(|routine| (routine, &["EXECUTE"][..])))
-        .chain(triggers.iter().map(|trigger| (trigger, DML)));
-    let entries =
-        all.filter(|(row, _)| row.text("security_type") != "INVOKER").map(|(row, privileges)| EntryPoint {
-            object: TableName::new(row.text("db"), row.text("name")),
-            privileges,
-            definer: Account::parse(row.text("definer")),
-        });
-    Ok(entries.collect())
+    let mut entries = Vec::new();
+    let mut add = |row: &GrantRow, privileges: &'static [&'static str]| {
+        if row.text("security_type") != "INVOKER" {
+            let object = TableName::new(row.text("db"), row.text("name"));
+            entries.push(EntryPoint { object, privileges, definer: Account::parse(row.text("definer")) });
+        }
+    };
+
+    for view in &views {
+        let writes_when_read = writing.contains(&view.text("name").to_lowercase());
+        add(view, if writes_when_read { DML_AND_SELECT } else { DML });
+    }
+    for routine in &routines {
+        add(routine, &["EXECUTE"]);
+    }
+    for trigger in &triggers {
+        add(trigger, DML);
+    }
+    Ok(entries)
 }
 
 async fn query(conn: &mut Conn, sql: &str) -> Result<Vec<GrantRow>> {
@@ -121,6 +130,7 @@ fn names_that_write_when_read(routines: &[GrantRow], views: &[GrantRow]) -> Vec<
             || body.split(|c: char| !c.is_alphabetic() && c != '_').any(|word| WRITING_WORDS.contains(&word))
     });
     others.extend(views.iter().map(name_and_body));
+
     let mut found = Vec::new();
     while let Some((name, _)) = pending.pop() {
         let spelling = name.replace('`', "``");

@@ -6,7 +6,9 @@ use mysql_async::{Error, Result, Row, Value};
 use super::{Account, right::GRANT_OPTION};
 
 /// A row's values by lower-case column name. It can contain a password hash, so it does not implement `Debug`.
-pub struct GrantRow(BTreeMap<String, String>);
+pub struct GrantRow {
+    values: BTreeMap<String, String>,
+}
 
 impl GrantRow {
     pub fn new(row: &Row) -> Self {
@@ -17,12 +19,12 @@ impl GrantRow {
             };
             (column.name_str().to_lowercase(), value)
         });
-        Self(values.collect())
+        Self { values: values.collect() }
     }
 
     /// Returns a value, or `None` if the server lacks the column. NULL is an empty string.
     pub fn get(&self, column: &str) -> Option<&str> {
-        self.0.get(column).map(String::as_str)
+        self.values.get(column).map(String::as_str)
     }
 
     /// Returns a value, or an empty string if the server lacks the column.
@@ -53,7 +55,7 @@ impl GrantRow {
 
     /// Returns the privileges whose `_priv` column is set.
     pub fn flagged_privileges(&self) -> Vec<String> {
-        let set = self.0.iter().filter(|(_, value)| *value == "Y");
+        let set = self.values.iter().filter(|(_, value)| *value == "Y");
         set.filter_map(|(column, _)| column.strip_suffix("_priv")).map(privilege_name).collect()
     }
 

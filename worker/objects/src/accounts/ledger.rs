@@ -16,7 +16,7 @@ use mysql_async::{Conn, Error};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Account, snapshot::TARGET_TIMEOUT};
+use super::{Account, timeouts::TARGET_TIMEOUT};
 
 /// What one source needs of an account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +56,7 @@ impl AccountLedger {
         let table = table_name(subtask);
         let rows: Vec<(String, String, String)> =
             target.query_rows(format!("SELECT `user`, `host`, `record` FROM {table}")).await?;
+
         let mut records = BTreeMap::new();
         for (user, host, json) in rows {
             let account = Account { user, host };
@@ -86,6 +87,7 @@ impl AccountLedger {
         if self.records.get(account) == record {
             return Ok(());
         }
+
         let message = format!("cannot record account {account} in {}", self.table);
         TARGET_TIMEOUT.query(&message, self.write(target, account, record)).await?;
         match record {
@@ -101,12 +103,12 @@ impl AccountLedger {
         account: &Account,
         record: Option<&AccountRecord>,
     ) -> mysql_async::Result<()> {
-        let (table, user, host) = (&self.table, quote_string(&account.user), quote_string(&account.host));
-        let sql = match record
-            .map(serde_json::to_string)
-            .transpose()
-            .map_err(|error| Error::Other(error.into()))?
-        {
+        let table = &self.table;
+        let user = quote_string(&account.user);
+        let host = quote_string(&account.host);
+        let json =
+            record.map(serde_json::to_string).transpose().map_err(|error| Error::Other(error.into()))?;
+        let sql = match json {
             Some(json) => format!(
                 "REPLACE INTO {table} (`user`, `host`, `record`) VALUES ({user}, {host}, {})",
                 quote_string(&json)
@@ -116,6 +118,8 @@ impl AccountLedger {
         if none_if_missing(target.query_drop(&sql).await)?.is_some() {
             return Ok(());
         }
+
+        // The table is created with its first record.
         let create = format!(
             "CREATE TABLE IF NOT EXISTS {table} (`user` VARBINARY(512) NOT NULL, `host` VARBINARY(255) NOT NULL, \
              `record` LONGBLOB NOT NULL, PRIMARY KEY (`user`, `host`)) ENGINE=InnoDB"
@@ -132,6 +136,7 @@ pub async fn lock(target: &mut Conn, subtask: &SubtaskConfig) -> Result<(), Fail
     // With `wait_timeout`, the server closes the connection of a frozen worker and so releases its lock.
     let settings = format!("SET SESSION wait_timeout = {seconds}, lock_wait_timeout = {seconds}");
     TARGET_TIMEOUT.query(message, target.query_drop(settings)).await?;
+
     let name = xxh3_128(table_name(subtask).quoted().as_bytes());
     let sql = format!("SELECT GET_LOCK('raft-dm.{name:032x}', {seconds})");
     let locked: Option<Option<u8>> = TARGET_TIMEOUT.query(message, target.query_first(sql)).await?;

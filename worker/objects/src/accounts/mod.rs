@@ -7,6 +7,7 @@ mod access;
 mod account;
 mod apply;
 mod catalog;
+mod connections;
 mod credential;
 mod entry_points;
 mod grant_row;
@@ -19,6 +20,7 @@ mod routing;
 mod selection;
 mod settings;
 mod snapshot;
+mod timeouts;
 mod writers;
 
 use std::collections::BTreeSet;
@@ -36,7 +38,10 @@ pub use self::{
     ledger::held_accounts,
     writers::{Login, read_logins},
 };
-use self::{report::Progress, snapshot::Connections};
+use self::{
+    connections::{Connections, Reading},
+    report::Progress,
+};
 
 /// Creates the accounts that have rights on the migrated databases or are among `definers`, and updates those that
 /// the task has created and that are still locked. Returns the checklist lines for whatever still differs.
@@ -52,9 +57,10 @@ pub fn copy_accounts<'a>(
         // Lock before reading the source, so that an older state never overwrites a newer state.
         ledger::lock(&mut servers.target, subtask).await?;
         let mut snapshot = match servers.read(subtask, definers).await? {
-            Ok(snapshot) => snapshot,
-            Err(blockers) => return Ok(blockers),
+            Reading::Complete(snapshot) => *snapshot,
+            Reading::Denied(blockers) => return Ok(blockers),
         };
+
         let refusals = apply::converge(&mut servers.target, &mut snapshot).await?;
         servers.checklist(&snapshot, Progress::Applied(&refusals)).await
     })
@@ -69,8 +75,8 @@ pub fn review_accounts<'a>(
     Box::pin(async move {
         let mut servers = Connections::open(source, subtask).await?;
         match servers.read(subtask, definers).await? {
-            Ok(snapshot) => servers.checklist(&snapshot, Progress::Planned).await,
-            Err(blockers) => Ok(blockers),
+            Reading::Complete(snapshot) => servers.checklist(&snapshot, Progress::Planned).await,
+            Reading::Denied(blockers) => Ok(blockers),
         }
     })
 }
@@ -88,29 +94,27 @@ pub fn check_access<'a>(
             .map(|object| crate::definers::map_definer(&subtask.definers, &object.original.definer))
             .collect();
         let mut connections = Connections::open(source, subtask).await?;
-        match connections.read(subtask, &definers).await? {
-            Ok(snapshot) => access::AccessCheck {
-                target_objects: connections
-                    .list_target_objects(&snapshot)
-                    .await?
-                    .iter()
-                    .map(access::fold_name)
-                    .collect(),
-                snapshot: &snapshot,
-                switch,
-                copies_accounts: subtask.objects.contains(&ObjectGroup::Accounts),
-                is_same_host: source.from.host == subtask.target.host,
-                has_one_password: source.from.password == subtask.target.password,
-            }
-            .run(),
-            Err(mut lines) => {
+        let snapshot = match connections.read(subtask, &definers).await? {
+            Reading::Complete(snapshot) => snapshot,
+            Reading::Denied(mut lines) => {
                 for line in &mut lines {
                     line.tolerate();
                     line.message += ", so the application's privileges are not checked";
                 }
-                Ok(lines)
+                return Ok(lines);
             }
-        }
+        };
+
+        let target_objects = connections.list_target_objects(&snapshot).await?;
+        let check = access::AccessCheck {
+            target_objects: target_objects.iter().map(access::fold_name).collect(),
+            snapshot: &snapshot,
+            switch,
+            copies_accounts: subtask.objects.contains(&ObjectGroup::Accounts),
+            is_same_host: source.from.host == subtask.target.host,
+            has_one_password: source.from.password == subtask.target.password,
+        };
+        check.run()
     })
 }
 
@@ -122,15 +126,13 @@ pub fn diff_accounts<'a>(
 ) -> BoxFuture<'a, Result<(u64, Vec<pb::DiffObject>), Failure>> {
     Box::pin(async move {
         let mut servers = Connections::open(source, subtask).await?;
-        Ok(match servers.read(subtask, definers).await? {
-            Ok(snapshot) => {
-                let plans = plan::plan_accounts(&snapshot);
-                (
-                    plans.len() as u64,
-                    plans.iter().filter_map(|plan| report::difference(plan, &snapshot)).collect(),
-                )
-            }
-            Err(blockers) => (0, blockers.iter().map(report::not_compared).collect()),
-        })
+        let snapshot = match servers.read(subtask, definers).await? {
+            Reading::Complete(snapshot) => snapshot,
+            Reading::Denied(blockers) => return Ok((0, blockers.iter().map(report::not_compared).collect())),
+        };
+
+        let plans = plan::plan_accounts(&snapshot);
+        let differences = plans.iter().filter_map(|plan| report::difference(plan, &snapshot)).collect();
+        Ok((plans.len() as u64, differences))
     })
 }

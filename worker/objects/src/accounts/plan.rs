@@ -102,6 +102,7 @@ pub struct AccountPlan {
 pub fn plan_accounts(snapshot: &AccountSnapshot) -> Vec<AccountPlan> {
     let mut accounts = snapshot.ledger.copied_from(&snapshot.source_id);
     accounts.extend(snapshot.wanted.keys().cloned());
+
     let target = &snapshot.target;
     // MariaDB grants every role to its creator, which does not put the role into use.
     let unlocked = target
@@ -109,6 +110,7 @@ pub fn plan_accounts(snapshot: &AccountSnapshot) -> Vec<AccountPlan> {
         .iter()
         .filter(|(account, user)| !user.is_role && !user.locked && **account != target.own);
     let in_use = target.with_roles(unlocked.map(|(account, _)| account));
+
     let plans = accounts.iter().map(|account| {
         let is_in_use = in_use.contains(account) || *account == target.own;
         Planner::new(snapshot, account, is_in_use).plan()
@@ -127,17 +129,21 @@ impl<'a> Planner<'a> {
     fn new(snapshot: &'a AccountSnapshot, account: &'a Account, is_in_use: bool) -> Self {
         let actual = snapshot.target.accounts.get(account);
         let shadows = if actual.is_none() { shadowed_account(snapshot, account) } else { None };
+
         let record = match actual {
             None => shadows.is_none().then(AccountRecord::default),
             Some(actual) => {
-                let is_new = match actual.is_role {
-                    true => snapshot.target.rights(account).is_empty(),
-                    false => actual.locked && actual.credential.is_placeholder(),
+                // A record that is not yet `created` counts only if the account still looks as the task creates it.
+                let is_new = if actual.is_role {
+                    snapshot.target.rights(account).is_empty()
+                } else {
+                    actual.locked && actual.credential.is_placeholder()
                 };
                 let record = snapshot.ledger.records.get(account).filter(|record| record.created || is_new);
                 record.map(|record| AccountRecord { created: true, ..record.clone() })
             }
         };
+
         let is_held = record.is_some() && !is_in_use;
         let plan = AccountPlan {
             is_held,
@@ -163,6 +169,7 @@ impl<'a> Planner<'a> {
             }
             (None, Some(_)) => self.revoke_copied_rights(&BTreeSet::new()),
         }
+
         // Other sources still have the account, and the next of them now provides its password.
         if let Some(record) = &mut self.plan.record
             && wanted.is_none()
@@ -200,6 +207,7 @@ impl<'a> Planner<'a> {
                 .map(Right::label)
                 .collect(),
         };
+
         let Some(record) = &mut self.plan.record else { return };
         match record.claims.iter_mut().find(|claim| claim.source == *source) {
             Some(previous) => *previous = claim,
@@ -218,21 +226,29 @@ impl<'a> Planner<'a> {
     }
 
     fn compare(&mut self, wanted: &WantedAccount) {
-        let (target, definition) = (&self.snapshot.target, &wanted.definition);
+        let target = &self.snapshot.target;
+        let definition = &wanted.definition;
         let is_first_source =
             self.claims().first().is_some_and(|claim| claim.source == self.snapshot.source_id);
+        // Only the first source that has the account provides its password, its settings and its default roles.
         let follows = self.plan.is_held && is_first_source;
+
         if self.actual.is_none() {
             self.add(self.plan.is_held, if definition.is_role { Step::CreateRole } else { Step::CreateUser });
         }
         if !definition.is_role {
             self.compare_password(definition, is_first_source);
             for (name, value) in &definition.settings {
-                if !self.actual.map_or(is_default(value), |actual| actual.settings.get(name) == Some(value)) {
+                let is_equal = match self.actual {
+                    Some(actual) => actual.settings.get(name) == Some(value),
+                    None => is_default(value),
+                };
+                if !is_equal {
                     self.add(follows, Step::Setting(name, value.clone()));
                 }
             }
         }
+
         self.revoke_copied_rights(&wanted.rights);
         self.list_additional_rights(&wanted.rights);
         for right in wanted.rights.difference(target.rights(self.account)) {
@@ -243,6 +259,7 @@ impl<'a> Planner<'a> {
                 self.add(self.plan.is_held, Step::Grant(right.clone()));
             }
         }
+
         if !definition.is_role {
             self.compare_default_roles(definition, follows);
         }
@@ -261,6 +278,7 @@ impl<'a> Planner<'a> {
         // An account that was copied to MariaDB has kept only one of its default roles, so its original can have more.
         let may_have_more =
             !follows && self.snapshot.source.is_mariadb && !definition.default_roles.is_empty();
+
         if lacks_role || (has_other_role && !may_have_more) {
             self.add(follows, Step::DefaultRoles(definition.default_roles.clone()));
         }
@@ -271,6 +289,7 @@ impl<'a> Planner<'a> {
         let is_portable = wanted.credential.supported_by(&target.plugins, target.is_mariadb).is_some();
         self.plan.is_password_outdated = is_first_source && self.track_password_change(wanted);
         let follows = self.plan.is_held && is_first_source;
+
         match self.actual.map(|actual| &actual.credential) {
             // The operator's CREATE USER includes the password.
             None if !self.plan.is_held => {}
@@ -332,7 +351,10 @@ impl<'a> Planner<'a> {
 
 /// Returns an unlocked user of the target whose clients would match `account` first, because its host is narrower.
 fn shadowed_account(snapshot: &AccountSnapshot, account: &Account) -> Option<Account> {
-    snapshot.wanted.get(account).filter(|wanted| !wanted.definition.is_role)?;
+    if snapshot.wanted.get(account)?.definition.is_role {
+        return None;
+    }
+
     let shadowed = snapshot.target.accounts.iter().find(|(other, user)| {
         (account.user == other.user || account.user.is_empty())
             && !(user.locked || user.is_role)

@@ -85,22 +85,23 @@ impl Reporter<'_> {
         account: &Account,
         steps: &[&Step],
     ) -> Problem {
-        let advice = match steps.iter().any(|step| matches!(step, Step::CreateUser | Step::Password)) {
-            true => format!("{advice} {FILL_IN_PASSWORD}"),
-            false => advice.to_owned(),
-        };
-        let line = match is_blocker {
-            true => Problem::blocker(CHECK_NAME, message, advice),
-            false => Problem::warning(CHECK_NAME, message, advice),
+        let has_password = steps.iter().any(|step| matches!(step, Step::CreateUser | Step::Password));
+        let advice = if has_password { format!("{advice} {FILL_IN_PASSWORD}") } else { advice.to_owned() };
+
+        let line = if is_blocker {
+            Problem::blocker(CHECK_NAME, message, advice)
+        } else {
+            Problem::warning(CHECK_NAME, message, advice)
         };
         line.with_statements(steps.iter().map(|step| step.sql(account, &self.snapshot.target)))
     }
 
     /// Returns the advice for statements that complete an account which the task creates.
     fn run_advice(&self, account: &Account) -> &'static str {
-        match self.snapshot.target.accounts.contains_key(account) {
-            true => "Run the SQL on the target as an administrator.",
-            false => "After the task has created the account, run the SQL on the target as an administrator.",
+        if self.snapshot.target.accounts.contains_key(account) {
+            "Run the SQL on the target as an administrator."
+        } else {
+            "After the task has created the account, run the SQL on the target as an administrator."
         }
     }
 
@@ -108,6 +109,10 @@ impl Reporter<'_> {
         let target = &self.snapshot.target;
         let steps = plans.iter().flat_map(|plan| &plan.steps).filter(|step| is_essential(step));
         let missing: BTreeSet<Right> = steps.flat_map(|step| missing_rights(step, target)).collect();
+        if missing.is_empty() {
+            return None;
+        }
+
         let is_withheld =
             |right: &&Right| right.global_name().is_some_and(|name| target.server.withholds_privilege(name));
         if let Some((provider, right)) = target.server.provider().zip(missing.iter().find(is_withheld)) {
@@ -119,13 +124,14 @@ impl Reporter<'_> {
                 "Create the accounts on the target yourself, and do not select `accounts`.",
             ));
         }
+
         let message = format!("account {} lacks privileges to copy accounts to the target", target.own);
         let line = Problem::blocker(
             "privileges",
             message,
             Advice::pointing_to_sql("Run the SQL on the target as an administrator."),
         );
-        (!missing.is_empty()).then(|| line.with_grants(Scope::Downstream, grant_statements(&missing, target)))
+        Some(line.with_grants(Scope::Downstream, grant_statements(&missing, target)))
     }
 
     fn password_line(&self, plan: &AccountPlan) -> Option<Problem> {
@@ -149,15 +155,18 @@ impl Reporter<'_> {
             }
             _ => {
                 let actual = self.snapshot.target.accounts.get(account)?;
-                let error = self
-                    .refusal(account, &Step::Password)
-                    .filter(|_| actual.credential.is_placeholder() || plan.is_password_outdated)?;
+                if !actual.credential.is_placeholder() && !plan.is_password_outdated {
+                    return None;
+                }
+                let error = self.refusal(account, &Step::Password)?;
                 format!("the target rejects its hash ({})", describe_error(error))
             }
         };
+
         let message = format!("account {account} cannot log in on the target: {cause}");
         let is_blocker = self.is_needed(account) && !definition.locked;
         let line = self.line(is_blocker, message, self.run_advice(account), account, &[&Step::Password]);
+
         let target = &self.snapshot.target;
         if target.accounts.contains_key(account) {
             return Some(line.on_server(Scope::Downstream));
@@ -165,6 +174,7 @@ impl Reporter<'_> {
         if plan.steps.iter().any(|step| matches!(step, Step::Grant(right) if !right.needs_no_object())) {
             return Some(Problem { waits_for_copy: true, ..line });
         }
+
         // Creating the account now saves a run after the copy.
         let steps = plan.steps.iter().filter(|step| is_essential(step) || !self.lacks_privilege(step));
         let script =
@@ -183,12 +193,14 @@ impl Reporter<'_> {
         let was_attempted = matches!(self.progress, Progress::Applied(_))
             && !(is_missing && self.lacks_privilege(&plan.steps[0]));
         let needs_create = is_missing && was_attempted;
+
         let steps = plan.steps.iter().filter(|step| match step {
             Step::Password => was_attempted && !is_missing && self.refusal(account, step).is_none(),
             _ if self.lacks_privilege(step) => needs_create || !is_essential(step),
             _ => was_attempted,
         });
         let steps: Vec<&Step> = steps.collect();
+
         let server = &self.snapshot.target.server;
         if let Some(provider) = server.provider()
             && !steps.is_empty()
@@ -201,6 +213,7 @@ impl Reporter<'_> {
                 "Check that the account does not need these administrative privileges.",
             ));
         }
+
         let blocking = steps.iter().find(|step| {
             let lacks_object =
                 self.refusal(account, step).is_some_and(|error| MISSING_OBJECT.contains(&error.code));
@@ -218,6 +231,7 @@ impl Reporter<'_> {
             None if was_attempted => ("The statement had no effect".to_owned(), self.run_advice(account)),
             None => ("The task's account may not grant that".to_owned(), self.run_advice(account)),
         };
+
         let message = format!("on the target, account {account} {}. {cause}", summarize(&steps));
         Some(self.line(blocking.is_some(), message, advice, account, &steps))
     }
@@ -229,8 +243,12 @@ impl Reporter<'_> {
         steps.retain(|step| {
             !(self.snapshot.is_after_switch && matches!(step, Step::Revoke(right) if right.concerns_data()))
         });
+
+        if steps.is_empty() {
+            return None;
+        }
+
         let message = match &plan.shadows {
-            _ if steps.is_empty() => return None,
             Some(other) => format!(
                 "account {account} is not created on the target, because it would lock out clients of {other}"
             ),
@@ -241,15 +259,15 @@ impl Reporter<'_> {
                 self.snapshot.source_id
             ),
         };
-        if let Some(other) = plan
-            .shadows
-            .as_ref()
-            .filter(|_| account.is_default_administrator() && self.snapshot.definers.contains(account))
+        if let Some(other) = &plan.shadows
+            && account.is_default_administrator()
+            && self.snapshot.definers.contains(account)
         {
             // No copy can resolve this, so the code makes `dmctl migrate` stop before it.
             let problem = advise_mapping(Problem::blocker(CHECK_NAME, message, ""), [account], other);
             return Some(problem.with_code(Code::CheckFailed));
         }
+
         let is_blocker = plan.shadows.is_some() && self.is_needed(account);
         Some(self.line(
             is_blocker,
@@ -263,28 +281,32 @@ impl Reporter<'_> {
     fn unsupported_line(&self, account: &Account) -> Option<Problem> {
         let unsupported: Vec<&str> =
             self.snapshot.wanted.get(account)?.unsupported.iter().map(String::as_str).collect();
+        if unsupported.is_empty() {
+            return None;
+        }
+
         let message = format!(
             "account {account} is copied without what the target does not support: {}",
             unsupported.join(", ")
         );
         let advice = "If the account needs any of this, grant an equivalent on the target.";
-        (!unsupported.is_empty()).then(|| Problem::warning(CHECK_NAME, message, advice))
+        Some(Problem::warning(CHECK_NAME, message, advice))
     }
 
     fn secondary_password_line(&self, account: &Account) -> Option<Problem> {
-        let is_lost = self.snapshot.wanted.get(account)?.definition.has_secondary_password
-            && !self
-                .snapshot
-                .target
-                .accounts
-                .get(account)
-                .is_some_and(|actual| actual.has_secondary_password);
+        let is_on_source = self.snapshot.wanted.get(account)?.definition.has_secondary_password;
+        let is_on_target =
+            self.snapshot.target.accounts.get(account).is_some_and(|actual| actual.has_secondary_password);
+        if !is_on_source || is_on_target {
+            return None;
+        }
+
         let message = format!("the secondary password of account {account} is not copied");
         let advice = format!(
             "Change its clients to the primary password, then run ALTER USER {} DISCARD OLD PASSWORD on the source.",
             account.quoted()
         );
-        is_lost.then(|| Problem::warning(CHECK_NAME, message, advice))
+        Some(Problem::warning(CHECK_NAME, message, advice))
     }
 }
 
@@ -327,13 +349,14 @@ pub fn difference(plan: &AccountPlan, snapshot: &AccountSnapshot) -> Option<Diff
     let password = plan.password.needs_operator().then_some(&Step::Password);
     let mut steps: Vec<&Step> = plan.steps.iter().chain(&plan.manual_steps).chain(password).collect();
     steps.retain(|step| !is_optional_grant(step) || missing_rights(step, &snapshot.target).is_empty());
+
     let state = match steps.first() {
         Some(step) if step.is_create() => DiffObjectState::DiffObjectMissing,
         Some(Step::Drop { .. }) => DiffObjectState::DiffObjectExtra,
         Some(_) => DiffObjectState::DiffObjectDifferent,
-
         None => return None,
     };
+
     let reason = format!("the target's account {}", summarize(&steps));
     Some(DiffObject {
         kind: "account".to_owned(),

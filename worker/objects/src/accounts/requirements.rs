@@ -25,6 +25,7 @@ fn rights_to_grant(right: &Right, target: &AccountCatalog) -> Vec<Right> {
     let with_option = |level: Level, name: &str| {
         vec![Right::privilege(level.clone(), name), Right::privilege(level, GRANT_OPTION)]
     };
+
     match right {
         Right::Privilege { level: Level::Column(table, _), name } => {
             with_option(Level::Table(table.clone()), name)
@@ -41,7 +42,7 @@ fn rights_to_grant(right: &Right, target: &AccountCatalog) -> Vec<Right> {
             let admin = Right::Role { role: role.clone(), grantable: true };
             if target.is_mariadb {
                 // The creator of a role becomes its administrator.
-                Vec::from_iter(target.accounts.contains_key(role).then_some(admin))
+                if target.accounts.contains_key(role) { vec![admin] } else { Vec::new() }
             } else if has(&admin) || has(&Right::privilege(Level::Global, "SUPER")) {
                 Vec::new()
             } else {
@@ -66,6 +67,7 @@ pub fn grant_statements(rights: &BTreeSet<Right>, target: &AccountCatalog) -> Ve
             _ => statements.push(right.grant_sql(&own)),
         }
     }
+
     for (level, mut names) in by_level {
         // A new database-level grant hides the grants with a wider pattern, so it has to repeat their privileges.
         if matches!(&level, Level::Database(name) if name != "mysql") {

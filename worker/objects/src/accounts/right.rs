@@ -90,9 +90,12 @@ pub fn escape_pattern(name: &str) -> String {
 }
 
 fn unescape_pattern(pattern: &str) -> String {
+    let mut name = String::new();
     let mut chars = pattern.chars();
-    std::iter::from_fn(|| chars.next().map(|c| if c == '\\' { chars.next().unwrap_or(c) } else { c }))
-        .collect()
+    while let Some(c) = chars.next() {
+        name.push(if c == '\\' { chars.next().unwrap_or(c) } else { c });
+    }
+    name
 }
 
 /// The smallest unit that can be granted. Rights are granted in ascending order and revoked in descending order,
@@ -209,6 +212,7 @@ pub fn database_privileges(
             by_pattern.entry(pattern).or_default().push(name);
         }
     }
+
     let matching = by_pattern.into_iter().filter_map(|(pattern, privileges)| {
         Some((names.specificity(pattern, database)?, pattern.replace('%', "").len(), privileges))
     });

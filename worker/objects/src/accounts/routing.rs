@@ -43,9 +43,11 @@ impl GrantRouter {
             separated: BTreeMap::new(),
             excluded,
         };
+
         for database in databases {
-            let target = router.route_database(&database)?;
-            router.databases.extend(target.map(|target| (database, target)));
+            if let Some(target) = router.route_database(&database)? {
+                router.databases.insert(database, target);
+            }
         }
         for table in tables {
             let Some(target) = router.route_table(&table)? else { continue };
@@ -124,7 +126,10 @@ impl GrantRouter {
     ) -> Result<BTreeSet<Right>, Failure> {
         let rights = source.rights(grantee);
         let narrowed = self.narrowed_privileges(rights);
-        let (mut routed, mut levels) = (BTreeSet::new(), BTreeMap::new());
+
+        let mut routed = BTreeSet::new();
+        // Many rights share a level, which is routed only once.
+        let mut levels = BTreeMap::new();
         for right in rights {
             match right {
                 Right::Privilege { level: Level::Global, name } if narrowed.contains(name) => {}
@@ -135,7 +140,9 @@ impl GrantRouter {
                             entry.insert(self.route_level(level, rights, source.names)?)
                         }
                     };
-                    routed.extend(level.clone().map(|level| Right::privilege(level, name)));
+                    if let Some(level) = level {
+                        routed.insert(Right::privilege(level.clone(), name));
+                    }
                 }
                 Right::PartialRevoke { database, name } if !narrowed.contains(name) => {
                     let main = self.route_database(database)?.unwrap_or_else(|| self.fold(database));
@@ -147,10 +154,13 @@ impl GrantRouter {
                             .map(|database| Right::PartialRevoke { database, name: name.clone() }),
                     );
                 }
-                Right::Dynamic { .. } => routed.extend([right.clone()]),
+                Right::Dynamic { .. } => {
+                    routed.insert(right.clone());
+                }
                 _ => {}
             }
         }
+
         for database in self.databases.keys().chain(self.separated.keys()) {
             let mut privileges = database_privileges(rights, database, source.names);
             privileges
@@ -195,6 +205,7 @@ impl GrantRouter {
         if is_system_schema(&object.schema) {
             return Ok(Some(level.clone()));
         }
+
         // Privileges outlive a dropped table. Only CREATE makes them useful, and allows granting them again.
         let is_stale = || {
             let is_same = |table: &TableName| level.overlaps(table, names);
@@ -202,6 +213,7 @@ impl GrantRouter {
                 self.tables.contains_key(&object) || (names.folds_names && self.tables.keys().any(is_same));
             !exists && !rights.contains(&Right::privilege(level.clone(), "CREATE"))
         };
+
         let routed = match level {
             Level::Global => Some(Level::Global),
             Level::Database(pattern) => {

@@ -41,9 +41,11 @@ impl<'a> AccountSelector<'a> {
         target: &'a AccountCatalog,
         router: &'a GrantRouter,
     ) -> Result<Self, Failure> {
-        let routed =
-            source.accounts.keys().map(|account| Ok((account, router.route_rights(source, account)?)));
-        Ok(Self { source, target, router, routed: routed.collect::<Result<_, Failure>>()? })
+        let mut routed = BTreeMap::new();
+        for account in source.accounts.keys() {
+            routed.insert(account, router.route_rights(source, account)?);
+        }
+        Ok(Self { source, target, router, routed })
     }
 
     /// Returns the accounts to copy, by their names on the target. An account in `copied` stays selected for as long
@@ -63,16 +65,15 @@ impl<'a> AccountSelector<'a> {
             let is_local = **account == self.source.own
                 || **account == self.target.own
                 || account.is_default_administrator();
-            let is_needed = match is_local {
-                true => is_definer && !self.target.accounts.contains_key(account),
-                false => {
-                    is_definer
-                        || self.has_access(account, is_after_switch || self.is_monitor_of_both(account))
-                }
+            let is_needed = if is_local {
+                is_definer && !self.target.accounts.contains_key(account)
+            } else {
+                is_definer || self.has_access(account, is_after_switch || self.is_monitor_of_both(account))
             };
             !self.is_system(account) && (is_copied || is_needed)
         });
         let roots = Vec::from_iter(roots);
+
         // An account with a narrower host may exist only to keep that host from logging in as the wider account.
         let narrower = self.source.accounts.keys().filter(|account| {
             let narrows = |root: &&Account| {
@@ -82,15 +83,19 @@ impl<'a> AccountSelector<'a> {
                 && !self.source.is_mariadb_role(account)
                 && roots.iter().any(narrows)
         });
+
         let mut selected = self.source.with_roles(narrower.chain(roots.iter().copied()));
         selected.retain(|account| !self.is_system(account));
-        let wanted = selected.iter().filter_map(|account| {
-            Some((
-                self.target_name(account)?,
-                self.translate(account, self.source.accounts.get(account)?, &selected),
-            ))
-        });
-        wanted.collect()
+
+        let mut wanted = BTreeMap::new();
+        for account in &selected {
+            if let Some(name) = self.target_name(account)
+                && let Some(definition) = self.source.accounts.get(account)
+            {
+                wanted.insert(name, self.translate(account, definition, &selected));
+            }
+        }
+        wanted
     }
 
     fn is_system(&self, account: &Account) -> bool {
@@ -122,14 +127,16 @@ impl<'a> AccountSelector<'a> {
     }
 
     fn target_name(&self, account: &Account) -> Option<Account> {
-        match self.source.accounts.get(account)?.is_role {
-            true => self.role_name(account),
-            // An empty host matches every client, but on MariaDB it would name a role.
-            false if self.target.is_mariadb && account.host.is_empty() => {
-                Some(Account::new(&account.user, "%")).filter(|name| !self.source.accounts.contains_key(name))
-            }
-            false => Some(account.clone()),
+        if self.source.accounts.get(account)?.is_role {
+            return self.role_name(account);
         }
+
+        // An empty host matches every client, but on MariaDB it would name a role.
+        if self.target.is_mariadb && account.host.is_empty() {
+            let name = Account::new(&account.user, "%");
+            return if self.source.accounts.contains_key(&name) { None } else { Some(name) };
+        }
+        Some(account.clone())
     }
 
     /// Returns the name under which a role is granted on the target, or `None` if its members get its privileges
@@ -142,11 +149,13 @@ impl<'a> AccountSelector<'a> {
             (false, true) => return None,
             _ => role.clone(),
         };
+
         let is_available = match self.target.accounts.get(&name) {
             Some(existing) => existing.is_role == is_role,
             None => !self.is_system(role) && (name == *role || !self.source.accounts.contains_key(&name)),
         };
-        (self.target.has_roles && is_available && ![role, &name].contains(&&public_role())).then_some(name)
+        let is_public = *role == public_role() || name == public_role();
+        if self.target.has_roles && is_available && !is_public { Some(name) } else { None }
     }
 
     fn translate(
@@ -157,6 +166,7 @@ impl<'a> AccountSelector<'a> {
     ) -> WantedAccount {
         let definition = Definition { default_roles: BTreeSet::new(), ..definition.clone() };
         let mut wanted = WantedAccount { definition, rights: BTreeSet::new(), unsupported: BTreeSet::new() };
+
         let mut grantees = self.source.with_roles(self.add_roles(account, &mut wanted));
         grantees.insert(account);
         for grantee in &grantees {
@@ -170,6 +180,7 @@ impl<'a> AccountSelector<'a> {
                 format!("{name} ON *.* with a partial revoke (granted on the migrated databases instead)")
             }));
         }
+
         for right in self.source.rights(account) {
             match right {
                 Right::Proxy { account, .. } if account.user.is_empty() || selected.contains(account) => {
@@ -188,6 +199,7 @@ impl<'a> AccountSelector<'a> {
                 _ => {}
             }
         }
+
         self.translate_settings(&mut wanted);
         wanted
     }
@@ -210,6 +222,7 @@ impl<'a> AccountSelector<'a> {
                 inlined.push(role);
                 continue;
             };
+
             let grantable =
                 self.source.rights(account).contains(&Right::Role { role: role.clone(), grantable: true });
             wanted.rights.insert(Right::Role { role: name.clone(), grantable });
@@ -227,10 +240,14 @@ impl<'a> AccountSelector<'a> {
 
     fn add_right(&self, right: &Right, wanted: &mut WantedAccount) {
         match supported_right(right, self.target) {
-            Some(right) => wanted.rights.extend([right]),
+            Some(right) => {
+                wanted.rights.insert(right);
+            }
             // MariaDB's ALL includes this privilege, and other servers have no tables that need it.
             None if matches!(right, Right::Privilege { name, .. } if name == "DELETE HISTORY") => {}
-            None => wanted.unsupported.extend([right.label()]),
+            None => {
+                wanted.unsupported.insert(right.label());
+            }
         }
     }
 
@@ -244,6 +261,7 @@ impl<'a> AccountSelector<'a> {
             }
             is_supported
         });
+
         let usable = definition.credential.supported_by(&self.target.plugins, self.target.is_mariadb);
         if let Some(usable) = usable.filter(|usable| *usable != definition.credential) {
             unsupported.insert(format!("authentication other than by {}", usable.plugins()));
@@ -274,10 +292,12 @@ pub fn supported_right(right: &Right, server: &AccountCatalog) -> Option<Right> 
         }
         _ => return Some(right.clone()),
     };
+
     let synonyms = SYNONYMS.iter().find(|names| names.contains(&name.as_str()))?;
     let name = (*synonyms.iter().find(|name| server.privileges.contains(**name))?).to_owned();
-    Some(match server.is_mariadb {
-        true => Right::privilege(Level::Global, name),
-        false => Right::Dynamic { name, grantable: matches!(right, Right::Dynamic { grantable: true, .. }) },
-    })
+    if server.is_mariadb {
+        Some(Right::privilege(Level::Global, name))
+    } else {
+        Some(Right::Dynamic { name, grantable: matches!(right, Right::Dynamic { grantable: true, .. }) })
+    }
 }

@@ -30,6 +30,7 @@ pub fn is_default(value: &str) -> bool {
 pub fn read_settings(row: &GrantRow, attributes: &Value, document: &Value) -> Settings {
     let mut settings = Settings::from([(TLS, tls_requirements(row, document))]);
     settings.extend(LIMITS.iter().filter_map(|(column, name)| Some((*name, row.get(column)?.to_owned()))));
+
     let lifetime = match row.text("password_lifetime").parse().ok().or(document["password_lifetime"].as_i64())
     {
         Some(0) => "NEVER".to_owned(),
@@ -37,19 +38,22 @@ pub fn read_settings(row: &GrantRow, attributes: &Value, document: &Value) -> Se
         _ => "DEFAULT".to_owned(),
     };
     settings.insert("PASSWORD EXPIRE", lifetime);
+
     for (column, name, unit) in [
         ("password_reuse_history", "PASSWORD HISTORY", ""),
         ("password_reuse_time", "PASSWORD REUSE INTERVAL", " DAY"),
         ("password_require_current", "PASSWORD REQUIRE CURRENT", ""),
     ] {
-        let value = row.get(column).map(|value| match value {
-            "" => "DEFAULT".to_owned(),
-            "Y" => String::new(),
-            "N" => "OPTIONAL".to_owned(),
-            number => format!("{number}{unit}"),
-        });
-        settings.extend(value.map(|value| (name, value)));
+        let value = match row.get(column) {
+            None => continue,
+            Some("") => "DEFAULT".to_owned(),
+            Some("Y") => String::new(),
+            Some("N") => "OPTIONAL".to_owned(),
+            Some(number) => format!("{number}{unit}"),
+        };
+        settings.insert(name, value);
     }
+
     if row.get("user_attributes").is_some() {
         let number = |key: &str| match attributes["Password_locking"][key].as_i64().unwrap_or(0) {
             ..0 => "UNBOUNDED".to_owned(),
@@ -67,12 +71,16 @@ fn tls_requirements(row: &GrantRow, document: &Value) -> String {
         ("ANY", _) | (_, Some(1)) => "SSL".to_owned(),
         ("X509", _) | (_, Some(2)) => "X509".to_owned(),
         ("SPECIFIED", _) | (_, Some(3)) => {
-            let parts = [("CIPHER", "ssl_cipher"), ("ISSUER", "x509_issuer"), ("SUBJECT", "x509_subject")];
-            let parts = parts.into_iter().filter_map(|(keyword, key)| {
+            let mut parts = Vec::new();
+            for (keyword, key) in
+                [("CIPHER", "ssl_cipher"), ("ISSUER", "x509_issuer"), ("SUBJECT", "x509_subject")]
+            {
                 let value = document[key].as_str().unwrap_or(row.text(key));
-                (!value.is_empty()).then(|| format!("{keyword} {}", quote_string(value)))
-            });
-            parts.reduce(|all, part| format!("{all} AND {part}")).unwrap_or_else(|| "X509".to_owned())
+                if !value.is_empty() {
+                    parts.push(format!("{keyword} {}", quote_string(value)));
+                }
+            }
+            if parts.is_empty() { "X509".to_owned() } else { parts.join(" AND ") }
         }
         _ => "NONE".to_owned(),
     }

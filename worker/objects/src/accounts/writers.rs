@@ -57,6 +57,7 @@ pub fn read_logins<'a>(
         let analysis = Box::pin(WriteAnalysis::read(conn, &catalog, tables)).await?;
         let writers = analysis.writers(&BYPASS_PRIVILEGES);
         let granted = analysis.writers(&[]);
+
         let users = catalog.accounts.iter().filter(|(account, _)| !catalog.is_mariadb_role(account));
         let logins = users.map(|(account, definition)| {
             let rights =
@@ -130,6 +131,7 @@ impl<'c> WriteAnalysis<'c> {
             Right::Privilege { level, .. } => Some(level),
             _ => None,
         });
+
         let mut uses = BTreeSet::new();
         for level in BTreeSet::from_iter(levels) {
             let named = level.object();
@@ -154,29 +156,34 @@ impl<'c> WriteAnalysis<'c> {
     /// global privileges `bypasses` count as direct writers.
     fn writers(&self, bypasses: &[&str]) -> BTreeSet<Account> {
         let mut pending = Vec::new();
+        // For each account, the accounts that can use its privileges.
         let mut usable_by: BTreeMap<&Account, BTreeSet<&Account>> = BTreeMap::new();
         for account in self.catalog.accounts.keys() {
             let shared = self.catalog.namesakes(account).flat_map(|other| self.catalog.rights(other));
             let shared =
                 shared.filter(|right| right.global_name().is_none() && !matches!(right, Right::Role { .. }));
             let rights: Vec<&Right> = shared.chain(self.catalog.rights(account)).collect();
+
             let is_bypass = |right: &Right| right.global_name().is_some_and(|name| bypasses.contains(&name));
             if rights.iter().any(|right| is_bypass(right) || self.allows_write(account, right)) {
                 pending.push(account);
                 continue;
             }
+
             for other in
                 rights.into_iter().flat_map(|right| self.acts_as(right)).chain(self.catalog.roles(account))
             {
                 usable_by.entry(other).or_default().insert(account);
             }
         }
+
         // An unknown account is a hidden definer, or a PROXY grant that applies to every user.
         pending.extend(
             usable_by
                 .keys()
                 .filter(|other| other.user.is_empty() || !self.catalog.accounts.contains_key(other)),
         );
+
         let mut writers = BTreeSet::new();
         while let Some(account) = pending.pop() {
             writers.insert(account.clone());
