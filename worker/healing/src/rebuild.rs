@@ -175,7 +175,7 @@ async fn plan(
 
     read_provenance(context).await?;
     let stored = PersistedDefinitions::from_checkpoint(checkpoint)?.0;
-    let mut registry = TableRegistry::new(context, resolve_pending_definitions(stored, &resume.executed).0)?;
+    let mut registry = TableRegistry::new(context, resolve_pending_definitions(stored, &resume.executed))?;
     let mut reload = Reload::plan_rebuild(context, tables).await?;
 
     let mut uncounted = Vec::new();

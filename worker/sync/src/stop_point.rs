@@ -24,12 +24,12 @@ pub fn with_stop_point(
     at: &BinlogPosition,
     gtid: Option<&Gtid>,
 ) -> Failure {
-    let code = &failure.error;
     let can_be_resolved = matches!(failure.retry_policy, RetryPolicy::Manual | RetryPolicy::Retry)
-        && code.verdict != Verdict::Fatal;
+        && failure.error.verdict != Verdict::Fatal;
     if at.file.is_empty() || !can_be_resolved || !is_caused_by_event(&failure) {
         return failure;
     }
+
     let mut stop = StopPoint::new(at.file.clone(), at.pos, gtid.map(ToString::to_string).unwrap_or_default());
     if must_not_skip(&failure) {
         return failure.at(stop);
@@ -57,12 +57,13 @@ pub fn with_failed_transaction(
 fn skip_warning(task: &str, failed: &FailedTransaction) -> String {
     let subtask = format!("{} -s {}", shell_word(task), shell_word(&failed.source));
     let bound = if failed.counts_complete { "" } else { "at least " };
-    let size =
-        match failed.tables.iter().map(|table| table.inserted + table.updated + table.deleted).sum::<u64>() {
-            0 => String::new(),
-            1 => format!(" ({bound}1 row change)"),
-            rows => format!(" ({bound}{rows} row changes)"),
-        };
+    let rows: u64 = failed.tables.iter().map(|table| table.inserted + table.updated + table.deleted).sum();
+    let size = match rows {
+        0 => String::new(),
+        1 => format!(" ({bound}1 row change)"),
+        rows => format!(" ({bound}{rows} row changes)"),
+    };
+
     let mut text = format!(
         "A skip or replace discards the whole transaction{size}, which `dmctl binlog show {subtask}` shows."
     );

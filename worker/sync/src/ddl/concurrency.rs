@@ -3,7 +3,7 @@ use dm_schema::{
     SqlMode, TableName,
     alter_table::{Added, AlterTable, IndexKind, Operation},
     ddl::DdlKind,
-    lex::{Token, tokenize_or_empty},
+    lex::tokenize_or_empty,
 };
 use dm_worker_core::{
     checkpoint::stored::{PendingDdl, StoredTable},
@@ -14,7 +14,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::failure::Failure;
 
-use super::plan::Plan;
+use super::{plan::Plan, tokens::is_any_keyword};
 
 /// Returns the lower-case names of the target tables whose rows must wait for the plan, including tables
 /// connected by foreign keys. Returns `None` if all tables must wait.
@@ -50,8 +50,13 @@ async fn tables_of_plan(tables: &mut TableRegistry, plan: &Plan) -> Result<Optio
         let Some(table) = &object.table else { return Ok(None) };
         targets.push(TableName::new(&object.schema, table));
     }
+
     let connected = tables.connected_tables(&targets).await?;
-    Ok(changes_only_tables(&tables.tracker.rules, &connected, &plan.pending)?.then_some(connected))
+    if changes_only_tables(&tables.tracker.rules, &connected, &plan.pending)? {
+        Ok(Some(connected))
+    } else {
+        Ok(None)
+    }
 }
 
 /// Returns whether no part of a statement is replicated, regardless of the table definitions.
@@ -63,6 +68,7 @@ pub fn is_excluded(rules: &Rules, statement: &Statement) -> Result<bool, Failure
         if part.tables.is_empty() {
             return Ok(false);
         }
+
         for name in part.tables.iter().chain(part.new_name.as_ref().map(|n| &n.name)) {
             let online = rules.online_ddl_role(name) != OnlineDdlRole::Ordinary;
             if online || rules.target_of(name)?.is_some() {
@@ -109,15 +115,13 @@ pub fn allows_writes(
 /// Returns whether a statement only adds non-unique indexes on columns, and asks for no lock.
 fn only_adds_indexes(sql: &str) -> bool {
     let tokens = tokenize_or_empty(sql, SqlMode::default());
-    let is_any = |token: &Token<'_>, words: &[&str]| words.iter().any(|word| token.is_word(word));
     let has_expression = tokens
         .windows(2)
         .any(|pair| (pair[0].is_punct('(') || pair[0].is_punct(',')) && pair[1].is_punct('('));
-    if has_expression
-        || tokens
-            .iter()
-            .any(|token| is_any(token, &["COPY", "SHARED", "EXCLUSIVE", "PARTITION", "PARTITIONING"]))
-    {
+    let may_lock = tokens
+        .iter()
+        .any(|token| is_any_keyword(token, &["COPY", "SHARED", "EXCLUSIVE", "PARTITION", "PARTITIONING"]));
+    if has_expression || may_lock {
         return false;
     }
 

@@ -24,8 +24,10 @@ impl RowRemoval {
             Some(ordinal) => step.ordinal as usize == ordinal,
             None => step.objects.iter().any(|object| object.schema == self.target.schema),
         });
-        let reason = format!("the task did not replicate {}", self.statement);
-        (!is_executed).then_some(TableEvent::RowsKept(self.target, reason))
+        if is_executed {
+            return None;
+        }
+        Some(TableEvent::RowsKept(self.target, format!("the task did not replicate {}", self.statement)))
     }
 }
 
@@ -36,14 +38,19 @@ pub fn row_removals(catalog: &SchemaTracker, parts: &[DdlStatement]) -> Result<V
         // The source still has the rows, in the shadow table.
         return Ok(removals);
     }
+
     for (ordinal, part) in parts.iter().enumerate() {
-        let Some((subject, action)) = part.subject().zip(removing_action(part)) else { continue };
-        let sources = match (subject.is_schema(), part.kind, &part.new_name) {
-            (true, ..) => catalog.tables_of(&subject.schema).collect(),
+        let Some(subject) = part.subject() else { continue };
+        let Some(action) = removing_action(part) else { continue };
+        let sources: Vec<&TableName> = if subject.is_schema() {
+            catalog.tables_of(&subject.schema).collect()
+        } else if part.kind == DdlKind::AlterTable && part.new_name.is_none() {
             // EXCHANGE PARTITION removes rows from both of its tables.
-            (_, DdlKind::AlterTable, None) => part.tables.iter().collect(),
-            _ => vec![subject],
+            part.tables.iter().collect()
+        } else {
+            vec![subject]
         };
+
         let new_target = part.new_name.as_ref().map(|new| catalog.rules.target_of(&new.name)).transpose()?;
         for source in sources {
             let Some(target) = catalog.rules.target_of(source)? else { continue };
@@ -51,7 +58,7 @@ pub fn row_removals(catalog: &SchemaTracker, parts: &[DdlStatement]) -> Result<V
             if new_target.as_ref().is_some_and(|new| new.as_ref().is_none_or(|new| *new == target)) {
                 continue;
             }
-            let ordinal = (!subject.is_schema()).then_some(ordinal);
+            let ordinal = if subject.is_schema() { None } else { Some(ordinal) };
             removals.push(RowRemoval { ordinal, target, statement: format!("{action} of {subject}") });
         }
     }
@@ -65,8 +72,10 @@ pub fn removing_action(part: &DdlStatement) -> Option<&'static str> {
         DdlKind::TruncateTable => Some("a TRUNCATE"),
         DdlKind::DropTable | DdlKind::DropDatabase => Some("a DROP"),
         DdlKind::AlterTable if removes_partition(part) => Some("the removal of a partition"),
-        DdlKind::CreateTable | DdlKind::CreateTableLike | DdlKind::CreateDatabase => {
-            part.is_create_or_replace().then_some("a CREATE OR REPLACE")
+        DdlKind::CreateTable | DdlKind::CreateTableLike | DdlKind::CreateDatabase
+            if part.is_create_or_replace() =>
+        {
+            Some("a CREATE OR REPLACE")
         }
         _ => None,
     }

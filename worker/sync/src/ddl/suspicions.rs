@@ -63,6 +63,7 @@ pub fn suspect_tables(
 ) -> Result<Vec<TableEvent>, RuleError> {
     let rules = &facts.catalog.rules;
     let risks = table_events(facts, plan)?;
+
     let mut events = Vec::new();
     for part in parts.iter().filter(|part| !matches!(part.kind, DdlKind::DropTable | DdlKind::TruncateTable))
     {
@@ -74,10 +75,11 @@ pub fn suspect_tables(
             if may_be_void && facts.target_create_table(&target, None)?.is_some() {
                 continue;
             }
-            let before = part
-                .subject()
-                .filter(|_| part.new_name.is_some() && plan.swapped.is_none())
-                .unwrap_or(&source);
+
+            let name_before = match part.subject() {
+                Some(old) if part.new_name.is_some() && plan.swapped.is_none() => old,
+                _ => &source,
+            };
             let risk = risks.iter().find_map(|event| match event {
                 TableEvent::Risk(table, reason) if *table == target => Some(reason),
                 _ => None,
@@ -85,8 +87,9 @@ pub fn suspect_tables(
             let suspicion = match plan.doubt.as_ref().or(risk) {
                 Some(reason) if removes_rows(part) => Suspicion::of_rows(reason, RowEffect::Removal),
                 Some(reason) => Suspicion::of_rows(reason, RowEffect::Keys),
-                None => suspicion_without_risk(facts, part, before)?,
+                None => suspicion_without_risk(facts, part, name_before)?,
             };
+
             let suspicion = Suspicion {
                 concerns_definition: true,
                 concerns_references: part.new_name.is_some(),

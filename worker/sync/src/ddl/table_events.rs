@@ -21,6 +21,7 @@ use super::{
 pub fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEvent>, RuleError> {
     let steps = &plan.steps;
     let may_convert = steps.iter().any(|step| redefines_columns(&String::from_utf8_lossy(&step.sql)));
+
     let mut models: HashMap<TableName, Option<TableModel>> = HashMap::new();
     let mut events = Vec::new();
     for step in steps {
@@ -29,18 +30,25 @@ pub fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEvent>, R
             events.extend(step_table(step).map(|table| TableEvent::Risk(table, reason.to_owned())));
             continue;
         };
+
         for part in &parts {
             events.extend(row_movements(part));
-            let Some(table) = part.subject().filter(|_| part.kind == DdlKind::AlterTable) else { continue };
+            if part.kind != DdlKind::AlterTable {
+                continue;
+            }
+
+            let Some(table) = part.subject() else { continue };
             if may_convert && !models.contains_key(table) {
                 let create = facts.target_create_table(table, None)?;
                 models.insert(table.clone(), create.and_then(parse_definition));
             }
+
             let reason = value_change(part.canonical(), models.entry(table.clone()).or_default());
             let name = part.new_name.as_ref().map_or(table, |new| &new.name);
             events.extend(reason.map(|reason| TableEvent::Risk(name.clone(), reason)));
         }
     }
+
     // The tool has copied the rows at another time and in another session, and may have omitted some.
     if let Some(table) = plan.swapped.clone() {
         events.push(TableEvent::Risk(
@@ -104,7 +112,11 @@ fn row_movements(part: &DdlStatement) -> Vec<TableEvent> {
 /// Applies an ALTER TABLE to `model`, and describes the stored values that each server derives on its own, if any.
 fn value_change(sql: &str, model: &mut Option<TableModel>) -> Option<String> {
     let before = model.clone();
-    model.take_if(|model| model.apply_alter(sql, SqlMode::default()).is_err());
+    if let Some(table) = model
+        && table.apply_alter(sql, SqlMode::default()).is_err()
+    {
+        *model = None;
+    }
     let is_kept = |old: &str, new: &str| {
         let columns =
             before.as_ref().and_then(|m| m.column(old)).zip(model.as_ref().and_then(|m| m.column(new)));
@@ -122,13 +134,15 @@ fn value_change(sql: &str, model: &mut Option<TableModel>) -> Option<String> {
         return Some("ALTER TABLE converted its character set".to_owned());
     }
 
-    defined_columns(sql).into_iter().find_map(|DefinedColumn { column, previous, .. }| {
+    for DefinedColumn { column, previous, .. } in defined_columns(sql) {
         let verb = match previous {
-            Some(previous) => (!is_kept(&previous, &column.name)).then_some("converted"),
-            None => is_computed(&column).then_some("computed"),
-        }?;
-        Some(format!("ALTER TABLE {verb} the values of column {}", quote_identifier(&column.name)))
-    })
+            Some(previous) if !is_kept(&previous, &column.name) => "converted",
+            None if is_computed(&column) => "computed",
+            _ => continue,
+        };
+        return Some(format!("ALTER TABLE {verb} the values of column {}", quote_identifier(&column.name)));
+    }
+    None
 }
 
 /// Returns whether the existing rows get computed values in a new column.
@@ -138,6 +152,7 @@ fn is_computed(column: &Column) -> bool {
         |default: &str| default.contains('(') && !default.trim_start_matches('(').starts_with(['\'', '_']);
     // Servers can convert such a literal differently, and their definitions do not show the result exactly.
     let kind = column.ty.kind;
+
     let is_converted = |default: &str| {
         let is_plain =
             default.is_ascii() && !default.contains('\\') && !default.to_lowercase().contains("x'");
@@ -146,6 +161,7 @@ fn is_computed(column: &Column) -> bool {
             || column.charset.as_deref().is_some_and(is_wide_charset);
         (is_unprintable && !is_plain) || default.chars().any(|c| c.len_utf16() > 1)
     };
+
     let is_clock = matches!(column.ty.kind, TypeKind::Timestamp | TypeKind::DateTime)
         && column.default.as_deref().is_some_and(|default| !default.starts_with('('));
     column.generated == Generated::Stored

@@ -41,11 +41,11 @@ pub fn edit_definition<'a>(
         };
 
         let (before, at_target) = PersistedDefinitions::from_checkpoint(checkpoint)?;
-        let pending = before.pending.clone();
-        let (mut stored, has_run) = resolve_pending_definitions(before, &resume.executed);
-        if !has_run {
-            stored.pending = pending;
-        }
+        // A statement that has not run stays pending, because the next attempt has to recover it.
+        let unfinished =
+            before.pending.clone().filter(|ddl| !resume.executed.contains_text(&ddl.transaction));
+        let mut stored = resolve_pending_definitions(before, &resume.executed);
+        stored.pending = unfinished;
 
         let name = TableName::new(&request.schema, &request.table);
         let text = match request.op() {

@@ -71,7 +71,7 @@ pub async fn prepare_stream_start(
     }
 
     let was_pending = stored.pending.is_some();
-    let (mut stored, _) = resolve_pending_definitions(stored, &executed);
+    let mut stored = resolve_pending_definitions(stored, &executed);
     let by_position = matches!(executed, ExecutedSet::Position(_));
     for table in stored.tables.iter_mut().filter(|table| !table.known_server.is_empty()) {
         Arc::make_mut(table).set_current_server(&context.identity, by_position);

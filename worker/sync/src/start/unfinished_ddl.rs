@@ -202,12 +202,11 @@ fn affects_merged_table(context: &SubtaskContext, record: &DdlRecord) -> Result<
     Ok(tables.tracker.is_merged(&TableName::new(&object.schema, table)))
 }
 
-/// Removes the pending DDL from `stored`, and applies its effects if its transaction is in `executed`. The
-/// flag says whether they were applied.
-pub fn resolve_pending_definitions(mut stored: StoredTables, executed: &ExecutedSet) -> (StoredTables, bool) {
-    let Some(pending) = stored.pending.take() else { return (stored, false) };
+/// Removes the pending DDL from `stored`, and applies its effects if its transaction is in `executed`.
+pub fn resolve_pending_definitions(mut stored: StoredTables, executed: &ExecutedSet) -> StoredTables {
+    let Some(pending) = stored.pending.take() else { return stored };
     if !executed.contains_text(&pending.transaction) {
-        return (stored, false);
+        return stored;
     }
 
     let is_outdated = |table: &StoredTable| {
@@ -219,5 +218,5 @@ pub fn resolve_pending_definitions(mut stored: StoredTables, executed: &Executed
     stored.tables.extend(pending.after.into_iter().map(Arc::new));
     stored.online = pending.online.unwrap_or(stored.online);
     stored.charsets.extend(pending.charsets);
-    (stored, true)
+    stored
 }

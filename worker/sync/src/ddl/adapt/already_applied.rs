@@ -35,12 +35,12 @@ pub fn remove_applied_steps(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Ru
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
         let name = |o: &DdlObject| o.table.as_ref().map(|table| TableName::new(&o.schema, table));
         let names: Vec<TableName> = step.objects.iter().filter_map(name).collect();
-        let known = !names.is_empty() && !names.iter().any(|name| changed.contains(name));
-        let part = parse(&sql, SqlMode::default(), "").ok().filter(|parts| known && parts.len() == 1);
-        let remaining = match part.and_then(|mut parts| parts.pop()) {
-            Some(part) => remaining_work(facts, &part, &step, &plan.pending)?,
-            None => RemainingDdl::All,
+        let is_comparable = !names.is_empty() && !names.iter().any(|name| changed.contains(name));
+        let remaining = match parse(&sql, SqlMode::default(), "").as_deref() {
+            Ok([part]) if is_comparable => remaining_work(facts, part, &step, &plan.pending)?,
+            _ => RemainingDdl::All,
         };
+
         match remaining {
             RemainingDdl::All => {}
             RemainingDdl::Nothing => {
@@ -75,23 +75,26 @@ fn remaining_work(
     if part.sequences == SequenceUse::Subject || facts.catalog.is_merged(subject) {
         return Ok(RemainingDdl::All);
     }
+
     let zone = SessionVariable::TimeZone.find_statement(&step.session);
     let existing = existing_table(facts, subject, zone)?;
     let nothing_if = |done: bool| if done { RemainingDdl::Nothing } else { RemainingDdl::All };
+
     if let Some(new) = &part.new_name {
         if !new.is_only_change || part.if_exists || existing.is_some() {
             return Ok(RemainingDdl::All);
         }
-        let Some(existing) = self::existing_table(facts, &new.name, zone)? else {
+        let Some(renamed) = existing_table(facts, &new.name, zone)? else {
             return Ok(RemainingDdl::All);
         };
-        return Ok(nothing_if(is_already_renamed(facts, &new.name, &existing, pending)?));
+        return Ok(nothing_if(is_already_renamed(facts, &new.name, &renamed, pending)?));
     }
-    let existing = match (part.kind, existing) {
-        (DdlKind::DropTable, None) => return Ok(nothing_if(!part.if_exists)),
-        (_, existing) => existing.and_then(|existing| Some((existing.model?, existing.create))),
-    };
-    let Some((model, create)) = existing else { return Ok(RemainingDdl::All) };
+    if part.kind == DdlKind::DropTable && existing.is_none() {
+        return Ok(nothing_if(!part.if_exists));
+    }
+
+    let Some(ExistingTable { model: Some(model), create }) = existing else { return Ok(RemainingDdl::All) };
+
     if matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike) {
         check_case_collision(facts, subject, &create)?;
     }
@@ -109,15 +112,12 @@ fn remaining_work(
         }
         DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => {
             let (before, after) = source_definitions(facts, subject, pending);
-            remaining_ddl(part.canonical(), &model, &create, before.as_ref(), after.as_ref()).map_err(|d| {
-                definition_conflict(
-                    subject,
-                    "a different column, index or constraint has the same name",
-                    &d.expected,
-                    &d.actual,
-                )
-                .into()
-            })
+            remaining_ddl(part.canonical(), &model, &create, before.as_ref(), after.as_ref()).map_err(
+                |conflict| {
+                    let reason = "a different column, index or constraint has the same name";
+                    definition_conflict(subject, reason, &conflict.expected, &conflict.actual).into()
+                },
+            )
         }
         _ => Ok(RemainingDdl::All),
     }
@@ -126,11 +126,18 @@ fn remaining_work(
 /// Fails if a case-insensitive target resolves the name of a new table to another table of the task. `create`
 /// is the target's `SHOW CREATE TABLE` for the new name.
 fn check_case_collision(facts: &Facts<'_>, new: &TableName, create: &str) -> Result<(), Failure> {
-    let resolved_name =
-        parse_table(create, &new.schema).map(|model| model.name).filter(|resolved_name| resolved_name != new);
-    let Some(resolved_name) = resolved_name else { return Ok(()) };
-    let is_routed_here = |name: &&TableName| matches!(facts.catalog.rules.target_of(name), Ok(Some(to)) if to == resolved_name);
+    let Some(TableModel { name: resolved_name, .. }) = parse_table(create, &new.schema) else {
+        return Ok(());
+    };
+    if resolved_name == *new {
+        return Ok(());
+    }
+
+    let rules = &facts.catalog.rules;
+    let is_routed_here =
+        |name: &&TableName| matches!(rules.target_of(name), Ok(Some(to)) if to == resolved_name);
     let Some(other) = facts.catalog.names().find(is_routed_here) else { return Ok(()) };
+
     let message = format!(
         "cannot create table {new}: the target ignores letter case in table names, and {resolved_name} already \
          holds the rows of {other}"
@@ -222,6 +229,7 @@ fn is_already_renamed(
         if facts.catalog.rules.target_of(&name)?.as_ref() != Some(to) {
             continue;
         }
+
         let (Ok(expected), Some(model)) = (after.model(), &existing.model) else { break };
         if expected.has_same_column_layout(&facts.catalog.without_extracted(&name, model.clone())?) {
             return Ok(true);

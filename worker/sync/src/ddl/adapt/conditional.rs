@@ -120,6 +120,7 @@ fn resolve_statement(
         Rewritten::Text(text) => Some(text),
         Rewritten::Empty => None,
     };
+
     match (part.kind, table) {
         (DdlKind::AlterTable | DdlKind::RenameTable, None) if part.if_exists => None,
         (DdlKind::AlterTable | DdlKind::RenameTable, Some(table)) => {
@@ -134,7 +135,7 @@ fn resolve_statement(
             let plain = without_if_exists(&sql).unwrap_or(sql);
             let Some((name, replacement)) = parse_index_statement(&plain, table) else { return Some(plain) };
             let is_void = if table.has_index(&name) { part.if_not_exists } else { part.if_exists };
-            (!is_void).then(|| replacement.unwrap_or(plain))
+            if is_void { None } else { Some(replacement.unwrap_or(plain)) }
         }
         _ => Some(sql),
     }
@@ -160,6 +161,7 @@ fn parse_index_statement(sql: &str, table: &TableObjects) -> Option<(String, Opt
         .skip(columns)
         .position(|t| is_any_keyword(t, &["ALGORITHM", "LOCK"]))
         .map(|n| columns + n);
+
     let drop =
         if table.has_index(&name) { format!("DROP INDEX {}, ", name_token.text) } else { String::new() };
     let head = c.text(c.index(), on);

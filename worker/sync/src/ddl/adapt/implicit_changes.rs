@@ -33,21 +33,23 @@ pub fn add_implicit_changes(
     statement: &Statement,
 ) -> Result<(), RuleError> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
-    let ([part], Some(target_name), Some(mut clauses)) =
-        (statement.statements.as_slice(), step_table(step), AlterClauses::parse(&sql))
-    else {
+    let [part] = statement.statements.as_slice() else { return Ok(()) };
+    let Some(target_name) = step_table(step) else { return Ok(()) };
+    let Some(mut clauses) = AlterClauses::parse(&sql) else { return Ok(()) };
+    let Some(source_name) = part.new_name.as_ref().map(|new| &new.name).or(part.subject()) else {
         return Ok(());
     };
-    let source_name = part.new_name.as_ref().map(|new| &new.name).or(part.subject());
-    let Some(source_name) = source_name.filter(|_| !facts.catalog.is_merged(&target_name)) else {
+    if facts.catalog.is_merged(&target_name) {
         return Ok(());
-    };
+    }
+
     let Some(before) = facts.target_table(&target_name)? else { return Ok(()) };
     let mut after = before.clone();
     if after.apply_alter(&sql, SqlMode::default()).is_err() {
         // The target either rejects the statement or already has its result.
         return Ok(());
     }
+
     let alteration = Alteration { sql: &sql, source_name, target_name, before, after };
     let mut added = drop_implicit_indexes(facts, &alteration)?;
     if let Some(column) = promotable_timestamp(&alteration)
@@ -56,6 +58,7 @@ pub fn add_implicit_changes(
         clauses.remove_alter_column(&column.name);
         added.push(modify);
     }
+
     if !added.is_empty() {
         for clause in added {
             clauses.prepend(clause);
@@ -76,17 +79,20 @@ fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Resu
     if facts.target_is_tidb() {
         return Ok(drops);
     }
+
     for old in before.keys.iter().filter(|key| may_be_implicit(before, key) && after.keys.contains(key)) {
         let replaces = |new: &Key| !before.keys.contains(new) && !new.special && key_starts_with(new, old);
         if !after.keys.iter().any(replaces) {
             continue;
         }
+
         // The indexes are counted, because the new one can take the name of the old one.
         let count = |table: &TableModel| table.keys.iter().filter(|key| key.parts == old.parts).count();
         let Some(present) = facts.source_table(source_name)?.filter(|present| count(present) < count(after))
         else {
             continue;
         };
+
         // If a later statement has dropped the old index instead, dropping it now must not change a generated name.
         let mut without = TableModel::clone(before);
         without.keys.retain(|key| key != old);
@@ -125,7 +131,7 @@ fn promotable_timestamp<'a>(alteration: &'a Alteration<'_>) -> Option<&'a Column
     let existed = alteration.before.column(&first.name).is_some_and(|old| old.ty == first.ty);
     let is_defined =
         defined_columns(alteration.sql).iter().any(|defined| defined.column.is_named(&first.name));
-    (is_bare && existed && !is_defined).then_some(first)
+    if is_bare && existed && !is_defined { Some(first) } else { None }
 }
 
 /// Returns the MODIFY clause that gives a TIMESTAMP column the attributes that the source added implicitly:
@@ -140,18 +146,21 @@ fn implicit_timestamp_clause(
     let Some(present) = present.filter(|present| present.on_update_now && present.ty == column.ty) else {
         return Ok(None);
     };
+
     let Some(create) = facts.target_create_table(&alteration.target_name, None)? else { return Ok(None) };
     let printed = defined_columns(create).into_iter().find(|printed| printed.column.is_named(&column.name));
     let Some(span) = printed.map(|printed| printed.span) else { return Ok(None) };
+
     let tokens = tokenize_or_empty(create, SqlMode::default());
     let kept = tokens
         .iter()
         .find(|token| span.contains(&token.start) && is_any_keyword(token, &["COMMENT", "CHECK"]));
     let kept = kept.map_or("", |token| &create[token.start..span.end]);
+
     let digits = column.ty.decimals.or(column.ty.length).unwrap_or(0);
     let now = format!("CURRENT_TIMESTAMP({digits})");
     // MariaDB also adds the default.
-    let default = present.default.as_ref().map(|_| format!(" DEFAULT {now}")).unwrap_or_default();
+    let default = if present.default.is_some() { format!(" DEFAULT {now}") } else { String::new() };
     let invisible = if column.invisible { " INVISIBLE" } else { "" };
     let name = quote_identifier(&column.name);
     Ok(Some(format!("MODIFY {name} TIMESTAMP({digits}) NOT NULL{default} ON UPDATE {now}{invisible} {kept}")))

@@ -25,12 +25,9 @@ const DEFAULTS_ORDINAL: u32 = 1 << 19;
 ///   step defines them as JSON again.
 pub fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<DdlStep>, RuleError> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
+    let Some(clauses) = AlterClauses::parse(&sql) else { return Ok(vec![step]) };
     // The last object has the table's name after the statement.
-    let (Some(clauses), Some(DdlObject { schema, table: Some(table) })) =
-        (AlterClauses::parse(&sql), step.objects.last())
-    else {
-        return Ok(vec![step]);
-    };
+    let Some(DdlObject { schema, table: Some(table) }) = step.objects.last() else { return Ok(vec![step]) };
     let new_name = TableName::new(schema, table);
     let Some(alter) = AlterTable::recognise(&sql) else { return Ok(vec![step]) };
     let converts = alter.has(Operation::ConvertCharset);
@@ -48,10 +45,11 @@ pub fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<Dd
         if is_filled && let Some(ty) = own.get(1) {
             with_defaults.insert_str(ty.end, " DEFAULT 'null'");
         }
+
         if converts {
             let position = own.iter().find(|token| is_any_keyword(token, &["FIRST", "AFTER"]));
-            corrections
-                .push(format!("MODIFY {}", &sql[span.start..position.map_or(span.end, |word| word.start)]));
+            let end = position.map_or(span.end, |word| word.start);
+            corrections.push(format!("MODIFY {}", &sql[span.start..end]));
         } else if is_filled {
             corrections.push(format!("ALTER COLUMN {} DROP DEFAULT", quote_identifier(&column.name)));
         }
@@ -75,13 +73,17 @@ pub fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<Dd
     let correction = format!("ALTER TABLE {} {}", new_name.quoted(), corrections.join(", "));
     let second = second_step(&step, correction, DdlClass::Repeatable);
     step.sql = with_defaults.into_bytes();
+    if new_defaults.is_empty() {
+        return Ok(vec![step, second]);
+    }
+
     // The second step has restored the defaults that the columns had before the statement.
-    let third = (!new_defaults.is_empty()).then(|| DdlStep {
+    let third = DdlStep {
         ordinal: second.ordinal | DEFAULTS_ORDINAL,
         sql: format!("ALTER TABLE {} {}", new_name.quoted(), new_defaults.join(", ")).into_bytes(),
         ..second.clone()
-    });
-    Ok([step, second].into_iter().chain(third).collect())
+    };
+    Ok(vec![step, second, third])
 }
 
 /// Returns the name of each JSON column of the step's table, and its attributes after the character set and collation.

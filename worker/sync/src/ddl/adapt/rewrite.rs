@@ -31,36 +31,46 @@ pub fn rewrite_for_target(
     statement: &Statement,
 ) -> Result<Vec<DdlStep>, RuleError> {
     steps = complete_translation(facts, steps)?;
-    let before_key = facts.source.flavor == Flavor::MySql && !facts.dialect.is_same_family();
     for step in &mut steps {
-        let sql = String::from_utf8_lossy(&step.sql).into_owned();
-        let upper = sql.to_ascii_uppercase();
-        let adds_key = ["KEY", "INDEX", "UNIQUE"].iter().any(|word| upper.contains(word));
-        let matters = adds_key || (before_key && upper.contains("FIRST"));
-        let [object, ..] = step.objects.as_slice() else { continue };
-        let Some(table) = object.table.as_ref().filter(|_| matters && upper.starts_with("ALTER")) else {
-            continue;
-        };
-        let Some(model) = facts.target_table(&TableName::new(&object.schema, table))? else { continue };
-        if let Some(rewritten) = model.adapt_alter_for_target(&sql, before_key) {
-            step.sql = rewritten.into_bytes();
-        }
+        adapt_keys_and_positions(facts, step)?;
     }
+
     if let [step] = steps.as_mut_slice() {
         implicit_changes::add_implicit_changes(facts, step, statement)?;
         let enforce = suspended_checks::suspend_checks_for_rename(facts, step)?;
         steps.extend(enforce);
     }
+
     steps = steps.into_iter().flat_map(|step| split_rename_clause(facts, step)).collect();
     if facts.dialect.is_to_mariadb() {
         let adapted = steps.into_iter().map(|step| json_columns::adapt_json_columns(facts, step));
         steps = adapted.collect::<Result<Vec<_>, _>>()?.concat();
     }
-    Ok(if facts.target.mariadb {
-        steps
-    } else {
-        steps.into_iter().flat_map(split_create_or_replace).collect()
-    })
+    if !facts.target.mariadb {
+        steps = steps.into_iter().flat_map(split_create_or_replace).collect();
+    }
+    Ok(steps)
+}
+
+/// Lets the target table's definition rewrite an ALTER TABLE that may add a key, or put a column first.
+fn adapt_keys_and_positions(facts: &Facts<'_>, step: &mut DdlStep) -> Result<(), RuleError> {
+    let keep_key_first = facts.source.flavor == Flavor::MySql && !facts.dialect.is_same_family();
+    let sql = String::from_utf8_lossy(&step.sql).into_owned();
+
+    // The text is checked first, so that most statements need no query.
+    let upper = sql.to_ascii_uppercase();
+    let may_add_key = ["KEY", "INDEX", "UNIQUE"].iter().any(|word| upper.contains(word));
+    let may_need_rewrite = may_add_key || (keep_key_first && upper.contains("FIRST"));
+    if !may_need_rewrite || !upper.starts_with("ALTER") {
+        return Ok(());
+    }
+
+    let Some(table) = step_table(step) else { return Ok(()) };
+    let Some(model) = facts.target_table(&table)? else { return Ok(()) };
+    if let Some(rewritten) = model.adapt_alter_for_target(&sql, keep_key_first) {
+        step.sql = rewritten.into_bytes();
+    }
+    Ok(())
 }
 
 /// Splits MariaDB's `CREATE OR REPLACE` of a table or database into the two statements that it stands for.
@@ -70,13 +80,18 @@ fn split_create_or_replace(step: DdlStep) -> Vec<DdlStep> {
     let mut c = Cursor::new(&tokens);
     let replaces =
         c.eat_words(&["CREATE", "OR", "REPLACE"]) && c.is_any_word(&["TABLE", "DATABASE", "SCHEMA"]);
-    let drop = match step.objects.first().filter(|_| replaces) {
+    if !replaces {
+        return vec![step];
+    }
+
+    let drop = match step.objects.first() {
         None => return vec![step],
         Some(DdlObject { schema, table: Some(table) }) => {
             format!("DROP TABLE IF EXISTS {}", TableName::new(schema, table).quoted())
         }
         Some(database) => format!("DROP DATABASE IF EXISTS {}", quote_identifier(&database.schema)),
     };
+
     let create = second_step(&step, format!("CREATE {}", &sql[c.offset()..]), DdlClass::Decidable);
     vec![DdlStep { sql: drop.into_bytes(), ..step }, create]
 }
@@ -85,15 +100,15 @@ fn split_create_or_replace(step: DdlStep) -> Vec<DdlStep> {
 /// ALTER DATABASE that has no options left, and rejects a statement that cannot be translated.
 fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, RuleError> {
     steps.retain(|step| !is_alter_database_without_options(&String::from_utf8_lossy(&step.sql)));
-    let (dialect, mut altered) = (facts.dialect, HashSet::new());
+
+    let dialect = facts.dialect;
+    let mut altered = HashSet::new();
     for step in &mut steps {
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
         reject_untranslatable(&sql, dialect.rejection_reason(&sql))?;
         step.session.extend(dialect.session_setting().map(str::to_owned));
-        let Some(object) = step.objects.first() else { continue };
-        let Some(table) = object.table.as_ref().map(|table| TableName::new(&object.schema, table)) else {
-            continue;
-        };
+
+        let Some(table) = step_table(step) else { continue };
         // The target's definition is out of date after the first statement on a table.
         if !altered.insert(table.clone()) || !dialect.depends_on_table(&sql) {
             continue;
@@ -125,7 +140,8 @@ fn reject_untranslatable(sql: &str, reason: Option<String>) -> Result<(), Failur
 /// is left.
 fn is_alter_database_without_options(sql: &str) -> bool {
     let tokens = tokenize_or_empty(sql, SqlMode::default());
-    matches!(tokens.as_slice(), [alter, kind, _] if alter.is_word("ALTER") && (kind.is_word("DATABASE") || kind.is_word("SCHEMA")))
+    let [alter, kind, _name] = tokens.as_slice() else { return false };
+    alter.is_word("ALTER") && (kind.is_word("DATABASE") || kind.is_word("SCHEMA"))
 }
 
 /// Keeps the ordinal of the RENAME apart from that of a `second_step` of the ALTER TABLE.
@@ -137,7 +153,10 @@ const RENAME_ORDINAL: u32 = 1 << 21;
 /// those of its children with the old name. MariaDB can also leave the old table behind.
 fn split_rename_clause(facts: &Facts<'_>, step: DdlStep) -> Vec<DdlStep> {
     let is_needed = facts.source_is_mysql_8() && (facts.target.mariadb || facts.target_is_mysql_57());
-    is_needed.then(|| alter_then_rename(&step)).flatten().unwrap_or_else(|| vec![step])
+    if is_needed && let Some(steps) = alter_then_rename(&step) {
+        return steps;
+    }
+    vec![step]
 }
 
 /// Splits a step into an ALTER TABLE and a RENAME TABLE. Returns `None` unless the step does both.
@@ -145,6 +164,7 @@ fn alter_then_rename(step: &DdlStep) -> Option<Vec<DdlStep>> {
     let [old, DdlObject { schema, table: Some(table) }] = step.objects.as_slice() else { return None };
     let new_name = TableName::new(schema, table);
     let old_name = step_table(step).filter(|name| *name != new_name)?;
+
     let alter = AlterClauses::parse(&String::from_utf8_lossy(&step.sql))?.without_rename()?.to_string();
     let class = recovery_class(parse(&alter, SqlMode::default(), &old.schema).ok()?.first()?);
     let rename = format!("RENAME TABLE {} TO {}", old_name.quoted(), new_name.quoted());

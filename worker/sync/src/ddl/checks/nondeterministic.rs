@@ -1,7 +1,7 @@
 //! Rejects new columns that each server would fill with different values. Existing rows would differ, and
 //! later changes would match the wrong rows.
 use dm_schema::{
-    SqlMode, TableModel, TableName,
+    SqlMode, TableModel,
     alter_table::{AlterTable, Operation},
     lex::tokenize,
 };
@@ -10,7 +10,7 @@ use dm_worker_core::checkpoint::reload_advice::reload_table_steps;
 
 use crate::ddl::{
     facts::{Facts, RuleError},
-    plan::ddl_rejection,
+    plan::{ddl_rejection, step_table},
 };
 
 /// Functions whose results differ between servers even in identical sessions. Defaults that use sequences are
@@ -40,16 +40,17 @@ const NONDETERMINISTIC_FUNCTIONS: [&str; 18] = [
 pub fn check_new_column_values(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(), RuleError> {
     for step in steps {
         let sql = String::from_utf8_lossy(&step.sql);
-        let Some(object) = step.objects.first().filter(|_| may_add_nondeterministic_column(&sql)) else {
+        if !may_add_nondeterministic_column(&sql) {
             continue;
-        };
-        let Some(table) = &object.table else { continue };
-        let target = TableName::new(&object.schema, table);
+        }
+
+        let Some(target) = step_table(step) else { continue };
         let Some(model) = facts.target_table(&target)? else { continue };
         let Some((column, reason)) = find_nondeterministic_column(model, &sql) else { continue };
         if !facts.target_has_rows(&target)? {
             continue;
         }
+
         let message = format!(
             "the existing rows of table {target} would get different values in column {column} than on \
              the source: {reason}"
@@ -79,26 +80,29 @@ fn may_add_nondeterministic_column(sql: &str) -> bool {
 fn find_nondeterministic_column(before: &TableModel, sql: &str) -> Option<(String, &'static str)> {
     // A statement that does not fit the definition is not executed anyway.
     let added = before.columns_added(sql, SqlMode::default()).ok()?;
-    added.into_iter().find_map(|column| {
+    for column in added {
         if column.auto_increment && before.identity_key().is_none() {
             return Some((
                 column.name,
                 "the table has no key, so each server numbers the rows in its own order",
             ));
         }
-        let default = column.default.as_deref().unwrap_or_default();
-        let tokens = tokenize(default, SqlMode::default()).ok()?;
-        let calls = |function: &&str| {
-            tokens.iter().enumerate().any(|(i, t)| {
-                let called = tokens.get(i + 1).is_some_and(|next| next.is_punct('('));
-                t.is_word(function) && (called || function.starts_with("CURRENT_"))
-            })
-        };
-        NONDETERMINISTIC_FUNCTIONS
-            .iter()
-            .any(calls)
-            .then_some((column.name, "the default value is nondeterministic"))
-    })
+        if is_nondeterministic(column.default.as_deref().unwrap_or_default()) {
+            return Some((column.name, "the default value is nondeterministic"));
+        }
+    }
+    None
+}
+
+fn is_nondeterministic(expression: &str) -> bool {
+    let Ok(tokens) = tokenize(expression, SqlMode::default()) else { return false };
+    let is_called = |function: &&str| {
+        tokens.iter().enumerate().any(|(at, token)| {
+            let has_arguments = tokens.get(at + 1).is_some_and(|next| next.is_punct('('));
+            token.is_word(function) && (has_arguments || function.starts_with("CURRENT_"))
+        })
+    };
+    NONDETERMINISTIC_FUNCTIONS.iter().any(is_called)
 }
 
 #[cfg(test)]

@@ -39,15 +39,18 @@ pub fn check_partition_rows(
     statement: &Statement,
 ) -> Result<(), RuleError> {
     let ([part], [step]) = (statement.statements.as_slice(), steps) else { return Ok(()) };
-    let (Some(source), Some(target), DdlKind::AlterTable) = (part.subject(), step_table(step), part.kind)
-    else {
+    if part.kind != DdlKind::AlterTable {
         return Ok(());
-    };
+    }
+
+    let Some(source) = part.subject() else { return Ok(()) };
+    let Some(target) = step_table(step) else { return Ok(()) };
     let Some(partitions) = emptied_partitions(part.canonical()) else { return Ok(()) };
     let Some(cause) = distribution_difference(facts, source, &target, &partitions)? else { return Ok(()) };
     if !facts.target_has_rows(&target)? {
         return Ok(());
     }
+
     let reason =
         format!("the partitions of {target} hold different rows on the target than on the source: {cause}");
     let advice = format!(
@@ -84,7 +87,10 @@ pub fn adapt_drop_partition(
         step.session.push(format!("SET old_alter_table = {}", u8::from(keeps_rows)));
         return Ok(None);
     }
-    Ok(keeps_rows.then(|| ResultMismatch {
+    if !keeps_rows {
+        return Ok(None);
+    }
+    Ok(Some(ResultMismatch {
         reason: "the source has moved the rows of the dropped partition to another partition, and the target would delete them"
             .to_owned(),
         advice: "Use binlog replace to replace the statement with a REORGANIZE PARTITION that merges the \
@@ -121,22 +127,27 @@ fn distribution_difference(
 ) -> Result<Option<String>, RuleError> {
     let Some(create) = facts.target_create_table(target, None)? else { return Ok(None) };
     let Some(table) = TableObjects::from_definition(create) else { return Ok(None) };
+
     let names_subpartition = !partitions.iter().all(|name| table.has_partition(name));
-    let of_subpartitions = parse_partition_method(create, "SUBPARTITION").filter(|_| names_subpartition);
+    let of_subpartitions =
+        if names_subpartition { parse_partition_method(create, "SUBPARTITION") } else { None };
     match of_subpartitions.or_else(|| parse_partition_method(create, "PARTITION")) {
         Some(PartitionMethod::Key(_)) if facts.target_is_tidb() => {
             Ok(Some("TiDB has another hash function for KEY partitioning".to_owned()))
         }
         Some(PartitionMethod::Hash | PartitionMethod::LinearHash) if facts.target_is_tidb() => {
-            let is_plain = source_partition_method(facts, source)? == Some(PartitionMethod::Hash);
-            Ok((!is_plain)
-                .then(|| "TiDB distributes the rows of LINEAR HASH partitioning as HASH does".to_owned()))
+            if source_partition_method(facts, source)? == Some(PartitionMethod::Hash) {
+                return Ok(None);
+            }
+            Ok(Some("TiDB distributes the rows of LINEAR HASH partitioning as HASH does".to_owned()))
         }
         Some(PartitionMethod::Key(names)) => {
             let model = &table.model;
-            let columns: Vec<&Column> = match model.identity_key().filter(|_| names.is_empty()) {
-                Some((_, indexes)) => indexes.iter().map(|index| &model.columns[*index]).collect(),
-                None => names.iter().filter_map(|name| model.column(name)).collect(),
+            let columns: Vec<&Column> = match model.identity_key() {
+                Some((_, indexes)) if names.is_empty() => {
+                    indexes.iter().map(|index| &model.columns[*index]).collect()
+                }
+                _ => names.iter().filter_map(|name| model.column(name)).collect(),
             };
             for column in columns {
                 if !hashes_alike(facts, source, column)? {
@@ -169,6 +180,7 @@ fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Resul
             kind.is_integer() || kind.is_binary() || matches!(kind, TypeKind::Decimal | TypeKind::DateTime);
         return Ok(is_portable || facts.dialect.is_same_family());
     }
+
     // If the table is gone from the source, a later statement drops or renames it, and only the families can be compared.
     let on_source = source_collation(facts, source, column)?;
     Ok(on_source.map_or(facts.dialect.is_same_family(), |own| own == effective_collation(column)))
@@ -188,10 +200,12 @@ pub fn sorts_alike(
     let Some(on_source) = on_source.filter(|own| *own != on_target && !same_rules(own, &on_target)) else {
         return Ok(true);
     };
+
     // Dates and codes sort alike in a collation and its closest substitute.
     let letters =
         if [&on_source, &on_target].iter().all(|name| name.ends_with("_ci")) { "A-Za-z" } else { "" };
-    let (table, name) = (target.quoted(), quote_identifier(&column.name));
+    let table = target.quoted();
+    let name = quote_identifier(&column.name);
     let others = format!("SELECT 1, 1 FROM {table} WHERE {name} NOT REGEXP '^[0-9{letters}-]*$' LIMIT 1");
     Ok(facts.target_scan(others)?.is_empty())
 }
@@ -222,12 +236,12 @@ fn source_partition_method(
         let mut newest_first = table.altered.iter().rev().map(|ddl| &ddl.sql).chain([&table.create]);
         newest_first.find_map(|sql| parse_partition_method(sql, "PARTITION"))
     });
-    match known {
-        Some(method) => Ok(Some(method)),
-        None => Ok(facts
-            .source_create_table(source)?
-            .and_then(|create| parse_partition_method(create, "PARTITION"))),
+    if known.is_some() {
+        return Ok(known);
     }
+
+    let create = facts.source_create_table(source)?;
+    Ok(create.and_then(|create| parse_partition_method(create, "PARTITION")))
 }
 
 /// Reads the `PARTITION BY` or `SUBPARTITION BY` clause of a statement.
@@ -235,14 +249,17 @@ fn parse_partition_method(sql: &str, level: &str) -> Option<PartitionMethod> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
     c.seek(tokens.windows(2).position(|t| t[0].is_word(level) && t[1].is_word("BY"))? + 2);
+
     let is_linear = c.eat_word("LINEAR");
     if c.is_word("HASH") {
         return Some(if is_linear { PartitionMethod::LinearHash } else { PartitionMethod::Hash });
     }
+
     let is_key = c.is_word("KEY");
     if !is_key && !c.is_words(&["RANGE", "COLUMNS"]) {
         return Some(PartitionMethod::ByValue);
     }
+
     let list = tokens[c.index()..].iter().skip_while(|t| !t.is_punct('(')).take_while(|t| !t.is_punct(')'));
     let columns = list.filter_map(|token| Some(token.identifier()?.into_owned())).collect();
     Some(if is_key { PartitionMethod::Key(columns) } else { PartitionMethod::RangeColumns(columns) })

@@ -36,6 +36,7 @@ pub fn check_row_order(facts: &Facts<'_>, steps: &[DdlStep], statement: &Stateme
         } else {
             continue;
         };
+
         let advice = format!(
             "To copy the table again with the source's values, {}. If the rows may differ, use binlog \
              replace to replace the statement with itself.",
@@ -113,7 +114,9 @@ fn has_same_row_order(
     if is_non_transactional(facts, part, None)? {
         return Ok(false);
     }
+
     let Some(source) = part.subject() else { return Ok(true) };
+
     // MySQL 5.7 ignores DESC, and so does a task that reads from it.
     let descends = |key: &Key| key.parts.iter().any(|part| part.descending);
     let on_source = facts.table_before(source)?;
@@ -122,6 +125,7 @@ fn has_same_row_order(
     if source_descends && !descends(key) && !facts.source_is_mysql_57() {
         return Ok(false);
     }
+
     for column in columns.iter().filter_map(|index| target.columns.get(*index)) {
         if column.ty.kind.is_text() && !sorts_alike(facts, source, name, column)? {
             return Ok(false);
@@ -145,6 +149,7 @@ fn inherits_auto_increment_counter(
     if modified.peek().is_none() {
         return Ok(false);
     }
+
     let before = facts.target_table(table)?.filter(|before| before.column(&new.column.name).is_none());
     let had_counter =
         |name| before.and_then(|before| before.column(name)).is_some_and(|old| old.auto_increment);
@@ -158,6 +163,7 @@ fn duplicate_search_clauses(key: &Key, before: &TableModel) -> String {
         Some(part.prefix.map_or_else(|| name.clone(), |length| format!("LEFT({name}, {length})")))
     };
     let Some(values) = key.parts.iter().map(value).collect::<Option<Vec<_>>>() else { return String::new() };
+
     let not_null = if key.primary {
         String::new()
     } else {

@@ -17,14 +17,15 @@ pub fn resolve_default_charset(facts: &Facts<'_>, statement: &mut Statement) -> 
     for part in statement.statements.iter_mut().filter(|part| part.kind.is_ddl()) {
         let sql = part.canonical().to_owned();
         let tokens = tokenize_or_empty(&sql, SqlMode::default());
+        // The text is edited from its end, so that the earlier offsets stay valid.
         for at in (1..tokens.len()).rev() {
-            let mut c = Cursor::new(&tokens);
-            c.seek(at);
-            let names_charset = c.eat_word("CHARSET") || c.eat_words(&["CHARACTER", "SET"]);
-            c.eat_punct('=');
-            let Some(word) = c.take().filter(|word| names_charset && word.is_word("DEFAULT")) else {
+            let mut c = Cursor::at(&tokens, at);
+            if !c.eat_word("CHARSET") && !c.eat_words(&["CHARACTER", "SET"]) {
                 continue;
-            };
+            }
+            c.eat_punct('=');
+            let Some(word) = c.take().filter(|word| word.is_word("DEFAULT")) else { continue };
+
             let converts = tokens[at - 1].is_word("TO");
             let resolved = match default_database(facts, part, converts, &statement.schema) {
                 Some(database) => database_charset(facts, database)?,
@@ -32,12 +33,14 @@ pub fn resolve_default_charset(facts: &Facts<'_>, statement: &mut Statement) -> 
                     .and_then(|own| Some((charset_of_collation(own)?.to_owned(), Some(own.to_owned())))),
             };
             let Some((charset, collation)) = resolved else { continue };
+
             // MariaDB takes only the character set from the database.
-            let inherited = collation.filter(|_| facts.source.flavor == Flavor::MySql);
+            let inherited = if facts.source.flavor == Flavor::MySql { collation } else { None };
             let text = match inherited.as_deref().or(default_collation(&charset)) {
                 Some(collation) if !c.is_word("COLLATE") => format!("{charset} COLLATE {collation}"),
                 _ => charset,
             };
+
             part.remove_text(word.start..word.end);
             part.insert_text(&[(word.start, text)]);
         }
@@ -56,7 +59,11 @@ fn default_database<'a>(
     match part.kind {
         DdlKind::CreateDatabase | DdlKind::AlterDatabase => None,
         _ if converts && facts.source.flavor == Flavor::MySql => {
-            Some(current).filter(|name| !name.is_empty())
+            if current.is_empty() {
+                None
+            } else {
+                Some(current)
+            }
         }
         _ => part.subject().map(|table| table.schema.as_str()),
     }
@@ -70,6 +77,7 @@ fn database_charset(facts: &Facts<'_>, name: &str) -> Result<Option<(String, Opt
     {
         return Ok(Some((copy.charset.clone(), Some(copy.collation.clone()))));
     }
+
     let present = facts.source_charsets()?.iter().find(|(schema, _)| schema == name);
     Ok(present.map(|(_, charset)| (charset.clone(), None)))
 }

@@ -27,6 +27,7 @@ pub fn complete_printed_definition(facts: &Facts<'_>, statement: &mut Statement)
     if facts.catalog.rules.target_of(&table)?.is_none() {
         return Ok(());
     }
+
     restore_literals(facts, part, &table)?;
     let mismatch = match printed {
         PrintedDefinition::Complete => None,
@@ -59,6 +60,7 @@ fn add_table_charset(
     let Some(TableModel { charset: Some(charset), collation, .. }) = facts.source_table(table)? else {
         return Ok(None);
     };
+
     let collation = collation.as_deref().or(default_collation(charset));
     let options = format!(
         " DEFAULT CHARSET={charset}{}",
@@ -73,6 +75,7 @@ fn add_table_charset(
             ),
         }));
     }
+
     let tokens = tokenize_or_empty(part.canonical(), SqlMode::default());
     if let Some(columns) = tokens.iter().position(|token| token.is_punct('(')) {
         let mut c = Cursor::new(&tokens);
@@ -92,14 +95,18 @@ fn restore_literals(facts: &Facts<'_>, part: &mut DdlStatement, table: &TableNam
     if suspects.is_empty() {
         return Ok(());
     }
+
     let Some(exact) = facts.source_create_table(table)? else { return Ok(()) };
-    let [logged_tokens, exact_tokens] = [&sql, exact].map(|text| tokenize_or_empty(text, SqlMode::default()));
+    let logged_tokens = tokenize_or_empty(&sql, SqlMode::default());
+    let exact_tokens = tokenize_or_empty(exact, SqlMode::default());
     let exact_columns = defined_columns(exact);
+
     // Replace the last literal first, so that the positions of the others stay valid.
     for logged in suspects.iter().rev() {
         let Some(present) = exact_columns.iter().find(|d| d.column.is_named(&logged.column.name)) else {
             continue;
         };
+
         let is_printed_as =
             if logged.column.ty.kind == TypeKind::Float { is_rounded } else { has_lost_characters };
         let pairs = column_literals(&logged_tokens, &logged.span)

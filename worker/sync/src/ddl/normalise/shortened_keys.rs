@@ -17,6 +17,7 @@ pub fn redefine_shortened_keys(facts: &Facts<'_>, statement: &mut Statement) -> 
         if !facts.dialect.is_to_mariadb() || part.kind != DdlKind::AlterTable || !drops {
             continue;
         }
+
         let Some(subject) = part.subject() else { continue };
         let Some(before) = facts.table_before(subject)? else { continue };
         let added = shortened_key_clauses(&before, part.canonical());
@@ -34,6 +35,7 @@ fn shortened_key_clauses(before: &TableModel, sql: &str) -> String {
     if after.apply_alter(sql, SqlMode::default()).is_err() {
         return String::new();
     }
+
     let mut added = String::new();
     for key in before.unique_keys().filter(|key| !drops_key(sql, key)) {
         let same = |other: &&Key| other.name.eq_ignore_ascii_case(&key.name);
@@ -41,16 +43,19 @@ fn shortened_key_clauses(before: &TableModel, sql: &str) -> String {
         else {
             continue;
         };
+
         let part = |part: &dm_schema::KeyPart| {
             let name = quote_identifier(part.column.as_ref()?);
             let prefix = part.prefix.map(|n| format!("({n})")).unwrap_or_default();
             Some(format!("{name}{prefix}{}", if part.descending { " DESC" } else { "" }))
         };
         let Some(parts) = left.parts.iter().map(part).collect::<Option<Vec<_>>>() else { continue };
+
         let name = quote_identifier(&key.name);
-        let (drop, add) = match key.primary {
-            true => ("PRIMARY KEY".to_owned(), "PRIMARY KEY".to_owned()),
-            false => (format!("KEY {name}"), format!("UNIQUE KEY {name}")),
+        let (drop, add) = if key.primary {
+            ("PRIMARY KEY".to_owned(), "PRIMARY KEY".to_owned())
+        } else {
+            (format!("KEY {name}"), format!("UNIQUE KEY {name}"))
         };
         added.push_str(&format!(", DROP {drop}, ADD {add} ({})", parts.join(", ")));
     }

@@ -18,7 +18,7 @@ pub fn is_non_transactional(
     named: Option<&str>,
 ) -> Result<bool, RuleError> {
     let Some(subject) = part.subject() else { return Ok(false) };
-    let known = facts.catalog.get(subject).filter(|_| part.kind == DdlKind::AlterTable);
+    let known = if part.kind == DdlKind::AlterTable { facts.catalog.get(subject) } else { None };
     let known = known.map(StoredTable::model).transpose()?.and_then(|model| model.engine);
     Ok(match named.or(known.as_deref()) {
         Some(engine) => becomes_innodb(engine),
@@ -36,24 +36,28 @@ pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement)
     let in_comments = facts.source_is_mysql_57() && has_foreign_keys_only_in_comments(&statement.sql);
     for part in &mut statement.statements {
         let sql = part.canonical().to_owned();
-        let items = foreign_key_spans(&sql);
-        let Some(subject) = part.subject().filter(|_| part.kind.is_ddl() && !items.is_empty()) else {
+        if !part.kind.is_ddl() || foreign_key_spans(&sql).is_empty() {
             continue;
-        };
+        }
+        let Some(subject) = part.subject() else { continue };
         if facts.catalog.rules.target_of(subject)?.is_none() {
             continue;
         }
-        let (old_keys, after) = match part.kind {
-            DdlKind::CreateTable => {
-                (Vec::new(), TableModel::parse_create(&sql, mode, "", &TableDefaults::default()).ok())
+
+        let (old_keys, after) = if part.kind == DdlKind::CreateTable {
+            let Ok(created) = TableModel::parse_create(&sql, mode, "", &TableDefaults::default()) else {
+                continue;
+            };
+            (Vec::new(), created)
+        } else {
+            let Some(before) = facts.table_before(subject)? else { continue };
+            let mut after = TableModel { engine: None, ..before.clone() };
+            if after.apply_alter(&sql, mode).is_err() {
+                continue;
             }
-            _ => {
-                let Some(before) = facts.table_before(subject)? else { continue };
-                let mut after = TableModel { engine: None, ..before.clone() };
-                (before.keys, after.apply_alter(&sql, mode).is_ok().then_some(after))
-            }
+            (before.keys, after)
         };
-        let Some(after) = after else { continue };
+
         // Without foreign key checks, ALTER TABLE can run in place, and then uses the parsed statement.
         let added_in_place = in_comments
             && part.kind == DdlKind::AlterTable
@@ -61,9 +65,11 @@ pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement)
             && facts
                 .source_table(subject)?
                 .is_none_or(|now| now.foreign_keys.len() >= after.foreign_keys.len());
-        if (!in_comments || added_in_place) && !is_non_transactional(facts, part, after.engine.as_deref())? {
+        let is_skipped_as_comment = in_comments && !added_in_place;
+        if !is_skipped_as_comment && !is_non_transactional(facts, part, after.engine.as_deref())? {
             continue;
         }
+
         let mut indexes = after.keys.iter().filter(|key| key.implicit && !old_keys.contains(key));
         while let Some(item) = foreign_key_spans(part.canonical()).pop() {
             match indexes.next_back() {
@@ -105,6 +111,7 @@ fn foreign_key_spans(sql: &str) -> Vec<ForeignKeySpan> {
         c.seek(at);
         c.skip_item();
         let definition = tokens[first].start..c.end_of_last();
+
         let with_separator = match &tokens[..first] {
             [.., comma, add] if comma.is_punct(',') && add.is_word("ADD") => comma.start..definition.end,
             [.., comma] if comma.is_punct(',') => comma.start..definition.end,

@@ -21,6 +21,7 @@ pub fn resolve_utf8_alias(facts: &Facts<'_>, statement: &mut Statement) -> Resul
         if offsets.is_empty() || !source_used_utf8mb4(facts, part, by_default)? {
             continue;
         }
+
         let suffixes: Vec<_> = offsets.into_iter().map(|at| (at, "mb4".to_owned())).collect();
         part.insert_text(&suffixes);
         let defaults = DefaultCollations { utf8mb4: default_collation(UTF8MB4), database: None };
@@ -37,9 +38,11 @@ fn source_used_utf8mb4(facts: &Facts<'_>, part: &DdlStatement, by_default: bool)
     if rules.target_of(subject)?.is_none() || rules.target_of(name)?.is_none() {
         return Ok(by_default);
     }
+
     if is_utf8mb4_now(facts, part, name, &[])? != Some(!by_default) {
         return Ok(by_default);
     }
+
     // Either the session had its own `old_mode`, or a later statement has changed the character set.
     let Some(later) = facts.later_ddl(name)? else { return Ok(by_default) };
     Ok(is_utf8mb4_now(facts, part, name, later)?.unwrap_or(by_default))
@@ -60,12 +63,16 @@ fn is_utf8mb4_now(
         let own = facts.source_charsets()?.iter().find(|(schema, _)| *schema == name.schema);
         return Ok(own.and_then(|(_, charset)| is_utf8mb4(&normalise_charset(charset))));
     }
+
     let Some(mut current) = facts.source_table(name)?.cloned() else { return Ok(None) };
     for redefined in later.iter().flat_map(|part| defined_columns(part.canonical())) {
         current.columns.retain(|column| !column.is_named(&redefined.column.name));
     }
-    let before = part.subject().and_then(|subject| facts.catalog.get(subject));
-    let before = before.filter(|_| part.kind == DdlKind::AlterTable).map(StoredTable::model).transpose()?;
+    let before = match part.subject() {
+        Some(subject) if part.kind == DdlKind::AlterTable => facts.catalog.get(subject),
+        _ => None,
+    };
+    let before = before.map(StoredTable::model).transpose()?;
     Ok(columns_became_utf8mb4(part, before.as_ref(), &current, name))
 }
 
@@ -92,7 +99,8 @@ fn columns_became_utf8mb4(
     current: &TableModel,
     name: &TableName,
 ) -> Option<bool> {
-    let (sql, mode) = (part.canonical(), SqlMode::default().with_mariadb(true));
+    let sql = part.canonical();
+    let mode = SqlMode::default().with_mariadb(true);
     let after = match before {
         Some(before) => {
             let mut after = before.clone();
@@ -101,6 +109,7 @@ fn columns_became_utf8mb4(
         }
         None => TableModel::parse_create(sql, mode, &name.schema, &TableDefaults::default()).ok()?,
     };
+
     let had = |column: &str| {
         before.and_then(|b| b.column(column)).is_some_and(|c| c.charset.as_deref() == Some(UTF8MB3))
     };
@@ -110,7 +119,7 @@ fn columns_became_utf8mb4(
         given.filter_map(|c| current.column(&c.name).filter(|present| present.ty.kind == c.ty.kind));
     let mut evidence = unchanged.filter_map(|c| is_utf8mb4(c.charset.as_deref()?));
     let first = evidence.next()?;
-    evidence.all(|other| other == first).then_some(first)
+    if evidence.all(|other| other == first) { Some(first) } else { None }
 }
 
 /// Returns `true` for utf8mb4, `false` for utf8mb3, and `None` for other character sets.

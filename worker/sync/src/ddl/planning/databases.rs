@@ -10,6 +10,7 @@ use dm_schema::{
 };
 use dm_target::{DdlClass, DdlObject, DdlStep, TxnId};
 use dm_worker_core::{
+    rules::Rules,
     tables::schema_tracker::SchemaTracker,
     target_server::DatabaseContents,
     transaction::assembler::{Statement, abbreviate_sql},
@@ -50,7 +51,9 @@ pub fn remove_read_only(statement: &mut Statement) -> Option<PlanNote> {
     let sql = part.canonical().to_owned();
     let tokens = tokenize(&sql, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
-    let (mut options, mut other_tokens) = (Vec::new(), 0);
+
+    let mut options = Vec::new();
+    let mut other_tokens = 0;
     while !c.at_end() {
         let start = c.offset();
         if c.eat_words(&["READ", "ONLY"]) {
@@ -62,6 +65,7 @@ pub fn remove_read_only(statement: &mut Statement) -> Option<PlanNote> {
             other_tokens += 1;
         }
     }
+
     if options.is_empty() {
         return None;
     }
@@ -69,7 +73,9 @@ pub fn remove_read_only(statement: &mut Statement) -> Option<PlanNote> {
     if other_tokens == 3 {
         part.skip(SkipReason::Other("READ ONLY option"));
     } else {
-        options.into_iter().rev().for_each(|option| part.remove_text(option));
+        for option in options.into_iter().rev() {
+            part.remove_text(option);
+        }
     }
     Some(PlanNote::warning(&sql, "the READ ONLY option of a database is not replicated"))
 }
@@ -93,19 +99,21 @@ pub fn restrict_database_steps(
     let Some(source) = part.subject().filter(|s| s.is_schema() && part.kind.is_ddl()) else {
         return Ok(());
     };
+
     for mut step in std::mem::take(&mut plan.steps) {
         let Some(object) = step.objects.first() else { continue };
         let target = TableName::schema_only(&object.schema);
         let ddl = DatabaseDdl { part, source, target, statement };
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
+
         // TiDB has no routines and events.
-        let uncertain = facts
+        let with_hidden_objects = facts
             .target_database(&ddl.target.schema)?
             .filter(|db| db.hides_objects && !facts.target_is_tidb());
         let creates = part.kind == DdlKind::CreateDatabase && !part.is_create_or_replace();
-        if creates
-            && (!part.if_not_exists || statement.effective)
-            && uncertain
+        let has_created_on_source = creates && (!part.if_not_exists || statement.effective);
+        if has_created_on_source
+            && with_hidden_objects
                 .is_some_and(|existing| existing.is_empty() && !database_options_match(&sql, existing))
             && !is_shared_database(facts.catalog, source, &ddl.target)?
         {
@@ -114,25 +122,24 @@ pub fn restrict_database_steps(
             plan.steps.extend(alter_database_step(&step, &sql));
             continue;
         }
-        match skip_reason(facts, &ddl, &sql, &mut plan.notes)? {
-            Some(reason) => {
-                let text = format!("skipping a database statement on the target: {reason}");
-                plan.notes.push(PlanNote::warning(&sql, text));
-            }
-            None => {
-                if is_shared_database(facts.catalog, source, &ddl.target)? {
-                    // Another source may be creating the database concurrently.
-                    step.sql = create_database_if_not_exists(&step.sql);
-                }
-                if part.kind == DdlKind::DropDatabase && facts.catalog.others_write_to(&ddl.target) {
-                    plan.pending.removes.push((ddl.target.schema.clone(), String::new()));
-                }
-                match uncertain.filter(|_| part.kind == DdlKind::DropDatabase || part.is_create_or_replace())
-                {
-                    Some(existing) => drop_tables_only(plan, step, &sql, existing),
-                    None => plan.steps.push(step),
-                }
-            }
+
+        if let Some(reason) = skip_reason(facts, &ddl, &sql, &mut plan.notes)? {
+            let text = format!("skipping a database statement on the target: {reason}");
+            plan.notes.push(PlanNote::warning(&sql, text));
+            continue;
+        }
+
+        if is_shared_database(facts.catalog, source, &ddl.target)? {
+            // Another source may be creating the database concurrently.
+            step.sql = create_database_if_not_exists(&step.sql);
+        }
+        if part.kind == DdlKind::DropDatabase && facts.catalog.others_write_to(&ddl.target) {
+            plan.pending.removes.push((ddl.target.schema.clone(), String::new()));
+        }
+        let drops = part.kind == DdlKind::DropDatabase || part.is_create_or_replace();
+        match with_hidden_objects {
+            Some(existing) if drops => drop_tables_only(plan, step, &sql, existing),
+            _ => plan.steps.push(step),
         }
     }
     Ok(())
@@ -145,6 +152,7 @@ fn drop_tables_only(plan: &mut Plan, step: DdlStep, sql: &str, existing: &Databa
     let text = "the tables are dropped, but the database is kept on the target: without the privileges EXECUTE and \
                 EVENT the account cannot see whether the database holds routines or events";
     plan.notes.push(PlanNote::warning(sql, text));
+
     let tables: Vec<String> =
         existing.tables.iter().map(|table| TableName::new(schema, table).quoted()).collect();
     let alter = alter_database_step(&step, sql);
@@ -164,8 +172,10 @@ fn alter_database_step(step: &DdlStep, sql: &str) -> Option<DdlStep> {
     c.take();
     c.eat_words(&["IF", "NOT", "EXISTS"]);
     let has_options = creates && c.peek_at(1).is_some();
-    has_options
-        .then(|| second_step(step, format!("ALTER DATABASE {}", &sql[c.offset()..]), DdlClass::Repeatable))
+    if !has_options {
+        return None;
+    }
+    Some(second_step(step, format!("ALTER DATABASE {}", &sql[c.offset()..]), DdlClass::Repeatable))
 }
 
 /// Returns why a statement is skipped for one target database, or `None` if it must be executed. Fails if the
@@ -185,9 +195,11 @@ fn skip_reason(
         }
         (_, None) => Ok(Some("the target has no such database".to_owned())),
         (DdlKind::AlterDatabase, Some(existing)) => {
-            let (migrated, _) = classify_database_objects(facts.catalog, ddl.source, &ddl.target, existing)?;
-            let is_unrelated = migrated.is_empty() && !existing.is_empty();
-            Ok(is_unrelated.then(|| "the database holds no table that this task has migrated".to_owned()))
+            let objects = classify_database_objects(facts.catalog, ddl.source, &ddl.target, existing)?;
+            if objects.migrated.is_empty() && !existing.is_empty() {
+                return Ok(Some("the database holds no table that this task has migrated".to_owned()));
+            }
+            Ok(None)
         }
         (_, Some(existing)) => drop_skip_reason(facts, ddl, existing, notes),
     }
@@ -209,6 +221,7 @@ fn create_skip_reason(
     if ddl.part.if_not_exists || shared || database_options_match(text, existing) {
         return Ok(Some("the database already exists on the target".to_owned()));
     }
+
     let reason = format!(
         "database {target} already exists on the target with a different character set or collation; the \
          statement is [{sql}], but the target has [{}]",
@@ -235,28 +248,27 @@ fn drop_skip_reason(
         }
         return Err(shared_rows_rejection(&other).into());
     }
-    let (migrated, other_objects) = classify_database_objects(facts.catalog, source, target, existing)?;
-    for name in migrated.iter().filter(|_| !facts.catalog.rules.events.is_empty()) {
-        let drop = parse(&format!("DROP TABLE {}", name.quoted()), SqlMode::default(), "");
-        let kept = drop.unwrap_or_default().iter().try_fold(false, |kept, drop| {
-            is_skipped_by_filter(drop, None, &facts.catalog.rules, None).map(|skips| kept || skips)
-        })?;
-        if kept {
+
+    let DatabaseObjects { migrated, other_objects } =
+        classify_database_objects(facts.catalog, source, target, existing)?;
+    for name in &migrated {
+        if is_kept_by_filter(name, &facts.catalog.rules)? {
             return Ok(Some(format!("an event filter prevents dropping table {name}")));
         }
     }
+
     if other_objects.is_empty() {
         return Ok(None);
     }
+
     let tables = migrated.iter().map(TableName::quoted).collect::<Vec<_>>().join(", ");
-    let rest = match migrated.is_empty() {
-        true => "To keep the database, skip the statement with `binlog skip`.".to_owned(),
-        false => {
-            format!(
-                "To drop only the migrated tables, use binlog replace to replace the statement with [DROP \
+    let rest = if migrated.is_empty() {
+        "To keep the database, skip the statement with `binlog skip`.".to_owned()
+    } else {
+        format!(
+            "To drop only the migrated tables, use binlog replace to replace the statement with [DROP \
              TABLE {tables}]."
-            )
-        }
+        )
     };
     let reason = format!(
         "dropping database {target} on the target would also drop objects that this task has not migrated \
@@ -268,6 +280,19 @@ fn drop_skip_reason(
             "{rest} To drop everything, use binlog replace to replace the statement with itself."
         ))
         .into())
+}
+
+/// Returns whether an event filter would skip the DROP TABLE of a source table.
+fn is_kept_by_filter(table: &TableName, rules: &Rules) -> Result<bool, Failure> {
+    if rules.events.is_empty() {
+        return Ok(false);
+    }
+
+    let mut is_kept = false;
+    for drop in parse(&format!("DROP TABLE {}", table.quoted()), SqlMode::default(), "").unwrap_or_default() {
+        is_kept |= is_skipped_by_filter(&drop, None, rules, None)?;
+    }
+    Ok(is_kept)
 }
 
 /// Returns whether the target database may receive tables of several databases, or the source database is
@@ -282,21 +307,30 @@ fn is_shared_database(
         || catalog.others_write_to(target))
 }
 
-/// Splits the objects of a target database. Returns the source names of the tables migrated from the `source`
-/// database, and descriptions of all other objects.
+/// The objects of a target database.
+struct DatabaseObjects {
+    /// The source names of the tables that were migrated from one source database.
+    migrated: Vec<TableName>,
+    /// Descriptions of all other objects.
+    other_objects: Vec<String>,
+}
+
+/// Splits the objects of a target database into those that come from the `source` database, and the others.
 fn classify_database_objects(
     catalog: &SchemaTracker,
     source: &TableName,
     target: &TableName,
     existing: &DatabaseContents,
-) -> Result<(Vec<TableName>, Vec<String>), Failure> {
+) -> Result<DatabaseObjects, Failure> {
     let mut known = HashMap::new();
     for name in catalog.tables_of(&source.schema) {
         if let Some(to) = catalog.rules.target_of(name)?.filter(|to| to.schema == target.schema) {
             known.insert(existing.comparable_name(&to.table), name);
         }
     }
-    let (mut migrated, mut other_objects) = (Vec::new(), Vec::new());
+
+    let mut migrated = Vec::new();
+    let mut other_objects = Vec::new();
     for table in &existing.tables {
         match known.get(&existing.comparable_name(table)) {
             Some(name) => migrated.push(TableName::clone(name)),
@@ -304,7 +338,7 @@ fn classify_database_objects(
         }
     }
     other_objects.extend(existing.other_objects.iter().cloned());
-    Ok((migrated, other_objects))
+    Ok(DatabaseObjects { migrated, other_objects })
 }
 
 /// Adds IF NOT EXISTS to a CREATE DATABASE statement, because another source may have created the database.
@@ -315,6 +349,7 @@ pub fn create_database_if_not_exists(sql: &[u8]) -> Vec<u8> {
     let (Some(create), Some(database), Some(rest)) = (words.next(), words.next(), words.next()) else {
         return sql.to_vec();
     };
+
     let creates = create.eq_ignore_ascii_case("CREATE")
         && ["DATABASE", "SCHEMA"].iter().any(|word| database.eq_ignore_ascii_case(word));
     if !creates || rest.trim_start().to_ascii_uppercase().starts_with("IF ") {
@@ -336,17 +371,17 @@ fn database_options_match(sql: &str, existing: &DatabaseContents) -> bool {
             c.take();
             continue;
         }
+
         c.eat_punct('=');
         let Some(token) = c.take() else { break };
         let Some(name) = token.string_value().or_else(|| token.identifier()) else { continue };
-        same &= match collation {
-            true => {
-                let name = charset::normalise_collation(&name);
-                let existing = charset::normalise_collation(&existing.collation);
-                // MariaDB's short collation names apply to any character set.
-                existing == name || (name.starts_with("uca") && existing.ends_with(&name))
-            }
-            false => charset::normalise_charset(&name) == charset::normalise_charset(&existing.charset),
+        same &= if collation {
+            let name = charset::normalise_collation(&name);
+            let existing = charset::normalise_collation(&existing.collation);
+            // MariaDB's short collation names apply to any character set.
+            existing == name || (name.starts_with("uca") && existing.ends_with(&name))
+        } else {
+            charset::normalise_charset(&name) == charset::normalise_charset(&existing.charset)
         };
     }
     same

@@ -17,7 +17,7 @@ use crate::ddl::{
     facts::{Facts, RuleError},
     kept_rows::removing_action,
     plan::{Plan, PlanNote, ddl_rejection, step_table},
-    shards::request::altered_shard,
+    shards::request::{AlteredShard, altered_shard},
     table_events::{has_words, parse_definition, redefines_columns},
 };
 
@@ -35,7 +35,7 @@ pub fn protect_target_only_rows(
     plan: &mut Plan,
     parts: &[DdlStatement],
 ) -> Result<(), RuleError> {
-    if let Some((_, target)) = altered_shard(facts.catalog, &plan.steps, parts)? {
+    if let Some(AlteredShard { target, .. }) = altered_shard(facts.catalog, &plan.steps, parts)? {
         // The coordinator keeps the wider column and the partitions instead.
         if plan.steps.iter().any(|step| ignores_duplicates(&String::from_utf8_lossy(&step.sql)))
             && let Some(refusal) = check_permit::<action::Empty>(facts, &[target], "remove rows from")?

@@ -24,19 +24,21 @@ pub fn adapt_column_recomputation(
     statement: &Statement,
 ) -> Result<Option<ResultMismatch>, RuleError> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
-    let (Some(name), Some(mut clauses)) = (step_table(step), AlterClauses::parse(&sql)) else {
-        return Ok(None);
-    };
+    let Some(name) = step_table(step) else { return Ok(None) };
+    let Some(mut clauses) = AlterClauses::parse(&sql) else { return Ok(None) };
     let Some(table) = facts.target_table(&name)? else { return Ok(None) };
+
     let is_affected = |column: &&Column| {
         column.generated == Generated::Stored
             && depends_on_zone(column, table)
             && clauses.new_name_of(&column.name).is_some()
     };
     let columns: Vec<&Column> = table.columns.iter().filter(is_affected).collect();
+    let Some(first) = columns.first() else { return Ok(None) };
+
     // A statement that computes such a column logs its time zone.
     let may_have_copied = statement.time_zone.is_some();
-    let Some(first) = columns.first() else { return Ok(None) };
+
     if facts.target_is_tidb() {
         // TiDB never computes the columns again.
         if !may_have_copied {
@@ -49,13 +51,14 @@ pub fn adapt_column_recomputation(
             return Ok(None);
         }
     }
+
     if SessionVariable::TimeZone.find_statement(&step.session).is_none() {
         // Most rows were probably written in this zone, so that a copy changes nothing.
-        step.session.extend(
-            time_zone::target_zone_for_source_default(facts)?
-                .map(|zone| SessionVariable::TimeZone.set_string(&zone)),
-        );
+        if let Some(zone) = time_zone::target_zone_for_source_default(facts)? {
+            step.session.push(SessionVariable::TimeZone.set_string(&zone));
+        }
     }
+
     let scan = TargetScan {
         query: changed_row_query(&name, &columns),
         setup: SessionVariable::TimeZone.find_statement(&step.session).map(str::to_owned),
@@ -64,6 +67,7 @@ pub fn adapt_column_recomputation(
     if servers.source == servers.target || facts.target_scan_with_setup(scan)?.is_empty() {
         return Ok(None);
     }
+
     if !may_have_copied {
         // A target that would have to copy the table rejects the statement.
         clauses.set_algorithm("INPLACE");

@@ -103,23 +103,31 @@ const REPLAYED_MODES: [(u64, &str); 15] = [
 
 /// Returns the statements that recreate the source's session, as far as it affects the result.
 pub fn source_session(statement: &Statement) -> Vec<String> {
-    let (mode, variables) = (statement.sql_mode, &statement.variables);
+    let mode = statement.sql_mode;
+    let variables = &statement.variables;
     let part = statement.statements.first();
     let text = part.map(|part| part.canonical()).unwrap_or_default();
     let tokens = tokenize_or_empty(text, SqlMode::default());
+
     let alters = part.is_some_and(|part| part.kind == DdlKind::AlterTable);
-    let has = |words: &[&str]| tokens.windows(2).any(|t| is_any_keyword(&t[0], words) && t[1].is_punct('('));
-    let computes_values = has(&["AS", "DEFAULT"]);
+    let has_call = |words: &[&str]| {
+        tokens.windows(2).any(|pair| is_any_keyword(&pair[0], words) && pair[1].is_punct('('))
+    };
+    let computes_values = has_call(&["AS", "DEFAULT"]);
     let stores_values =
-        has(&["DEFAULT"]) || tokens.iter().any(|t| is_any_keyword(t, &["STORED", "PERSISTENT"]));
+        has_call(&["DEFAULT"]) || tokens.iter().any(|t| is_any_keyword(t, &["STORED", "PERSISTENT"]));
     let ignores = part.is_some_and(|part| part.ignores_duplicates());
+
     // Where a date mode can only reject a statement, it is relaxed, because the source has accepted this one: it may not
     // have rebuilt the table, and MySQL 5.7 logs zero defaults of its own for CREATE TABLE ... SELECT.
-    let bits = match (alters && stores_values, mode.is_strict() && !ignores) {
-        (true, _) => mode.bits(),
-        (false, true) => (mode.bits() & !(NO_ZERO_DATE | NO_ZERO_IN_DATE)) | ALLOW_INVALID_DATES,
-        (false, false) => mode.bits() & !NO_ZERO_DATE,
+    let bits = if alters && stores_values {
+        mode.bits()
+    } else if mode.is_strict() && !ignores {
+        (mode.bits() & !(NO_ZERO_DATE | NO_ZERO_IN_DATE)) | ALLOW_INVALID_DATES
+    } else {
+        mode.bits() & !NO_ZERO_DATE
     };
+
     let mut session = vec![
         "SET NAMES utf8mb4".to_owned(),
         format!("SET timestamp = {}.{:06}", statement.timestamp, statement.microseconds),
@@ -128,23 +136,27 @@ pub fn source_session(statement: &Statement) -> Vec<String> {
         SET_DEFAULT_ENGINE.to_owned(),
     ];
     session.extend(statement.time_zone.as_deref().map(|zone| SessionVariable::TimeZone.set_string(zone)));
+
     // An event omits the default values, and the target's global values can be others.
     let numbers_rows = alters && tokens.iter().any(|t| is_any_keyword(t, &["AUTO_INCREMENT", "SERIAL"]));
-    if let Some((increment, offset)) = variables.auto_increment.or(numbers_rows.then_some((1, 1))) {
+    let default_numbering = if numbers_rows { Some((1, 1)) } else { None };
+    if let Some((increment, offset)) = variables.auto_increment.or(default_numbering) {
         session.push(format!("SET auto_increment_increment = {increment}, auto_increment_offset = {offset}"));
     }
     session.extend(variables.lc_time_names.map(|locale| SessionVariable::LcTimeNames.set_number(locale)));
+
     let has_strings = tokens.iter().any(|t| matches!(t.kind, TokenKind::Str { .. }));
     if let Some(collation) = &variables.collation_connection
         && has_strings
         // The literals of a definition that the server has printed are already converted.
         && statement.printed.is_none()
-        && (computes_values || has(&["CHECK"]) || !text.is_ascii())
+        && (computes_values || has_call(&["CHECK"]) || !text.is_ascii())
         // A utf8mb3 session passes four-byte characters on unconverted; a conversion from utf8mb4 would lose them.
         && text.chars().all(|c| c.len_utf8() < 4)
     {
         session.push(SessionVariable::CollationConnection.set_string(collation));
     }
+
     if variables.foreign_key_checks_off {
         session.push("SET foreign_key_checks = 0".to_owned());
     }
@@ -159,6 +171,7 @@ pub fn source_session(statement: &Statement) -> Vec<String> {
 fn set_sql_mode(mode: SqlMode) -> String {
     let names = REPLAYED_MODES.iter().filter(|(bit, _)| mode.bits() & bit != 0).map(|(_, name)| *name);
     let names = names.collect::<Vec<_>>().join(",");
+
     // In ORACLE mode, `||` takes NULL for an empty string.
     let own = [(SqlMode::ORACLE, ",ORACLE"), (IGNORE_BAD_TABLE_OPTIONS, ",IGNORE_BAD_TABLE_OPTIONS")];
     let own = own.iter().filter(|(bit, _)| mode.is_mariadb() && mode.bits() & bit != 0);

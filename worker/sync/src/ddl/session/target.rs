@@ -75,15 +75,11 @@ fn set_unlogged_variables(
     tokens: &[Token<'_>],
     alter: Option<&AlterTable<'_>>,
 ) -> Result<(), RuleError> {
-    let variables = [
-        ("div_precision_increment", 4, tokens.iter().any(|t| t.is_punct('/'))),
-        ("default_week_format", 0, calls_any_function(tokens, &["WEEK"])),
-    ];
-    for (variable, default, _) in variables.into_iter().filter(|(.., used)| *used) {
-        let value = facts.source_global(variable)?.and_then(|value| value.parse::<u32>().ok());
-        // Earlier versions of TiDB reject the variables.
-        let value = value.filter(|value| *value != default || !facts.target_is_tidb());
-        step.session.extend(value.map(|value| format!("SET {variable} = {value}")));
+    if tokens.iter().any(|token| token.is_punct('/')) {
+        set_to_source_global(facts, step, "div_precision_increment", 4)?;
+    }
+    if calls_any_function(tokens, &["WEEK"]) {
+        set_to_source_global(facts, step, "default_week_format", 0)?;
     }
 
     // With an increment of 3, the COPY algorithm numbers existing rows from 1, and INPLACE from 4.
@@ -110,6 +106,23 @@ fn set_unlogged_variables(
     Ok(())
 }
 
+/// Gives a numeric variable of the step's session its global value on the source. `default` is that of all servers.
+fn set_to_source_global(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    variable: &'static str,
+    default: u32,
+) -> Result<(), RuleError> {
+    let Some(value) = facts.source_global(variable)?.and_then(|value| value.parse::<u32>().ok()) else {
+        return Ok(());
+    };
+    // Earlier versions of TiDB reject the variables.
+    if value != default || !facts.target_is_tidb() {
+        step.session.push(format!("SET {variable} = {value}"));
+    }
+    Ok(())
+}
+
 /// Removes `lc_time_names` from the session for TiDB, which has only English names of months and days.
 /// Returns a mismatch if existing rows would be affected.
 fn remove_locale_for_tidb(
@@ -124,7 +137,10 @@ fn remove_locale_for_tidb(
 
     // Only ALTER TABLE computes values for existing rows.
     let formats_dates = alter.is_some_and(|alter| calls_any_function(alter.tokens(), LOCALE_FUNCTIONS));
-    (locale != "0" && formats_dates).then(|| ResultMismatch {
+    if locale == "0" || !formats_dates {
+        return None;
+    }
+    Some(ResultMismatch {
         reason: "the statement formats dates, and the target cannot set the source's lc_time_names"
             .to_owned(),
         advice: "If English names of months and days are acceptable, use binlog replace to replace the \

@@ -75,24 +75,28 @@ fn parse_time_constant(c: &mut Cursor<'_, '_>) -> Option<ZoneDependence> {
     if prefix {
         c.take();
     }
+
     let token = c.take()?;
     let is_literal = matches!(token.kind, TokenKind::Str { .. } | TokenKind::Number);
     if !is_literal || !token.text.contains(|digit| ('1'..='9').contains(&digit)) {
         return None;
     }
+
     let text = token.text.trim_matches(['\'', '"']);
     let (seconds, rest) = text.split_at_checked(text.len().min(19)).unwrap_or((text, ""));
     if rest.contains(['+', '-']) {
         // The literal has its own offset.
         return None;
     }
+
     let is_operand = c.peek().is_some_and(|t| t.is_punct('+') || t.is_punct('-'));
-    Some(match parse_local_time(seconds).filter(|_| !is_operand) {
-        Some(local) => {
-            ZoneDependence::Literal { span: token.start + 1..token.start + 1 + seconds.len(), local }
+    match parse_local_time(seconds) {
+        Some(local) if !is_operand => {
+            let start = token.start + 1;
+            Some(ZoneDependence::Literal { span: start..start + seconds.len(), local })
         }
-        None => ZoneDependence::Constant,
-    })
+        _ => Some(ZoneDependence::Constant),
+    }
 }
 
 /// Parses `YYYY-MM-DD` or `YYYY-MM-DD hh:mm:ss` as seconds since 1970, without a time zone.
@@ -146,6 +150,7 @@ pub fn row_dependences(sql: &str, before: &TableModel) -> Vec<ZoneDependence> {
             _ => {}
         }
     }
+
     // A rebuild computes stored columns again.
     for column in before.columns.iter().filter(|column| column.generated == Generated::Stored) {
         add_expression_dependences(&column.expression.0, column, before, &defined, &mut found);
@@ -175,6 +180,7 @@ fn add_expression_dependences(
     if has(&CURRENT_TIME_FUNCTIONS) && !(is_timestamp(result) && is_bare_now) {
         found.push(ZoneDependence::Now);
     }
+
     let names: Vec<_> = tokens.iter().filter_map(Token::identifier).collect();
     let inputs: Vec<&Column> = names.iter().filter_map(|name| before.column(name)).collect();
     let is_new_timestamp = |name: &str| {

@@ -28,7 +28,7 @@ use crate::{
             column_reset::reset_columns,
             conflict::{WaitAdvice, WaitReport, conflict_error},
             decision::{BlockedDdl, ShardDdlRequest, TurnOutcome, creates_table, decide_shard_ddl},
-            request::{altered_shard, build_request},
+            request::{AlteredShard, altered_shard, build_request},
         },
     },
     pending_operators::PendingOperators,
@@ -134,7 +134,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             (None, Some(open)) if plan.steps.is_empty() => {
                 let shard = TableName::new(open.schema, open.table);
                 let target = TableName::new(open.target_schema, open.target_table);
-                ((shard, target), open.ddl)
+                (AlteredShard { shard, target }, open.ddl)
             }
             (None, _) => return Ok(Coordination::Ready),
         };

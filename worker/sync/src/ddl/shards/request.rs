@@ -17,13 +17,19 @@ use crate::{
     shard_state::stored_merge_state,
 };
 
+/// A source table, and the target table into which it is merged.
+pub struct AlteredShard {
+    pub shard: TableName,
+    pub target: TableName,
+}
+
 /// Returns the shard and its target table, or `None` unless the `steps` of the statements `parts` create or alter
 /// exactly one merged table.
 pub fn altered_shard(
     catalog: &SchemaTracker,
     steps: &[DdlStep],
     parts: &[DdlStatement],
-) -> Result<Option<(TableName, TableName)>, Failure> {
+) -> Result<Option<AlteredShard>, Failure> {
     use DdlKind::{AlterTable, CreateIndex, CreateTable, CreateTableLike, DropIndex, RenameTable};
     let kinds = [AlterTable, CreateIndex, DropIndex, CreateTable, CreateTableLike, RenameTable];
 
@@ -39,7 +45,7 @@ pub fn altered_shard(
 
     for name in parts.iter().filter_map(|part| part.subject()) {
         if catalog.rules.target_of(name)?.as_ref() == Some(&target) {
-            return Ok(Some((name.clone(), target)));
+            return Ok(Some(AlteredShard { shard: name.clone(), target }));
         }
     }
     Ok(None)
@@ -49,7 +55,7 @@ pub fn altered_shard(
 pub async fn build_request(
     context: &SubtaskContext,
     state: &mut ApplyState<'_>,
-    (shard, target): (TableName, TableName),
+    AlteredShard { shard, target }: AlteredShard,
     plan: &Plan,
     ddl: String,
     txn: &TxnId,

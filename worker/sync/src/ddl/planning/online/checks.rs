@@ -65,6 +65,7 @@ pub fn replace_checks(
     if facts.source_is_mysql_57() || facts.target_is_mysql_57() {
         return Ok(None);
     }
+
     let Some(create) = facts.target_create_table(&swap.target, None)? else { return Ok(None) };
     let mut existing = find_checks(create);
     // The constraints of MariaDB's columns have no name there, and are named after their columns on MySQL.
@@ -73,11 +74,13 @@ pub fn replace_checks(
             .short_name()
             .is_some_and(|short| check.name.as_deref() == Some(short) || table.column(short).is_none())
     });
+
     // This list includes the constraints that the source has dropped.
     let original: Option<Vec<Check>> = swap.original.as_ref().map(|table| {
         let altered = table.altered.iter().flat_map(|ddl| find_checks(&ddl.sql));
         find_checks(&table.create).into_iter().chain(altered).collect()
     });
+
     if swap.shadow.is_created_like {
         // MySQL prints a four-byte character as `????`, so such a constraint cannot be created again.
         if !facts.source_is_mysql_8() || existing.iter().any(|check| check.text.contains("????")) {
@@ -86,6 +89,7 @@ pub fn replace_checks(
         existing.retain(|check| original.as_ref().is_none_or(|original| check.comes_from(original)));
         return Ok(swap.alter_table(&numbering_clauses(existing, &swap.target.table)));
     }
+
     let Some(initial) = &swap.shadow.initial else { return Ok(None) };
     let clauses = replacement_clauses(existing, original.as_deref(), &find_checks(&initial.create));
     let sql = swap.translated_alter_table(facts, &clauses)?;
@@ -117,6 +121,7 @@ fn replacement_clauses(
     for check in wanted {
         let by_name = existing.iter().position(|old| old.has_similar_name(check));
         let index = by_name.or_else(|| existing.iter().position(|old| old.condition == check.condition));
+
         let add = check.add_clause(check.name.as_deref());
         match index.map(|index| existing.remove(index)) {
             Some(old)
@@ -130,6 +135,7 @@ fn replacement_clauses(
             _ => {}
         }
     }
+
     let is_lost = |check: &&Check| {
         let mut defined = original.into_iter().flatten();
         defined.any(|other| check.has_similar_name(other) || check.condition == other.condition)
@@ -147,6 +153,7 @@ fn find_checks(sql: &str) -> Vec<Check> {
         if !keyword.is_word("CHECK") || !parenthesis.is_punct('(') {
             continue;
         }
+
         let mut cursor = Cursor::new(&tokens);
         cursor.seek(index + 3);
         cursor.skip_parens();
