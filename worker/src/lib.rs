@@ -1,4 +1,4 @@
-//! Worker of the migration cluster: runs the subtasks of the sources that a leader binds to it.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod advice;
 mod binding;

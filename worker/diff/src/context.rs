@@ -8,9 +8,9 @@ use dm_worker_scan::{ReaderCount, TRIAL_TIME};
 use tokio::sync::{Mutex, MutexGuard, OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::{
-    background::Pacer,
-    compare::{MethodChooser, repair::ScriptGuard},
     error::TableResult,
+    method::MethodChooser,
+    pacer::Pacer,
     progress::Progress,
     repair_record::RecordUpkeep,
     servers::Servers,
@@ -19,6 +19,13 @@ use super::{
 
 /// Each inspection keeps rows in memory.
 const MAX_CONCURRENT_INSPECTIONS: usize = 2;
+
+/// The state of the target at a script's first difference. The statements are safe only while it is unchanged.
+pub struct ScriptGuard {
+    pub row_requests: u64,
+    /// The serial number of the verification records, which DDL that removes rows advances.
+    pub serial: u64,
+}
 
 /// One attempt to run a diff. After a failure, a new attempt resumes from the stored progress.
 pub struct DiffContext {
@@ -130,6 +137,7 @@ impl DiffContext {
             if bytes == 0 {
                 continue;
             }
+
             throttle.adapt_readers(bytes as f64, &[&context.source.from, &context.subtask.target]).await;
             self.readers.add_permits(self.connections().saturating_sub(before));
             for _ in self.connections()..before {

@@ -23,12 +23,14 @@ pub fn diff_details<'a>(
             )
             .workaround("The source may be moving to another worker. Repeat the command.")
         };
+
         let status = process
             .statuses
             .subtasks(source_id)
             .into_iter()
             .find(|status| status.task() == task)
             .ok_or_else(|| unknown("result"))?;
+
         let Some(page) = request.sql_page else {
             let (progress, tables) = status
                 .diff
@@ -41,10 +43,12 @@ pub fn diff_details<'a>(
                 ..DiffDetailsResponse::default()
             });
         };
+
         let target = status.diff.script_location().ok_or_else(|| unknown("script"))?;
         let (sql, next_sql_page) = Box::pin(dm_target::read_script_page(&target, page))
             .await
             .map_err(|error| classify_target_error(&error))?;
+
         // The id is checked last, because another diff may have replaced the script during the read.
         let progress =
             status.diff.progress().filter(|progress| progress.id == *id).ok_or_else(|| unknown("script"))?;

@@ -1,10 +1,15 @@
-//! `dmctl diff`: compares every row of a subtask's tables while the task runs, and repairs the rows that differ.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 mod background;
 mod compare;
 mod context;
 mod details;
 mod error;
+mod exclusions;
+mod findings;
+mod loaded_subtask;
+mod method;
 mod objects;
+mod pacer;
 mod plan;
 mod progress;
 mod repair_record;
@@ -19,7 +24,8 @@ mod verifier;
 pub use self::{
     background::{initial_background_state, verify_in_background},
     details::diff_details,
+    loaded_subtask::LoadedSubtask,
     repair_record::read_repaired_rows,
-    supervisor::{LoadedSubtask, supervise_diffs},
+    supervisor::supervise_diffs,
     verifier::{SettledTable, TableVerifier},
 };

@@ -20,8 +20,10 @@ pub async fn compare_objects(context: &SubtaskContext) -> Result<DiffProgress, F
     let switched = context.desired.borrow().as_ref().is_some_and(|desired| desired.switched);
     let compare = || diff_objects(&context.source, &context.subtask, switched);
     let (mut objects, mut differences) = compare().await?;
+
     if !differences.is_empty() && context.status.stage() == Stage::Running {
-        let (status, deadline) = (&context.status, Instant::now() + CATCH_UP_TIMEOUT);
+        let status = &context.status;
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         while (status.sync.lag_seconds() > 1 || !status.guards.objects.is_current())
             && Instant::now() < deadline
         {
@@ -29,6 +31,7 @@ pub async fn compare_objects(context: &SubtaskContext) -> Result<DiffProgress, F
         }
         (objects, differences) = compare().await?;
     }
+
     let not_compared =
         differences.iter().filter(|o| o.state() == DiffObjectState::DiffObjectNotCompared).count();
     Ok(DiffProgress {

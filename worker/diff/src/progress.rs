@@ -20,7 +20,7 @@ use prost::Message;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    compare::{Findings, MAX_SAMPLES, RowDigests},
+    findings::{Findings, MAX_SAMPLES, RowDigests},
     plan::{TableGroup, listing::plain_name},
     servers::Servers,
 };
@@ -109,6 +109,7 @@ impl TableRecord {
         // A table that the target lacks has had no walk.
         let has_equal_rows =
             self.walks_hash != 0 && missing + extra + different + not_compared == 0 && reason.is_empty();
+
         match self.report.state() {
             DiffTableState::DiffTablePending | DiffTableState::DiffTableRunning => None,
             DiffTableState::DiffTableEqual => Some(Outcome::Equal),
@@ -129,8 +130,10 @@ impl TableRecord {
             definitions: report.definition_differences.iter().map(|text| xxh3_64(text.as_bytes())).collect(),
             is_complete: self.outcome().is_some() && report.not_compared == 0,
         };
+
         let began_at_ms = if self.began_at_ms == 0 { unix_time_ms() } else { self.began_at_ms };
         let result = TableResult::new(self.name(), outcome, self.serial, began_at_ms);
+
         let explained_rows = self.filtered_rows + self.other_origin_rows;
         let coverage = if !self.has_read_all_rows || explained_rows < report.not_compared {
             Coverage::Interrupted
@@ -139,6 +142,7 @@ impl TableRecord {
         } else {
             Coverage::AllThatRulesAllow
         };
+
         TableResult {
             difference,
             reason: report.reason.clone(),
@@ -155,7 +159,11 @@ impl TableRecord {
         self.report =
             DiffTable { table, source_tables, sources, estimated_rows, repaired, ..DiffTable::default() };
         self.report.set_state(DiffTableState::DiffTableRunning);
-        (self.serial, self.checksum_rows, self.walk, self.last_key) = (serial, 0, 0, Vec::new());
+
+        self.serial = serial;
+        self.checksum_rows = 0;
+        self.walk = 0;
+        self.last_key = Vec::new();
         self.began_at_ms = unix_time_ms();
         self.digests = None;
         self.filtered_rows = 0;
@@ -165,11 +173,14 @@ impl TableRecord {
 
     /// Adds the results of a chunk, except for its repairs.
     pub fn add(&mut self, findings: &Findings) {
-        let (total, chunk) = (&mut self.report, &findings.report);
+        let total = &mut self.report;
+        let chunk = &findings.report;
+
         self.checksum_rows += findings.checksum_rows;
         self.digests.get_or_insert_default().merge(findings.digests);
         self.filtered_rows += findings.filtered_rows;
         self.other_origin_rows += findings.other_origin_rows;
+
         total.rows += chunk.rows;
         total.missing += chunk.missing;
         total.extra += chunk.extra;
@@ -178,6 +189,7 @@ impl TableRecord {
         if total.reason.is_empty() {
             total.reason.clone_from(&chunk.reason);
         }
+
         for sample in &chunk.samples {
             if total.samples.len() < MAX_SAMPLES && sample_bytes(total) < MAX_TABLE_SAMPLE_BYTES {
                 total.samples.push(sample.clone());
@@ -191,13 +203,20 @@ impl TableRecord {
         let report = &mut self.report;
         let differs =
             report.missing + report.extra + report.different > 0 || !report.definition_differences.is_empty();
-        report.set_state(match (differs, incomplete.is_some() || report.not_compared > 0) {
-            (true, _) => DiffTableState::DiffTableDifferent,
-            (false, true) => DiffTableState::DiffTableNotCompared,
-            (false, false) => DiffTableState::DiffTableEqual,
-        });
+        let is_incomplete = incomplete.is_some() || report.not_compared > 0;
+        let state = if differs {
+            DiffTableState::DiffTableDifferent
+        } else if is_incomplete {
+            DiffTableState::DiffTableNotCompared
+        } else {
+            DiffTableState::DiffTableEqual
+        };
+
+        report.set_state(state);
         report.estimated_rows = report.rows;
-        report.reason = incomplete.unwrap_or(std::mem::take(&mut report.reason));
+        if let Some(reason) = incomplete {
+            report.reason = reason;
+        }
     }
 }
 
@@ -248,8 +267,10 @@ impl Progress {
 
     /// Decodes the stored records and shows them in the status. Also returns when the diff finished, if it has.
     pub fn restore(status: Arc<SubtaskStatus>, stored: Vec<Vec<u8>>) -> Result<(Self, Option<u64>), Failure> {
-        let (progress, mut finished_at_ms) = (Self { status, state: Mutex::default() }, None);
+        let progress = Self { status, state: Mutex::default() };
         progress.status.diff.clear_tables();
+
+        let mut finished_at_ms = None;
         for bytes in stored {
             let record = TableRecord::decode(bytes.as_slice()).map_err(|error| {
                 Failure::new(
@@ -258,12 +279,11 @@ impl Progress {
                 )
                 .cause(error)
             })?;
-            match record.finished_at_ms {
-                0 => progress.show(record),
-                at => {
-                    finished_at_ms = Some(at);
-                    progress.show_objects(*record.objects.unwrap_or_default());
-                }
+            if record.finished_at_ms == 0 {
+                progress.show(record);
+            } else {
+                finished_at_ms = Some(record.finished_at_ms);
+                progress.show_objects(*record.objects.unwrap_or_default());
             }
         }
         Ok((progress, finished_at_ms))
@@ -275,13 +295,16 @@ impl Progress {
 
     /// Shows a record in the status, without storing it.
     pub fn show(&self, mut record: TableRecord) {
-        let (name, mut state) = (record.name(), self.state.lock());
+        let name = record.name();
+        let mut state = self.state.lock();
         state.forget(&name);
         if state.sample_bytes > MAX_SAMPLE_BYTES {
             record.report.samples = Vec::new();
         }
+
         state.sample_bytes += sample_bytes(&record.report);
         state.checksum_rows += record.checksum_rows;
+
         self.status.diff.update(|summary| summary.checksum_rows = state.checksum_rows);
         self.status.diff.set_table(&name, Some(record.report.clone()));
         state.records.insert(name, record);

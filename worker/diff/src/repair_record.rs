@@ -19,7 +19,7 @@ use dm_worker_db::{
 use tokio::sync::{Mutex, watch};
 use tracing::warn;
 
-use crate::supervisor::LoadedSubtask;
+use crate::loaded_subtask::LoadedSubtask;
 
 pub const DELETED: &str = "deleted";
 pub const OVERWRITTEN: &str = "overwritten";
@@ -92,6 +92,7 @@ impl RecordUpkeep {
                 .query("cannot create the record of repairs on the target", target.query_batch(&[create]))
                 .await?;
         }
+
         prune(&mut target, &context.subtask).await?;
         *pruned_at = Some(Instant::now());
         Ok(())
@@ -116,6 +117,7 @@ async fn prune(target: &mut SharedConnection, subtask: &SubtaskConfig) -> Result
     let rows = format!("{} WHERE `source_id` = {}", record_table(subtask), text_literal(&subtask.source_id));
     let size = format!("LENGTH(`row_values`) + {ROW_OVERHEAD_BYTES}");
     let is_old = format!("`repaired_at_ms` < {NOW_MS} - {}", MAX_AGE.as_millis());
+
     let pruning = async {
         let total: Vec<Option<u64>> = target.query_rows(format!("SELECT SUM({size}) FROM {rows}")).await?;
         let mut remaining_bytes = total.into_iter().flatten().sum::<u64>();
@@ -130,6 +132,7 @@ async fn prune(target: &mut SharedConnection, subtask: &SubtaskConfig) -> Result
                 remaining_bytes = remaining_bytes.saturating_sub(bytes);
                 last_removed = Some(id);
             }
+
             let Some(id) = last_removed else { break };
             target.query_batch(&[format!("DELETE FROM {rows} AND `id` <= {id}")]).await?;
         }
@@ -158,6 +161,7 @@ pub async fn read_repaired_rows(
     } else {
         Vec::from_iter(entries.iter().map(selects)).join(" OR ")
     };
+
     let rows = format!(
         "{} WHERE `source_id` = {} AND ({tables}) AND `id` >= {page}",
         record_table(subtask),

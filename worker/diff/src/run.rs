@@ -50,6 +50,7 @@ pub async fn run_diff(
     source_files: &BTreeMap<String, String>,
 ) -> Result<Option<u64>, Failure> {
     let servers = Servers::new(context, source_files)?;
+
     // The time distinguishes the diffs of two clusters that have run the same task.
     let run = desired.id.rotate_left(32) ^ desired.started_at_ms;
     let claiming = async {
@@ -57,10 +58,12 @@ pub async fn run_diff(
     };
     let preparing = async { if desired.stopped { Ok(Vec::new()) } else { prepare(&servers).await } };
     let ((mut writer, stored), groups) = tokio::try_join!(Box::pin(claiming), Box::pin(preparing))?;
+
     let (progress, finished_at_ms) = Progress::restore(Arc::clone(&context.status), stored)?;
     if finished_at_ms.is_some() || desired.stopped {
         return Ok(finished_at_ms);
     }
+
     if desired.mode() != DiffMode::DiffCompare {
         ensure_not_sealed(&mut writer, &context.task).await?;
         writer.delete_script().await.map_err(|error| classify_target_error(&error))?;
@@ -73,6 +76,7 @@ pub async fn run_diff(
         let equal: HashSet<&TableName> = groups.iter().filter(is_equal).map(|group| &group.target).collect();
         progress.retain(|name| equal.contains(name));
     }
+
     context.status.diff.update(|summary| summary.error = None);
     let diff = Arc::new(DiffContext::new(desired.clone(), servers, progress, writer));
     compare_and_save(&diff, groups).await.map(Some)
@@ -82,17 +86,18 @@ pub async fn run_diff(
 async fn prepare(servers: &Servers) -> Result<Vec<TableGroup>, Failure> {
     let connecting: Vec<_> =
         (0..servers.context.subtask.diff.connections).map(|_| servers.target.session()).collect();
-    Ok(tokio::try_join!(
+    let (groups, _sessions, _serial) = tokio::try_join!(
         list_groups(servers, true),
         try_join_all(connecting),
         verification::current_serial(&servers.context)
-    )?
-    .0)
+    )?;
+    Ok(groups)
 }
 
 /// Compares the tables while storing the progress, and returns when the diff finished.
 async fn compare_and_save(diff: &Arc<DiffContext>, groups: Vec<TableGroup>) -> Result<u64, Failure> {
-    let (context, finished) = (&diff.servers.context, CancellationToken::new());
+    let context = &diff.servers.context;
+    let finished = CancellationToken::new();
     let comparing = async {
         let _finished = finished.clone().drop_guard();
         tokio::select! {
@@ -110,11 +115,13 @@ async fn compare_and_save(diff: &Arc<DiffContext>, groups: Vec<TableGroup>) -> R
         Ok(())
     };
     tokio::try_join!(comparing, saving)?;
+
     if diff.desired.mode() == DiffMode::DiffFixSql {
         Box::pin(finish_script(diff)).await?;
     }
     let now = verification::unix_time_ms();
-    Box::pin(save_progress(diff, Some(now))).await.map(|()| now)
+    Box::pin(save_progress(diff, Some(now))).await?;
+    Ok(now)
 }
 
 /// Stores the changed records, and marks the diff as finished if `finished_at_ms` is set.
@@ -136,6 +143,7 @@ async fn compare_tables(diff: &Arc<DiffContext>, mut groups: Vec<TableGroup>) ->
             break;
         }
         wait_for_healing(diff, &pending).await?;
+
         let batch_size = pending.len().div_ceil(diff.connections()).min(TABLES_PER_BATCH);
         let start = |batch: &[TableGroup]| {
             let (diff, batch) = (Arc::clone(diff), batch.to_vec());
@@ -143,8 +151,10 @@ async fn compare_tables(diff: &Arc<DiffContext>, mut groups: Vec<TableGroup>) ->
         };
         let batches: Vec<_> = pending.chunks(batch_size).map(start).collect();
         stream::iter(batches).buffer_unordered(diff.connections()).try_collect::<()>().await?;
+
         groups = list_groups(&diff.servers, false).await?;
     }
+
     let context = &diff.servers.context;
     if diff.desired.tables.is_empty() && !context.subtask.objects.is_empty() {
         diff.progress.show_objects(compare_objects(context).await?);
@@ -163,6 +173,7 @@ async fn wait_for_healing(diff: &DiffContext, groups: &[TableGroup]) -> Result<(
                 && ledger.suspicion(&group.target).is_some_and(|found| found.serial <= serial)
         })
     };
+
     while status.is_starting_or_syncing() && groups.iter().any(is_healing) {
         status.diff.set_waiting("the task is verifying changed tables");
         tokio::time::sleep(HEALING_POLL_INTERVAL).await;
@@ -180,6 +191,7 @@ async fn pending_tables(
 ) -> Result<Vec<TableGroup>, Failure> {
     let names: HashSet<TableName> = groups.iter().map(|group| group.target.clone()).collect();
     diff.progress.retain(|name| names.contains(name));
+
     let mut pending = Vec::new();
     for group in groups {
         let mut record =
@@ -209,6 +221,7 @@ async fn pending_tables(
                 format!("the result became outdated during the diff: {risk}")
             }
         };
+
         if gives_up {
             record.conclude(Some(reason));
             diff.progress.update(&record);
@@ -230,43 +243,63 @@ pub async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup>) -> R
         // Each table is tried alone, which attributes the error to the right one.
         Err(_) => BTreeMap::new(),
     };
+
     let mut runs = Vec::new();
     for group in groups {
-        let (found, table) =
-            (surveyed.remove(&group.target), TableRun::new(Arc::clone(&diff), group, diff.desired.mode()));
+        let found = surveyed.remove(&group.target);
+        let table = TableRun::new(Arc::clone(&diff), group, diff.desired.mode());
         match found {
-            Some((plan, Some(rows))) if plan.definition_report.differences.is_empty() => {
+            Some(SurveyedTable { plan, equal_rows: Some(rows) })
+                if plan.definition_report.differences.is_empty() =>
+            {
                 table.finish_as_equal(&plan, serial, began_at_ms, rows)
             }
-            // A plan that waits for its turn could miss columns that are added meanwhile.
-            found => runs.push(
-                table.run(found.map(|(plan, _)| plan).filter(|_| runs.len() < diff.connections())).boxed(),
-            ),
+            found => {
+                // A plan that waits for its turn could miss columns that are added meanwhile.
+                let plan = match found {
+                    Some(found) if runs.len() < diff.connections() => Some(found.plan),
+                    _ => None,
+                };
+                runs.push(table.run(plan).boxed());
+            }
         }
     }
     stream::iter(runs).buffer_unordered(diff.connections()).try_collect().await
 }
 
-/// Returns the plan of each table, with its number of rows if it is small and equal.
+struct SurveyedTable {
+    plan: TablePlan,
+    /// The number of rows, if the table is small and equal.
+    equal_rows: Option<u64>,
+}
+
+/// Plans each table, and surveys the small ones.
 async fn plan_and_survey(
     diff: &DiffContext,
     groups: &[TableGroup],
-) -> TableResult<BTreeMap<TableName, (TablePlan, Option<u64>)>> {
+) -> TableResult<BTreeMap<TableName, SurveyedTable>> {
     let _permit = acquire(&diff.readers).await?;
     let mut plans = Vec::new();
     for (group, definitions) in groups.iter().zip(Definitions::read(&diff.servers, groups).await?) {
         plans.push(TablePlan::new(&diff.servers, &diff.desired, group.clone(), definitions).await?);
     }
+
     let equal = survey_small_tables(diff, &Vec::from_iter(&plans)).await?;
-    Ok(plans.into_iter().zip(equal).map(|(plan, rows)| (plan.group.target.clone(), (plan, rows))).collect())
+    let mut surveyed = BTreeMap::new();
+    for (plan, equal_rows) in plans.into_iter().zip(equal) {
+        surveyed.insert(plan.group.target.clone(), SurveyedTable { plan, equal_rows });
+    }
+    Ok(surveyed)
 }
 
 /// Adds an entry that is not compared if the source's account cannot see all tables that the diff should cover.
 async fn report_hidden_tables(diff: &DiffContext) -> Result<(), Failure> {
-    let (servers, selection) = (&diff.servers, &diff.desired.tables);
+    let servers = &diff.servers;
+    let selection = &diff.desired.tables;
     if !selection.is_empty() && !selection.iter().any(|entry| entry.ends_with(".*")) {
         return Ok(());
     }
+
     if let Some(hidden) = hidden_tables(&servers.sources[servers.own]).await? {
         let mut record = TableRecord::pending(servers, &TableGroup::empty(TableName::new("*", "*")));
         record.conclude(Some(format!("{}. {}", hidden.error.message, hidden.error.workaround)));

@@ -71,6 +71,7 @@ impl Servers {
             let subtask = other.clone().with_source(&config);
             sources.push(Source::new(context, config, subtask)?);
         }
+
         sources.sort_by(|a, b| a.config.source_id.cmp(&b.config.source_id));
         Ok(Self {
             target: Server::new(context.subtask.target.clone(), Scope::Downstream, "the target".to_owned()),

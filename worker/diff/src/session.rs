@@ -92,6 +92,7 @@ impl Server {
         let mut statements = vec!["SET SESSION lock_wait_timeout = 1".to_owned()];
         statements.extend(tables.iter().map(|table| format!("SELECT HIGH_PRIORITY 1 FROM {table} LIMIT 0")));
         statements.push("SET SESSION lock_wait_timeout = DEFAULT".to_owned());
+
         let mut session = self.session().await?;
         let replies = self.receive(dm_dial::query_until_error(session.begin_use()?, &statements)).await?;
         match replies.into_iter().find_map(Result::err) {
@@ -201,7 +202,9 @@ impl Session<'_> {
         mut on_row: impl FnMut(usize, &Values) + Send,
     ) -> TableResult<u64> {
         let longest = queries.iter().map(String::len).max().unwrap_or(1);
-        let (per_request, mut bytes) = ((MAX_REQUEST_BYTES / longest).max(1), 0);
+        let per_request = (MAX_REQUEST_BYTES / longest).max(1);
+
+        let mut bytes = 0;
         for first in (0..queries.len()).step_by(per_request) {
             let request = first..queries.len().min(first + per_request);
             bytes += self
@@ -227,19 +230,23 @@ impl Session<'_> {
         throttle: Option<&Throttle>,
         on_row: &mut (impl FnMut(usize, &Values) + Send),
     ) -> TableResult<u64> {
-        let (server, mut total_bytes) = (self.server, 0);
+        let server = self.server;
         let mut result = server.receive(self.begin_use()?.query_iter(sql)).await?;
+
+        let mut total_bytes = 0;
         for index in indexes {
             let has_result = result.columns().is_some_and(|columns| !columns.is_empty());
-            let mut has_more = true;
-            while has_more {
-                let (rows, bytes);
-                (rows, bytes, has_more) = server.receive(read_batch(&mut result, index, on_row)).await?;
-                total_bytes += bytes;
+            loop {
+                let batch = server.receive(read_batch(&mut result, index, on_row)).await?;
+                total_bytes += batch.bytes;
                 if let Some(throttle) = throttle {
-                    throttle.acquire(rows, bytes).await;
+                    throttle.acquire(batch.rows, batch.bytes).await;
+                }
+                if !batch.has_more {
+                    break;
                 }
             }
+
             if !has_result {
                 // A missing result must not be mistaken for an empty table.
                 return Err(Interruption::Rejected(format!(
@@ -253,26 +260,38 @@ impl Session<'_> {
     }
 }
 
-/// Reads a batch of rows. Returns their number, their size and whether the current result may have more rows.
+/// The size of a batch of rows that has been read.
+struct BatchSize {
+    rows: u64,
+    bytes: u64,
+    /// Whether the current result may have more rows.
+    has_more: bool,
+}
+
+/// Reads a batch of rows, and passes each to `on_row`.
 async fn read_batch(
     result: &mut QueryResult<'_, 'static, TextProtocol>,
     index: usize,
     on_row: &mut (impl FnMut(usize, &Values) + Send),
-) -> mysql_async::Result<(u64, u64, bool)> {
-    let (mut rows, mut bytes, mut values) = (0, 0, Values::new());
+) -> mysql_async::Result<BatchSize> {
+    let mut rows = 0;
+    let mut bytes = 0;
+    let mut values = Values::new();
     while rows < BATCH_ROWS && bytes < BATCH_BYTES {
-        let Some(row) = result.next().await? else { return Ok((rows, bytes, false)) };
+        let Some(row) = result.next().await? else { return Ok(BatchSize { rows, bytes, has_more: false }) };
+
         values.clear();
         // The text protocol has only NULL and bytes.
         values.extend(row.unwrap_raw().into_iter().map(|value| match value {
             Some(Value::Bytes(value)) => Some(value),
             _ => None,
         }));
+
         rows += 1;
         bytes += values.iter().flatten().map(|value| value.len() as u64).sum::<u64>();
         on_row(index, &values);
     }
-    Ok((rows, bytes, true))
+    Ok(BatchSize { rows, bytes, has_more: true })
 }
 
 impl Drop for Session<'_> {

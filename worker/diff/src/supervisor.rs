@@ -20,31 +20,13 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::{repair_record::prune_periodically, run::run_diff};
+use super::{loaded_subtask::LoadedSubtask, repair_record::prune_periodically, run::run_diff};
 
 /// A diff fails after this many errors without progress, or if a server stays unreachable for this long.
 const MAX_FAILURES: u32 = 10;
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often a diff that waits for the load checks that the task is still running.
 const STAGE_POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// A subtask whose load has finished and whose target this worker has taken over.
-pub struct LoadedSubtask {
-    /// The desired state for which `context` was built.
-    pub desired: DesiredSubtask,
-    pub context: SubtaskContext,
-}
-
-impl LoadedSubtask {
-    /// Returns whether the context still applies. The source's configuration may have changed, because a paused subtask
-    /// starts no new attempt for that.
-    fn is_valid_for(&self, desired: &DesiredSubtask) -> bool {
-        self.desired.allows_same_attempt(&DesiredSubtask {
-            source_config: Arc::clone(&self.desired.source_config),
-            ..desired.clone()
-        })
-    }
-}
 
 /// Runs the diffs that the leader assigns to a subtask. Returns when the subtask's desired state is no longer published.
 pub fn supervise_diffs(
@@ -68,23 +50,19 @@ pub fn supervise_diffs(
                 ..DiffProgress::default()
             };
             supervisor.status.diff.reset(id.map(running));
+
             if let Some(diff) = &diff {
-                let changed = async {
-                    drop(
-                        desired
-                            .wait_for(|now| {
-                                diff_of(now)
-                                    .is_none_or(|now| (now.id, now.stopped) != (diff.id, diff.stopped))
-                            })
-                            .await,
-                    )
+                let is_replaced_or_stopped = |now: &Option<DesiredSubtask>| {
+                    diff_of(now).is_none_or(|now| now.id != diff.id || now.stopped != diff.stopped)
                 };
+                let changed = async { drop(desired.wait_for(is_replaced_or_stopped).await) };
                 let outcome = tokio::select! {
                     outcome = Box::pin(supervisor.run_with_retries(diff)) => outcome,
                     () = changed => Ok(None),
                 };
                 supervisor.report_end(outcome);
             }
+
             if desired.wait_for(|now| diff_of(now).map(|now| now.id) != id).await.is_err() {
                 return;
             }
@@ -107,24 +85,26 @@ struct Supervisor {
 impl Supervisor {
     /// Runs a diff until it has finished, and returns that time. Returns `None` for a diff that was stopped earlier.
     async fn run_with_retries(&mut self, diff: &DesiredDiff) -> Result<Option<u64>, Failure> {
-        let (mut backoff, mut failures, mut most_rows, mut failing_since) = (Backoff::default(), 0, 0, None);
+        let mut backoff = Backoff::default();
+        let mut failures = 0;
+        let mut most_rows = 0;
+        let mut failing_since = None;
         loop {
             let (context, desired) = self.wait_for_load(diff).await?;
             info!(id = diff.id, mode = ?diff.mode(), stopped = diff.stopped, "diff starts or resumes");
             let started = Instant::now();
-            let outdated = async {
-                drop(
-                    self.desired
-                        .wait_for(|now| now.as_ref().is_none_or(|now| !now.allows_same_attempt(&desired)))
-                        .await,
-                )
+
+            let needs_new_attempt = |now: &Option<DesiredSubtask>| {
+                now.as_ref().is_none_or(|now| !now.allows_same_attempt(&desired))
             };
+            let outdated = async { drop(self.desired.wait_for(needs_new_attempt).await) };
             let outcome = tokio::select! {
                 outcome = Box::pin(run_diff(&context, diff, &desired.other_sources)) => outcome,
                 () = outdated => continue,
                 // The task has started to load added tables.
                 () = async { drop(self.loaded.wait_for(Option::is_none).await) } => continue,
             };
+
             let failure = match outcome {
                 Err(failure) => failure,
                 Ok(finished_at_ms) => {
@@ -134,19 +114,30 @@ impl Supervisor {
                     return Ok(finished_at_ms);
                 }
             };
+
+            // Only the failures since the last progress count.
             let rows = self.status.diff.progress().map_or(0, |progress| progress.rows + progress.repaired);
             if rows > most_rows {
-                (failures, most_rows, failing_since) = (0, rows, None);
+                most_rows = rows;
+                failures = 0;
+                failing_since = None;
             }
+
             // An attempt clears the previous error once it has reached the servers.
             let has_connected = self.status.diff.progress().is_some_and(|progress| progress.error.is_none());
-            failing_since.take_if(|_| has_connected);
-            failures += u32::from(has_connected || failure.retry_policy == RetryPolicy::Retry);
+            if has_connected {
+                failing_since = None;
+            }
+            if has_connected || failure.retry_policy == RetryPolicy::Retry {
+                failures += 1;
+            }
+
             let is_hopeless = failures > MAX_FAILURES
                 || failing_since.get_or_insert_with(Instant::now).elapsed() > UNREACHABLE_TIMEOUT;
             if is_hopeless || failure.retry_policy == RetryPolicy::Manual {
                 return Err(failure);
             }
+
             warn!(error = %failure, "the diff was interrupted and will resume; replication continues");
             self.report_error(&failure);
             tokio::time::sleep(backoff.next_delay(started.elapsed())).await;
@@ -169,6 +160,7 @@ impl Supervisor {
                 let source = Arc::new(SourceConfig::parse(&desired.source_config)?);
                 return Ok((SubtaskContext { source, ..loaded.context.with_own_connection() }, desired));
             }
+
             // The stage may still be that of the previous assignment, so it must be seen twice.
             let is_paused = self.status.stage() == Stage::Paused
                 && !self.status.report().waits_for_server
@@ -179,6 +171,7 @@ impl Supervisor {
                     .workaround("See `query-status` for the cause, and run `resume-task`."));
             }
             was_paused = is_paused;
+
             let reason =
                 if self.status.is_loading() { "the load has not finished" } else { "the task is starting" };
             self.status.diff.update(|summary| summary.waiting = reason.to_owned());
@@ -208,13 +201,17 @@ impl Supervisor {
                 DiffStage::DiffFailed
             }
         };
+
         self.status.diff.update(|summary| {
             summary.set_stage(stage);
             summary.waiting.clear();
-            summary.error.take_if(|_| outcome.is_ok());
+            if outcome.is_ok() {
+                summary.error = None;
+            }
             summary.finished_at_ms =
                 outcome.ok().flatten().unwrap_or_else(dm_worker_core::verification::unix_time_ms);
         });
+
         if let Some(DiffProgress {
             id,
             tables,

@@ -10,10 +10,11 @@ use dm_worker_scan::KeyBound;
 use futures::{StreamExt, stream::FuturesOrdered};
 
 use super::{
-    background::exclude_harmful_read,
-    compare::{Action, Collisions, Comparison, Findings, repair_together, split_off_chunk},
+    compare::{Action, Comparison, repair_together, split_off_chunk},
     context::{DiffContext, acquire, spawn},
     error::{Interruption, TableResult},
+    exclusions::exclude_harmful_read,
+    findings::{Collisions, Findings},
     plan::{Chunk, Definitions, TableGroup, TablePlan},
     progress::TableRecord,
 };
@@ -48,7 +49,8 @@ impl TableRun {
         Self { diff, group, mode, record, has_repaired, collisions: Collisions::default() }
     }
 
-    /// Records the result of a table whose `rows` a survey has found equal. `serial` and `began_at_ms` are from before that survey.
+    /// Records the result of a table whose `rows` a survey has found equal. `serial` and `began_at_ms` are from before
+    /// that survey.
     pub fn finish_as_equal(mut self, plan: &TablePlan, serial: u64, began_at_ms: u64, rows: u64) {
         self.record.restart(serial);
         self.record.began_at_ms = began_at_ms;
@@ -58,7 +60,9 @@ impl TableRun {
 
     /// Compares the table, starting with `plan` if it is given, and records the result.
     pub async fn run(mut self, mut plan: Option<TablePlan>) -> Result<(), Failure> {
-        let (mut interruptions, mut rejections, mut most_rows) = (0, 0, 0);
+        let mut interruptions = 0;
+        let mut rejections = 0;
+        let mut most_rows = 0;
         let reason = loop {
             let interruption = match Box::pin(self.compare(plan.take())).await {
                 Ok(()) => return Ok(()),
@@ -67,8 +71,12 @@ impl TableRun {
                 }
                 Err(interruption) => interruption,
             };
+
+            // Only the attempts since the last progress count.
             if self.record.report.rows > most_rows {
-                (interruptions, rejections, most_rows) = (0, 0, self.record.report.rows);
+                most_rows = self.record.report.rows;
+                interruptions = 0;
+                rejections = 0;
             }
             match interruption {
                 Interruption::Failed(failure) => {
@@ -81,11 +89,16 @@ impl TableRun {
                 }
                 Interruption::Rejected(reason) | Interruption::Incomparable(reason) => break reason,
             }
+
             tokio::time::sleep(REPLAN_DELAY_STEP * (interruptions + rejections)).await;
             // The keys belong to the previous plan, so another pass must find the collisions again.
-            self.has_repaired |= !std::mem::take(&mut self.collisions).is_empty();
+            if !self.collisions.is_empty() {
+                self.has_repaired = true;
+            }
+            self.collisions = Collisions::default();
             self.group = self.group.refreshed(&self.diff.servers).await?;
         };
+
         let report = &mut self.record.report;
         report.not_compared += report.estimated_rows.saturating_sub(report.rows).max(1);
         self.record.conclude(Some(reason));
@@ -100,26 +113,32 @@ impl TableRun {
             None => self.plan().await?,
         };
         let Some(plan) = plan.map(Arc::new) else { return Ok(()) };
+
         exclude_harmful_read(&self.diff, &plan).await?;
         if !plan.definition_report.differences.is_empty() || !plan.comparison.uncompared_columns().is_empty()
         {
             self.confirm_definitions(&plan.definitions).await?;
         }
+
         // The script may already have statements for the chunks after the cursor.
         if self.record.walks_hash != plan.walks_hash() || self.action() == Action::WriteScript {
             self.restart().await?;
             self.record.walks_hash = plan.walks_hash();
         }
+
         loop {
             while let Some(walk) = plan.walks.get(self.record.walk as usize) {
                 self.compare_walk(&plan, walk).await?;
             }
             self.resolve_collisions(&plan).await?;
-            if !std::mem::take(&mut self.has_repaired) {
+            if !self.has_repaired {
                 Box::pin(self.name_other_owners()).await?;
                 self.conclude(&plan);
                 return Ok(());
             }
+
+            // Another pass verifies the repairs.
+            self.has_repaired = false;
             self.record.repair_passes += 1;
             self.restart().await?;
         }
@@ -136,6 +155,7 @@ impl TableRun {
             progress.retain(|name| *name != self.group.target);
             return Ok(None);
         }
+
         if definitions.target.is_none() {
             self.confirm_definitions(&definitions).await?;
             self.record.walks_hash = 0;
@@ -148,6 +168,7 @@ impl TableRun {
             self.diff.progress.update(&self.record);
             return Ok(None);
         }
+
         TablePlan::new(servers, desired, self.group.clone(), definitions).await.map(Some)
     }
 
@@ -178,6 +199,7 @@ impl TableRun {
             let deleted = self.diff.writer().await?.delete_script_item(&self.group.target.quoted()).await;
             deleted.map_err(|error| classify_target_error(&error))?;
         }
+
         self.record.restart(verification::current_serial(&self.diff.servers.context).await?);
         self.diff.progress.update(&self.record);
         Ok(())
@@ -185,14 +207,20 @@ impl TableRun {
 
     /// Compares the chunks of one walk from the cursor on. They run concurrently, and their results count in key order.
     async fn compare_walk(&mut self, plan: &Arc<TablePlan>, walk: &Chunk) -> TableResult<()> {
-        let mut remaining = Some(match walk.range().filter(|_| !self.record.last_key.is_empty()) {
-            Some((_, range)) => {
-                walk.with_range(range.clone().split_at(KeyBound(self.record.last_key.clone())).1)
+        let after_cursor = match walk.range() {
+            Some((_, range)) if !self.record.last_key.is_empty() => {
+                let (_compared, rest) = range.clone().split_at(KeyBound(self.record.last_key.clone()));
+                walk.with_range(rest)
             }
-            None => walk.clone(),
-        });
-        let (diff, action) = (Arc::clone(&self.diff), self.action());
-        let (mut running, mut interruption) = (FuturesOrdered::new(), None);
+            _ => walk.clone(),
+        };
+        let mut remaining = Some(after_cursor);
+
+        let diff = Arc::clone(&self.diff);
+        let action = self.action();
+        let mut running = FuturesOrdered::new();
+        let mut interruption = None;
+
         // After an interruption, the running chunks still finish, because they may be in the middle of a repair.
         loop {
             let may_start = remaining.is_some()
@@ -211,12 +239,14 @@ impl TableRun {
                     }
                 }
                 permit = acquire(&diff.readers), if may_start => {
-                    let (permit, Some(rest)) = (permit?, remaining.take()) else { continue };
+                    let permit = permit?;
+                    let Some(rest) = remaining.take() else { continue };
                     match split_off_chunk(Comparison { diff: &diff, plan, action }, rest).await {
                         Ok((chunk, rest)) => {
                             remaining = rest;
-                            let (diff, plan) = (Arc::clone(&diff), Arc::clone(plan));
-                            running.push_back(spawn(compare_chunk(diff, plan, action, chunk, permit)));
+                            let comparing =
+                                compare_chunk(Arc::clone(&diff), Arc::clone(plan), action, chunk, permit);
+                            running.push_back(spawn(comparing));
                         }
                         Err(error) => interruption = Some(error),
                     }
@@ -235,12 +265,13 @@ impl TableRun {
     fn advance(&mut self, chunk: &Chunk, findings: Findings) {
         self.record.add(&findings);
         self.collisions.append(findings.collisions);
-        self.record.last_key = chunk
-            .range()
-            .and_then(|(_, range)| range.upper())
-            .map(|bound| bound.0.clone())
-            .unwrap_or_default();
-        self.record.walk += u32::from(self.record.last_key.is_empty());
+
+        let upper = chunk.range().and_then(|(_, range)| range.upper());
+        self.record.last_key = upper.map(|bound| bound.0.clone()).unwrap_or_default();
+        if self.record.last_key.is_empty() {
+            // Only the last chunk of a walk has no upper bound.
+            self.record.walk += 1;
+        }
         self.diff.progress.update(&self.record);
     }
 
@@ -249,10 +280,13 @@ impl TableRun {
         if self.collisions.is_empty() {
             return Ok(());
         }
-        let (_permit, mut findings) = (acquire(&self.diff.readers).await?, Findings::default());
+
+        let _permit = acquire(&self.diff.readers).await?;
+        let mut findings = Findings::default();
         let comparison = Comparison { diff: &self.diff, plan, action: Action::Repair };
         let outcome =
             Box::pin(repair_together(comparison, std::mem::take(&mut self.collisions), &mut findings)).await;
+
         self.count_repairs(&findings);
         // After an interruption, another pass finds the collisions again.
         self.has_repaired |= outcome.is_err();
@@ -271,6 +305,7 @@ impl TableRun {
         let mut owners = Vec::from_iter(
             find_other_owners(context, &self.group.target).await?.iter().map(Obstacle::to_string),
         );
+
         let is_sealed = self.diff.writer().await?.is_sealed().await;
         if is_sealed.map_err(|error| classify_target_error(&error))? {
             owners.push("a cutover has moved the application to the target".to_owned());
@@ -283,13 +318,16 @@ impl TableRun {
     fn conclude(&mut self, plan: &TablePlan) {
         self.record.report.definition_differences.clone_from(&plan.definition_report.differences);
         self.record.report.notes.clone_from(&plan.definition_report.notes);
+
         let columns = plan.comparison.uncompared_columns();
         self.record.has_read_all_rows = true;
         self.record.has_uncompared_columns = !columns.is_empty();
-        self.record.conclude(
-            (!columns.is_empty())
-                .then(|| format!("these columns cannot be compared: {}", columns.join(", "))),
-        );
+        let incomplete = if columns.is_empty() {
+            None
+        } else {
+            Some(format!("these columns cannot be compared: {}", columns.join(", ")))
+        };
+        self.record.conclude(incomplete);
         self.diff.progress.update(&self.record);
     }
 }

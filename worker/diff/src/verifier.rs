@@ -126,10 +126,12 @@ impl TableVerifier {
                 debug!(table = %target, "the table has DDL in transit");
                 continue;
             }
+
             let Some((shard, Some(create))) = group.shards.first().zip(after.shards.first()) else {
                 settled.insert(target.clone(), None);
                 continue;
             };
+
             let table = SettledTable {
                 source_create: with_exact_members(servers.server(Some(shard.source)), &shard.name, create)
                     .await?,
@@ -184,11 +186,8 @@ impl TableVerifier {
         Box::pin(async move {
             self.diff.progress.retain(|_| false);
             TableRun::new(Arc::clone(&self.diff), table.group.clone(), mode).run(None).await?;
-            Ok(self
-                .diff
-                .progress
-                .get(&table.target)
-                .and_then(|record| Some((record.outcome()?, record.report))))
+            let Some(record) = self.diff.progress.get(&table.target) else { return Ok(None) };
+            Ok(record.outcome().map(|outcome| (outcome, record.report)))
         })
     }
 }

@@ -84,10 +84,12 @@ impl ChunkPlan {
         deadline: Option<tokio::time::Instant>,
     ) -> Result<Self, Failure> {
         let mut keys = KeyReader { conn, modifiers: select_modifiers(flavor), quoted_table };
-        let dense_span = match estimated_rows > size.rows {
-            true => keys.read_integer_span(&remaining).await?.filter(|span| is_dense(span, estimated_rows)),
-            false => None,
+        let dense_span = if estimated_rows > size.rows {
+            keys.read_integer_span(&remaining).await?.filter(|span| is_dense(span, estimated_rows))
+        } else {
+            None
         };
+
         // A bound follows `size.rows` keys and belongs to their chunk, whether it is computed or read.
         let mut computed =
             dense_span.map(|span| span.skip(size.rows as usize).step_by(size.rows as usize + 1));
@@ -97,6 +99,7 @@ impl ChunkPlan {
         }
         // Without a deadline, no later call splits the rest.
         let scans = if deadline.is_none() { size.rows.div_ceil(size.scanned_rows) } else { 1 };
+
         let mut plan = Self::default();
         let mut bytes = 0;
         while plan.bounds.len() < MAX_BOUNDS && bytes < MAX_BOUND_BYTES {
@@ -111,9 +114,10 @@ impl ChunkPlan {
             let Some(bound) = bound.filter(|bound| remaining.upper() != Some(bound)) else {
                 return Ok(Self { is_complete: true, ..plan });
             };
+
             bytes += bound.0.iter().map(String::len).sum::<usize>();
             plan.bounds.push(bound.clone());
-            remaining = remaining.split_at(bound).1;
+            (_, remaining) = remaining.split_at(bound);
         }
         Ok(plan)
     }
@@ -158,7 +162,7 @@ impl KeyReader<'_> {
         let mut rest = range.clone();
         for _ in 0..scans {
             let Some(bound) = self.read_split_point(&rest, rows).await? else { return Ok(None) };
-            rest = rest.split_at(bound).1;
+            (_, rest) = rest.split_at(bound);
         }
         Ok(rest.lower().cloned())
     }
@@ -176,18 +180,20 @@ impl KeyReader<'_> {
         let mut searched = range.clone();
         for _ in 0..MAX_BISECTIONS {
             let Some(last) = candidates.pop() else { break };
-            let Some(estimate) = self.estimate_rows(&range.clone().split_at(last.clone()).0).await? else {
-                break;
-            };
+            let (up_to_last, _) = range.clone().split_at(last.clone());
+            let Some(estimate) = self.estimate_rows(&up_to_last).await? else { break };
+
             if estimate < rows && !candidates.is_empty() {
-                searched = searched.split_at(last).1;
+                (_, searched) = searched.split_at(last);
                 continue;
             }
+
             // InnoDB doubles the estimate of a large range.
             if estimate <= 3 * rows {
                 return Ok(Some(last));
             }
-            let part = searched.clone().split_at(last.clone()).0;
+
+            let (part, _) = searched.clone().split_at(last.clone());
             let Some(middle) = self.read_middle_key(&part, &last).await? else { break };
             candidates.extend([last, middle]);
         }
@@ -236,6 +242,7 @@ impl KeyReader<'_> {
         let message = format!("cannot split source table {} into chunks", self.quoted_table);
         let row: Option<Row> = SCAN_TIMEOUT.query(&message, self.conn.query_first(sql)).await?;
         let Some(row) = row else { return Ok(None) };
+
         let values: Vec<&[u8]> = (0..row.len()).map_while(|i| column_bytes(&row, i)).collect();
         let incomplete = || {
             Failure::internal(format!("{message}: a value of the key ({}) is incomplete", key.column_list()))

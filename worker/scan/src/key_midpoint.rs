@@ -46,7 +46,11 @@ fn literal_between(kind: &LiteralKind, low: &str, high: &str) -> Option<String> 
 fn prefix_between<T: Copy + PartialEq>(low: &[T], high: &[T], between: impl Fn(T, T) -> T) -> Option<Vec<T>> {
     let common = low.iter().zip(high).take_while(|(low, high)| low == high).count();
     let last = *high.get(common)?;
-    Some([&high[..common], &[low.get(common).map_or(last, |first| between(*first, last))]].concat())
+    let middle = match low.get(common) {
+        Some(first) => between(*first, last),
+        None => last,
+    };
+    Some([&high[..common], &[middle]].concat())
 }
 
 /// Only digits and English letters have the same order in most collations.
@@ -57,8 +61,13 @@ fn character_between(low: char, high: char) -> char {
     if high.is_ascii_uppercase() { middle.to_ascii_uppercase() } else { middle }
 }
 
+/// Averages the first field in which two dates differ, and sets the later fields to their lowest values.
 fn date_between(low: &str, high: &str) -> Option<String> {
-    (high.get(5..6)? == "-").then_some(())?;
+    // A TIME has the same kind of literal, but other fields.
+    if high.get(5..6)? != "-" {
+        return None;
+    }
+
     let end = FIELD_ENDS.into_iter().find(|end| low.get(..*end) != high.get(..*end))?;
     let width = if end == FIELD_ENDS[0] { 4 } else { 2 };
     let field = |text: &str| text.get(end - width..end)?.parse::<u32>().ok();

@@ -69,25 +69,34 @@ impl KeyColumn {
             // The closing quote precedes all hexadecimal digits, so a prefix sorts first.
             LiteralKind::Bytes => Some(a.cmp(b)),
             LiteralKind::Text(charset) if ASCII_SUPERSETS.contains(&charset.as_str()) => {
-                // The default collations of these character sets are all alphabetical.
-                let rules = self
-                    .collation
-                    .as_deref()
-                    .map_or(Some(("", "general_ci")), |name| name.split_once('_'))?
-                    .1;
-                let mut a = hex::decode(a.split('\'').nth(1)?).ok()?;
-                let mut b = hex::decode(b.split('\'').nth(1)?).ok()?;
-                if ALPHABETICAL_COLLATIONS.contains(&rules) {
-                    a.make_ascii_uppercase();
-                    b.make_ascii_uppercase();
-                } else if !BINARY_COLLATIONS.contains(&rules) {
-                    return None;
-                }
-                let (a, b) = a.iter().zip(&b).find(|(a, b)| a != b || !a.is_ascii())?;
-                (a.is_ascii_alphanumeric() && b.is_ascii_alphanumeric()).then(|| a.cmp(b))
+                self.compare_ascii(a, b)
             }
             LiteralKind::Text(_) => None,
         }
+    }
+
+    /// Compares two text literals if they first differ in a digit or an English letter, and the collation is known.
+    fn compare_ascii(&self, a: &str, b: &str) -> Option<Ordering> {
+        let rules = match &self.collation {
+            Some(name) => {
+                let (_charset, rules) = name.split_once('_')?;
+                rules
+            }
+            // The default collations of these character sets are all alphabetical.
+            None => "general_ci",
+        };
+
+        let mut a = hex::decode(a.split('\'').nth(1)?).ok()?;
+        let mut b = hex::decode(b.split('\'').nth(1)?).ok()?;
+        if ALPHABETICAL_COLLATIONS.contains(&rules) {
+            a.make_ascii_uppercase();
+            b.make_ascii_uppercase();
+        } else if !BINARY_COLLATIONS.contains(&rules) {
+            return None;
+        }
+
+        let (a, b) = a.iter().zip(&b).find(|(a, b)| a != b || !a.is_ascii())?;
+        if a.is_ascii_alphanumeric() && b.is_ascii_alphanumeric() { Some(a.cmp(b)) } else { None }
     }
 }
 
@@ -97,7 +106,8 @@ fn compare_numbers(a: &str, b: &str) -> Ordering {
     match (a.starts_with('-'), b.starts_with('-')) {
         (false, false) => by_magnitude,
         (true, true) => by_magnitude.reverse(),
-        (a_is_negative, b_is_negative) => b_is_negative.cmp(&a_is_negative),
+        (true, false) => Ordering::Less,
+        (false, true) => Ordering::Greater,
     }
 }
 
@@ -130,6 +140,7 @@ impl KeyComparer {
         let narrow = |range: &mut Range<usize>, is_above: bool| {
             *range = if is_above { middle(range) + 1..range.end } else { range.start..middle(range) };
         };
+
         // The binary searches advance together, so that each step needs one round trip for all values.
         let mut searches = vec![0..bounds.len(); values.len()];
         loop {
@@ -141,6 +152,7 @@ impl KeyComparer {
                         narrow(range, order.is_gt());
                         continue;
                     }
+
                     let comparison = format!("{} > {}", key.row_sql(value), key.row_sql(bound));
                     let Some(&is_above) = self.known.lock().get(&xxh3_128(comparison.as_bytes())) else {
                         comparisons.push(comparison);
@@ -149,9 +161,11 @@ impl KeyComparer {
                     narrow(range, is_above);
                 }
             }
+
             if comparisons.is_empty() {
                 return Ok(searches.into_iter().map(|range| range.start).collect());
             }
+
             let results = self.evaluate(&comparisons).await?;
             for (range, is_above) in searches.iter_mut().filter(|range| range.start < range.end).zip(results)
             {
@@ -170,15 +184,18 @@ impl KeyComparer {
                     .chunks(COMPARISONS_PER_QUERY)
                     .map(|batch| format!("SELECT CONCAT({}) AS results", batch.join(","))),
             );
+
             self.requests.fetch_add(1, Relaxed);
             let digits =
                 QUERY_TIMEOUT.query(message, self.source.clone().query_each::<String>(&queries)).await?;
             results
                 .extend(digits.iter().flatten().flat_map(|digits| digits.chars()).map(|digit| digit == '1'));
         }
+
         if results.len() != comparisons.len() {
             return Err(Failure::internal(message));
         }
+
         let mut known = self.known.lock();
         if known.len() + results.len() > MAX_KNOWN_RESULTS {
             known.clear();

@@ -41,7 +41,8 @@ impl KeyRange {
 
     /// Returns the query for the key that follows the first `rows` rows of the range. `modifiers` follow `SELECT`.
     pub fn split_point_sql(&self, modifiers: &str, quoted_table: &str, rows: u64) -> String {
-        let (columns, range) = (self.key.column_list(), self.where_clause_without_nulls());
+        let columns = self.key.column_list();
+        let range = self.where_clause_without_nulls();
         format!(
             "SELECT {modifiers}{columns} FROM {quoted_table}{range} ORDER BY {columns} LIMIT 1 OFFSET {rows}"
         )
@@ -59,6 +60,7 @@ impl KeyRange {
             clause += if clause.is_empty() { " WHERE " } else { " AND " };
             clause += &self.key.comparison_sql(limit, "<", operator);
         }
+
         let order = Vec::from_iter(self.key.columns.iter().map(|column| format!("{} DESC", column.quoted)));
         format!(
             "SELECT {modifiers}{} FROM {quoted_table}{}{clause} ORDER BY {} LIMIT 1",
@@ -74,11 +76,15 @@ impl KeyRange {
         let [KeyColumn { quoted, literal: LiteralKind::Integer, .. }] = self.key.columns.as_slice() else {
             return None;
         };
+        if !self.key.is_unique {
+            return None;
+        }
+
         let range = self.where_clause();
         let query = |order| {
             format!("SELECT {modifiers}{quoted} FROM {quoted_table}{range} ORDER BY {quoted} {order} LIMIT 1")
         };
-        self.key.is_unique.then(|| ["ASC", "DESC"].map(query))
+        Some(["ASC", "DESC"].map(query))
     }
 
     /// Returns the condition of [`Self::where_clause`], or `None` for the full range.
@@ -92,12 +98,14 @@ impl KeyRange {
         if self.key.columns.len() == 1 {
             return Vec::new();
         }
+
         let mut lower =
             self.lower.as_ref().map(|bound| self.key.alternatives(bound, ">", ">")).unwrap_or_default();
         // The rows that share the most columns with the lower bound come first.
         lower.reverse();
         let upper =
             self.upper.as_ref().map(|bound| self.key.alternatives(bound, "<", "<=")).unwrap_or_default();
+
         if lower.is_empty() || upper.is_empty() {
             return [lower, upper].concat();
         }
@@ -113,18 +121,22 @@ impl KeyRange {
 
     /// Returns the ` WHERE ...` clause that selects the range, or an empty string for the full range.
     pub fn where_clause(&self) -> String {
-        let upper = self.upper_condition().map(|upper| match self.contains_null() {
-            true => format!("({upper} OR {} IS NULL)", self.key.columns[0].quoted),
-            false => upper,
+        let upper = self.upper_condition().map(|upper| {
+            if self.contains_null() {
+                format!("({upper} OR {} IS NULL)", self.key.columns[0].quoted)
+            } else {
+                upper
+            }
         });
         join_conditions(self.lower_condition(), upper)
     }
 
     /// Returns [`Self::where_clause`] without the rows whose key is NULL, because NULL cannot be a bound.
     pub(super) fn where_clause_without_nulls(&self) -> String {
-        let lower = match self.contains_null() {
-            true => Some(format!("{} IS NOT NULL", self.key.columns[0].quoted)),
-            false => self.lower_condition(),
+        let lower = if self.contains_null() {
+            Some(format!("{} IS NOT NULL", self.key.columns[0].quoted))
+        } else {
+            self.lower_condition()
         };
         join_conditions(lower, self.upper_condition())
     }
@@ -206,12 +218,15 @@ impl SplitKey {
         let mut is_ordered = key.parts.iter().all(|part| part.descending == key.parts[0].descending);
         for part in &key.parts {
             // A prefix index does not order the full values.
-            let column = part.column.as_deref().filter(|_| part.prefix.is_none());
-            let Some(column) = column.and_then(|name| model.column(name)) else { break };
+            if part.prefix.is_some() {
+                break;
+            }
+            let Some(column) = part.column.as_deref().and_then(|name| model.column(name)) else { break };
             let Some(literal) = literal_kind(column) else { break };
             if column.nullable && !columns.is_empty() {
                 break;
             }
+
             let length = column.ty.length.unwrap_or(1) as usize;
             let padded_length = if column.ty.kind == TypeKind::Binary { length } else { 0 };
             is_ordered &= match column.ty.kind {
@@ -223,6 +238,7 @@ impl SplitKey {
                 }
                 _ => true,
             };
+
             columns.push(KeyColumn {
                 name: column.name.clone(),
                 quoted: quote_identifier(&column.name),
@@ -230,6 +246,7 @@ impl SplitKey {
                 collation: column.collation.clone(),
                 padded_length,
             });
+
             if column.nullable {
                 return Some(Self {
                     columns,
@@ -240,8 +257,13 @@ impl SplitKey {
                 });
             }
         }
+
+        if columns.is_empty() {
+            return None;
+        }
+
         let is_unique = key.unique && columns.len() == key.parts.len();
-        (!columns.is_empty()).then_some(Self {
+        Some(Self {
             columns,
             nullable: false,
             is_unique,
@@ -293,8 +315,11 @@ impl SplitKey {
 
     /// Converts key values from the text protocol into a bound. Returns `None` unless there is one value per column.
     pub fn bound(&self, values: &[&[u8]]) -> Option<KeyBound> {
+        if values.len() != self.columns.len() {
+            return None;
+        }
         let literals = self.columns.iter().zip(values).map(|(column, value)| column.format_literal(value));
-        (values.len() == self.columns.len()).then(|| KeyBound(literals.collect()))
+        Some(KeyBound(literals.collect()))
     }
 
     /// Returns the condition that the key is greater than `bound`.

@@ -12,6 +12,7 @@ mod reader_count;
 mod row_query;
 mod row_reader;
 mod snapshot;
+mod table_queries;
 mod throttle;
 mod truncated_scans;
 
@@ -24,10 +25,7 @@ use dm_worker_db::connection::QueryTimeout;
 pub use self::{
     chunks::{CHUNK_BYTES, ChunkPlan, ChunkSize, MIN_CHUNK_ROWS},
     copy_order::{SHORT_SNAPSHOT_BYTES, TableGraph, single_snapshot_reason},
-    definitions::{
-        CONCURRENT_DDL_WORKAROUND, DatabaseList, TableDefinition, list_tables, lock_and_probe_size,
-        show_create, table_changed_error,
-    },
+    definitions::{DatabaseList, TableDefinition},
     key_order::KeyComparer,
     key_range::{KeyRange, SplitKey},
     progress::{Progress, apply_rate_limit},
@@ -44,6 +42,9 @@ pub use self::{
         table_fingerprints::TableFingerprints,
         with_executed_gtids,
         write_lock::{LockMethod, WriteLock, may_flush_behind_hidden_statement},
+    },
+    table_queries::{
+        CONCURRENT_DDL_WORKAROUND, list_tables, lock_and_probe_size, show_create, table_changed_error,
     },
     throttle::Throttle,
     truncated_scans::{MAX_SCAN_ATTEMPTS, TruncationRisk, further_row_sql, hide_from_optimiser},

@@ -78,6 +78,7 @@ impl<'a> OverloadProbe<'a> {
     pub async fn find_overload(&mut self, readers: u64) -> Result<Option<Overload>, Failure> {
         let subtask = &self.context.subtask;
         let limits = &subtask.loader;
+
         let history_sql = match self.context.identity.flavor {
             Flavor::MariaDb => "SHOW GLOBAL STATUS LIKE 'Innodb_history_list_length'",
             Flavor::MySql => {
@@ -90,6 +91,7 @@ impl<'a> OverloadProbe<'a> {
         {
             return Ok(Some(Overload::History));
         }
+
         if limits.max_source_threads_running > 0 {
             let running = self.read_counter("SHOW GLOBAL STATUS LIKE 'Threads_running'").await?;
             // The task's readers and this probe must not throttle the task.
@@ -97,6 +99,7 @@ impl<'a> OverloadProbe<'a> {
                 return Ok(Some(Overload::SourceThreads));
             }
         }
+
         if subtask.task_mode == TaskMode::Dump {
             return Ok(None);
         }
@@ -139,13 +142,14 @@ impl<'a> OverloadProbe<'a> {
         } else {
             listed.iter().map(|address| self.endpoint(address)).collect()
         };
+
         for replica in replicas {
             let address = format!("{}:{}", replica.host, replica.port);
-            match read_lag(&replica).await {
-                Ok((_, Some(lag))) if lag > maximum => return Some(Overload::ReplicaLag(address)),
-                Ok((_, Some(_))) => {}
+            match read_lag(&replica).await.map(|status| status.lag) {
+                Ok(Some(lag)) if lag > maximum => return Some(Overload::ReplicaLag(address)),
+                Ok(Some(_)) => {}
                 _ if listed.is_empty() => {}
-                Ok((_, None)) => {
+                Ok(None) => {
                     return Some(Overload::ReplicaUnknown(format!(
                         "the target's replica {address} is not replicating"
                     )));
@@ -164,24 +168,31 @@ impl<'a> OverloadProbe<'a> {
         if self.next_discovery.is_none_or(|due| Instant::now() < due) {
             return;
         }
+
         self.next_discovery = Some(Instant::now() + DISCOVERY_INTERVAL);
         let candidates = match list_replicas(&self.context.subtask).await {
             Ok(candidates) => candidates,
             Err(failure) => {
                 info!(%failure, "the target's replicas do not throttle the task, unless `target-replicas` lists them");
-                self.next_discovery.take_if(|_| failure.retry_policy != RetryPolicy::Unreachable);
+                if failure.retry_policy != RetryPolicy::Unreachable {
+                    self.next_discovery = None;
+                }
                 return;
             }
         };
+
         let known = std::mem::take(&mut self.replicas);
         for (server_id, address) in candidates {
             if self.rejected.contains(&address) {
                 continue;
             }
+
             let replica = self.endpoint(&address);
             let is_known = known.iter().any(|known| known.host == replica.host && known.port == replica.port);
             match read_lag(&replica).await {
-                Ok((found, _)) => self.replicas.extend((found == server_id).then_some(replica)),
+                Ok(status) if status.server_id == server_id => self.replicas.push(replica),
+                // The address is a guess, and leads to another server.
+                Ok(_) => {}
                 // A replica that the load has overloaded may be slow to respond, and needs the throttle most.
                 Err(failure) if is_known && failure.retry_policy == RetryPolicy::Unreachable => {
                     self.replicas.push(replica)
@@ -204,12 +215,14 @@ async fn list_replicas(subtask: &SubtaskConfig) -> Result<BTreeSet<(u32, (String
         if !target.has_binlog() {
             return Ok(candidates);
         }
+
         let rows: Vec<Row> = conn
             .query(if target.is_mysql_since([8, 0, 22]) { "SHOW REPLICAS" } else { "SHOW SLAVE HOSTS" })
             .await?;
         // Without `report_host`, MySQL shows only a replica's port, and the process list shows its host.
         let sql = "SELECT HOST FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
         let clients: Vec<String> = conn.query(sql).await?;
+
         for row in rows {
             let fields =
                 (row.get_opt::<u32, _>(0), row.get_opt::<String, _>("Host"), row.get_opt::<u16, _>("Port"));
@@ -223,6 +236,7 @@ async fn list_replicas(subtask: &SubtaskConfig) -> Result<BTreeSet<(u32, (String
                     .collect(),
                 host => vec![host],
             };
+
             for host in hosts {
                 let host = if ["localhost", "127.0.0.1", "::1"].contains(&host) {
                     &subtask.target.host
@@ -237,15 +251,21 @@ async fn list_replicas(subtask: &SubtaskConfig) -> Result<BTreeSet<(u32, (String
     REPLICA_TIMEOUT.query("cannot list the replicas of the target", reading).await
 }
 
-/// Returns a replica's server ID and, if it is replicating, its lag beyond the configured delay.
-async fn read_lag(replica: &Endpoint) -> Result<(u32, Option<Duration>), Failure> {
+struct ReplicaStatus {
+    server_id: u32,
+    /// The lag beyond the configured delay, or `None` if the replica is not replicating.
+    lag: Option<Duration>,
+}
+
+async fn read_lag(replica: &Endpoint) -> Result<ReplicaStatus, Failure> {
     let message = format!("cannot read the lag of the target's replica {}:{}", replica.host, replica.port);
     let server = REPLICA_TIMEOUT.run(&message, ServerInfo::at(replica, Scope::Downstream)).await?;
     let Some(upstreams) = &server.upstreams else {
         let privileges = server.privileges_for(Capability::ReadReplicaStatus).join(", ");
         return Err(Failure::new(Code::LoadFailed, format!("{message}: the account lacks {privileges}")));
     };
+
     let running = upstreams.iter().filter(|from| from.is_applying && from.is_receiving);
     let lag = running.map(|from| from.lag_seconds.saturating_sub(from.delay_seconds)).max();
-    Ok((server.server_id, lag.map(Duration::from_secs)))
+    Ok(ReplicaStatus { server_id: server.server_id, lag: lag.map(Duration::from_secs) })
 }

@@ -149,12 +149,15 @@ impl Progress {
         let snapshot = inner.snapshot.clone() + &indexing.unwrap_or_default();
         let mut report =
             LoadProgress { snapshot, throttled: inner.throttled.clone(), ..LoadProgress::default() };
+
         let began = inner.tables.iter().find_map(|t| t.started_at);
         let elapsed = began.map(|at| at.elapsed()).unwrap_or_default();
+
         // A finished table keeps its rows, although an earlier table may be read after it.
         let settled_rows = |table: &TableCounters| if table.duration.is_some() { table.read_rows } else { 0 };
         let settled: u64 = inner.tables.iter().map(settled_rows).sum();
         let mut unattributed = committed.saturating_sub(inner.discarded_rows + settled);
+
         let mut all_new = 0;
         let mut earlier_unfinished = false;
         for table in inner.tables.iter_mut().filter(|table| !table.is_removed) {
@@ -162,17 +165,20 @@ impl Progress {
             if earlier_unfinished && unattributed == 0 && table.started_at.is_some() {
                 table.started_at = Some(Instant::now());
             }
+
             unattributed += settled_rows(table);
             let table_report = table.report(unattributed);
             earlier_unfinished |= !table_report.finished;
             let new = table_report.rows_done - table.previous_rows;
             unattributed -= new;
             all_new += new;
+
             report.rows_total += table_report.rows_total;
             report.rows_done += table_report.rows_done;
             report.bytes_done += table_report.bytes_done;
             report.tables.push(table_report);
         }
+
         set_remaining_times(&mut report, rate(all_new, elapsed));
         report
     }
@@ -192,11 +198,13 @@ impl TableCounters {
             0 => 0,
             rows => (u128::from(self.read_bytes) * u128::from(done) / u128::from(rows)) as u64,
         };
+
         let read = self.previous_rows + self.read_rows;
         let total = if self.fully_read { read } else { self.estimated_rows.max(read) };
         let finished = self.fully_read && done == self.read_rows && !self.indexes_pending;
         let elapsed = self.started_at.map(|at| at.elapsed()).unwrap_or_default();
         let time = if finished { *self.duration.get_or_insert(elapsed) } else { elapsed };
+
         TableProgress {
             schema: self.schema.clone(),
             table: self.table.clone(),
@@ -217,8 +225,16 @@ pub fn apply_rate_limit(mut report: LoadProgress, limit: &LoadLimit, pause: Dura
     let limits = [limit.rows_per_second as f64, by_bytes].into_iter().filter(|limit| *limit > 0.0);
     let rate = limits.fold(report.rows_per_second, f64::min);
     set_remaining_times(&mut report, rate);
-    let left = report.tables.iter_mut().map(|table| &mut table.eta_seconds).chain([&mut report.eta_seconds]);
-    left.filter(|left| **left > 0).for_each(|left| *left = left.saturating_add(pause.as_secs()));
+
+    let add_pause = |eta_seconds: &mut u64| {
+        if *eta_seconds > 0 {
+            *eta_seconds = eta_seconds.saturating_add(pause.as_secs());
+        }
+    };
+    for table in &mut report.tables {
+        add_pause(&mut table.eta_seconds);
+    }
+    add_pause(&mut report.eta_seconds);
     report
 }
 
@@ -228,6 +244,7 @@ fn set_remaining_times(report: &mut LoadProgress, rate: f64) {
     if rate <= 0.0 {
         return;
     }
+
     let mut remaining_rows = 0;
     for table in &mut report.tables {
         remaining_rows += table.rows_total - table.rows_done;

@@ -13,9 +13,16 @@ const PAUSE_MEASUREMENTS: u32 = 30;
 pub struct ReaderCount {
     current: usize,
     max: usize,
-    /// The number of readers before the running trial, and their rate.
-    previous: Option<(usize, f64)>,
+    /// The measurement before the running trial.
+    previous: Option<Measurement>,
+    /// The number of measurements until the next trial.
     pause: u32,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Measurement {
+    readers: usize,
+    rate: f64,
 }
 
 impl ReaderCount {
@@ -36,20 +43,24 @@ impl ReaderCount {
     pub fn record(&mut self, rate: f64, spare: usize) {
         if self.pause > 0 {
             self.pause -= 1;
-        } else if self.previous.is_some_and(|(_, before)| rate < before * MIN_GAIN) {
+        } else if self.previous.is_some_and(|previous| rate < previous.rate * MIN_GAIN) {
             self.undo_trial();
         } else {
             let next = (2 * self.current).min(self.max).min(self.current.saturating_add(spare));
-            self.previous = (next > self.current).then_some((self.current, rate));
-            self.pause = if next > self.current { 0 } else { PAUSE_MEASUREMENTS };
-            self.current = self.current.max(next);
+            if next > self.current {
+                self.previous = Some(Measurement { readers: self.current, rate });
+                self.current = next;
+            } else {
+                self.previous = None;
+                self.pause = PAUSE_MEASUREMENTS;
+            }
         }
     }
 
     /// Returns to the number before the running trial. Returns false if there is no trial.
     pub fn undo_trial(&mut self) -> bool {
-        let Some((readers, _)) = self.previous.take() else { return false };
-        self.current = readers;
+        let Some(previous) = self.previous.take() else { return false };
+        self.current = previous.readers;
         self.pause = PAUSE_MEASUREMENTS;
         true
     }

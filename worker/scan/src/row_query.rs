@@ -90,6 +90,7 @@ impl RowQuery<'_> {
         mut response: Pin<&mut impl Future<Output = mysql_async::Result<T>>>,
     ) -> Result<T, Failure> {
         let message = || format!("cannot read the rows of table {} from the source", self.table);
+
         // Most rows are already buffered and need no timer.
         let result = match response.as_mut().now_or_never() {
             Some(result) => Ok(result),
@@ -98,6 +99,7 @@ impl RowQuery<'_> {
         let Ok(result) = result else {
             return Err(ROW_TIMEOUT.with_code(self.timeout_code).expired(message()));
         };
+
         result.map_err(|error| {
             let failure = from_mysql(&error, Scope::Upstream, message());
             match error {

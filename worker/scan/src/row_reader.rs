@@ -131,6 +131,7 @@ impl<'a> RowReader<'a> {
                     Some(UnconfirmedResult { key_conditions: key_conditions.to_vec(), rows: 0 });
                 break;
             }
+
             let Some(row) = self.receive_row().await? else {
                 let rows = self.held_rows.len() as u64;
                 return Ok(
@@ -161,6 +162,7 @@ impl<'a> RowReader<'a> {
                 self.held_rows.push_back(row);
             }
         }
+
         let rows = self.held_rows.len() as u64;
         if bytes >= MAX_UNCONFIRMED_BYTES {
             // The next statements should not send rows that are discarded.
@@ -174,10 +176,12 @@ impl<'a> RowReader<'a> {
             }
             _ => return Ok(!self.has_further_row(key_conditions, rows).await?),
         };
+
         let up_to_last_key = [key_conditions, &[key.up_to_sql(&last_key)]].concat();
         if self.has_further_row(&up_to_last_key, rows).await? {
             return Ok(false);
         }
+
         self.statements
             .push_front(Statement { condition: condition.map(str::to_owned), after: Some(last_key) });
         Ok(true)

@@ -38,16 +38,18 @@ impl Debt {
     fn required_delay(&mut self, now: Instant, limit: &LoadLimit) -> Duration {
         let elapsed = now.saturating_duration_since(self.updated_at).as_secs_f64();
         self.updated_at = now;
-        let remaining = |debt: f64, per_second: u64| match per_second {
-            0 => (0.0, 0.0),
-            per_second => {
-                let debt = (debt - elapsed * per_second as f64).max(0.0);
-                (debt, debt / per_second as f64)
+
+        // Returns the seconds that the remaining debt needs. A rate of 0 is unlimited.
+        let pay_off = |debt: &mut f64, per_second: u64| {
+            if per_second == 0 {
+                *debt = 0.0;
+                return 0.0;
             }
+            *debt = (*debt - elapsed * per_second as f64).max(0.0);
+            *debt / per_second as f64
         };
-        let (rows, for_rows) = remaining(self.rows, limit.rows_per_second);
-        let (bytes, for_bytes) = remaining(self.bytes, limit.bytes_per_second);
-        (self.rows, self.bytes) = (rows, bytes);
+        let for_rows = pay_off(&mut self.rows, limit.rows_per_second);
+        let for_bytes = pay_off(&mut self.bytes, limit.bytes_per_second);
         Duration::try_from_secs_f64(for_rows.max(for_bytes)).unwrap_or(Duration::MAX)
     }
 }
@@ -156,11 +158,12 @@ impl Throttle {
 
     /// Adapts the number of readers to their `rate`. Each reader needs a connection to each of the `servers`.
     pub async fn adapt_readers(&self, rate: f64, servers: &[&Endpoint]) {
-        let mut spare = 0;
         if self.is_overloaded() {
             self.readers.lock().undo_trial();
             return;
         }
+
+        let mut spare = 0;
         if self.readers.lock().is_searching() {
             let counting = try_join_all(servers.iter().map(|server| read_spare_connections(server)));
             match QUERY_TIMEOUT.query("cannot count the free connections", counting).await {
@@ -186,6 +189,7 @@ impl Throttle {
                 }
                 Err(failure) => return failure,
             };
+
             self.history_too_long.store(overload == Some(Overload::History), Ordering::Relaxed);
             self.overloaded.send_replace(overload.is_some());
             if self.reported.lock().clone() != overload {

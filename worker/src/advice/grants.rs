@@ -31,8 +31,11 @@ pub async fn advise(
     let info = ServerInfo::read(&mut conn)
         .await
         .map_err(|e| from_mysql(&e, scope, "cannot read the account's grants"))?;
-    let (rules, mut catalog) = (Rules::new(subtask)?, SourceCatalog::new(Arc::clone(source)));
+
+    let rules = Rules::new(subtask)?;
+    let mut catalog = SourceCatalog::new(Arc::clone(source));
     let tables = routed_tables(&mut catalog, &rules).await?;
+
     let mut missing = MissingPrivileges::new(&info);
     if on_source {
         missing.require(Capability::ReadBinlog);
@@ -46,10 +49,16 @@ pub async fn advise(
             missing.require_on(Capability::ChangeTables, table);
         }
     }
+
     let statements = missing.into_statements().into_iter().take(MAX_STATEMENTS);
     let sql = Vec::from_iter(statements.map(|statement| statement + ";")).join(" ");
-    Ok((!sql.is_empty()).then(|| match on_source {
-        true => format!("Run \"{sql}\" on the source, then run `resume-task`."),
-        false => format!("Run \"{sql}\" on the target, then run `resume-task`."),
+    if sql.is_empty() {
+        return Ok(None);
+    }
+
+    Ok(Some(if on_source {
+        format!("Run \"{sql}\" on the source, then run `resume-task`.")
+    } else {
+        format!("Run \"{sql}\" on the target, then run `resume-task`.")
     }))
 }

@@ -41,11 +41,10 @@ pub async fn with_grant_statements(
 }
 
 fn manual_repair(failure: &Failure) -> Option<&Repair> {
-    failure
-        .repair
-        .as_deref()
-        .filter(|_| failure.retry_policy == RetryPolicy::Manual)
-        .map(|(repair, _)| repair)
+    if failure.retry_policy != RetryPolicy::Manual {
+        return None;
+    }
+    failure.repair.as_deref().map(|(repair, _)| repair)
 }
 
 fn replace_general_advice(mut failure: Failure, exact: Result<Option<String>, Failure>) -> Failure {
@@ -65,7 +64,9 @@ async fn routed_tables(
 ) -> Result<Vec<(TableName, TableName)>, Failure> {
     let mut routed = Vec::new();
     for table in source.list_tables().await? {
-        routed.extend(rules.target_of(&table)?.map(|target| (table, target)));
+        if let Some(target) = rules.target_of(&table)? {
+            routed.push((table, target));
+        }
     }
     Ok(routed)
 }

@@ -49,6 +49,7 @@ pub async fn advise(
 ) -> Result<Option<String>, Failure> {
     let Some(table) = FailedTable::read(context, target, tracked).await? else { return Ok(None) };
     let existing = TargetCatalog::new(context).read_model(&table.target).await?;
+
     let special = match (&existing, defect) {
         (Some(existing), TableDefect::Missing) => table.misspelling_advice(existing),
         (Some(existing), TableDefect::Narrow(column)) if table.is_merged()? => {
@@ -69,17 +70,21 @@ pub async fn advise(
             "the table or a column was missing on the target",
         );
     }
+
     let sql = match &existing {
         Some(existing) => table.alter_statement(existing, defect)?,
         None => table.create_statements().await?,
     };
-    let sql = sql.map(|sql| format!("{ALLOW_ZERO_DATES_SQL}; {sql}"));
-    Ok(sql.map(|sql| match lacks_values || existing.is_none() {
-        true => format!(
+    let Some(sql) = sql else { return Ok(None) };
+
+    let sql = format!("{ALLOW_ZERO_DATES_SQL}; {sql}");
+    Ok(Some(if lacks_values || existing.is_none() {
+        format!(
             "Run \"{sql}\" on the target, then run `resume-task`. Afterwards, `dmctl diff --repair` copies the \
              missing values."
-        ),
-        false => format!("Run \"{sql}\" on the target, then run `resume-task`."),
+        )
+    } else {
+        format!("Run \"{sql}\" on the target, then run `resume-task`.")
     }))
 }
 
@@ -90,8 +95,8 @@ impl<'a> FailedTable<'a> {
         target: &str,
         tracked: Option<&TableModel>,
     ) -> Result<Option<Self>, Failure> {
-        let (rules, mut catalog) =
-            (Rules::for_attempt(context)?, SourceCatalog::new(Arc::clone(&context.source)));
+        let rules = Rules::for_attempt(context)?;
+        let mut catalog = SourceCatalog::new(Arc::clone(&context.source));
         let names = match tracked {
             Some(model) => rules.target_of(&model.name)?.map(|target| (model.name.clone(), target)),
             None => {
@@ -99,12 +104,14 @@ impl<'a> FailedTable<'a> {
             }
         };
         let Some((name, target)) = names else { return Ok(None) };
+
         let current = match catalog.read_definition(&name).await? {
             Some(found) => {
                 Some((StoredTable::from_create(&name, found.create.clone()).model()?, found.create))
             }
             None => None,
         };
+
         // The server's text is preferred, because a model lacks comments, CHECK constraints and partitions.
         let printed = current
             .clone()
@@ -193,6 +200,7 @@ impl<'a> FailedTable<'a> {
         if !self.rules.extracted_columns(&self.source.name)?.is_empty() {
             return Ok(None);
         }
+
         let mut sql = self.translate(&self.create, (&self.source.name, &self.target))? + ";";
         if !self.source.foreign_keys.is_empty() {
             // The parent table may be missing too.
@@ -205,10 +213,12 @@ impl<'a> FailedTable<'a> {
     }
 
     async fn create_database_statement(&self) -> Result<Option<String>, Failure> {
-        let [from, to] = [&self.source.name, &self.target].map(|table| TableName::schema_only(&table.schema));
+        let from = TableName::schema_only(&self.source.name.schema);
+        let to = TableName::schema_only(&self.target.schema);
         if database_definition(target_server::connect(&self.context.subtask).await?, &to).await?.is_some() {
             return Ok(None);
         }
+
         match database_definition(source::connect(&self.context.source).await?, &from).await? {
             Some(create) => self.translate(&create, (&from, &to)).map(Some),
             None => Ok(Some(format!("CREATE DATABASE {to}"))),
@@ -227,6 +237,7 @@ impl<'a> FailedTable<'a> {
             // The server's text omits a character set that a column inherits from its table.
             create = self.translate(&self.source.to_create(), names)?;
         }
+
         let clauses = match defect {
             TableDefect::Missing if self.is_merged()? => {
                 let missing = wanted.columns.iter().filter(|column| existing.column(&column.name).is_none());
@@ -237,7 +248,10 @@ impl<'a> FailedTable<'a> {
             TableDefect::Narrow(None) => modify_clauses(&narrow_columns(&self.source, existing), &create),
             TableDefect::RequiredColumn => nullable_clauses(&self.source, existing),
         };
-        Ok((!clauses.is_empty()).then(|| format!("ALTER TABLE {} {};", self.target, clauses.join(", "))))
+        if clauses.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(format!("ALTER TABLE {} {};", self.target, clauses.join(", "))))
     }
 }
 
@@ -298,9 +312,12 @@ fn nullable_clauses(source: &TableModel, existing: &TableModel) -> Vec<String> {
         })
     };
     let has_value = |c: &Column| c.nullable || c.default.is_some() || c.auto_increment || c.is_generated();
+
     let mut relaxed = existing.clone();
     relaxed.columns.retain(|c| source.column(&c.name).is_none() && !has_value(c) && !in_key(c));
-    relaxed.columns.iter_mut().for_each(|column| column.nullable = true);
+    for column in &mut relaxed.columns {
+        column.nullable = true;
+    }
     let names: Vec<String> = relaxed.columns.iter().map(|column| column.name.clone()).collect();
     modify_clauses(&names, &relaxed.to_create())
 }

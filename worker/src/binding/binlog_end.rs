@@ -62,31 +62,26 @@ async fn poll_forever(
     requests: &BinlogEndRequests,
 ) {
     let mut new_requests = requests.subscribe();
-    let (mut reader, mut next_poll, mut last_request) = (None, Instant::now(), Instant::now());
+    let mut reader = None;
+    let mut next_poll = Instant::now();
+    let mut last_request = Instant::now();
     loop {
         new_requests.mark_unchanged();
         let request = requests.start_poll();
         let requested = !requests.is_completed(request);
+
         let mut subtasks = process.statuses.subtasks(source_id);
         subtasks.retain(|s| {
             s.unit() == Some(UnitKind::Sync) && !matches!(s.stage(), Stage::Stopped | Stage::Finished)
         });
+
         if !subtasks.is_empty() && (requested || Instant::now() >= next_poll) {
-            let changed = config.has_changed().unwrap_or(false);
-            let kept = reader.take().filter(|_| !changed);
+            if config.has_changed().unwrap_or(false) {
+                reader = None;
+            }
             let started = Instant::now();
-            let result = match kept.map_or_else(|| reader_from_config(&config.borrow_and_update()), Ok) {
-                Ok(mut opened) => match timeout(QUERY_TIMEOUT.duration(), opened.read()).await {
-                    Ok(result) => {
-                        reader = Some(opened);
-                        result.map_err(|failure| failure.message_with_cause())
-                    }
-                    Err(_) => Err(QUERY_TIMEOUT
-                        .expired("cannot read the source's binlog position")
-                        .message_with_cause()),
-                },
-                Err(failure) => Err(failure.message_with_cause()),
-            };
+            let result = read_end(&mut reader, config).await.map_err(|failure| failure.message_with_cause());
+
             // The master bases its wait on the duration of the last response, so that duration includes the
             // guards.
             let guard_time = subtasks.iter().map(|s| s.guards.check_duration()).max().unwrap_or_default();
@@ -97,38 +92,58 @@ async fn poll_forever(
                 // A paused task has no running unit to update these gauges.
                 process.metrics.sync.for_subtask(subtask.task(), source_id).set_positions(&subtask.sync);
             }
+
             if requested {
                 last_request = Instant::now();
                 wait_for_catch_up(&subtasks).await;
             }
+
             let requested_at = Instant::now();
             let at_end: Vec<&SubtaskStatus> = subtasks
                 .iter()
                 .map(Arc::as_ref)
                 .filter(|s| s.stage() == Stage::Running && s.sync.has_reached_end())
                 .collect();
-            at_end.iter().for_each(|s| s.guards.request_check());
+            for subtask in &at_end {
+                subtask.guards.request_check();
+            }
             if requested {
                 wait_for_guard_checks(&at_end, requested_at, guard_time).await;
             }
             next_poll = Instant::now() + interval;
         }
+
         let recently_requested = !subtasks.is_empty() && last_request.elapsed() < IDLE_CONNECTION_TIMEOUT;
         if !recently_requested && !subtasks.iter().any(|s| s.stage() == Stage::Running) {
             // Paused tasks must not keep a connection to the source.
             reader = None;
         }
+
         requests.complete(request);
         if requested {
             process.statuses.notify();
         }
+
         // The sender outlives this loop, so only the timeout or a request ends the wait.
         let _ = timeout(SUBTASK_CHECK_INTERVAL, new_requests.changed()).await;
     }
 }
 
-fn reader_from_config(config: &str) -> Result<BinlogEndReader, Failure> {
-    Ok(BinlogEndReader::new(Arc::new(SourceConfig::parse(config)?)))
+/// Reads the binlog's end with `reader`, which is created if necessary. A timeout discards the reader.
+async fn read_end(
+    reader: &mut Option<BinlogEndReader>,
+    config: &mut watch::Receiver<Arc<str>>,
+) -> Result<SourceEnd, Failure> {
+    let mut opened = match reader.take() {
+        Some(kept) => kept,
+        None => BinlogEndReader::new(Arc::new(SourceConfig::parse(&config.borrow_and_update())?)),
+    };
+
+    let Ok(result) = timeout(QUERY_TIMEOUT.duration(), opened.read()).await else {
+        return Err(QUERY_TIMEOUT.expired("cannot read the source's binlog position"));
+    };
+    *reader = Some(opened);
+    result
 }
 
 /// Stores the result of a poll in the subtasks' statuses and for the reports.
@@ -140,7 +155,11 @@ fn publish_poll_result(
 ) {
     let result = result.map(Arc::new);
     match &result {
-        Ok(end) => subtasks.iter().for_each(|s| s.sync.set_end(Arc::clone(end))),
+        Ok(end) => {
+            for subtask in subtasks {
+                subtask.sync.set_end(Arc::clone(end));
+            }
+        }
         Err(error) => debug!(%error, "cannot read the source's binlog position"),
     }
     requests.set_result(result.map(|end| end.read_at), elapsed);
@@ -150,8 +169,10 @@ fn publish_poll_result(
 /// source would never appear synced.
 async fn wait_for_catch_up(subtasks: &[Arc<SubtaskStatus>]) {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-    let close = |s: &&Arc<SubtaskStatus>| s.stage() == Stage::Running && s.sync.lag_seconds() <= 1;
-    while Instant::now() < deadline && subtasks.iter().filter(close).any(|s| !s.sync.has_reached_end()) {
+    let is_about_to_arrive = |s: &Arc<SubtaskStatus>| {
+        s.stage() == Stage::Running && s.sync.lag_seconds() <= 1 && !s.sync.has_reached_end()
+    };
+    while Instant::now() < deadline && subtasks.iter().any(is_about_to_arrive) {
         tokio::time::sleep(WAIT_STEP).await;
     }
 }

@@ -30,6 +30,7 @@ impl SourceManager {
         let mut tick = tokio::time::interval(RECONCILE_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let shutdown = self.process.shutdown.clone();
+
         loop {
             tokio::select! {
                 changed = self.assignment.changed() => if changed.is_err() { break },
@@ -39,6 +40,7 @@ impl SourceManager {
             self.check_master_contact();
             self.reconcile();
         }
+
         // The actors see the shutdown themselves.
         for (source_id, bound) in self.bound.into_iter().chain(self.leaving) {
             bound.join().await;
@@ -49,12 +51,10 @@ impl SourceManager {
     /// Updates whether `master-loss-grace` has expired, and logs each change.
     fn check_master_contact(&mut self) {
         let lost = self.process.contact.is_lost();
-        if lost != self.masters_lost {
-            if lost {
-                warn!("stopping all subtasks: no contact with a master for longer than master-loss-grace");
-            } else {
-                info!("contact with a master is restored");
-            }
+        if lost && !self.masters_lost {
+            warn!("stopping all subtasks: no contact with a master for longer than master-loss-grace");
+        } else if !lost && self.masters_lost {
+            info!("contact with a master is restored");
         }
         self.masters_lost = lost;
     }
@@ -64,6 +64,7 @@ impl SourceManager {
     fn reconcile(&mut self) {
         let Some(wanted) = self.assignment.borrow_and_update().clone() else { return };
         let sources: &[_] = if self.masters_lost { &[] } else { &wanted.sources };
+
         let gone: Vec<String> =
             self.bound.keys().filter(|id| !sources.iter().any(|s| s.source_id == **id)).cloned().collect();
         for source_id in gone {
@@ -73,6 +74,7 @@ impl SourceManager {
                 self.leaving.insert(source_id, bound);
             }
         }
+
         let statuses = &self.process.statuses;
         self.leaving.retain(|source_id, bound| {
             let released = bound.is_released();
@@ -82,6 +84,7 @@ impl SourceManager {
             }
             !released
         });
+
         for source in sources {
             // The subtasks of the source's previous binding must exit first. The next tick retries.
             if self.leaving.contains_key(&source.source_id) {

@@ -36,15 +36,16 @@ impl<T: PartialEq> Actor<T> {
     where
         T: Clone,
     {
-        let runs = !self.join.is_finished();
-        if runs {
-            self.desired.send_if_modified(|current| {
-                let differs = current != desired;
-                current.clone_from(desired);
-                differs
-            });
+        if self.join.is_finished() {
+            return false;
         }
-        runs
+
+        self.desired.send_if_modified(|current| {
+            let differs = current != desired;
+            current.clone_from(desired);
+            differs
+        });
+        true
     }
 }
 
@@ -81,21 +82,28 @@ impl SourceActors {
     /// Applies the source's assignment: starts, updates and stops actors, and removes those that have exited.
     pub fn update(&mut self, wanted: &BoundSource) {
         self.process.statuses.set_source(&self.source_id, wanted.epoch);
+
         for subtask in &wanted.subtasks {
             let desired = Some(DesiredSubtask::from_assignment(wanted, subtask));
-            if !self.subtasks.get(&subtask.task).is_some_and(|actor| actor.update(&desired)) {
+            let is_running = self.subtasks.get(&subtask.task).is_some_and(|actor| actor.update(&desired));
+            if !is_running {
                 self.spawn_subtask(&subtask.task, desired);
             }
         }
+
         let is_wanted = |task: &str| wanted.subtasks.iter().any(|s| s.task == task);
         for (_, actor) in self.subtasks.iter().filter(|(task, _)| !is_wanted(task)) {
             // Send `Stopped` instead of withdrawing, because no other worker will take over a stopped task's
             // target.
-            actor.desired.send_if_modified(|desired| {
-                let active = desired.as_mut().filter(|d| d.stage != Stage::Stopped);
-                active.map(|d| d.stage = Stage::Stopped).is_some()
+            actor.desired.send_if_modified(|desired| match desired {
+                Some(desired) if desired.stage != Stage::Stopped => {
+                    desired.stage = Stage::Stopped;
+                    true
+                }
+                _ => false,
             });
         }
+
         let statuses = &self.process.statuses;
         self.subtasks.retain(|task, actor| {
             let gone = actor.join.is_finished() && !is_wanted(task);
@@ -104,6 +112,7 @@ impl SourceActors {
             }
             !gone
         });
+
         // The relay log comes after the subtasks, because its start position depends on theirs.
         self.update_relay(DesiredRelay::from_bound_source(wanted));
         self.update_binlog_end(wanted.config.as_str().into());
@@ -112,13 +121,15 @@ impl SourceActors {
 
     /// Starts, updates and stops the coordinators of the source's cutovers.
     fn update_cutovers(&mut self, wanted: &BoundSource) {
-        let desired = wanted
-            .cutovers
-            .iter()
-            .map(|assigned| DesiredCutover { epoch: wanted.epoch, assigned: assigned.clone() });
-        let mut desired: BTreeMap<String, DesiredCutover> =
-            desired.map(|cutover| (cutover.task().to_owned(), cutover)).collect();
+        let mut desired = BTreeMap::new();
+        for assigned in &wanted.cutovers {
+            let cutover = DesiredCutover { epoch: wanted.epoch, assigned: assigned.clone() };
+            desired.insert(cutover.task().to_owned(), cutover);
+        }
+
+        // A coordinator whose cutover is gone gets `None`, and is removed once it has exited.
         self.cutovers.retain(|task, actor| actor.update(&desired.get(task).cloned()));
+
         desired.retain(|task, _| !self.cutovers.contains_key(task));
         for (task, cutover) in desired {
             let (desired, changes) = watch::channel(Some(cutover));
@@ -133,6 +144,7 @@ impl SourceActors {
         let (calls, called) = mpsc::channel(MAX_PENDING_DEFINITION_CALLS);
         let status = Arc::new(SubtaskStatus::new(task, &self.source_id, statuses.changes()));
         statuses.add_subtask(&self.source_id, Arc::clone(&status), calls);
+
         let (desired, changes) = watch::channel(desired);
         let actor =
             SubtaskActor::new(Arc::clone(&self.process), &self.source_id, task, changes, called, status);
@@ -148,6 +160,7 @@ impl SourceActors {
         if self.relay.as_ref().is_some_and(|actor| actor.update(&desired)) {
             return;
         }
+
         let statuses = &self.process.statuses;
         let status = Arc::new(RelayStatus::new(statuses.changes()));
         statuses.add_relay(&self.source_id, Arc::clone(&status));
@@ -166,7 +179,9 @@ impl SourceActors {
         if self.binlog_end.as_ref().is_some_and(|(actor, _)| actor.update(&config)) {
             return;
         }
-        let (process, requests) = (Arc::clone(&self.process), Arc::new(BinlogEndRequests::default()));
+
+        let process = Arc::clone(&self.process);
+        let requests = Arc::new(BinlogEndRequests::default());
         process.statuses.add_binlog_end_requests(&self.source_id, Arc::clone(&requests));
         let (desired, changes) = watch::channel(config);
         let end = CancellationToken::new();
@@ -178,8 +193,12 @@ impl SourceActors {
 
     /// Tells all actors to exit, because the source is no longer bound to this worker.
     pub fn withdraw(&self) {
-        self.subtasks.values().for_each(Actor::withdraw);
-        self.cutovers.values().for_each(Actor::withdraw);
+        for subtask in self.subtasks.values() {
+            subtask.withdraw();
+        }
+        for cutover in self.cutovers.values() {
+            cutover.withdraw();
+        }
         if let Some(relay) = &self.relay {
             relay.withdraw();
         }

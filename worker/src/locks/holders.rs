@@ -56,11 +56,16 @@ pub async fn row_lock_holders(conn: &mut Conn, waiter: u64) -> Result<BTreeSet<u
 
 /// Follows `waits`, pairs of a waiting and a blocking session, to the sessions that do not wait.
 fn chain_ends(waits: &[(u64, u64)], waiter: u64) -> BTreeSet<u64> {
-    let (mut reached, mut queue) = (BTreeSet::new(), vec![waiter]);
+    let mut reached = BTreeSet::new();
+    let mut queue = vec![waiter];
     while let Some(session) = queue.pop() {
-        let blockers = waits.iter().filter(|(waiting, _)| *waiting == session).map(|(_, blocking)| *blocking);
-        queue.extend(blockers.filter(|blocking| reached.insert(*blocking)));
+        for &(waiting, blocking) in waits {
+            if waiting == session && reached.insert(blocking) {
+                queue.push(blocking);
+            }
+        }
     }
+
     reached.retain(|session| waits.iter().all(|(waiting, _)| waiting != session));
     reached
 }
@@ -100,6 +105,7 @@ pub async fn metadata_lock_holders(
     if let Some(requested) = locks.iter().find(|lock| lock.session == waiter && !lock.is_granted) {
         object.clone_from(&requested.object);
     }
+
     locks.retain(|lock| lock.is_granted && lock.session != waiter && lock.object == *object);
     let modes: &[&str] = if object.is_empty() { &GLOBAL_MODES } else { &TABLE_MODES };
     let excludes_writers = |lock: &MetadataLock| modes.contains(&lock.mode.as_str());

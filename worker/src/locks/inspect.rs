@@ -14,7 +14,7 @@ use tracing::debug;
 
 use super::{
     holders::{metadata_lock_holders, row_lock_holders},
-    sessions::{Session, add_transactions, query_if_allowed, read_sessions},
+    sessions::{NamedLock, Session, add_transactions, query_if_allowed, read_sessions},
 };
 
 const INSPECTION_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(5));
@@ -88,12 +88,14 @@ impl Inspection {
             let reason = "The target does not list the task's connections, possibly because of a proxy.";
             return Ok(unidentified_wait(waiters, reason.to_owned()));
         }
+
         let locked: Vec<_> =
             waiters.iter().filter_map(|waiter| Some((waiter, self.awaited_lock(waiter)?))).collect();
         if !locked.is_empty() {
             add_transactions(&mut self.conn, &mut self.sessions).await?;
             self.add_ddl_connections(task).await?;
         }
+
         for (waiter, wait) in locked {
             if let Some(wait) = self.add_holders(waiter, wait).await? {
                 return Ok(Some((waiter.clone(), wait)));
@@ -107,9 +109,14 @@ impl Inspection {
         let session = self.sessions.get(&waiter.connection.id)?;
         // A DDL statement that has obtained its lock after a timeout is only slow.
         let waits_for_row = waiter.request.lock_timed_out && session.writes_rows() && session.seconds > 0;
-        let (lock, is_global) = session.named_lock().or(waits_for_row.then_some((ROW_LOCK, false)))?;
-        let table = session.table().filter(|_| !is_global).unwrap_or_default().to_owned();
-        Some(LockWait { lock: lock.to_owned(), table, ..LockWait::default() })
+        let lock = match session.named_lock() {
+            Some(named) => named,
+            None if waits_for_row => NamedLock { name: ROW_LOCK, is_global: false },
+            None => return None,
+        };
+
+        let table = if lock.is_global { "" } else { session.table().unwrap_or_default() };
+        Some(LockWait { lock: lock.name.to_owned(), table: table.to_owned(), ..LockWait::default() })
     }
 
     async fn add_ddl_connections(&mut self, task: &TaskConfig) -> mysql_async::Result<()> {
@@ -133,20 +140,22 @@ impl Inspection {
     ) -> mysql_async::Result<Option<LockWait>> {
         let Some(session) = self.sessions.get(&waiter.connection.id) else { return Ok(None) };
         let is_row_lock = session.named_lock().is_none();
-        let holders = match is_row_lock {
-            true if session.transaction.is_some_and(|transaction| !transaction.is_waiting) => {
-                return Ok(None);
-            }
-            true => row_lock_holders(&mut self.conn, session.id).await?,
-            false => {
-                metadata_lock_holders(&mut self.conn, &self.sessions, session.id, &mut wait.table).await?
-            }
+        if is_row_lock && session.transaction.is_some_and(|transaction| !transaction.is_waiting) {
+            return Ok(None);
+        }
+
+        let holders = if is_row_lock {
+            row_lock_holders(&mut self.conn, session.id).await?
+        } else {
+            metadata_lock_holders(&mut self.conn, &self.sessions, session.id, &mut wait.table).await?
         };
+
         let is_own =
             if holders.is_empty() { self.runs_ddl && !is_row_lock } else { holders.is_subset(&self.own) };
         if is_own {
             return Ok(None);
         }
+
         let mut blocking: Vec<&Session> =
             holders.difference(&self.own).filter_map(|id| self.sessions.get(id)).collect();
         if holders.contains(&DETACHED_SESSION) {
@@ -175,6 +184,7 @@ impl Inspection {
             let has_row_locks = old_transaction(s).is_some_and(|transaction| transaction.has_locks);
             is_client && !self.own.contains(&s.id) && !s.is_waiting() && (has_row_locks || !needs_row_locks)
         };
+
         let mut found: Vec<&Session> = self.sessions.values().filter(is_possible).collect();
         found.sort_by_key(|s| (old_transaction(s).is_none(), !predates_wait(s.seconds), s.seconds));
         found
@@ -186,16 +196,20 @@ async fn visibility_advice(conn: &mut Conn, is_row_lock: bool) -> mysql_async::R
     let grants = ServerInfo::read(conn).await?.grants;
     let settings = query_if_allowed::<(String, bool)>(conn, "SELECT VERSION(), @@performance_schema").await?;
     let (version, has_schema) = settings.and_then(|mut rows| rows.pop()).unwrap_or_default();
-    let (is_mariadb, is_mysql_57) = (version.contains("MariaDB"), version.starts_with("5.7"));
+    let is_mariadb = version.contains("MariaDB");
+    let is_mysql_57 = version.starts_with("5.7");
     let needs_schema = !(is_mariadb || (is_mysql_57 && is_row_lock));
+
     let mut statements = Vec::new();
     if !grants.has_global(&["PROCESS"]) {
         statements.push(grants.grant_globally(&["PROCESS"]) + ";");
     }
+
     let probe = "SELECT 1 FROM performance_schema.metadata_locks LIMIT 0";
     if needs_schema && has_schema && query_if_allowed::<u8>(conn, probe).await?.is_none() {
         statements.push(format!("GRANT SELECT ON performance_schema.* TO {};", grants.account()));
     }
+
     let probe = "SELECT 1 FROM information_schema.METADATA_LOCK_INFO LIMIT 0";
     if is_mariadb
         && !is_row_lock
@@ -204,9 +218,11 @@ async fn visibility_advice(conn: &mut Conn, is_row_lock: bool) -> mysql_async::R
     {
         statements.push("INSTALL SONAME 'metadata_lock_info';".to_owned());
     }
+
     if needs_schema && has_schema && is_mysql_57 {
         statements.push(ENABLE_INSTRUMENT_SQL.to_owned());
     }
+
     Ok(match statements.join(" ").as_str() {
         "" if needs_schema && !has_schema => {
             "The target names the holder of this lock only if it runs with `performance_schema=ON`."

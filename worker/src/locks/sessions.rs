@@ -13,15 +13,22 @@ const TRANSACTIONS_SQL: &str = "SELECT trx_mysql_thread_id, \
      GREATEST(TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(NOW(), '+00:00', 'SYSTEM')), 0), \
      trx_lock_structs > 0, trx_state = 'LOCK WAIT' FROM information_schema.INNODB_TRX";
 
-/// The locks that a session's state can name, each with whether it covers the whole server.
-const NAMED_LOCKS: [(&str, bool); 7] = [
-    ("table metadata lock", false),
-    ("table level lock", false),
-    ("table flush", false),
-    ("schema metadata lock", false),
-    ("global read lock", true),
-    ("commit lock", true),
-    ("backup lock", true),
+/// A lock that a session's state can name.
+#[derive(Debug, Clone, Copy)]
+pub struct NamedLock {
+    pub name: &'static str,
+    /// Whether the lock covers the whole server.
+    pub is_global: bool,
+}
+
+const NAMED_LOCKS: [NamedLock; 7] = [
+    NamedLock { name: "table metadata lock", is_global: false },
+    NamedLock { name: "table level lock", is_global: false },
+    NamedLock { name: "table flush", is_global: false },
+    NamedLock { name: "schema metadata lock", is_global: false },
+    NamedLock { name: "global read lock", is_global: true },
+    NamedLock { name: "commit lock", is_global: true },
+    NamedLock { name: "backup lock", is_global: true },
 ];
 
 /// An open InnoDB transaction.
@@ -48,10 +55,10 @@ pub struct Session {
 }
 
 impl Session {
-    /// Returns the lock that the session's state names, and whether the lock is global. No state names a row lock.
-    pub fn named_lock(&self) -> Option<(&'static str, bool)> {
+    /// Returns the lock that the session's state names. No state names a row lock.
+    pub fn named_lock(&self) -> Option<NamedLock> {
         let awaited = self.state.strip_prefix("Waiting for ")?;
-        NAMED_LOCKS.into_iter().find(|(name, _)| *name == awaited)
+        NAMED_LOCKS.into_iter().find(|lock| lock.name == awaited)
     }
 
     pub fn is_waiting(&self) -> bool {
@@ -71,7 +78,9 @@ impl Session {
     pub fn table(&self) -> Option<&str> {
         let mut quoted = false;
         let mut words = self.statement.split(|c| {
-            quoted ^= c == '`';
+            if c == '`' {
+                quoted = !quoted;
+            }
             !quoted && c != '`' && c != '.'
         });
         words.find(|word| word.contains("`.`") && word.ends_with('`'))

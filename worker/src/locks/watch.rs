@@ -42,12 +42,16 @@ pub async fn watch_locks(
     status: Arc<SubtaskStatus>,
     desired: watch::Receiver<Option<DesiredSubtask>>,
 ) -> Infallible {
-    let (mut reported, mut next_inspection) = (None::<ReportedWait>, Instant::now());
+    let mut reported: Option<ReportedWait> = None;
+    let mut next_inspection = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
         let connections = status.target_activity.connections();
         let waiters = overdue_requests(&connections);
-        if let Some(oldest) = waiters.first().filter(|_| Instant::now() >= next_inspection) {
+
+        if let Some(oldest) = waiters.first()
+            && Instant::now() >= next_inspection
+        {
             let Some(desired) = desired.borrow().clone() else { continue };
             let own = connections.iter().map(|connection| connection.id).collect();
             if let Some((waiter, wait)) =
@@ -58,7 +62,9 @@ pub async fn watch_locks(
             next_inspection =
                 Instant::now() + (oldest.request.since.elapsed() / 20).min(MAX_INSPECTION_DELAY);
         }
-        if reported.take_if(|reported| !reported.persists()).is_some() {
+
+        if reported.as_ref().is_some_and(|reported| !reported.persists()) {
+            reported = None;
             info!("the task is no longer blocked by a lock on the target");
         }
         status.set_lock_wait(

@@ -44,12 +44,11 @@ impl RelayActor {
     /// Writes and purges the relay log until the desired state is withdrawn or the process shuts down. No
     /// write is in progress afterwards.
     pub async fn run(mut self) {
-        let (process, source_id, status, desired) = (
-            Arc::clone(&self.process),
-            self.source_id.clone(),
-            Arc::clone(&self.status),
-            self.desired.clone(),
-        );
+        let process = Arc::clone(&self.process);
+        let source_id = self.source_id.clone();
+        let status = Arc::clone(&self.status);
+        let desired = self.desired.clone();
+
         tokio::select! {
             () = self.reconcile() => {}
             never = purge_periodically(&process, &source_id, &status, desired) => match never {},
@@ -64,12 +63,16 @@ impl RelayActor {
         let mut tried = None;
         let shutdown = self.process.shutdown.clone();
         loop {
-            let desired = self.desired.borrow_and_update().clone();
-            let Some(desired) = desired.filter(|_| !shutdown.is_cancelled()) else { break };
+            let Some(desired) = self.desired.borrow_and_update().clone() else { break };
+            if shutdown.is_cancelled() {
+                break;
+            }
+
             let (interruption, ran_for) = match desired.resolve() {
                 Ok((Stage::Running, source)) => {
                     // An error stays visible during retries with the same desired state.
-                    if tried.replace(desired.clone()) != Some(desired.clone()) {
+                    if tried.as_ref() != Some(&desired) {
+                        tried = Some(desired.clone());
                         self.status.set_stage(Stage::New, desired.resume_serial, None);
                         backoff = Backoff::default();
                     }
@@ -83,6 +86,7 @@ impl RelayActor {
                 }
                 Err(error) => (Some(Failure::from(error).into()), Duration::ZERO),
             };
+
             let retry_delay = match interruption {
                 // The desired state has changed, or the process is shutting down.
                 None if self.desired.has_changed().unwrap_or(true) || shutdown.is_cancelled() => continue,
@@ -91,6 +95,7 @@ impl RelayActor {
                     self.handle_failure(&desired, interruption, backoff.next_delay(ran_for)).await
                 }
             };
+
             let pause = async {
                 match retry_delay {
                     Some(pause) => tokio::time::sleep(pause).await,
@@ -109,7 +114,8 @@ impl RelayActor {
     /// Relays the source's binlog and returns the error that ends it, or `None` if the desired state changes
     /// or the process shuts down.
     async fn attempt(&mut self, desired: &DesiredRelay, source: Arc<SourceConfig>) -> Option<Interruption> {
-        let (mut changes, shutdown) = (self.desired.clone(), self.process.shutdown.clone());
+        let mut changes = self.desired.clone();
+        let shutdown = self.process.shutdown.clone();
         tokio::select! {
             interruption = self.follow(source, desired.resume_serial) => Some(interruption),
             _ = changes.changed() => None,
@@ -121,13 +127,16 @@ impl RelayActor {
     async fn stop_writing(&mut self, stage: Stage, resume_serial: u64, failure: Option<&Failure>) {
         let stop_readers =
             || self.status.log().inspect(|log| log.set_availability(RelayAvailability::Inactive));
+
         // Readers need not wait for a slow disk.
         stop_readers();
+
         if let Some(writer) = self.writer.take()
             && let Err(interruption) = writer.close().await
         {
             warn!(error = %interruption.failure, "cannot update relay.meta");
         }
+
         // A write that was in progress has marked the log as growing again, and readers would wait for more
         // events forever.
         stop_readers();
@@ -143,10 +152,11 @@ impl RelayActor {
         interruption: Interruption,
         pause: Duration,
     ) -> Option<Duration> {
-        let (failure, full) = (&interruption.failure, interruption.kind == InterruptionKind::DiskFull);
+        let failure = &interruption.failure;
         let unreachable = failure.retry_policy == RetryPolicy::Unreachable && self.writer.is_some();
         warn!(error = %failure, "relay log interrupted");
         self.process.metrics.relay.count_exit(failure);
+
         if unreachable {
             // Readers can continue with the events that are already stored.
             if let Some(log) = self.status.log() {
@@ -155,10 +165,11 @@ impl RelayActor {
             self.status.set_stage(Stage::Running, desired.resume_serial, Some(failure));
             return Some(pause);
         }
+
         self.stop_writing(Stage::Paused, desired.resume_serial, Some(failure)).await;
         match failure.retry_policy {
             RetryPolicy::Manual => None,
-            _ if full => Some(DISK_FULL_RETRY_DELAY),
+            _ if interruption.kind == InterruptionKind::DiskFull => Some(DISK_FULL_RETRY_DELAY),
             _ => Some(pause),
         }
     }

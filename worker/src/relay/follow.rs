@@ -49,6 +49,7 @@ impl RelayActor {
         let identity = ServerInfo::of_source(&mut conn).await?;
         // The connection only read, so a failure to close it is harmless.
         let _ = conn.disconnect().await;
+
         let writer = self.reuse_or_open_writer(source, &identity, &metrics).await?;
         loop {
             let resumed = writer.with(RelayWriter::resume).await?;
@@ -60,6 +61,7 @@ impl RelayActor {
                         .await?
                 }
             };
+
             let client = connect_binlog(source, &identity, at.clone()).await?;
             let verified = verify_continuity(&writer, client, resuming).await;
             let client = match verified {
@@ -71,6 +73,7 @@ impl RelayActor {
                 }
                 Err(interruption) => return Err(interruption),
             };
+
             info!(?at, "writing the source's binlog to the relay log");
             self.status.set_stage(Stage::Running, serial, None);
             return tokio::select! {
@@ -97,12 +100,10 @@ impl RelayActor {
             }
             self.writer = None;
         }
+
         let directory = relay_directory(&self.process.settings, &source.relay, &self.source_id);
-        let log = match self
-            .status
-            .log()
-            .filter(|log| log.path() == directory && log.flavor() == identity.flavor)
-        {
+        let is_reusable = |log: &Arc<RelayLog>| log.path() == directory && log.flavor() == identity.flavor;
+        let log = match self.status.log().filter(is_reusable) {
             Some(log) => log,
             None => {
                 // The previous log holds its directory until its last reader is gone.
@@ -117,6 +118,7 @@ impl RelayActor {
                 log
             }
         };
+
         let writer =
             SharedWriter::open(log, server, subdirectory_uuid(identity), Arc::clone(metrics)).await?;
         self.writer = Some(writer.clone());
@@ -136,7 +138,10 @@ impl RelayActor {
             let waiting = Instant::now();
             let mut next = Some(reader.next().await);
             metrics.read_duration.observe(waiting.elapsed().as_secs_f64());
-            let (mut events, mut bytes) = (Vec::new(), 0);
+
+            // The events that have already arrived join the batch.
+            let mut events = Vec::new();
+            let mut bytes = 0;
             let mut lost = None;
             while let Some(event) = next {
                 match event {
@@ -148,6 +153,7 @@ impl RelayActor {
                 }
                 next = if bytes < MAX_BATCH_BYTES && lost.is_none() { reader.try_next() } else { None };
             }
+
             for _ in 0..writer.write(events).await?.heartbeats {
                 self.status.count_heartbeat();
             }
@@ -155,6 +161,7 @@ impl RelayActor {
                 metrics.read_errors.inc();
                 return Err(failure.into());
             }
+
             if last_report.elapsed().as_secs() >= 1 {
                 last_report = Instant::now();
                 self.status.set_gtids(writer.with(|writer| writer.gtids().to_string()).await?);
@@ -184,6 +191,7 @@ async fn verify_continuity(
             }
             Err(error) => return Err(binlog_failure(&error).into()),
         };
+
         let written = writer.write(vec![event]).await?;
         if resuming && written.heartbeats > 0 {
             return Err(Interruption::diverged(

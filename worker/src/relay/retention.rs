@@ -57,6 +57,7 @@ pub async fn purge_on_request(process: &Process, order: &PurgeRelayOrder) -> Res
             format!("cannot purge the relay log of source {source}: this worker has not written one"),
         )
     })?;
+
     let needed = needed_positions(process, source)?;
     let purge = PurgePolicy::Before { subdir: order.folder.clone(), file: order.file.clone() };
     log.purge(purge, needed).await.map_err(|error| match error {
@@ -83,11 +84,13 @@ pub async fn purge_periodically(
     loop {
         tokio::time::sleep(DISK_CHECK_INTERVAL).await;
         clean_up_if_due(process).await;
+
         let config = desired.borrow().as_ref().and_then(DesiredRelay::source);
         let (Some(log), Some(source)) = (status.log(), config) else { continue };
         if let Ok(space) = log.disk_space() {
             process.metrics.relay.set_disk_space(space);
         }
+
         let due = last_expiry.elapsed() >= source.relay.purge_interval;
         if due {
             last_expiry = Instant::now();
@@ -103,15 +106,19 @@ async fn clean_up_if_due(process: &Process) {
     let before = process.last_relay_cleanup.load(Ordering::Relaxed);
     let now = process.started.elapsed().as_secs();
     let due = now >= before + CLEANUP_INTERVAL.as_secs();
-    if !due
-        || process
-            .last_relay_cleanup
-            .compare_exchange(before, now, Ordering::Relaxed, Ordering::Relaxed)
-            .is_err()
-    {
+    if !due {
         return;
     }
-    let (settings, bound) = (process.settings.clone(), process.statuses.sources());
+
+    // Of the sources that find the cleanup due at the same time, only one wins the exchange.
+    let claimed =
+        process.last_relay_cleanup.compare_exchange(before, now, Ordering::Relaxed, Ordering::Relaxed);
+    if claimed.is_err() {
+        return;
+    }
+
+    let settings = process.settings.clone();
+    let bound = process.statuses.sources();
     if let Ok(Err(error)) =
         tokio::task::spawn_blocking(move || remove_abandoned_logs(&settings, &bound)).await
     {
@@ -136,10 +143,16 @@ async fn purge(
             .workaround("Check the worker's disk and the permissions of the relay log directory.")
             .cause(error)
     };
-    let free = log.disk_space().map_err(purge_failed)?.available;
-    let full = free < relay.purge_remain_bytes;
-    let old = relay.purge_expires.filter(|_| expiry_due).map(PurgePolicy::OlderThan);
-    for rule in [full.then_some(PurgePolicy::KeepFree(relay.purge_remain_bytes)), old].into_iter().flatten() {
+
+    let mut rules = Vec::new();
+    if log.disk_space().map_err(purge_failed)?.available < relay.purge_remain_bytes {
+        rules.push(PurgePolicy::KeepFree(relay.purge_remain_bytes));
+    }
+    if expiry_due && let Some(age) = relay.purge_expires {
+        rules.push(PurgePolicy::OlderThan(age));
+    }
+
+    for rule in rules {
         let purged = log.purge(rule, needed_positions(process, source_id)?).await.map_err(purge_failed)?;
         if purged.files > 0 {
             info!(files = purged.files, bytes = purged.bytes, "purged relay log files");

@@ -70,9 +70,11 @@ impl SharedWriter {
             for part in &parts {
                 let Some(header) = writer.append(part)? else { continue };
                 metrics.write_size.observe(header.event_size.into());
-                heartbeats +=
-                    usize::from(matches!(header.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2));
+                if matches!(header.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
+                    heartbeats += 1;
+                }
             }
+
             writer.flush()?;
             metrics.write_duration.observe(began.elapsed().as_secs_f64());
             Ok::<_, RelayError>(WrittenEvents { is_verified: writer.is_verified(), heartbeats })

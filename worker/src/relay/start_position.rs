@@ -31,6 +31,29 @@ pub async fn choose_start_position(
     source: &Arc<SourceConfig>,
     identity: &ServerInfo,
 ) -> Result<StartAt, Interruption> {
+    let mut files = files_that_subtasks_need(process, source_id, source, identity).await?;
+    if files.is_empty() {
+        files.extend(configured_file(source, identity).await?);
+    }
+    files.sort_by_key(|file| file_number(file));
+
+    let mut catalog = SourceCatalog::new(Arc::clone(source));
+    for file in files {
+        // A task that needs a purged file must not block the relay log for the others.
+        if catalog.binlog_file_size(&file).await?.is_some() {
+            return Ok(StartAt::beginning_of_file(&file));
+        }
+    }
+    Ok(StartAt::beginning_of_file(&catalog.binlog_end().await?.position.file))
+}
+
+/// Returns the binlog files in which the source's subtasks would resume.
+async fn files_that_subtasks_need(
+    process: &Process,
+    source_id: &str,
+    source: &Arc<SourceConfig>,
+    identity: &ServerInfo,
+) -> Result<Vec<String>, Failure> {
     let server = identity.unique_id();
     let mut files = Vec::new();
     for need in collect_needed_binlogs(process, source_id).await {
@@ -51,34 +74,34 @@ pub async fn choose_start_position(
             _ => {}
         }
     }
+    Ok(files)
+}
+
+/// Returns the binlog file of the configured relay start, by its GTID set or else by its name.
+async fn configured_file(
+    source: &Arc<SourceConfig>,
+    identity: &ServerInfo,
+) -> Result<Option<String>, Failure> {
     let configured =
         StartPosition { file: source.relay.file.clone(), pos: 4, gtid: source.relay.gtids.clone() };
     // Without a usable configured start, the log begins with the newest file.
     let gtids = effective_start(&configured, source, identity).ok().and_then(|start| start.gtid);
-    if gtids.as_deref() == Some("") && files.is_empty() {
-        files.extend(oldest_file(source).await?);
-    } else if let Some(gtids) = gtids.filter(|_| files.is_empty()) {
-        let set = GtidSet::parse(identity.flavor, &gtids).map_err(|e| {
-            let message =
-                format!("`relay-binlog-gtid: {gtids}` is not a GTID set of a {} source", identity.flavor);
-            Failure::new(Code::GtidUnparseable, message)
-                .workaround("Correct or remove `relay-binlog-gtid` in the source file.")
-                .cause(e)
-        })?;
-        files.extend(find_start_file(source, identity, StartAt::Gtid(set)).await);
-    }
-    if files.is_empty() {
-        files.extend(source.relay.file.clone());
-    }
-    files.sort_by_key(|file| file_number(file));
-    let mut definitions = SourceCatalog::new(Arc::clone(source));
-    for file in files {
-        // A task that needs a purged file must not block the relay log for the others.
-        if definitions.binlog_file_size(&file).await?.is_some() {
-            return Ok(StartAt::beginning_of_file(&file));
+
+    let by_gtids = match gtids {
+        None => None,
+        Some(gtids) if gtids.is_empty() => oldest_file(source).await?,
+        Some(gtids) => {
+            let set = GtidSet::parse(identity.flavor, &gtids).map_err(|e| {
+                let message =
+                    format!("`relay-binlog-gtid: {gtids}` is not a GTID set of a {} source", identity.flavor);
+                Failure::new(Code::GtidUnparseable, message)
+                    .workaround("Correct or remove `relay-binlog-gtid` in the source file.")
+                    .cause(e)
+            })?;
+            find_start_file(source, identity, StartAt::Gtid(set)).await
         }
-    }
-    Ok(StartAt::beginning_of_file(&definitions.binlog_end().await?.position.file))
+    };
+    Ok(by_gtids.or(configured.file))
 }
 
 async fn oldest_file(source: &Arc<SourceConfig>) -> Result<Option<String>, Failure> {
@@ -108,6 +131,7 @@ async fn find_start_file(source: &SourceConfig, identity: &ServerInfo, at: Start
         let mut client = connect_binlog(source, identity, at).await?;
         let first = next_event(&mut client).await?;
         client.close().await;
+
         let mut decoder = Decoder::new(identity.flavor);
         Ok::<_, Failure>(match decoder.decode(&first) {
             Ok((_, Event::Rotate(rotate))) => Some(String::from_utf8_lossy(rotate.file).into_owned()),

@@ -20,17 +20,24 @@ pub async fn watch_source(
     status: &RelayStatus,
     metrics: &SourceRelayMetrics,
 ) -> Failure {
-    let mut definitions = SourceCatalog::new(Arc::clone(source));
-    let (mut previous, mut beats, mut stalled_polls) = (BinlogPosition::default(), 0, 0);
+    let mut catalog = SourceCatalog::new(Arc::clone(source));
+    let mut previous = BinlogPosition::default();
+    let mut previous_heartbeats = 0;
+    let mut stalled_polls = 0;
     loop {
         let written = status.position();
         // If the source is unreachable, the stream reports the error.
-        if let Ok(BinlogLocation { position: end, gtids }) = definitions.binlog_end().await {
+        if let Ok(BinlogLocation { position: end, gtids }) = catalog.binlog_end().await {
             metrics.set_positions(&end, &written);
             status.set_source(end.clone(), gtids);
-            let idle = std::mem::replace(&mut beats, status.heartbeats()) != beats;
+
+            // A source sends heartbeats only while it has no events to send.
+            let heartbeats = status.heartbeats();
+            let idle = heartbeats != previous_heartbeats;
+            previous_heartbeats = heartbeats;
             let is_behind = !written.has_reached(&end);
             stalled_polls = if is_behind && written == previous && idle { stalled_polls + 1 } else { 0 };
+
             // The source's end was read after `written`, so under the same name it can be lower only after a reset.
             if written.is_after(&end) || stalled_polls >= MAX_STALLED_POLLS {
                 let message = format!(
@@ -42,6 +49,7 @@ pub async fn watch_source(
                 return Failure::new(Code::RelayRead, message).retry_policy(RetryPolicy::Retry);
             }
         }
+
         previous = written;
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -34,6 +34,7 @@ pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Res
         Security::for_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
     let authority = AuthorityStore::open(&settings.data_dir)
         .with_context(|| format!("cannot open data-dir {}", settings.data_dir.display()))?;
+
     // An empty host means all interfaces.
     let listen = match settings.worker_addr.strip_prefix(':') {
         Some(port) => format!("0.0.0.0:{port}"),
@@ -46,6 +47,7 @@ pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Res
         .with_context(|| format!("cannot resolve worker-addr {listen:?}"))?
         .to_string();
     let listener = dm_net::bind(&address).await.with_context(|| format!("cannot listen on {address}"))?;
+
     log_data_dir(&settings.data_dir);
     let port = Port {
         key: "worker-addr",
@@ -55,6 +57,7 @@ pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Res
         advertised: &settings.advertise_addr,
     };
     port.announce(Protection { tls: settings.tls.is_some(), join_token: settings.join_token.as_ref() }).await;
+
     let listener = Listener::new(listener, security.clone());
     run_on(settings, authority, security, listener, stop).await
 }
@@ -81,6 +84,7 @@ where
         address = %process.settings.worker_addr,
         "dm-worker is starting"
     );
+
     let mut serving = tokio::spawn(server::serve(Arc::clone(&process), listener));
     let mut manager = tokio::spawn(SourceManager::new(Arc::clone(&process), process.assignments()).run());
     let mut registering = tokio::spawn({
@@ -107,12 +111,14 @@ where
     if timeout(DRAIN_TIMEOUT, manager).await.is_err() {
         warn!("timed out waiting for the subtasks to stop");
     }
+
     process.statuses.set_leaving();
     server::wait_for_sessions_to_close(&process, FINAL_REPORT_TIMEOUT).await;
     let time_limit = HANDOVER_TIMEOUT.min(DRAIN_TIMEOUT.saturating_sub(drain_start.elapsed()));
     if result.is_ok() && timeout(time_limit, Box::pin(wait_for_handover(&process))).await.is_err() {
         warn!("no leader has confirmed that this worker's sources are released");
     }
+
     process.closed.cancel();
     if let Ok(Err(error)) = timeout(FINAL_REPORT_TIMEOUT, serving).await {
         warn!(%error, "the server failed during shutdown");

@@ -18,6 +18,7 @@ pub async fn wait_for_handover(process: &Process) {
     if process.assignments().borrow().iter().all(|assignment| assignment.sources.is_empty()) {
         return;
     }
+
     let (cluster, _) = process.clusters();
     loop {
         let survey = MasterSurvey::run(&process.security, &known_masters(process), &|status| {
@@ -27,6 +28,7 @@ pub async fn wait_for_handover(process: &Process) {
         let mut masters = survey.masters_of(Some(&cluster));
         masters.sort_by_key(|master| !master.status.has_leader);
         let Some(master) = masters.first() else { return };
+
         let request = OperateSourceRequest { op: SourceOp::ShowSource.into(), ..Default::default() };
         match MasterClient::new(master.channel.clone()).operate_source(request).await {
             Ok(response)

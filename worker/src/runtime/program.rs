@@ -40,6 +40,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
         print!("{}", WorkerFile::SAMPLE);
         return Ok(());
     }
+
     let settings = args.settings()?;
     if args.check_config {
         Security::for_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
@@ -50,10 +51,13 @@ fn start(args: &Args) -> anyhow::Result<()> {
         print!("{}", settings.to_toml()?);
         return Ok(());
     }
+
+    // This may replace the process, so it precedes the log, to which its error is written below.
     let bounded = limit_driver_memory();
     let quiet = "h2=warn,hyper=warn,tower=warn,mysql_async=warn";
     dm_process::start_log(&settings.log, &format!("{},{quiet}", settings.log.level))
         .context("cannot open the log")?;
+
     if !settings.ignored_keys.is_empty() {
         let text =
             "these DM settings have no effect; `lease-ttl` on the masters replaces the keepalive times";
@@ -65,9 +69,11 @@ fn start(args: &Args) -> anyhow::Result<()> {
     if let Err(error) = bounded {
         tracing::warn!(%error, "cannot re-execute dm-worker with MYSQL_ASYNC_BUFFER_SIZE_CAP set; memory usage may be higher");
     }
+
     dm_process::raise_open_files_limit();
     #[cfg(feature = "test-switches")]
     dm_worker_core::test_switches::install(&settings.name)?;
+
     let stop = dm_process::stop_on_signal(SHUTDOWN_TIMEOUT, || std::process::exit(1))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let result = runtime.block_on(run(settings, stop));

@@ -43,6 +43,7 @@ pub async fn stay_registered(process: &Arc<Process>) -> Result<(), RegistrationR
             tokio::time::sleep(RETRY_DELAY).await;
             attempt_start = Instant::now();
         }
+
         let check_session = async {
             tokio::time::sleep(SESSION_TIMEOUT).await;
             process.contact.record_unusable(attempt_start);
@@ -69,9 +70,12 @@ async fn try_register(process: &Process, failures: u32) -> Result<bool, Registra
         own.is_empty() || status.cluster_id.is_empty() || leads_cluster(status, &own)
     };
     let survey = MasterSurvey::run(&process.security, &addresses, &is_sufficient).await;
-    if let Some(error) = survey.several_clusters_error().filter(|_| should_log("", "several clusters")) {
+    if let Some(error) = survey.several_clusters_error()
+        && should_log("", "several clusters")
+    {
         warn!(%error, "this worker knows the masters of several clusters");
     }
+
     for master in choose_masters(process, &survey, &own) {
         let address = &master.address;
         match tokio::time::timeout(REGISTER_TIMEOUT, register_at(process, master.channel.clone())).await {
@@ -88,6 +92,7 @@ async fn try_register(process: &Process, failures: u32) -> Result<bool, Registra
             Err(_) => log_failure(failures, address, "the request timed out"),
         }
     }
+
     for (address, reason) in &survey.failures {
         log_failure(failures, address, reason);
     }
@@ -108,6 +113,7 @@ fn choose_masters<'a>(process: &Process, survey: &'a MasterSurvey, own: &str) ->
             .map(|cluster| survey.masters_of(cluster.as_deref()))
             .unwrap_or_default();
     }
+
     let has_lost_leader = process.contact.is_silent()
         && !survey.masters.iter().any(|master| leads_cluster(&master.status, own));
     let mut masters: Vec<_> = survey.masters.iter().collect();
@@ -115,6 +121,8 @@ fn choose_masters<'a>(process: &Process, survey: &'a MasterSurvey, own: &str) ->
     masters.retain(|master| {
         has_lost_leader || !master.status.former_clusters.iter().any(|former| former == own)
     });
+
+    // The worker's own cluster comes first, then masters without a cluster, each with those that have a leader first.
     masters.sort_by_key(|master| {
         (master.status.cluster_id != own, !master.status.cluster_id.is_empty(), !master.status.has_leader)
     });
@@ -138,6 +146,7 @@ async fn register_at(process: &Process, channel: Channel) -> Result<(), Register
     if let Some(seen) = process.authority.highest() {
         request.metadata_mut().insert(CLUSTER, seen.cluster_id.parse().map_err(|e| failed(&e))?);
     }
+
     match MasterClient::new(channel).register_worker(request).await {
         Ok(response) if response.get_ref().result => Ok(()),
         Ok(response) => {

@@ -23,12 +23,12 @@ pub fn router(process: Arc<Process>) -> Router {
 
 /// Responds with 200 while the leader can use this worker, and otherwise with 503.
 async fn ready(State(process): State<Arc<Process>>) -> (StatusCode, &'static str) {
-    match process.is_ready() {
-        true => (StatusCode::OK, "ok"),
-        false if process.stopping() => (StatusCode::SERVICE_UNAVAILABLE, "the worker is stopping"),
-        false => {
-            (StatusCode::SERVICE_UNAVAILABLE, "no leader has a session with this worker; run `dmctl doctor`")
-        }
+    if process.is_ready() {
+        (StatusCode::OK, "ok")
+    } else if process.stopping() {
+        (StatusCode::SERVICE_UNAVAILABLE, "the worker is stopping")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "no leader has a session with this worker; run `dmctl doctor`")
     }
 }
 
@@ -47,6 +47,7 @@ async fn metrics(State(process): State<Arc<Process>>) -> Response {
 async fn status(State(process): State<Arc<Process>>) -> Json<serde_json::Value> {
     let report = process.statuses.report();
     let authority = process.authority.highest();
+
     let sources: Vec<_> = report
         .sources
         .iter()
@@ -59,6 +60,7 @@ async fn status(State(process): State<Arc<Process>>) -> Json<serde_json::Value> 
             json!({ "source": source.source_id, "epoch": source.epoch, "subtasks": subtasks })
         })
         .collect();
+
     Json(json!({
         "version": env!("CARGO_PKG_VERSION"),
         "name": process.settings.name,

@@ -24,11 +24,13 @@ where
     let service = WorkerSessionServer::new(SessionService::new(Arc::clone(&process)))
         .max_decoding_message_size(MAX_MESSAGE_BYTES);
     let worker_api = WorkerServer::new(WorkerService { process: Arc::clone(&process) });
+
     let names = Arc::new(HostNames {
         advertised: process.settings.advertise_addr.clone(),
         allowed_origins: process.settings.allowed_origins.clone(),
     });
     let authentication = Authentication { security: process.security.clone(), names, required_role };
+
     let app = Routes::new(service)
         .add_service(worker_api)
         .into_axum_router()

@@ -142,6 +142,7 @@ impl WorkerSession for SessionService {
         self.process
             .admit(order.authority.as_ref())
             .map_err(|e| Status::failed_precondition(e.to_string()))?;
+
         Ok(Response::new(match purge_on_request(&self.process, &order).await {
             Ok(purged) => PurgeRelayAnswer { files: purged.files as u64, bytes: purged.bytes, error: None },
             Err(failure) => {
@@ -159,6 +160,7 @@ impl WorkerSession for SessionService {
         let request = request.into_inner();
         let authority = request.authority.as_ref();
         self.process.admit(authority).map_err(|e| Status::failed_precondition(e.to_string()))?;
+
         let actor = self.process.statuses.definition_calls(&request.source_id, &request.task);
         let answered = match actor {
             Some(actor) => DefinitionCall::send(&actor, request).await,
@@ -191,23 +193,9 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut load_ticks = tokio::time::interval(LOAD_REPORT_INTERVAL);
     load_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (worker, seen) = (process.settings.name.clone(), process.authority.highest());
-    let uptime_ms = u64::try_from(process.started.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
-    let hello = Hello {
-        worker,
-        seen,
-        keeps_configs: true,
-        answers_questions: true,
-        uptime_ms,
-        checkpoint_format: dm_target::FORMAT,
-        runs_diffs: true,
-        runs_cutovers: true,
-        running: process.running_subtasks(),
-        last_assignments: process.last_assignments.list(),
-        has_leader: !process.contact.is_silent(),
-        cutover_format: dm_proto::cutover::PLAN_FORMAT,
-    };
-    send(process, out, up::Body::Hello(hello))?;
+
+    send(process, out, up::Body::Hello(hello(process)))?;
+
     // A leader gets no report before one of its messages is admitted.
     let mut admitted = false;
     let mut kept = SessionConfigCache::default();
@@ -243,6 +231,26 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
             }
             () = process.closed.cancelled() => return Ok(()),
         }
+    }
+}
+
+/// Returns the first message of a session, which tells the leader what this worker knows, runs and supports.
+fn hello(process: &Process) -> Hello {
+    let seen = process.authority.highest();
+    let uptime_ms = u64::try_from(process.started.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+    Hello {
+        worker: process.settings.name.clone(),
+        seen,
+        keeps_configs: true,
+        answers_questions: true,
+        uptime_ms,
+        checkpoint_format: dm_target::FORMAT,
+        runs_diffs: true,
+        runs_cutovers: true,
+        running: process.running_subtasks(),
+        last_assignments: process.last_assignments.list(),
+        has_leader: !process.contact.is_silent(),
+        cutover_format: dm_proto::cutover::PLAN_FORMAT,
     }
 }
 
@@ -311,6 +319,7 @@ fn send_report(process: &Process, requests: &mut EndRequests, out: &Outbox) -> R
         });
         end.is_some()
     });
+
     let mut report = process.statuses.report();
     for source in &mut report.sources {
         if let (Some(end), Some(source_requests)) = (&mut source.end, requests.get(&source.source_id)) {
@@ -319,6 +328,7 @@ fn send_report(process: &Process, requests: &mut EndRequests, out: &Outbox) -> R
     }
     report.disk = process.disk_space();
     report.storage_error = process.authority.storage_error().unwrap_or_default();
+
     let leaving = report.leaving;
     send(process, out, up::Body::Report(report))?;
     Ok(leaving)

@@ -24,11 +24,13 @@ impl WorkerService {
     async fn refresh_binlog_ends(&self) -> BTreeSet<String> {
         let statuses = &self.process.statuses;
         let mut changed = statuses.subscribe();
-        let requests = statuses.sources().into_iter().filter_map(|id| {
-            let end = statuses.binlog_end_requests(&id)?;
-            Some((id, end.request_poll(), end))
-        });
-        let requests: Vec<_> = requests.collect();
+        let mut requests = Vec::new();
+        for id in statuses.sources() {
+            if let Some(end) = statuses.binlog_end_requests(&id) {
+                requests.push((id, end.request_poll(), end));
+            }
+        }
+
         let completed = async {
             while requests.iter().any(|(_, request, end)| !end.is_completed(*request)) {
                 if changed.changed().await.is_err() {
@@ -37,6 +39,7 @@ impl WorkerService {
             }
         };
         let _ = tokio::time::timeout(BINLOG_END_TIMEOUT, completed).await;
+
         let refreshed = requests
             .into_iter()
             .filter(|(_, request, end)| end.is_completed(*request) && end.report().error.is_empty());
@@ -54,16 +57,19 @@ impl Worker for WorkerService {
         let name = request.into_inner().name;
         let current = self.refresh_binlog_ends().await;
         let report = self.process.statuses.report();
+
         let ids: Vec<&str> = report.sources.iter().map(|s| s.source_id.as_str()).collect();
         let source = SourceStatus {
             source: ids.join(", "),
             worker: self.process.settings.name.clone(),
             ..Default::default()
         };
+
         let subtasks = report.sources.iter().flat_map(|s| s.subtasks.iter().map(|t| (&s.source_id, t)));
         let wanted = subtasks.filter(|(_, s)| name.is_empty() || s.task == name);
         let status: Vec<_> =
             wanted.map(|(source, s)| subtask_status(source, s, current.contains(source))).collect();
+
         let msg = if status.is_empty() { "no sub task started" } else { "" };
         Ok(Response::new(QueryStatusResponse {
             result: true,

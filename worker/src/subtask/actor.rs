@@ -27,7 +27,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::{Instrument, info, warn};
 
 use super::{
-    attempt::Attempt,
+    attempt::{Attempt, Configs},
     drain::wait_until_applied,
     failures::RetryCondition,
     purpose::Purpose,
@@ -100,16 +100,23 @@ impl SubtaskActor {
         let diffs = AbortOnDropHandle::new(tokio::spawn(diffs.in_current_span()));
         let locks = watch_locks(Arc::clone(&self.status), self.desired.clone());
         let locks = AbortOnDropHandle::new(tokio::spawn(locks.in_current_span()));
+
         loop {
             let desired = self.desired.borrow_and_update().clone();
             let stopping = self.process.stopping();
             if let State::Attempting(running) = &self.state {
-                let serves = |d: &DesiredSubtask| running.plan.is_valid_for(d, self.purpose(d));
-                if stopping || !desired.as_ref().is_some_and(serves) {
+                let is_still_wanted =
+                    |desired: &DesiredSubtask| running.plan.is_valid_for(desired, self.purpose(desired));
+                if stopping || !desired.as_ref().is_some_and(is_still_wanted) {
                     self.stop_attempt(desired.as_ref()).await;
                 }
             }
-            let Some(desired) = desired.filter(|_| !stopping) else { break };
+
+            if stopping {
+                break;
+            }
+            let Some(desired) = desired else { break };
+
             let purpose = self.purpose(&desired);
             match purpose {
                 Some(purpose) => self.start_attempt_if_due(&desired, purpose),
@@ -121,6 +128,7 @@ impl SubtaskActor {
                 }
                 None => self.become_idle(Stage::Paused),
             }
+
             // Acknowledge the command after the stage has changed. A report with the new resume serial and the previous
             // stage and error would make `resume-task` fail although the task resumes.
             self.status.set_desired(&desired);
@@ -130,6 +138,7 @@ impl SubtaskActor {
             self.process.metrics.set_task_state(&self.task, &self.source_id, self.status.stage());
             self.wait_for_event().await;
         }
+
         drop((diffs, locks));
         // A task that was stopped leaves no error behind.
         self.status.set_failure(None);
@@ -149,11 +158,15 @@ impl SubtaskActor {
     /// Reports a drain request whose position is applied. If the attempt must stop and does not end cleanly, the next
     /// attempt fulfils the request.
     async fn fulfil_drain(&mut self, request: DrainRequest) {
+        if !request.stop {
+            self.status.set_drained(request.id);
+            return;
+        }
+
         let paused =
             self.desired.borrow().clone().map(|desired| DesiredSubtask { stage: Stage::Paused, ..desired });
-        if !request.stop
-            || (self.stop_attempt(paused.as_ref()).await && self.status.sync.has_passed_final_check())
-        {
+        let has_ended_cleanly = self.stop_attempt(paused.as_ref()).await;
+        if has_ended_cleanly && self.status.sync.has_passed_final_check() {
             self.status.set_drained(request.id);
         }
     }
@@ -167,19 +180,23 @@ impl SubtaskActor {
     /// Starts an attempt unless one is running, a retry is not due yet, or the work is finished.
     fn start_attempt_if_due(&mut self, desired: &DesiredSubtask, purpose: Purpose) {
         let Some(plan) = self.state.plan(desired, purpose, tokio::time::Instant::now()) else {
+            // A finished subtask that was paused and is now resumed has nothing to run.
             if let State::Finished { paused, .. } = &mut self.state
-                && std::mem::take(paused)
+                && *paused
             {
+                *paused = false;
                 self.status.set_stage(Stage::Finished);
             }
             return;
         };
+
         self.status.set_released(false);
         if plan.stage == Stage::Stopping && !plan.failures.any() {
             // Clear the old error, because an error in this stage means that the takeover failed.
             self.status.set_failure(None);
         }
         self.status.set_stage(plan.stage);
+
         info!(epoch = desired.epoch, ?purpose, "subtask starts");
         let drain = CancellationToken::new();
         let attempt = self.new_attempt(desired, drain.clone());
@@ -212,11 +229,13 @@ impl SubtaskActor {
         let State::Attempting(mut running) = std::mem::replace(&mut self.state, State::New) else {
             return false;
         };
+
         self.status.set_stage(match desired.map(|d| d.stage) {
             Some(Stage::Running) => Stage::Resuming,
             Some(Stage::Paused) => Stage::Pausing,
             _ => Stage::Stopping,
         });
+
         running.drain.cancel();
         match tokio::time::timeout(DRAIN_TIMEOUT, &mut running.handle).await {
             Ok(Ok(Ok(_))) => {
@@ -254,12 +273,16 @@ impl SubtaskActor {
                 () = shutdown.cancelled() => {}
                 Some(call) = self.calls.recv() => self.handle_call(call).await,
                 ended = &mut running.handle => {
-                    let ended = ended.unwrap_or_else(|e| Err(Failure::new(Code::Internal, format!("internal error: the subtask ended unexpectedly: {e}"))));
+                    let ended = ended.unwrap_or_else(|e| {
+                        let message = format!("internal error: the subtask ended unexpectedly: {e}");
+                        Err(Failure::new(Code::Internal, message))
+                    });
                     self.on_attempt_ended(ended);
                 }
             }
             return;
         }
+
         let retry_due = async {
             match &self.state {
                 State::Waiting(waiting) => match waiting.until {
@@ -291,9 +314,9 @@ impl SubtaskActor {
         let desired = self.desired.borrow().clone();
         match (request.op(), desired) {
             (DefinitionOp::DefinitionPreviewReload | DefinitionOp::DefinitionReload, Some(desired)) => {
-                let (task, source) = (&request.task, &request.source_id);
-                let complete =
-                    |failure: Failure| failure.edit_workaround(|advice| with_subtask(advice, task, source));
+                let complete = |failure: Failure| {
+                    failure.edit_workaround(|advice| with_subtask(advice, &request.task, &request.source_id))
+                };
                 call.respond_with(Box::pin(async {
                     self.reload(&request, &desired).await.map_err(complete)
                 }))
@@ -305,7 +328,7 @@ impl SubtaskActor {
             (DefinitionOp::DefinitionShowRepairs, Some(desired)) => {
                 let attempt = self.new_attempt(&desired, CancellationToken::new());
                 call.respond_with(Box::pin(async {
-                    let (.., subtask) = attempt.parse_configs()?;
+                    let Configs { subtask, .. } = attempt.parse_configs()?;
                     dm_worker_diff::read_repaired_rows(&subtask, &request.tables, request.page).await
                 }))
                 .await;
@@ -335,6 +358,7 @@ impl SubtaskActor {
         if request.op() == DefinitionOp::DefinitionPreviewReload {
             return Ok(reload.to_response());
         }
+
         let advice = match self.status.stage() {
             Stage::Paused => "The tables are copied after `resume-task`.",
             _ => "The tables are being copied, as `query-status` shows.",
@@ -405,6 +429,7 @@ impl SubtaskActor {
         warn!(epoch = plan.desired.epoch, error = %failure, "subtask failed");
         self.process.metrics.count_unit_error(&self.task, &self.source_id, self.status.unit(), failure);
         let is_stopping = self.desired.borrow().as_ref().is_some_and(|d| d.stage == Stage::Stopped);
+
         match plan.after_failure(failure, ran_for, is_stopping, tokio::time::Instant::now()) {
             Some(waiting) => {
                 // Report the original retry policy. Even if this worker waits for the operator, another one

@@ -57,6 +57,13 @@ pub struct Attempt {
     pub drain: CancellationToken,
 }
 
+/// The parsed configuration files of an attempt.
+pub struct Configs {
+    pub source: Arc<SourceConfig>,
+    pub task: TaskConfig,
+    pub subtask: Arc<SubtaskConfig>,
+}
+
 /// The unit that an attempt runs next.
 struct SelectedUnit {
     kind: UnitKind,
@@ -78,7 +85,7 @@ impl Attempt {
     pub async fn run(self) -> Result<UnitEnd, Failure> {
         match Box::pin(self.run_units()).await {
             Err(failure) if failure.repair.is_some() => {
-                let (source, _, subtask) = self.parse_configs()?;
+                let Configs { source, subtask, .. } = self.parse_configs()?;
                 Err(advice::with_grant_statements(failure, &source, &subtask).await)
             }
             end => end.map_err(|failure| self.retry_if_unclassified(failure)),
@@ -88,11 +95,15 @@ impl Attempt {
     /// Makes an error of unknown cause retryable for a limited time. The next attempt takes over the target and reads what
     /// is applied, because the failed request may have committed.
     fn retry_if_unclassified(&self, mut failure: Failure) -> Failure {
-        if !std::mem::take(&mut failure.is_unclassified)
-            || !self.retry_hints.retries_unclassified_error(failure.stop_point.as_deref(), Instant::now())
-        {
+        if !failure.is_unclassified {
             return failure;
         }
+
+        failure.is_unclassified = false;
+        if !self.retry_hints.retries_unclassified_error(failure.stop_point.as_deref(), Instant::now()) {
+            return failure;
+        }
+
         Failure { stop_point: None, tables: None, ..failure }
             .retry_policy(RetryPolicy::Unreachable)
             .workaround(
@@ -108,11 +119,13 @@ impl Attempt {
         if context.subtask.task_mode == TaskMode::Dump {
             return self.dump(&context).await;
         }
+
         let Some(chosen) = self.until_drained(Box::pin(self.select_unit(&mut context))).await? else {
             return Ok(UnitEnd::Drained);
         };
         // A finished load-only task is not repeated by later attempts.
         let Some((unit, attachment, resume)) = chosen else { return Ok(UnitEnd::Finished) };
+
         match self.run_selected_units(&context, unit, attachment, resume).await {
             Err(failure) => Box::pin(self.heal(&context, failure)).await,
             end => end,
@@ -125,17 +138,22 @@ impl Attempt {
         if let Err(error) = self.until_drained(healing::confirm_rejected_statement(context, &failure)).await {
             warn!(%error, "cannot check the definitions of the tables of a rejected statement");
         }
+
         let tables = healing::tables_to_rebuild(context, &failure)?;
         if tables.is_empty() {
             return Err(failure);
         }
+
         let rebuilding = async {
             let (attachment, resume) = self.take_over_main_stream(context).await?;
             let recorded =
                 Box::pin(healing::rebuild_tables(context, &attachment, &resume, &tables, failure)).await;
             recorded.and(attachment.close().await.map_err(|e| self.target_error(&e)))
         };
-        Ok(self.until_drained(rebuilding).await?.map_or(UnitEnd::Drained, |()| UnitEnd::Restart))
+        match self.until_drained(rebuilding).await? {
+            Some(()) => Ok(UnitEnd::Restart),
+            None => Ok(UnitEnd::Drained),
+        }
     }
 
     /// Runs `unit`, and the units that follow it.
@@ -147,6 +165,7 @@ impl Attempt {
         resume: ResumeState,
     ) -> Result<UnitEnd, Failure> {
         let mut end = self.run_unit(context, unit, attachment, resume).await?;
+
         // A sync unit follows a load. A unit that has switched from GTIDs to positions runs again.
         while end == UnitEnd::Restart || (end == UnitEnd::Finished && context.subtask.task_mode.syncs()) {
             let Some((attachment, resume)) = self.until_drained(self.take_over_main_stream(context)).await?
@@ -160,6 +179,7 @@ impl Attempt {
             };
             end = self.run_unit(context, unit, attachment, resume).await?;
         }
+
         if end == UnitEnd::Finished {
             verification::start_reporting(context);
         }
@@ -193,13 +213,11 @@ impl Attempt {
         }
     }
 
-    pub(super) fn parse_configs(
-        &self,
-    ) -> Result<(Arc<SourceConfig>, TaskConfig, Arc<SubtaskConfig>), Failure> {
+    pub(super) fn parse_configs(&self) -> Result<Configs, Failure> {
         let source = Arc::new(SourceConfig::parse(&self.desired.source_config)?);
         let task = TaskConfig::parse(&self.desired.task_config)?;
         let subtask = Arc::new(self.desired.subtask_config(&task, &self.source_id)?.with_source(&source));
-        Ok((source, task, subtask))
+        Ok(Configs { source, task, subtask })
     }
 
     /// Returns the target's address for connections whose lock waits block the subtask.
@@ -209,17 +227,20 @@ impl Attempt {
 
     /// Builds the context from the configuration, the source's identity and the target's profile.
     async fn build_context(&self) -> Result<SubtaskContext, Failure> {
-        let (source, task, subtask) = self.parse_configs()?;
+        let Configs { source, task, subtask } = self.parse_configs()?;
         check_start_time_allowed(subtask.task_mode, &self.desired.start_time)?;
+
         self.status.verification.update(|ledger| ledger.heals = subtask.diff.auto_repair);
         if subtask.task_mode.syncs() {
             self.status.set_background(initial_background_state(&subtask));
         }
         let is_after_switch = self.desired.start_position.is_some();
         self.status.set_host_names(is_after_switch.then(|| HostNames::new(&source.from, &subtask.target)));
+
         let identity = self.read_source_identity(&source).await?;
         ensure_target_not_demoted(&subtask, &self.status).await?;
         let profile = self.target_profile(&subtask).await?;
+
         let (cluster_id, former_clusters) = self.process.clusters();
         Ok(SubtaskContext {
             process: Arc::clone(&self.process),
@@ -253,11 +274,13 @@ impl Attempt {
             // The target of a dump-only task may not exist.
             return Ok(Arc::default());
         }
-        let checked = self.process.profile_cache.take(subtask);
-        let found = match checked.filter(|_| self.desired.meta == MetaStage::MetaNone) {
-            Some(profile) => Ok(profile),
-            None => probe(&self.watched_address(subtask), &subtask.meta_schema, &self.task).await,
+
+        // The cached profile is removed even if it is not used.
+        let found = match self.process.profile_cache.take(subtask) {
+            Some(profile) if self.desired.meta == MetaStage::MetaNone => Ok(profile),
+            _ => probe(&self.watched_address(subtask), &subtask.meta_schema, &self.task).await,
         };
+
         let profile = found.map_err(|e| self.target_error(&e))?;
         self.status.set_target_profile(profile.to_string());
         Ok(Arc::new(profile))
@@ -324,6 +347,7 @@ impl Attempt {
         );
         self.status.set_unit(Some(kind));
         self.set_loaded(context, kind == UnitKind::Sync);
+
         let streams = kind == UnitKind::Sync
             || resume.checkpoint.is_some()
             || context.subtask.task_mode == TaskMode::All;
@@ -342,12 +366,14 @@ impl Attempt {
                 return Err(failure);
             }
         };
+
         // In the other order, a report could show a running task with the previous error, which fails `resume-task`.
         self.status.set_failure(None);
         self.status.set_stage(Stage::Running);
         if kind == UnitKind::Sync && resume.checkpoint.is_none() {
             verification::start_reporting(context);
         }
+
         let running = unit.run(context, attachment, resume);
         let end = match watch {
             Some(watch) => Box::pin(run_with_guards(context, watch, running)).await,
@@ -356,6 +382,7 @@ impl Attempt {
         if end == Ok(UnitEnd::Finished) {
             self.set_loaded(context, true);
         }
+
         match end {
             Err(failure) => {
                 let failure = advice::with_table_statement(failure, context).await;
@@ -370,8 +397,12 @@ impl Attempt {
     fn set_loaded(&self, context: &SubtaskContext, is_loaded: bool) {
         // The copy outlives the attempt, and a paused or finished subtask must hold no connection.
         let context = context.with_own_connection();
-        let loaded = || Arc::new(LoadedSubtask { desired: self.desired.clone(), context });
-        self.loaded.send_replace(is_loaded.then(loaded));
+        let loaded = if is_loaded {
+            Some(Arc::new(LoadedSubtask { desired: self.desired.clone(), context }))
+        } else {
+            None
+        };
+        self.loaded.send_replace(loaded);
     }
 
     fn target_error(&self, error: &TargetError) -> Failure {

@@ -16,18 +16,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// Returns `request` when the running attempt has applied its position. Never returns without a request.
 pub async fn wait_until_applied(status: &SubtaskStatus, request: Option<DrainRequest>) -> DrainRequest {
-    let Some((end, request)) = request.and_then(|request| Some((request.position.clone()?, request))) else {
-        return std::future::pending().await;
-    };
+    let Some(request) = request else { return std::future::pending().await };
+    let Some(end) = &request.position else { return std::future::pending().await };
+
     if !request.stop {
         // The guards must see a write barrier on the target before an undo drops its triggers.
         status.guards.request_check();
     }
+
     let position = BinlogPosition::new(&end.file, end.pos);
     // The two flavors' GTID sets have no non-empty text in common.
     let gtids = [Flavor::MySql, Flavor::MariaDb]
         .into_iter()
         .find_map(|flavor| GtidSet::parse(flavor, &end.gtid).ok());
+
     // DDL can arrive after the checklist. The switch must neither stop the writes nor open a side during healing.
     let goal = BinlogGoal { server: &end.server, position: &position, gtids: gtids.as_ref() };
     while status.stage() != Stage::Running

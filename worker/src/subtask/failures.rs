@@ -64,12 +64,14 @@ impl FailureHistory {
         if ran_for >= HEALTHY_RUN_TIME {
             *self = Self::default();
         }
+
         // An unreachable server yields different messages, depending on which connection notices first.
         let is_unreachable = |f: &Failure| f.retry_policy == RetryPolicy::Unreachable;
         let is_repeat =
             |last: &Failure| last.is_same_error(failure) || (is_unreachable(last) && is_unreachable(failure));
         self.identical = if self.last.as_ref().is_some_and(is_repeat) { self.identical + 1 } else { 1 };
         self.last = Some(failure.clone());
+
         let pause = RetryCondition::Time(now + self.backoff.next_delay(ran_for));
         let manual = || RetryCondition::Resume(Box::new(desired.clone()));
         let stuck = self.identical >= MAX_IDENTICAL_FAILURES;

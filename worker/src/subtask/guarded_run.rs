@@ -47,6 +47,7 @@ pub async fn run_with_guards(
         }
         pending::<Infallible>().await
     };
+
     let checks = async {
         if context.status.unit() == Some(UnitKind::Sync) {
             let checking =
@@ -55,6 +56,7 @@ pub async fn run_with_guards(
         }
         pending::<Infallible>().await
     };
+
     let healing = async {
         if context.subtask.diff.auto_repair
             && context.status.unit() == Some(UnitKind::Sync)
@@ -64,6 +66,7 @@ pub async fn run_with_guards(
         }
         pending().await
     };
+
     let hazard = async {
         tokio::select! {
             hazard = watch.until_hazard() => hazard,
@@ -85,10 +88,12 @@ pub async fn run_with_guards(
         }
         end = &mut running => end,
     };
+
     if end.as_ref().is_err_and(|failure| failure.retry_policy == RetryPolicy::Manual) {
         // A connection that the unit opened after a failover has found a server that it did not expect.
         RoleWatch::new(context).poll().await?;
     }
+
     let end = end?;
     let finishing = Box::pin(watch.finish());
     match end {

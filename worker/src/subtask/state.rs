@@ -71,6 +71,7 @@ impl<A> State<A> {
             Self::Waiting(Waiting { until: RetryCondition::Resume(_), .. }) => FailureHistory::default(),
             Self::Waiting(waiting) => waiting.failures.clone(),
         };
+
         let stage = self.initial_stage(purpose, is_stopping, &failures);
         Some(AttemptPlan { purpose, desired: desired.clone(), failures, stage })
     }
@@ -83,6 +84,7 @@ impl<A> State<A> {
             Self::Waiting(waiting) => waiting.stage,
             Self::New | Self::Attempting(_) | Self::Finished { .. } => Stage::New,
         };
+
         match (purpose, current) {
             // `Paused` is reported only after fencing, or after repeated failures to fence.
             (Purpose::Fence, Stage::Paused) if failures.any() => Stage::Paused,
@@ -121,6 +123,7 @@ impl AttemptPlan {
         let next = self.purpose.adjust_retry_policy(failure.retry_policy, is_stopping, &self.desired);
         let (until, stage) =
             self.failures.add(&failure.clone().retry_policy(next), ran_for, &self.desired, now);
+
         let stage = match self.purpose {
             Purpose::Fence
                 if is_stopping && (stage == Stage::Paused || matches!(until, RetryCondition::Epoch(_))) =>

@@ -13,8 +13,14 @@ struct State {
     epoch: u64,
     last: Option<LastTakeover>,
     witness: CommitWitness,
-    /// The other cluster that has taken over the target, and the resume serial when that was detected.
-    lost_to: Option<(String, u64)>,
+    lost_to: Option<LostTarget>,
+}
+
+/// Another cluster's takeover of the target.
+struct LostTarget {
+    cluster: String,
+    /// The subtask's resume serial when the takeover was detected.
+    resume_serial: u64,
 }
 
 struct LastTakeover {
@@ -65,7 +71,7 @@ impl TakeoverHistory {
     /// a resume after `resume_serial` permits taking the target back.
     pub fn record_lost_to(&self, cluster: &str, resume_serial: u64) {
         let mut state = self.lock();
-        state.lost_to = Some((cluster.to_owned(), resume_serial));
+        state.lost_to = Some(LostTarget { cluster: cluster.to_owned(), resume_serial });
         // That takeover has fenced every commit in flight.
         state.last = None;
     }
@@ -75,8 +81,8 @@ impl TakeoverHistory {
     /// from each other.
     pub fn reclaimable_cluster(&self, resume_serial: u64) -> Option<String> {
         let state = self.lock();
-        let (cluster, serial) = state.lost_to.as_ref()?;
-        (resume_serial > *serial).then(|| cluster.clone())
+        let lost = state.lost_to.as_ref()?;
+        if resume_serial > lost.resume_serial { Some(lost.cluster.clone()) } else { None }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -4,12 +4,11 @@
 //! |---|---|
 //! | this one | rests, gives way to other work, and asks the leader for a share of the servers' time |
 //! | `pass` | compares the tables that are due, and stores their results and its progress in the ledger |
-//! | `pacer` | pauses between reads, so that the work stays within the share |
-//! | `exclusions` | the tasks and tables that are not verified by default |
 //! | `failures` | raises a finding while it keeps failing |
-mod exclusions;
+//!
+//! The comparison itself needs two more parts, which are therefore outside this module: `crate::pacer` pauses between
+//! reads, and `crate::exclusions` decides which tasks and tables are not verified by default.
 mod failures;
-mod pacer;
 mod pass;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -29,9 +28,12 @@ use futures::future::BoxFuture;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-pub use self::{exclusions::exclude_harmful_read, pacer::Pacer};
-use self::{exclusions::find_task_exclusion, failures::FailureCount, pass::Pass};
-use crate::context::spawn;
+use self::{failures::FailureCount, pass::Pass};
+use crate::{
+    context::spawn,
+    exclusions::{self, find_task_exclusion},
+    pacer::Pacer,
+};
 
 const REST_BETWEEN_PASSES: Duration = Duration::from_secs(600);
 /// Leaves a starting stream time to catch up, and a user's first diff time to begin. It is also the delay after an error.
@@ -53,12 +55,14 @@ pub fn verify_in_background(context: &SubtaskContext) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let Some(share) = context.subtask.diff.background.per_mille() else { return };
         let _reset = ResetOnDrop(&context.status);
+
         let failures = Arc::new(FailureCount::new(Arc::clone(&context.status)));
         let verifier = BackgroundVerifier {
             context: context.clone(),
             pacer: Arc::new(Pacer::new(share)),
             failures: Arc::clone(&failures),
         };
+
         if let Err(failure) = spawn(verifier.run()).await {
             failures.report(&failure);
         }
@@ -120,6 +124,7 @@ impl BackgroundVerifier {
     async fn rest_and_run_pass(&self) -> Result<(), Failure> {
         let context = &self.context;
         verification::current_serial(context).await?;
+
         if let Some(ended_at_ms) = context.status.verification.read(|ledger| ledger.passes().ended_at_ms) {
             context.status.set_background(BackgroundState::Resting);
             let rested = Duration::from_millis(verification::unix_time_ms().saturating_sub(ended_at_ms));
@@ -130,6 +135,7 @@ impl BackgroundVerifier {
             let source_files = self.wait_for_share().await;
             let mut pass =
                 Pass::new(context, &source_files, Arc::clone(&self.pacer), Arc::clone(&self.failures))?;
+
             let outcome = tokio::select! {
                 outcome = Box::pin(pass.run()) => Some(outcome),
                 () = self.until_must_give_way() => None,
@@ -157,8 +163,8 @@ impl BackgroundVerifier {
                 status.set_background(BackgroundState::Comparing { servers });
                 let shares = process.verification_shares.borrow();
                 if self.apply_share(&shares) {
-                    let files = shares.tasks.get(task).map(|sources| sources.files.clone());
-                    return files.into_iter().flatten().collect();
+                    let Some(sources) = shares.tasks.get(task) else { return BTreeMap::new() };
+                    return sources.files.clone().into_iter().collect();
                 }
             }
             sleep(GIVE_WAY_POLL_INTERVAL).await;

@@ -17,9 +17,10 @@ use prost::Message;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::{Pacer, failures::FailureCount, rest_time};
+use super::{failures::FailureCount, rest_time};
 use crate::{
     context::DiffContext,
+    pacer::Pacer,
     plan::{TableGroup, listing::list_groups},
     progress::TableRecord,
     run::compare_batch,
@@ -78,6 +79,7 @@ impl Pass {
 
     async fn compare_due_tables(&mut self) -> Result<(), Failure> {
         verification::update_and_save(self.context(), Ledger::begin_pass).await?;
+
         let mut queue = self.list_due_tables().await?;
         let mut listed_at = Instant::now();
         while !queue.is_empty() {
@@ -100,9 +102,12 @@ impl Pass {
         self.context().status.verification.read(|ledger| {
             let unfinished = stored_cursor(ledger).map(|record| record.name());
             groups.retain(|group| ledger.is_due(&group.target));
+
+            // The unfinished table resumes first. The sort is stable, so the other ties keep their listed order.
             groups.reverse();
             groups.sort_by_cached_key(|group| {
-                (unfinished.as_ref() == Some(&group.target), Reverse(ledger.pass_order(&group.target)))
+                let is_unfinished = unfinished.as_ref() == Some(&group.target);
+                (is_unfinished, Reverse(ledger.pass_order(&group.target)))
             });
         });
         Ok(groups)
@@ -114,6 +119,7 @@ impl Pass {
         for group in &mut self.batch {
             group.ignores_extra_rows = !find_other_owners(context, &group.target).await?.is_empty();
         }
+
         self.diff.progress.retain(|_| false);
         if let Some(record) = context.status.verification.read(stored_cursor) {
             self.diff.progress.show(record);
@@ -137,6 +143,7 @@ impl Pass {
             Err(failure) if failure.retry_policy == RetryPolicy::Manual => self.give_up_batch(&failure),
             outcome => outcome?,
         }
+
         self.save().await?;
         self.batch.clear();
         Ok(())
@@ -161,6 +168,7 @@ impl Pass {
         let mut results = Vec::new();
         let mut partial = None;
         let mut cursor = None;
+
         for group in &self.batch {
             let Some(mut record) = self.diff.progress.get(&group.target) else { continue };
             let Some(result) = self.to_result(group, &record).await? else { continue };
@@ -168,14 +176,20 @@ impl Pass {
                 results.push(result);
             } else if record.walks_hash != 0 {
                 let report = &mut record.report;
-                partial = (report.missing + report.extra + report.different > 0).then_some(result);
+                if report.missing + report.extra + report.different > 0 {
+                    partial = Some(result);
+                } else {
+                    partial = None;
+                }
                 report.samples.clear();
                 cursor = Some(hex::encode(record.encode_to_vec()));
             }
         }
+
         if results.is_empty() && cursor.is_none() {
             return Ok(());
         }
+
         let has_advanced = !results.is_empty()
             || cursor != context.status.verification.read(|ledger| ledger.passes().cursor);
 
@@ -192,6 +206,7 @@ impl Pass {
             ledger.advance_pass(cursor, self.take_elapsed_ms());
         })
         .await?;
+
         if has_advanced {
             self.failures.record_progress();
         }
@@ -211,6 +226,7 @@ impl Pass {
                 return Ok(None);
             }
         }
+
         let result = record.to_result(record.outcome().unwrap_or(Outcome::Different));
         let ignores_extra_rows = group.ignores_extra_rows || result.ignores_extra_rows;
         Ok(Some(TableResult { is_background: true, ignores_extra_rows, ..result }))
@@ -235,7 +251,7 @@ fn stored_cursor(ledger: &Ledger) -> Option<TableRecord> {
     // An unreadable cursor only makes its table start again.
     let bytes = hex::decode(ledger.passes().cursor?).ok()?;
     let record = TableRecord::decode(bytes.as_slice()).ok()?;
-    (!ledger.is_superseded(&record.name(), record.serial)).then_some(record)
+    if ledger.is_superseded(&record.name(), record.serial) { None } else { Some(record) }
 }
 
 /// Removes the next table from the end of `queue`, together with the following ones as long as all are small.

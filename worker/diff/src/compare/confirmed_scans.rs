@@ -67,6 +67,7 @@ pub async fn stream_confirmed(
         };
         bytes += session.stream(&queries, throttle, hold_only_row).await?;
 
+        // A scan was truncated if the server has a row after those that it has returned.
         open.retain(|scan| scans[scan.index].risk.affects(scan.rows));
         let probes =
             Vec::from_iter(open.iter().map(|scan| further_row_sql(&scans[scan.index].from, scan.rows)));
@@ -83,6 +84,7 @@ pub async fn stream_confirmed(
                 on_row(scan.index, &row);
             }
         }
+
         attempts_without_progress = if truncated == pending { attempts_without_progress + 1 } else { 0 };
         pending = truncated;
     }

@@ -1,21 +1,9 @@
 //! Hashes the differing rows of a table, so that a later comparison can recognise an acknowledged difference.
 use dm_schema::diff::TableComparison;
-use prost::Message;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Difference, DifferenceKind};
-use crate::session::Values;
-
-/// The sum of the hashes for each kind of difference. It is stored, so its tags must never change.
-#[derive(Clone, Copy, PartialEq, Message)]
-pub struct RowDigests {
-    #[prost(fixed64, tag = "1")]
-    pub missing: u64,
-    #[prost(fixed64, tag = "2")]
-    pub extra: u64,
-    #[prost(fixed64, tag = "3")]
-    pub changed: u64,
-}
+use crate::{findings::RowDigests, session::Values};
 
 impl RowDigests {
     /// Adds the key of a differing row and its wrong values. The application may keep changing its other columns.
@@ -33,14 +21,8 @@ impl RowDigests {
                 (&mut self.changed, target)
             }
         };
-        *sum =
-            sum.wrapping_add(hash_columns(comparison, &row.values, &columns).wrapping_mul(difference.count));
-    }
-
-    pub fn merge(&mut self, other: Self) {
-        self.missing = self.missing.wrapping_add(other.missing);
-        self.extra = self.extra.wrapping_add(other.extra);
-        self.changed = self.changed.wrapping_add(other.changed);
+        let hash = hash_columns(comparison, &row.values, &columns);
+        *sum = sum.wrapping_add(hash.wrapping_mul(difference.count));
     }
 }
 

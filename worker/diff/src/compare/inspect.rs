@@ -10,17 +10,18 @@ use dm_worker_core::verification;
 use dm_worker_db::failure::Failure;
 
 use super::{
-    Action, Collisions, Comparison, Difference, DifferenceKind, Findings,
+    Action, Comparison, Difference, DifferenceKind,
     read::{find_on_sources, read_chunk},
     samples::report_difference,
     spool::SuspectSpool,
     suspects::{Buckets, Selection, SuspectRow, Suspects},
-    verdict::{Doubt, Evidence, confirm, find_differences},
+    verdict::{ConfirmedRows, Doubt, Evidence, confirm, find_differences},
 };
 use crate::{
     compare::repair::{self, RepairOutcome},
     context::acquire,
     error::{Interruption, TableResult},
+    findings::{Collisions, Findings},
     plan::Chunk,
     snapshots::{Pair, Unsettled, read_applied},
 };
@@ -49,12 +50,12 @@ pub async fn inspect(
     let _permit = acquire(&comparison.diff.inspections).await?;
     let chunk = chunk.with_all_shards();
     let mut inspection = Inspection::new(comparison, &chunk, findings);
+
     let mut next = Some(0);
     while let Some(from) = next {
-        let undecided;
-        (undecided, next) =
-            inspection.read_and_decide(Selection::Buckets { buckets: &buckets, from }).await?;
-        inspection.settle(undecided).await?;
+        let rest = inspection.read_and_decide(Selection::Buckets { buckets: &buckets, from }).await?;
+        next = rest.cutoff;
+        inspection.settle(rest.undecided).await?;
     }
     Ok(())
 }
@@ -85,12 +86,30 @@ struct Inspection<'a> {
     other_origin: Option<String>,
 }
 
-/// The outcome of one pair, by the identity of the rows.
+/// The suspect rows of all sides, by their identity.
+type RowsByIdentity = BTreeMap<u128, Vec<SuspectRow>>;
+
+/// The rows that one read has left to later reads.
+struct Remainder {
+    /// The identities that need another pair.
+    undecided: HashSet<u128>,
+    /// The lowest identity that the read has not examined, if any.
+    cutoff: Option<u128>,
+}
+
+/// The outcome of one pair.
 #[derive(Default)]
 struct Verdicts<'a> {
-    confirmed: Vec<(u128, Vec<Difference<'a>>)>,
-    /// The undecided identities, each with its number of differing rows.
-    doubtful: Vec<(u128, Doubt, u64)>,
+    confirmed: Vec<ConfirmedRows<'a>>,
+    doubtful: Vec<DoubtfulRows>,
+}
+
+/// The rows of one identity, whose difference cannot be confirmed.
+struct DoubtfulRows {
+    identity: u128,
+    doubt: Doubt,
+    /// The number of differing rows.
+    count: u64,
 }
 
 impl<'a> Inspection<'a> {
@@ -109,36 +128,44 @@ impl<'a> Inspection<'a> {
 
     /// Reads the `undecided` rows again until they are decided, or until no pair decides any of them.
     async fn settle(&mut self, mut undecided: HashSet<u128>) -> TableResult<()> {
-        let (mut last_progress, mut attempts) = (Instant::now(), 0);
+        let mut last_progress = Instant::now();
+        let mut attempts = 0;
         while !undecided.is_empty() {
             if attempts >= MIN_SETTLE_ATTEMPTS && last_progress.elapsed() > SETTLE_TIMEOUT {
                 self.give_up(Doubt::InTransit, undecided.len() as u64);
                 break;
             }
+
             tokio::time::sleep(RETRY_DELAY_STEP * attempts).await;
-            let before = (undecided.len(), self.findings.report.repaired);
-            let (again, cutoff) = self.read_and_decide(Selection::Identities(&undecided)).await?;
+
+            let undecided_before = undecided.len();
+            let repaired_before = self.findings.report.repaired;
+            let rest = self.read_and_decide(Selection::Identities(&undecided)).await?;
             undecided.retain(|identity| {
-                again.contains(identity) || cutoff.is_some_and(|cutoff| *identity >= cutoff)
+                let is_unexamined = rest.cutoff.is_some_and(|cutoff| *identity >= cutoff);
+                rest.undecided.contains(identity) || is_unexamined
             });
-            attempts += 1;
-            if before != (undecided.len(), self.findings.report.repaired) {
-                (last_progress, attempts) = (Instant::now(), 0);
+
+            let has_progressed =
+                undecided.len() != undecided_before || self.findings.report.repaired != repaired_before;
+            if has_progressed {
+                last_progress = Instant::now();
+                attempts = 0;
+            } else {
+                attempts += 1;
             }
         }
         Ok(())
     }
 
-    /// Reads the selected rows in a new pair, and reports or repairs their differences. Returns the identities that
-    /// need another pair, and the lowest identity that is left to another read.
-    async fn read_and_decide(
-        &mut self,
-        selection: Selection<'_>,
-    ) -> TableResult<(HashSet<u128>, Option<u128>)> {
+    /// Reads the selected rows in a new pair, and reports or repairs their differences.
+    async fn read_and_decide(&mut self, selection: Selection<'_>) -> TableResult<Remainder> {
         let Comparison { diff, plan, action } = self.comparison;
+
         diff.wait_for_turn().await;
         let mut sessions = diff.servers.sessions(&plan.sources(self.chunk)).await?;
         let mut pair = Box::pin(Pair::open(&diff.servers, &diff.pairs, &mut sessions)).await?;
+
         // A row that changes all the time can be repaired only if nothing is applied between the read and the write.
         let stays_held = action == Action::Repair
             && matches!(selection, Selection::Identities(_))
@@ -146,14 +173,20 @@ impl<'a> Inspection<'a> {
         if !stays_held {
             pair.release();
         }
+
         let settings = &diff.servers.context.process.settings;
         let new_spool = || SuspectSpool::new(selection, &settings.data_dir, MAX_SPOOL_BYTES);
         let started = Instant::now();
         let (mut spool, _) = read_chunk(self.comparison, &mut sessions, self.chunk, new_spool).await?;
         sessions.close().await?;
         self.read_time = started.elapsed();
-        let (mut again, mut next) = (HashSet::new(), Some(0));
-        while let Some(from) = next.filter(|from| spool.covers(*from) && again.len() < MAX_UNDECIDED) {
+
+        let mut again = HashSet::new();
+        let mut next = Some(0);
+        while let Some(from) = next
+            && spool.covers(from)
+            && again.len() < MAX_UNDECIDED
+        {
             let Suspects { mut rows, cutoff, .. } = spool.load(from).map_err(|error| {
                 Failure::new(
                     Code::DiffFailed,
@@ -162,6 +195,7 @@ impl<'a> Inspection<'a> {
                 .cause(error)
             })?;
             next = cutoff;
+
             if plan.comparison.is_unique() {
                 rows.retain(|_, rows| !find_differences(self.comparison, self.chunk, rows).is_empty());
             }
@@ -171,6 +205,7 @@ impl<'a> Inspection<'a> {
                     again.insert(identity);
                 }
             }
+
             for _ in 0..MAX_FENCE_ATTEMPTS {
                 let overtaken = Box::pin(self.decide(&mut pair, stays_held, &rows, &mut again)).await?;
                 rows.retain(|identity, _| overtaken.contains(identity));
@@ -180,15 +215,12 @@ impl<'a> Inspection<'a> {
             }
             again.extend(rows.into_keys());
         }
-        Ok((again, next))
+        Ok(Remainder { undecided: again, cutoff: next })
     }
 
     /// Looks up the keys of the rows that only the target seemed to have, and returns the identities that a source has
     /// after all. A repair would delete these rows, so their absence from one scan is not enough.
-    async fn find_extra_rows_on_sources(
-        &self,
-        rows: &BTreeMap<u128, Vec<SuspectRow>>,
-    ) -> TableResult<Vec<u128>> {
+    async fn find_extra_rows_on_sources(&self, rows: &RowsByIdentity) -> TableResult<Vec<u128>> {
         let is_extra = |rows: &[SuspectRow]| rows.iter().all(|row| row.side == Side::Target);
         let extra = Vec::from_iter(rows.iter().filter(|(_, rows)| is_extra(rows)));
         if extra.is_empty() {
@@ -211,17 +243,19 @@ impl<'a> Inspection<'a> {
         &mut self,
         pair: &mut Pair<'_>,
         stays_held: bool,
-        rows: &BTreeMap<u128, Vec<SuspectRow>>,
+        rows: &RowsByIdentity,
         again: &mut HashSet<u128>,
     ) -> TableResult<HashSet<u128>> {
         let Comparison { diff, plan, action } = self.comparison;
         if rows.is_empty() {
             return Ok(HashSet::new());
         }
+
         let is_open_ended = !plan.is_transactional || (action == Action::Repair && !stays_held);
         // The plan is checked first. DDL after this check is in the windows.
         self.verify_plan(rows).await?;
         let mut verdicts = self.judge(&pair.unsettled(Some(plan), is_open_ended).await?, rows, false)?;
+
         let outcomes = match action {
             Action::Repair if !verdicts.confirmed.is_empty() => {
                 pair.hold_again().await;
@@ -231,6 +265,7 @@ impl<'a> Inspection<'a> {
                     again.extend(rows.keys());
                     return Ok(HashSet::new());
                 }
+
                 // The windows now cover everything in `applied`, and the fence rejects the repair if more is applied.
                 verdicts =
                     self.judge(&pair.unsettled(Some(plan), is_open_ended).await?, rows, has_advanced)?;
@@ -248,13 +283,15 @@ impl<'a> Inspection<'a> {
 
     /// Fails if a definition has changed, or if extra rows may come from a shard that the plan lacks. Also finds out
     /// whether the task has kept such rows on purpose.
-    async fn verify_plan(&mut self, rows: &BTreeMap<u128, Vec<SuspectRow>>) -> TableResult<()> {
+    async fn verify_plan(&mut self, rows: &RowsByIdentity) -> TableResult<()> {
         let Comparison { diff, plan, .. } = self.comparison;
         plan.definitions.verify(&diff.servers, &plan.group).await?;
+
         let has_extra_rows = rows
             .values()
             .flat_map(|rows| find_differences(self.comparison, self.chunk, rows))
             .any(|found| matches!(found.kind, DifferenceKind::Extra { .. }));
+
         if has_extra_rows && plan.group.refreshed(&diff.servers).await?.shards != plan.group.shards {
             return Err(Interruption::Ddl);
         }
@@ -269,7 +306,7 @@ impl<'a> Inspection<'a> {
     fn judge<'r>(
         &mut self,
         unsettled: &Unsettled,
-        rows: &'r BTreeMap<u128, Vec<SuspectRow>>,
+        rows: &'r RowsByIdentity,
         has_advanced: bool,
     ) -> TableResult<Verdicts<'r>> {
         unsettled.check_ddl(&self.comparison.plan.group.target)?;
@@ -279,17 +316,17 @@ impl<'a> Inspection<'a> {
             is_partly_applied: has_advanced || unsettled.is_partly_applied(),
             may_have_other_rows: self.other_origin.is_some(),
         };
+
         let mut verdicts = Verdicts::default();
-        for (identity, rows) in rows {
+        for (&identity, rows) in rows {
             let mut differences = find_differences(self.comparison, self.chunk, rows);
             match confirm(self.comparison, &evidence, rows, &mut differences) {
                 Ok(()) if differences.is_empty() => {}
-                Ok(()) => verdicts.confirmed.push((*identity, differences)),
-                Err(doubt) => verdicts.doubtful.push((
-                    *identity,
-                    doubt,
-                    differences.iter().map(|found| found.count).sum(),
-                )),
+                Ok(()) => verdicts.confirmed.push(ConfirmedRows { identity, differences }),
+                Err(doubt) => {
+                    let count = differences.iter().map(|found| found.count).sum();
+                    verdicts.doubtful.push(DoubtfulRows { identity, doubt, count });
+                }
             }
         }
         Ok(verdicts)
@@ -303,14 +340,17 @@ impl<'a> Inspection<'a> {
         outcomes: Vec<RepairOutcome>,
         again: &mut HashSet<u128>,
     ) -> HashSet<u128> {
-        let mut overtaken = HashSet::new();
-        for (identity, doubt, rows) in verdicts.doubtful {
-            match doubt {
-                Doubt::InTransit => _ = again.insert(identity),
-                doubt => self.give_up(doubt, rows),
+        for DoubtfulRows { identity, doubt, count } in verdicts.doubtful {
+            if doubt == Doubt::InTransit {
+                again.insert(identity);
+            } else {
+                self.give_up(doubt, count);
             }
         }
-        for ((identity, differences), outcome) in verdicts.confirmed.into_iter().zip(outcomes) {
+
+        let mut overtaken = HashSet::new();
+        for (ConfirmedRows { identity, differences }, outcome) in verdicts.confirmed.into_iter().zip(outcomes)
+        {
             match outcome {
                 RepairOutcome::Repaired => continue,
                 RepairOutcome::Postponed => {
@@ -324,26 +364,26 @@ impl<'a> Inspection<'a> {
                 RepairOutcome::NotAttempted => {}
                 RepairOutcome::Rejected { reason, is_collision } => {
                     self.findings.report.reason = format!("some rows cannot be repaired: {reason}");
-                    if let Some(
-                        DifferenceKind::Missing { source, .. } | DifferenceKind::Changed { source, .. },
-                    ) = differences.first().map(|first| &first.kind)
-                        && is_collision
-                    {
-                        self.findings.collisions.add(
-                            self.comparison.plan,
-                            identity,
-                            source.side,
-                            &source.values,
-                        );
+                    if is_collision {
+                        self.record_collision(identity, &differences);
                     }
                 }
             }
+
             for difference in &differences {
                 report_difference(&mut self.findings.report, &self.comparison.plan.comparison, difference);
                 self.findings.digests.add(&self.comparison.plan.comparison, difference);
             }
         }
         overtaken
+    }
+
+    /// Remembers the source's row of an identity, for [`repair_together`].
+    fn record_collision(&mut self, identity: u128, differences: &[Difference<'_>]) {
+        let Some(first) = differences.first() else { return };
+        if let DifferenceKind::Missing { source, .. } | DifferenceKind::Changed { source, .. } = &first.kind {
+            self.findings.collisions.add(self.comparison.plan, identity, source.side, &source.values);
+        }
     }
 
     /// Counts rows as not compared, and records the first reason.
@@ -362,6 +402,7 @@ impl<'a> Inspection<'a> {
         if !report.reason.is_empty() {
             return;
         }
+
         report.reason = match (doubt, &self.unknown_reason) {
             (Doubt::Filtered, _) => {
                 "some rows differ in a way that the task's filters may explain".to_owned()

@@ -1,9 +1,7 @@
 //! Compares one chunk: surveys it, and inspects the rows that the survey suspects.
-mod collisions;
 mod confirmed_scans;
 mod digests;
 mod inspect;
-mod method;
 mod read;
 pub mod repair;
 mod samples;
@@ -13,22 +11,17 @@ mod survey;
 mod suspects;
 mod verdict;
 
-use dm_proto::pb::DiffTable;
-
+use self::{inspect::inspect, survey::survey};
 pub use self::{
-    collisions::Collisions,
-    digests::RowDigests,
     inspect::repair_together,
-    method::MethodChooser,
-    samples::MAX_SAMPLES,
     split::split_off_chunk,
     survey::survey_small_tables,
-    verdict::{Difference, DifferenceKind},
+    verdict::{ConfirmedRows, Difference, DifferenceKind},
 };
-use self::{inspect::inspect, survey::survey};
 use super::{
     context::DiffContext,
     error::TableResult,
+    findings::Findings,
     plan::{Chunk, TablePlan},
 };
 
@@ -49,20 +42,6 @@ pub enum Action {
     None,
     Repair,
     WriteScript,
-}
-
-/// The results of one chunk.
-#[derive(Default)]
-pub struct Findings {
-    /// The counts, the samples and the reason. The other fields are unused.
-    pub report: DiffTable,
-    pub digests: RowDigests,
-    /// The rows that are not compared because a filter explains their difference.
-    pub filtered_rows: u64,
-    /// The extra rows that are not compared because they may have another origin.
-    pub other_origin_rows: u64,
-    pub checksum_rows: u64,
-    pub collisions: Collisions,
 }
 
 impl Comparison<'_> {
@@ -103,8 +82,11 @@ impl Comparison<'_> {
     ) -> TableResult<()> {
         if !chunk.finds_only_extra_rows() {
             findings.report.rows += surveyed.own_rows;
-            findings.checksum_rows += if surveyed.by_checksum { surveyed.own_rows } else { 0 };
+            if surveyed.by_checksum {
+                findings.checksum_rows += surveyed.own_rows;
+            }
         }
+
         match surveyed.suspects {
             Some(buckets) => Box::pin(inspect(self, chunk, buckets, findings)).await,
             None => Ok(()),

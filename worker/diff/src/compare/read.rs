@@ -94,6 +94,8 @@ pub async fn unless_blocking_ddl<T>(
                               key, was read";
                 return Err(Interruption::Rejected(reason.to_owned()));
             }
+
+            // `None` stands for the target.
             let servers: Vec<_> = plan.sources(chunk).into_iter().map(Some).chain([None]).collect();
             for server in servers {
                 let tables: Vec<_> = sides
@@ -210,27 +212,34 @@ impl ChunkReader<'_> {
                 scans.extend(self.scans(*side, condition.as_ref()));
                 sides.resize(scans.len(), *side);
             }
+
             reading.push(async move {
                 let mut scratch = Vec::new();
                 let mut rows = 0;
-                let pace = (paces && server.is_some()).then_some(throttle);
+                let is_source = server.is_some();
+                let pace = if paces && is_source { Some(throttle) } else { None };
                 let hash_row = |query: usize, values: &Values| {
                     rows += 1;
                     let hash = plan.comparison.hash_row(sides[query], values, diff.seed, &mut scratch);
                     on_row.lock()(sides[query], hash, values);
                 };
+
                 let bytes = if session.server.truncates_scans() {
                     Box::pin(stream_confirmed(session, &scans, pace, hash_row)).await?
                 } else {
                     let queries = Vec::from_iter(scans.iter().map(Scan::to_sql));
                     Some(session.stream(&queries, pace, hash_row).await?)
                 };
-                if server.is_some() && !paces {
+
+                if is_source && !paces {
                     throttle.count(rows, bytes.unwrap_or(0));
                 }
-                Ok::<_, Interruption>(bytes.map(|bytes| if server.is_some() { bytes } else { 0 }))
+                let source_bytes = bytes.map(|bytes| if is_source { bytes } else { 0 });
+                Ok::<_, Interruption>(source_bytes)
             });
         }
+
+        // The sum is `None` if any result is.
         Ok(try_join_all(reading).await?.into_iter().sum())
     }
 
@@ -242,6 +251,7 @@ impl ChunkReader<'_> {
         if risk == TruncationRisk::None || condition.is_none() {
             return vec![self.scan(side, condition, risk)];
         }
+
         let range = self.chunk.range_on(side).filter(|range| range.condition().as_ref() == condition);
         let Some(range) = range else {
             // Each key of a list is a scan.
@@ -267,6 +277,7 @@ impl ChunkReader<'_> {
         let Comparison { plan, action, .. } = self.comparison;
         let mut items = plan.comparison.select_list(side).to_owned();
         let mut conditions = Vec::from_iter(condition.cloned());
+
         if self.inspects {
             if let (Side::Shard(shard), Some(Ok(repair))) = (side, &plan.repair)
                 && action != Action::None

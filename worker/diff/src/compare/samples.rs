@@ -3,9 +3,8 @@ use dm_proto::pb::{DiffColumn, DiffRow, DiffRowKind, DiffTable, DiffValue};
 use dm_schema::diff::TableComparison;
 
 use super::{Difference, DifferenceKind, suspects::SuspectRow};
+use crate::findings::MAX_SAMPLES;
 
-/// The number of differing rows that are shown for a table.
-pub const MAX_SAMPLES: usize = 10;
 /// A longer value is shortened.
 const MAX_VALUE_BYTES: usize = 160;
 /// The bytes that are shown before the first difference in a long value.
@@ -28,17 +27,21 @@ pub fn report_difference(report: &mut DiffTable, comparison: &TableComparison, d
             columns.as_slice(),
         ),
     };
+
     *counter += difference.count;
     if report.samples.len() >= MAX_SAMPLES {
         return;
     }
+
     let columns = comparison.column_names().iter().enumerate().map(|(index, name)| {
         let [source, target] = [source, target].map(|row| row.map(|row| full_value(comparison, row, index)));
         let differs = differing.contains(&index);
-        let both = source.as_ref().zip(target.as_ref()).filter(|_| differs);
-        let common =
-            both.map_or(0, |(a, b)| a.text.bytes().zip(b.text.bytes()).take_while(|(a, b)| a == b).count());
-        let [source, target] = [source, target].map(|value| value.map(|value| shorten(value, common)));
+        let focus = match (&source, &target) {
+            (Some(source), Some(target)) if differs => common_prefix_len(&source.text, &target.text),
+            _ => 0,
+        };
+        let [source, target] = [source, target].map(|value| value.map(|value| shorten(value, focus)));
+
         DiffColumn {
             name: name.clone(),
             key: comparison.key_columns().contains(&index),
@@ -48,6 +51,10 @@ pub fn report_difference(report: &mut DiffTable, comparison: &TableComparison, d
         }
     });
     report.samples.push(DiffRow { kind: kind.into(), count: difference.count, columns: columns.collect() });
+}
+
+fn common_prefix_len(a: &str, b: &str) -> usize {
+    a.bytes().zip(b.bytes()).take_while(|(a, b)| a == b).count()
 }
 
 fn full_value(comparison: &TableComparison, row: &SuspectRow, column: usize) -> DiffValue {
@@ -65,13 +72,17 @@ fn full_value(comparison: &TableComparison, row: &SuspectRow, column: usize) -> 
 
 /// Keeps the part of a long value around the offset `focus` of its text.
 fn shorten(value: DiffValue, focus: usize) -> DiffValue {
-    let (text, unit) = (&value.text, if value.hex { 2 } else { 1 });
+    let text = &value.text;
+    let unit = if value.hex { 2 } else { 1 };
     let boundary = |at: usize| {
         (0..=at.min(text.len())).rfind(|at| at % unit == 0 && text.is_char_boundary(*at)).unwrap_or(0)
     };
+
     let start = if focus + CONTEXT_BYTES < MAX_VALUE_BYTES { 0 } else { boundary(focus - CONTEXT_BYTES) };
     let end = boundary(start + MAX_VALUE_BYTES);
-    let (omitted_before, omitted_after) = ((start / unit) as u64, ((text.len() - end) / unit) as u64);
+
+    let omitted_before = (start / unit) as u64;
+    let omitted_after = ((text.len() - end) / unit) as u64;
     DiffValue { text: text[start..end].to_owned(), omitted_before, omitted_after, ..value }
 }
 

@@ -30,6 +30,7 @@ pub fn chunk_rows(comparison: Comparison<'_>, chunk: &Chunk) -> u64 {
     if diff.pacer.is_some() {
         rows = rows.min(MAX_BACKGROUND_ROWS).min(MAX_BACKGROUND_BYTES / plan.row_bytes());
     }
+
     // Readers wait between chunks, so that they hold no locks meanwhile. Together they read one second's allowance.
     let (limit, _) = diff.servers.throttle.limit_and_delay();
     for per_second in [limit.rows_per_second, limit.bytes_per_second.div_ceil(plan.row_bytes())] {
@@ -48,12 +49,15 @@ pub async fn split_off_chunk(
 ) -> TableResult<(Chunk, Option<Chunk>)> {
     let Comparison { diff, plan, .. } = comparison;
     let Some((side, range)) = remaining.range() else { return Ok((remaining, None)) };
-    let (table, rows) = (plan.table(side).quoted(), chunk_rows(comparison, &remaining));
+
+    let table = plan.table(side).quoted();
+    let rows = chunk_rows(comparison, &remaining);
     let mut session = diff.servers.server(plan.source_of(side)).session().await?;
     let bound = match compute_bound(&mut session, &table, range, rows, plan.group.estimated_rows).await? {
         Some(bound) => Some(bound),
         None => find_bound(&mut session, &table, range, rows).await?,
     };
+
     let Some(bound) = bound else { return Ok((remaining, None)) };
     if range.lower() == Some(&bound) {
         return Err(Interruption::Incomparable(format!(
@@ -74,19 +78,22 @@ async fn compute_bound(
     rows: u64,
     estimated_rows: u64,
 ) -> TableResult<Option<KeyBound>> {
-    let Some(queries) = range.integer_span_sql("", table).filter(|_| estimated_rows >= rows) else {
+    if estimated_rows < rows {
         return Ok(None);
-    };
+    }
+    let Some(queries) = range.integer_span_sql("", table) else { return Ok(None) };
+
     let found = session.query(&queries).await?;
     let number =
         |index: usize| found.get(index)?.first()?.get_opt::<String, _>(0)?.ok()?.parse::<i128>().ok();
-    let is_dense = |(first, last): &(i128, i128)| {
-        (i128::from(rows)..i128::from(estimated_rows * MAX_DENSE_SPAN)).contains(&(last - first))
-    };
-    Ok(number(0)
-        .zip(number(1))
-        .filter(is_dense)
-        .map(|(first, _)| KeyBound(vec![(first + i128::from(rows) - 1).to_string()])))
+    let (Some(first), Some(last)) = (number(0), number(1)) else { return Ok(None) };
+
+    let dense_spans = i128::from(rows)..i128::from(estimated_rows * MAX_DENSE_SPAN);
+    if !dense_spans.contains(&(last - first)) {
+        return Ok(None);
+    }
+    let bound = first + i128::from(rows) - 1;
+    Ok(Some(KeyBound(vec![bound.to_string()])))
 }
 
 /// Returns the key that follows the first `rows` rows of `range`, or `None` if there is no such row.
@@ -98,10 +105,14 @@ async fn find_bound(
 ) -> TableResult<Option<KeyBound>> {
     let found = session.query(&[range.split_point_sql("", table, rows)]).await?;
     let Some(row) = found.into_iter().flatten().next() else { return Ok(None) };
+
     let value = |index| match row.as_ref(index) {
         Some(Value::Bytes(value)) => Some(value.as_slice()),
         _ => None,
     };
+    let values = Vec::from_iter((0..row.len()).map_while(value));
+
     // A NULL can appear in the key only after DDL.
-    range.key().bound(&Vec::from_iter((0..row.len()).map_while(value))).ok_or(Interruption::Ddl).map(Some)
+    let bound = range.key().bound(&values).ok_or(Interruption::Ddl)?;
+    Ok(Some(bound))
 }

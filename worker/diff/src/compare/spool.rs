@@ -20,6 +20,8 @@ const PARTITION_SHIFT: u32 = u128::BITS - PARTITION_BITS;
 const PARTITION_MEMORY_BYTES: usize = 64 << 10;
 /// Stands for the target in place of a shard's index, and for NULL in place of a length.
 const ABSENT: u32 = u32::MAX;
+/// The size of a stored row's two hashes, its side and its number of values.
+const ROW_HEADER_BYTES: usize = 40;
 
 struct Partition {
     file: BufWriter<SpooledTempFile>,
@@ -59,9 +61,15 @@ impl<'a> SuspectSpool<'a> {
 
     /// Returns the rows from the identity `from` on, as far as the spool has them and they fit into memory.
     pub fn load(&mut self, from: u128) -> io::Result<Suspects> {
-        self.error.take().map_or(Ok(()), Err)?;
-        let (mut suspects, mut next) = (Suspects::default(), partition_of(from));
-        while let Some(partition) = self.partitions.get_mut(next).filter(|_| suspects.has_room()) {
+        if let Some(error) = self.error.take() {
+            return Err(error);
+        }
+
+        let mut suspects = Suspects::default();
+        let mut next = partition_of(from);
+        while suspects.has_room()
+            && let Some(partition) = self.partitions.get_mut(next)
+        {
             partition.file.rewind()?;
             let mut reader = BufReader::new(partition.file.get_mut());
             for _ in 0..partition.rows {
@@ -72,8 +80,10 @@ impl<'a> SuspectSpool<'a> {
             }
             next += 1;
         }
-        suspects.cutoff =
-            suspects.cutoff.or((next < 1 << PARTITION_BITS).then_some((next as u128) << PARTITION_SHIFT));
+
+        if suspects.cutoff.is_none() && next < 1 << PARTITION_BITS {
+            suspects.cutoff = Some((next as u128) << PARTITION_SHIFT);
+        }
         Ok(suspects)
     }
 }
@@ -88,9 +98,14 @@ impl RowSink for SuspectSpool<'_> {
     fn add(&mut self, side: Side, hash: RowHash, values: &Values) {
         let partition = &mut self.partitions[partition_of(hash.identity)];
         self.error = write_row(&mut partition.file, side, hash, values).err();
-        let bytes = 40 + values.iter().map(|value| 4 + value.as_ref().map_or(0, Vec::len)).sum::<usize>();
-        (partition.rows, partition.bytes) = (partition.rows + 1, partition.bytes + bytes as u64);
+
+        let value_bytes: usize = values.iter().map(|value| 4 + value.as_ref().map_or(0, Vec::len)).sum();
+        let bytes = ROW_HEADER_BYTES + value_bytes;
+        partition.rows += 1;
+        partition.bytes += bytes as u64;
         self.free_bytes -= bytes as i64;
+
+        // The first partition with rows always stays, so that each read makes progress.
         while self.free_bytes < 0 && self.partitions.iter().rev().skip(1).any(|earlier| earlier.rows > 0) {
             self.free_bytes += self.partitions.pop().map_or(0, |dropped| dropped.bytes as i64);
         }
@@ -118,6 +133,7 @@ fn read_row(input: &mut impl Read) -> io::Result<(Side, RowHash, Values)> {
         row: u128::from_le_bytes(read_array(input)?),
     };
     let side = read_number(input)?.map_or(Side::Target, Side::Shard);
+
     let mut values = vec![None; read_number(input)?.unwrap_or(0)];
     for value in &mut values {
         if let Some(length) = read_number(input)? {

@@ -116,26 +116,35 @@ pub async fn survey(comparison: Comparison<'_>, chunk: &Chunk) -> TableResult<Su
     let Comparison { diff, plan, .. } = comparison;
     diff.wait_for_turn().await;
     let mut sessions = diff.servers.sessions(&plan.sources(chunk)).await?;
-    let unsettled = match comparison.may_hide_differences() {
-        false => None,
-        true => Box::pin(open_quiet_pair(comparison, &mut sessions)).await?,
+    let unsettled = if comparison.may_hide_differences() {
+        Box::pin(open_quiet_pair(comparison, &mut sessions)).await?
+    } else {
+        None
     };
+
     let started = Instant::now();
     let needs_rows = unsettled.is_some() || may_truncate_checksum(comparison, chunk);
-    let checksums =
-        checksum_queries(comparison, chunk).filter(|_| !needs_rows && diff.method.use_checksums());
+    let mut tried_checksums = false;
     let mut equal = None;
-    if let Some(queries) = &checksums {
-        equal = unless_blocking_ddl(comparison, chunk, compare_checksums(comparison, &mut sessions, queries))
-            .await?;
+    // The chooser counts its decisions, so it is asked only about chunks that suit checksums.
+    if let Some(queries) = checksum_queries(comparison, chunk)
+        && !needs_rows
+        && diff.method.use_checksums()
+    {
+        tried_checksums = true;
+        let comparing = compare_checksums(comparison, &mut sessions, &queries);
+        equal = unless_blocking_ddl(comparison, chunk, comparing).await?;
     }
+
+    // Checksums can show only that a chunk is equal. Finding the suspects needs the rows.
     let by_checksum = equal.is_some();
     let (counts, suspects) = match equal {
         Some(counts) => (counts, None),
         None => compare_hashes(comparison, &mut sessions, chunk, unsettled.as_ref()).await?,
     };
+
     if matches!(chunk, Chunk::Range { .. }) {
-        diff.method.record(checksums.is_some(), counts.on_sources() * plan.row_bytes(), started.elapsed());
+        diff.method.record(tried_checksums, counts.on_sources() * plan.row_bytes(), started.elapsed());
     }
     sessions.close().await?;
     Ok(counts.into_survey(comparison, suspects, by_checksum))
@@ -185,11 +194,16 @@ async fn compare_hashes(
     };
     let (sink, bytes) = read_chunk(comparison, sessions, chunk, new_sink).await?;
     let HashSums { sums, mut suspects, counts, .. } = sink;
+
     if let Some(row_bytes) = bytes.checked_div(counts.on_sources()) {
         plan.set_row_bytes(row_bytes);
     }
-    suspects.0.iter_mut().zip(sums).for_each(|(is_suspect, sum)| *is_suspect |= sum != 0);
-    Ok((counts, suspects.0.contains(&true).then_some(suspects)))
+
+    for (is_suspect, sum) in suspects.0.iter_mut().zip(sums) {
+        *is_suspect |= sum != 0;
+    }
+    let has_suspects = suspects.0.contains(&true);
+    Ok((counts, has_suspects.then_some(suspects)))
 }
 
 /// Returns the checksum query for each table of a chunk, or `None` if checksums do not suit the chunk.
@@ -200,28 +214,27 @@ fn checksum_queries(comparison: Comparison<'_>, chunk: &Chunk) -> Option<Vec<(Si
     if !is_short || matches!(chunk, Chunk::Lookup { .. }) {
         return None;
     }
+
     let range = chunk.range().and_then(|(_, range)| range.condition());
     let query = |side| {
         let items = checksum_items(diff, plan, side)?;
-        Some((
-            side,
-            plan.select(side, &items, &[range.as_slice(), plan.filters.required_rows(side)].concat()),
-        ))
+        let conditions = [range.as_slice(), plan.filters.required_rows(side)].concat();
+        Some((side, plan.select(side, &items, &conditions)))
     };
     plan.sides(chunk).into_iter().map(query).collect()
 }
 
 /// Returns the select items for the number of rows and for the sum of 64 bits of each row's salted hash.
 fn checksum_items(diff: &DiffContext, plan: &TablePlan, side: Side) -> Option<String> {
-    let (context, seed) = (&diff.servers.context, diff.seed);
+    let context = &diff.servers.context;
+    let seed = diff.seed;
     let row = format!("CONCAT_WS(',',_binary'{seed:x}',{})", plan.comparison.checksum_fields(side)?);
+
     // TiDB computes SHA1 on its storage nodes, but not SHA2. MySQL 9.6 has removed SHA1.
     let has_sha1 = context.identity.flavor == Flavor::MariaDb || !context.identity.version_at_least([9, 0]);
-    let hash = match context.profile.ddl == DdlTracking::Jobs && has_sha1 && context.other_subtasks.is_empty()
-    {
-        true => format!("SHA1({row})"),
-        false => format!("SHA2({row},256)"),
-    };
+    let uses_sha1 = context.profile.ddl == DdlTracking::Jobs && has_sha1 && context.other_subtasks.is_empty();
+    let hash = if uses_sha1 { format!("SHA1({row})") } else { format!("SHA2({row},256)") };
+
     // A row that exceeds `max_allowed_packet` has no hash. It counts only on the source, so that the sums disagree.
     let without_hash = u8::from(side != Side::Target);
     Some(format!(
@@ -244,7 +257,10 @@ async fn compare_checksums(
             async move { Ok::<_, Interruption>(sides.into_iter().zip(session.query(&queries).await?)) },
         );
     }
-    let (mut counts, mut balance) = (RowCounts::new(plan), [0_u128; 2]);
+
+    let mut counts = RowCounts::new(plan);
+    let mut row_balance = 0_u128;
+    let mut hash_balance = 0_u128;
     for (side, rows) in try_join_all(running).await?.into_iter().flatten() {
         let number = |column: usize| rows.first()?.get_opt::<String, _>(column)?.ok()?.parse::<u128>().ok();
         let (Some(count), Some(sum)) = (number(0), number(1)) else { return Ok(None) };
@@ -252,10 +268,13 @@ async fn compare_checksums(
             return Ok(None);
         }
         counts.add(side, count as u64);
-        balance = [balance[0].wrapping_add(signed(side, count)), balance[1].wrapping_add(signed(side, sum))];
+        row_balance = row_balance.wrapping_add(signed(side, count));
+        hash_balance = hash_balance.wrapping_add(signed(side, sum));
     }
+
     diff.servers.throttle.count(counts.on_sources(), counts.on_sources() * plan.row_bytes());
-    Ok((balance == [0, 0]).then_some(counts))
+    let is_equal = row_balance == 0 && hash_balance == 0;
+    Ok(is_equal.then_some(counts))
 }
 
 /// Surveys those tables that are small and simple with one round trip to each server. Returns the number of rows of
@@ -263,9 +282,11 @@ async fn compare_checksums(
 pub async fn survey_small_tables(diff: &DiffContext, plans: &[&TablePlan]) -> TableResult<Vec<Option<u64>>> {
     let servers = &diff.servers;
     let mut equal = vec![None; plans.len()];
-    if servers.throttle.limit_and_delay().0 != Default::default() || diff.method.use_checksums() {
+    let (limit, _) = servers.throttle.limit_and_delay();
+    if limit != Default::default() || diff.method.use_checksums() {
         return Ok(equal);
     }
+
     let is_small = |plan: &TablePlan| {
         let rows = plan.group.estimated_rows;
         plan.shards.len() == 1
@@ -276,13 +297,15 @@ pub async fn survey_small_tables(diff: &DiffContext, plans: &[&TablePlan]) -> Ta
     };
     let (indexes, small): (Vec<usize>, Vec<&TablePlan>) =
         plans.iter().copied().enumerate().filter(|(_, plan)| is_small(plan)).unzip();
+
     diff.wait_for_turn().await;
     let (on_source, on_target) = tokio::try_join!(
         hash_small_tables(diff, &servers.sources[servers.own].server, Side::Shard(0), &small),
         hash_small_tables(diff, &servers.target, Side::Target, &small),
     )?;
+
     for (index, (source, target)) in indexes.into_iter().zip(on_source.into_iter().zip(on_target)) {
-        let (rows, _) = source;
+        let rows = source.rows;
         let plan = plans[index];
         let may_be_truncated = |side| {
             // A truncated scan still returns its first row, unless a filter rejects that row.
@@ -298,25 +321,36 @@ pub async fn survey_small_tables(diff: &DiffContext, plans: &[&TablePlan]) -> Ta
     Ok(equal)
 }
 
-/// Returns the number of rows and the sum of their hashes for the first [`SMALL_TABLE_ROWS`] rows of each table.
+/// The number of rows that were read from a table, and the sum of their hashes.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct TableTotals {
+    rows: u64,
+    hash_sum: u128,
+}
+
+/// Returns the totals of the first [`SMALL_TABLE_ROWS`] rows of each table.
 async fn hash_small_tables(
     diff: &DiffContext,
     server: &Server,
     side: Side,
     plans: &[&TablePlan],
-) -> TableResult<Vec<(u64, u128)>> {
+) -> TableResult<Vec<TableTotals>> {
     let select = |plan: &TablePlan| {
         plan.select(side, plan.comparison.select_list(side), plan.filters.required_rows(side))
     };
     let queries: Vec<String> =
         plans.iter().map(|plan| format!("{} LIMIT {SMALL_TABLE_ROWS}", select(plan))).collect();
-    let (mut totals, mut scratch) = (vec![(0, 0_u128); plans.len()], Vec::new());
+
+    let mut totals = vec![TableTotals::default(); plans.len()];
+    let mut scratch = Vec::new();
     server
         .session()
         .await?
         .stream(&queries, None, |table, values| {
             let hash = plans[table].comparison.hash_row(side, values, diff.seed, &mut scratch);
-            totals[table] = (totals[table].0 + 1, totals[table].1.wrapping_add(hash.row));
+            let total = &mut totals[table];
+            total.rows += 1;
+            total.hash_sum = total.hash_sum.wrapping_add(hash.row);
         })
         .await?;
     Ok(totals)

@@ -62,12 +62,9 @@ pub struct SuspectRow {
 
 impl SuspectRow {
     fn bytes(&self) -> usize {
-        ROW_OVERHEAD_BYTES
-            + self
-                .values
-                .iter()
-                .map(|value| VALUE_OVERHEAD_BYTES + value.as_ref().map_or(0, Vec::len))
-                .sum::<usize>()
+        let values =
+            self.values.iter().map(|value| VALUE_OVERHEAD_BYTES + value.as_ref().map_or(0, Vec::len));
+        ROW_OVERHEAD_BYTES + values.sum::<usize>()
     }
 }
 
@@ -91,17 +88,20 @@ impl Suspects {
         if self.cutoff.is_some_and(|cutoff| hash.identity >= cutoff) {
             return;
         }
+
         let rows = self.rows.entry(hash.identity).or_default();
         if let Some(same) = rows.iter_mut().find(|row| row.side == side && row.hash == hash.row) {
             same.count += 1;
             return;
         }
+
         let flags =
             values.pop().flatten().and_then(|text| String::from_utf8(text).ok()?.parse().ok()).unwrap_or(0);
         let row = SuspectRow { side, hash: hash.row, values, count: 1, flags };
         self.bytes += row.bytes();
         rows.reserve_exact(1);
         rows.push(row);
+
         while self.bytes > MAX_BYTES
             && self.rows.len() > 1
             && let Some((identity, dropped)) = self.rows.pop_last()

@@ -33,6 +33,12 @@ pub struct Difference<'a> {
     pub is_active: bool,
 }
 
+/// The confirmed differences among the rows of one identity.
+pub struct ConfirmedRows<'a> {
+    pub identity: u128,
+    pub differences: Vec<Difference<'a>>,
+}
+
 /// Why a difference cannot be confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Doubt {
@@ -54,6 +60,19 @@ pub struct Evidence<'a> {
     pub may_have_other_rows: bool,
 }
 
+/// Identical rows of one shard, and how many of them have no partner on the target yet.
+struct SourceRows<'a> {
+    shard: usize,
+    row: &'a SuspectRow,
+    unpaired: u64,
+}
+
+/// Identical rows of the target, and how many of them have no partner on a source yet.
+struct TargetRows<'a> {
+    row: &'a SuspectRow,
+    unpaired: u64,
+}
+
 /// Returns the differences among rows with one identity that this subtask reports in this chunk.
 pub fn find_differences<'a>(
     comparison: Comparison<'_>,
@@ -61,34 +80,54 @@ pub fn find_differences<'a>(
     rows: &'a [SuspectRow],
 ) -> Vec<Difference<'a>> {
     let Comparison { diff, plan, .. } = comparison;
-    let (mut sources, mut targets) = (Vec::new(), Vec::new());
+    let mut sources = Vec::new();
+    let mut targets = Vec::new();
     for row in rows {
         match row.side {
-            Side::Shard(shard) => sources.push((shard, row, row.count)),
-            Side::Target => targets.push((row, row.count)),
+            Side::Shard(shard) => sources.push(SourceRows { shard, row, unpaired: row.count }),
+            Side::Target => targets.push(TargetRows { row, unpaired: row.count }),
         }
     }
+
     // The workers of all sources must pair the rows in the same way.
-    sources.sort_by_key(|(shard, row, _)| (row.flags & filters::EXCLUDED, *shard));
-    targets.sort_by_key(|(row, _)| &row.values);
+    sources.sort_by_key(|source| (source.row.flags & filters::EXCLUDED, source.shard));
+    targets.sort_by_key(|target| &target.row.values);
+
+    // Equal rows cancel each other first. Rows that can still be paired after that have changed.
     let mut found = Vec::new();
     for pairs_equal_rows in [true, false] {
-        for (shard, source, on_source) in &mut sources {
-            for (target, on_target) in
-                targets.iter_mut().filter(|(target, _)| (target.hash == source.hash) == pairs_equal_rows)
-            {
-                let count = (*on_source).min(*on_target);
-                (*on_source, *on_target) = (*on_source - count, *on_target - count);
-                if !pairs_equal_rows && count > 0 {
-                    let columns = plan.comparison.differing_columns(*shard, &source.values, &target.values);
-                    found.push((DifferenceKind::Changed { shard: *shard, source, target, columns }, count));
+        for source in &mut sources {
+            for target in &mut targets {
+                let is_equal = target.row.hash == source.row.hash;
+                if is_equal != pairs_equal_rows {
+                    continue;
+                }
+
+                let count = source.unpaired.min(target.unpaired);
+                source.unpaired -= count;
+                target.unpaired -= count;
+                if !is_equal && count > 0 {
+                    let shard = source.shard;
+                    let columns =
+                        plan.comparison.differing_columns(shard, &source.row.values, &target.row.values);
+                    let kind =
+                        DifferenceKind::Changed { shard, source: source.row, target: target.row, columns };
+                    found.push((kind, count));
                 }
             }
         }
     }
-    let required = sources.into_iter().filter(|(_, row, _)| row.flags & filters::EXCLUDED == 0);
-    found.extend(required.map(|(shard, source, count)| (DifferenceKind::Missing { shard, source }, count)));
-    found.extend(targets.into_iter().map(|(target, count)| (DifferenceKind::Extra { target }, count)));
+
+    // The rows without a partner are missing or extra.
+    for SourceRows { shard, row, unpaired } in sources {
+        if row.flags & filters::EXCLUDED == 0 {
+            found.push((DifferenceKind::Missing { shard, source: row }, unpaired));
+        }
+    }
+    for TargetRows { row, unpaired } in targets {
+        found.push((DifferenceKind::Extra { target: row }, unpaired));
+    }
+
     let is_reported = |kind: &DifferenceKind<'_>| match kind {
         DifferenceKind::Extra { .. } => plan.finds_extra_rows,
         DifferenceKind::Missing { shard, .. } | DifferenceKind::Changed { shard, .. } => {
@@ -107,12 +146,17 @@ pub fn confirm(
     rows: &[SuspectRow],
     differences: &mut [Difference<'_>],
 ) -> Result<(), Doubt> {
-    let (plan, mut changes) = (comparison.plan, RowChanges::default());
-    rows.iter().for_each(|row| evidence.unsettled.add_changes(plan, row.side, &row.values, &mut changes));
+    let plan = comparison.plan;
+    let mut changes = RowChanges::default();
+    for row in rows {
+        evidence.unsettled.add_changes(plan, row.side, &row.values, &mut changes);
+    }
+
     let changed = if changes.is_stalled { Doubt::NotApplied } else { Doubt::InTransit };
     if changes.columns != 0 && comparison.may_hide_differences() {
         return Err(changed);
     }
+
     // Without a key, a skipped UPDATE leaves one missing and one extra row.
     let as_update = if plan.comparison.key_columns().is_empty() { filters::UPDATE_SKIPPED } else { 0 };
     for difference in differences {
@@ -135,6 +179,7 @@ pub fn confirm(
                 (!columns.is_empty(), (source.flags | target.flags) & filters::UPDATE_SKIPPED)
             }
         };
+
         if !is_settled || (difference.is_active && !plan.comparison.is_unique()) {
             return Err(changed);
         }
@@ -150,20 +195,23 @@ pub fn confirm(
 /// A row that the windows have only updated is certainly missing. It can be inserted only if the task applies those
 /// updates afterwards, and if it takes no value of a unique key before another row has released that value.
 fn blocking_columns(comparison: Comparison<'_>, evidence: &Evidence<'_>, shard: usize) -> u64 {
-    match comparison.action {
-        Action::None => ROW_EXISTENCE_BIT,
-        _ if evidence.is_partly_applied => !0,
-        _ => {
-            let (model, compared) = (&comparison.plan.shards[shard].model, &comparison.plan.comparison);
-            let bit = |name: &String| {
-                Some(compared.column_bit(
-                    shard,
-                    compared.column_names().iter().position(|own| own.eq_ignore_ascii_case(name))?,
-                ))
-            };
-            let parts = model.unique_keys().flat_map(|key| &key.parts);
-            parts
-                .fold(ROW_EXISTENCE_BIT, |mask, part| mask | part.column.as_ref().and_then(bit).unwrap_or(!0))
-        }
+    if comparison.action == Action::None {
+        return ROW_EXISTENCE_BIT;
     }
+    if evidence.is_partly_applied {
+        return !0;
+    }
+
+    let compared = &comparison.plan.comparison;
+    let column_bit = |name: &String| {
+        let column = compared.column_names().iter().position(|own| own.eq_ignore_ascii_case(name))?;
+        Some(compared.column_bit(shard, column))
+    };
+
+    let mut mask = ROW_EXISTENCE_BIT;
+    for part in comparison.plan.shards[shard].model.unique_keys().flat_map(|key| &key.parts) {
+        // An expression, or a column that is not compared, may depend on any change.
+        mask |= part.column.as_ref().and_then(column_bit).unwrap_or(!0);
+    }
+    mask
 }

@@ -42,6 +42,7 @@ impl Definitions {
         let targets = groups.iter().map(|group| &group.target).collect();
         let (mut sources, mut target) =
             tokio::try_join!(try_join_all(reading), show_create(&servers.target, targets))?;
+
         let collect = |group: &TableGroup| Self {
             shards: group.shards.iter().map(|shard| sources[shard.source].remove(&shard.name)).collect(),
             target: target.remove(&group.target),
@@ -64,10 +65,12 @@ pub async fn show_create(
     if tables.is_empty() {
         return Ok(HashMap::new());
     }
+
     let queries: Vec<String> = tables.iter().copied().map(show_create_table_sql).collect();
     let mut session = server.session().await?;
     let results = server.receive(session.begin_use()?.query_batch(&queries)).await?;
     session.end_use();
+
     let named = |(table, result): (&TableName, _)| {
         Some((table.clone(), strip_auto_increment(&definition_from_result(result)?).to_string()))
     };
@@ -108,13 +111,16 @@ pub fn compare_with_target(
     shards: &[ShardDefinition],
     actual: &TableModel,
 ) -> TableResult<DefinitionReport> {
-    let (context, rules) = (&servers.context, &servers.sources[servers.own].rules);
+    let context = &servers.context;
+    let rules = &servers.sources[servers.own].rules;
+
     let mut report = DefinitionReport::default();
     for ((shard, create), definition) in group.shards.iter().zip(&printed.shards).zip(shards) {
         let Some((create, actual_sql)) = create.as_ref().zip(printed.target.as_ref()) else { continue };
         if shard.source != servers.own || (create == actual_sql && actual.foreign_keys.is_empty()) {
             continue;
         }
+
         let dialect = definition_dialect(context.identity.flavor, &context.profile);
         let expected_sql =
             preview_target_definition(create, (&shard.name, &group.target), rules, &dialect, |_| {})
@@ -127,6 +133,7 @@ pub fn compare_with_target(
             extracted: &definition.extracted,
             merged: group.shards.len() > 1 || group.unreadable_source.is_some(),
         };
+
         let found = compare_definitions(&pair);
         report.differences.extend(found.differences);
         report.notes.extend(found.notes);
@@ -137,6 +144,7 @@ pub fn compare_with_target(
             report.differences.extend(find_restrictions(&pair, same_product));
         }
     }
+
     report.notes.retain(|note| !report.differences.contains(note));
     for list in [&mut report.differences, &mut report.notes] {
         list.sort();

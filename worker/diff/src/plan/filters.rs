@@ -34,27 +34,35 @@ pub struct RowFilters {
 
 impl RowFilters {
     pub fn new(servers: &Servers, group: &TableGroup, shards: &[ShardDefinition]) -> Result<Self, Failure> {
-        let (mut load_conditions, mut shard_flags, mut on_target) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut load_conditions = Vec::new();
+        let mut shard_flags = Vec::new();
+        let mut on_target = BTreeSet::new();
         for (shard, ShardDefinition { model, .. }) in group.shards.iter().zip(shards) {
-            let (rules, subtask) =
-                (&servers.sources[shard.source].rules, &servers.sources[shard.source].subtask);
+            let rules = &servers.sources[shard.source].rules;
+            let subtask = &servers.sources[shard.source].subtask;
+
             let loaded = rules.load_conditions(model)?;
             let mut on_source: BTreeSet<_> =
                 loaded.iter().map(|kept| (EXCLUDED, format!("{kept} IS NOT TRUE"))).collect();
+
             if subtask.task_mode.syncs() {
-                let [inserts, updates, deletes] = rules
+                // A rule that skips a kind of change applies to every row.
+                let [skips_inserts, skips_updates, skips_deletes] = rules
                     .dml_verdicts(&shard.name)
                     .map(|verdict| verdict != FilterDecision::Keep || !rules.migrates(&shard.name));
                 let is_loaded = rules.selects_for_load(&shard.name);
                 let always = [
-                    (INSERT_SKIPPED, inserts || !is_loaded),
-                    (UPDATE_SKIPPED, updates),
-                    (DELETE_SKIPPED, deletes),
+                    (INSERT_SKIPPED, skips_inserts || !is_loaded),
+                    (UPDATE_SKIPPED, skips_updates),
+                    (DELETE_SKIPPED, skips_deletes),
                 ];
-                for (flag, _) in always.into_iter().filter(|(_, is_skipped)| *is_skipped) {
-                    on_source.insert((flag, "TRUE".to_owned()));
-                    on_target.insert((flag, "TRUE".to_owned()));
+                for (flag, is_skipped) in always {
+                    if is_skipped {
+                        on_source.insert((flag, "TRUE".to_owned()));
+                        on_target.insert((flag, "TRUE".to_owned()));
+                    }
                 }
+
                 let matching = |flag, image| {
                     let conditions = rules.expressions.conditions(model, image, subtask.timezone.as_deref());
                     conditions
@@ -65,6 +73,7 @@ impl RowFilters {
                 on_target.extend(matching(UPDATE_SKIPPED, RowImageKind::UpdateOld)?);
                 on_target.extend(matching(DELETE_SKIPPED, RowImageKind::Delete)?);
             }
+
             load_conditions.push(loaded);
             shard_flags.push(flags_sql(&on_source));
         }

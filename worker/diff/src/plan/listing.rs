@@ -72,6 +72,7 @@ impl TableGroup {
         if servers.sources.iter().all(has_one_origin) {
             return Ok(self.clone());
         }
+
         let current =
             list_groups(servers, false).await?.into_iter().find(|group| group.target == self.target);
         let (shards, unreadable_source) =
@@ -87,7 +88,10 @@ pub fn plain_name(name: &TableName) -> String {
 
 /// Returns the target table into which a source table is loaded or replicated, if any.
 pub fn target_of(rules: &Rules, source: &TableName) -> Result<Option<TableName>, Failure> {
-    rules.target_of(source)?.map_or_else(|| rules.load_target_of(source), |target| Ok(Some(target)))
+    match rules.target_of(source)? {
+        Some(target) => Ok(Some(target)),
+        None => rules.load_target_of(source),
+    }
 }
 
 /// Explains why the shards of a source are unknown, and how to make them comparable.
@@ -103,10 +107,11 @@ fn stopped_source_reason(task: &str, source: &str) -> String {
 /// Lists the target tables that this subtask's source writes. Estimates, which are slow to read, are 0 unless
 /// `with_sizes` is set.
 pub async fn list_groups(servers: &Servers, with_sizes: bool) -> Result<Vec<TableGroup>, Failure> {
-    let key = |name: &TableName| match servers.context.profile.folds_names {
-        true => name.quoted().to_lowercase(),
-        false => name.quoted(),
+    let key = |name: &TableName| {
+        if servers.context.profile.folds_names { name.quoted().to_lowercase() } else { name.quoted() }
     };
+
+    // This subtask's source determines which groups exist.
     let mut groups = BTreeMap::new();
     for (table, target) in list_migrated_tables(&servers.sources[servers.own], with_sizes).await? {
         let group = groups.entry(key(&target)).or_insert_with(|| TableGroup::empty(target));
@@ -114,6 +119,8 @@ pub async fn list_groups(servers: &Servers, with_sizes: bool) -> Result<Vec<Tabl
         group.estimated_rows += table.rows;
         group.estimated_row_bytes = group.estimated_row_bytes.max(table.row_bytes);
     }
+
+    // The other sources add their shards to these groups.
     let mut unreadable: Vec<(String, &Rules)> = servers
         .unknown_sources
         .iter()
@@ -134,22 +141,28 @@ pub async fn list_groups(servers: &Servers, with_sizes: bool) -> Result<Vec<Tabl
             Err(failure) => unreadable.push((failure.message_with_cause(), &source.rules)),
         }
     }
+
     for (index, source) in servers.sources.iter().enumerate() {
         // The rows of a shard that the account cannot see would look like extra rows, and a repair would delete them.
-        let may_merge = |group: &TableGroup| match index == servers.own {
-            true => source.rules.routes_to(&group.target),
-            false => source.rules.may_write_to(&group.target),
+        let may_merge = |group: &TableGroup| {
+            if index == servers.own {
+                source.rules.routes_to(&group.target)
+            } else {
+                source.rules.may_write_to(&group.target)
+            }
         };
         if !groups.values().any(may_merge) {
             continue;
         }
-        if let Some(hidden) = hidden_tables(source).await.unwrap_or_else(Some) {
-            groups
-                .values_mut()
-                .filter(|group| may_merge(group))
-                .for_each(|group| group.unreadable_source = Some(hidden.message_with_cause()));
+
+        // If the privileges cannot be read, tables may be hidden too.
+        if let Ok(Some(hidden)) | Err(hidden) = hidden_tables(source).await {
+            for group in groups.values_mut().filter(|group| may_merge(group)) {
+                group.unreadable_source = Some(hidden.message_with_cause());
+            }
         }
     }
+
     for group in groups.values_mut() {
         group.shards.sort();
         if let Some((reason, _)) = unreadable.iter().find(|(_, rules)| rules.may_write_to(&group.target)) {
@@ -165,6 +178,7 @@ async fn list_migrated_tables(
     with_sizes: bool,
 ) -> Result<Vec<(TableSize, TableName)>, Failure> {
     let mut session = source.server.session().await?;
+
     let tables = if with_sizes {
         dm_worker_scan::list_tables(session.begin_use()?).await?
     } else {
@@ -173,16 +187,21 @@ async fn list_migrated_tables(
             source.server.timeout().query(&message, catalog::list_user_tables(session.begin_use()?)).await?;
         names.into_iter().map(|name| TableSize { name, rows: 0, row_bytes: 0 }).collect()
     };
+
     session.end_use();
     let names: Vec<_> = tables.iter().map(|table| table.name.clone()).collect();
     read_lookalikes(&source.rules, &source.subtask, &names).await?;
+
     let mut migrated = Vec::new();
     for table in tables {
-        let target = match source.subtask.task_mode.syncs() {
-            true => target_of(&source.rules, &table.name)?,
-            false => source.rules.load_target_of(&table.name)?,
+        let target = if source.subtask.task_mode.syncs() {
+            target_of(&source.rules, &table.name)?
+        } else {
+            source.rules.load_target_of(&table.name)?
         };
-        migrated.extend(target.map(|target| (table, target)));
+        if let Some(target) = target {
+            migrated.push((table, target));
+        }
     }
     Ok(migrated)
 }
@@ -192,6 +211,7 @@ pub async fn hidden_tables(source: &Source) -> Result<Option<Failure>, Failure> 
     if is_ignored(&source.subtask, visibility::ITEM) {
         return Ok(None);
     }
+
     let mut session = source.server.session().await?;
     let conn = session.begin_use()?;
     let reading =

@@ -60,27 +60,34 @@ impl TablePlan {
             let extracted = source.rules.extracted_columns(&shard.name)?;
             shards.push(ShardDefinition { model: definitions::parse(&create, &shard.name)?, extracted });
         }
+
         let create = printed.target.as_ref().ok_or(Interruption::Ddl)?;
         let target = definitions::parse_on_target(servers, create, &group.target)?;
+
         // DDL that the target has not applied yet can make the definitions incomparable for a while.
         let comparison = Arc::new(
             TableComparison::new(&shards, &target)
                 .map_err(|error| Interruption::Rejected(error.to_string()))?,
         );
-        let repair = (diff.mode() != DiffMode::DiffCompare).then(|| {
-            RowRepair::new(Arc::clone(&comparison), &shards, &target).map_err(|error| error.to_string())
-        });
+        let repair = if diff.mode() == DiffMode::DiffCompare {
+            None
+        } else {
+            Some(RowRepair::new(Arc::clone(&comparison), &shards, &target).map_err(|error| error.to_string()))
+        };
+
         let takes_part = |source: usize| diff.sources.contains(&servers.sources[source].config.source_id);
         let finds_extra_rows = !group.ignores_extra_rows
             && !group.shards.iter().any(|shard| shard.source < servers.own && takes_part(shard.source));
         let own_shards: Vec<usize> =
             (0..shards.len()).filter(|shard| group.shards[*shard].source == servers.own).collect();
+
         let has_snapshots = |model: &TableModel| model.engine.as_deref().is_none_or(is_transactional);
         let definition_report =
             definitions::compare_with_target(servers, &group, &printed, &shards, &target)?;
         let mut filters = RowFilters::new(servers, &group, &shards)
             .map_err(|failure| Interruption::Incomparable(failure.message_with_cause()))?;
         filters.avoid_truncated_scans(servers, &group).await?;
+
         Ok(Self {
             definition_report,
             filters,
@@ -134,7 +141,9 @@ impl TablePlan {
     /// Returns a copy of a row that has only the values of the key.
     pub fn key_of(&self, row: &Values) -> Values {
         let mut key = vec![None; row.len()];
-        self.comparison.key_columns().iter().for_each(|column| key[*column].clone_from(&row[*column]));
+        for &column in self.comparison.key_columns() {
+            key[column].clone_from(&row[column]);
+        }
         key
     }
 
@@ -172,6 +181,7 @@ impl TablePlan {
         if self.group.ignores_extra_rows {
             text.push_str("without extra rows");
         }
+
         for (side, range) in self.walks.iter().filter_map(Chunk::range) {
             if let Some(Ok(model)) =
                 self.printed_definition(side).map(|create| definitions::parse(create, self.table(side)))

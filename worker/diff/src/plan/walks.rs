@@ -51,7 +51,7 @@ impl Chunk {
     pub fn condition(&self, side: Side) -> Option<String> {
         match self {
             Self::Keys(conditions) => conditions.get(&side).cloned(),
-            _ => self.range()?.1.condition(),
+            _ => self.range().and_then(|(_, range)| range.condition()),
         }
     }
 
@@ -66,12 +66,19 @@ impl Chunk {
 
     /// Returns whether the number of rows in the chunk is limited.
     pub fn is_bounded(&self) -> bool {
-        self.range().map_or(matches!(self, Self::Keys(_)), |(_, range)| range.key().is_unique)
+        match self {
+            Self::WholeTable => false,
+            Self::Keys(_) => true,
+            Self::Range { range, .. } | Self::Lookup { range, .. } => range.key().is_unique,
+        }
     }
 
     /// Returns whether this chunk, rather than another, reports the missing and changed rows of a shard.
     pub fn reports_rows_of(&self, shard: usize) -> bool {
-        !matches!(self, Self::Lookup { side, .. } if *side != Side::Shard(shard))
+        match self {
+            Self::Lookup { side, .. } => *side == Side::Shard(shard),
+            _ => true,
+        }
     }
 
     /// Returns whether the chunk serves only to find extra rows, because other chunks cover its source rows.
@@ -90,19 +97,22 @@ pub fn plan_walks(
 ) -> Vec<Chunk> {
     let by_range = || {
         let side = if shards.len() == 1 { Side::Shard(0) } else { Side::Target };
-        Some(vec![Chunk::Range {
-            side,
-            range: KeyRange::full(common_split_key(comparison, shards, target)?),
-        }])
+        let range = KeyRange::full(common_split_key(comparison, shards, target)?);
+        Some(vec![Chunk::Range { side, range }])
     };
     let by_lookup = || {
+        if !comparison.is_unique() || !comparison.supports_lookup() {
+            return None;
+        }
+
         let own = own_shards.iter().map(|shard| (Side::Shard(*shard), &shards[*shard].model));
         let tables = own.chain(finds_extra_rows.then_some((Side::Target, target)));
         let walks = tables.map(|(side, model)| {
             Some(Chunk::Lookup { side, range: KeyRange::full(unique_split_key(model)?), all_shards: false })
         });
-        walks.collect::<Option<Vec<_>>>().filter(|_| comparison.is_unique() && comparison.supports_lookup())
+        walks.collect::<Option<Vec<_>>>()
     };
+
     // Ranges include the rows of all sources, which only the search for extra rows needs.
     let walks = if finds_extra_rows { by_range().or_else(by_lookup) } else { by_lookup().or_else(by_range) };
     walks.unwrap_or_else(|| vec![Chunk::WholeTable])
@@ -114,10 +124,14 @@ fn common_split_key(
     shards: &[ShardDefinition],
     target: &TableModel,
 ) -> Option<SplitKey> {
-    let (first, names, key) = (&shards.first()?.model, comparison.column_names(), comparison.key_columns());
+    let first = &shards.first()?.model;
+    let names = comparison.column_names();
+    let key = comparison.key_columns();
+
     // A difference in any other column would move the two versions of a row into different chunks.
     let identifies_rows =
         |column: &str| key.is_empty() || key.iter().any(|index| names[*index].eq_ignore_ascii_case(column));
+
     let indexes =
         first.unique_keys().chain(first.keys.iter().filter(|index| !index.unique && !index.special));
     indexes.filter_map(|index| SplitKey::from_key(first, index)).find(|split| {
@@ -128,5 +142,6 @@ fn common_split_key(
 
 /// Returns a split key whose values are unique, so that the size of a chunk is bounded.
 fn unique_split_key(model: &TableModel) -> Option<SplitKey> {
-    SplitKey::from_key(model, model.identity_key()?.0).filter(|split| split.is_unique)
+    let (key, _) = model.identity_key()?;
+    SplitKey::from_key(model, key).filter(|split| split.is_unique)
 }

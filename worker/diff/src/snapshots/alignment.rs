@@ -16,15 +16,27 @@ const STAGE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Observes whether waiting for the sync unit is worthwhile.
 #[derive(Default)]
 pub struct Alignment {
-    /// The applied position at which waits have timed out, and the time of the first such wait.
-    blocked: Mutex<Option<(BinlogPosition, Instant)>>,
+    /// Set once a wait for the sync unit has timed out.
+    blocked: Mutex<Option<Blockage>>,
+}
+
+struct Blockage {
+    /// The applied position at which waits have timed out.
+    position: BinlogPosition,
+    /// When the first of those waits began.
+    since: Instant,
+}
+
+fn applied_position(context: &SubtaskContext) -> BinlogPosition {
+    let (_source_end, applied) = context.status.sync.positions();
+    applied
 }
 
 impl Alignment {
     /// Returns whether the task is applying the binlog, or is about to.
     pub fn is_applying(&self, context: &SubtaskContext) -> bool {
-        let is_stalled = |(at, since): &(BinlogPosition, Instant)| {
-            since.elapsed() > STALL_TIMEOUT && *at == context.status.sync.positions().1
+        let is_stalled = |blockage: &Blockage| {
+            blockage.since.elapsed() > STALL_TIMEOUT && blockage.position == applied_position(context)
         };
         context.subtask.task_mode.syncs()
             && matches!(context.status.stage(), Stage::New | Stage::Resuming | Stage::Running)
@@ -38,20 +50,26 @@ impl Alignment {
         hold: &Hold<'_>,
         after: Option<SnapshotBounds>,
     ) -> Option<HeldAt> {
-        let (started, catches_up) = (Instant::now(), after.is_some());
+        let started = Instant::now();
+        let catches_up = after.is_some();
         let mut stopping = std::pin::pin!(hold.stop(after));
         while started.elapsed() < CATCH_UP_TIMEOUT && self.is_applying(context) {
             if let Ok(held) = tokio::time::timeout(STAGE_POLL_INTERVAL, &mut stopping).await {
-                self.blocked.lock().take_if(|_| catches_up);
+                if catches_up {
+                    *self.blocked.lock() = None;
+                }
                 context.status.diff.update(|summary| summary.waiting.clear());
                 return held;
             }
             context.status.diff.set_waiting("the task has not caught up with the source");
         }
         context.status.diff.update(|summary| summary.waiting.clear());
-        let (applied, mut blocked) = (context.status.sync.positions().1, self.blocked.lock());
-        if started.elapsed() >= CATCH_UP_TIMEOUT && blocked.as_ref().is_none_or(|(at, _)| *at != applied) {
-            *blocked = Some((applied, started));
+
+        let applied = applied_position(context);
+        let mut blocked = self.blocked.lock();
+        let is_new_position = blocked.as_ref().is_none_or(|blockage| blockage.position != applied);
+        if started.elapsed() >= CATCH_UP_TIMEOUT && is_new_position {
+            *blocked = Some(Blockage { position: applied, since: started });
         }
         None
     }

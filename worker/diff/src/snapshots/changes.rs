@@ -1,10 +1,7 @@
 //! Records which rows and tables a set of transactions has changed, in bounded memory.
 //!
 //! The record may name too many rows, which only postpones their comparison. It must never name too few.
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-};
+use std::collections::{HashMap, HashSet};
 
 use dm_binlog::{DecodeError, RowsEvent, RowsKind};
 use dm_schema::{TableModel, TableName, ddl::DdlKind, diff::ChangeKeys};
@@ -17,7 +14,10 @@ use crate::plan::listing::target_of;
 const MAX_RECORDED_ROWS: usize = 500_000;
 
 /// A source table's definition, and what identifies its rows in the binlog.
-pub type TableKeys = Arc<(TableModel, ChangeKeys)>;
+pub struct TableKeys {
+    pub model: TableModel,
+    pub change_keys: ChangeKeys,
+}
 
 /// The changes of one source table.
 #[derive(Clone, Default)]
@@ -33,9 +33,9 @@ pub struct TableChanges {
 impl TableChanges {
     /// Returns the mask of the changed columns of the row with this fingerprint. `None` means any row.
     pub fn changed_columns(&self, fingerprint: Option<u64>) -> u64 {
-        match fingerprint.filter(|_| !self.has_unknown_rows) {
-            Some(fingerprint) => self.rows.get(&fingerprint).copied().unwrap_or(0),
-            None => !0,
+        match fingerprint {
+            Some(fingerprint) if !self.has_unknown_rows => self.rows.get(&fingerprint).copied().unwrap_or(0),
+            _ => !0,
         }
     }
 }
@@ -71,7 +71,9 @@ impl Changes {
                     if !statement.tables.iter().any(|database| rules.migrates(database)) => {}
                 kind if kind.is_ddl() && kind != DdlKind::DropDatabase => {
                     for table in &statement.tables {
-                        target_of(rules, table)?.iter().for_each(|target| self.record_altered(target));
+                        if let Some(target) = target_of(rules, table)? {
+                            self.record_altered(&target);
+                        }
                     }
                 }
                 _ => self.unknown = Some("a statement in the binlog may have changed any table".to_owned()),
@@ -104,21 +106,28 @@ impl Changes {
     ) -> Result<(), DecodeError> {
         let changes = self.tables.entry(table.clone()).or_default();
         let is_usable =
-            |keys: &&TableKeys| !changes.has_unknown_rows && keys.0.verify_against(&event.table).is_ok();
-        let Some((_, keys)) = keys.filter(is_usable).map(Arc::as_ref) else {
+            |keys: &&TableKeys| !changes.has_unknown_rows && keys.model.verify_against(&event.table).is_ok();
+        let Some(TableKeys { change_keys: keys, .. }) = keys.filter(is_usable) else {
             self.record_unknown_rows(table, event.kind);
             return Ok(());
         };
-        let (mut cursor, mut touched, mut is_complete) = (event.cursor(keys.hints()), Vec::new(), true);
+
+        let mut cursor = event.cursor(keys.hints());
+        let mut touched = Vec::new();
+        let mut is_complete = true;
         while let Some(row) = cursor.advance()? {
             is_complete &= keys.touched_rows(row.before.as_deref(), row.after.as_deref(), &mut touched);
         }
+
         let known_rows = changes.rows.len();
         for mut row in touched {
-            row.columns |= if resets_omitted { !0 } else { 0 };
+            if resets_omitted {
+                row.columns = !0;
+            }
             *changes.rows.entry(row.fingerprint).or_default() |= row.columns;
             changes.may_cascade |= event.kind != RowsKind::Write && row.columns & keys.indexed_columns() != 0;
         }
+
         self.recorded_rows += changes.rows.len() - known_rows;
         if !is_complete || self.recorded_rows > MAX_RECORDED_ROWS {
             self.record_unknown_rows(table, event.kind);

@@ -69,6 +69,13 @@ impl PairHistory {
     }
 }
 
+/// The window of one source, as far as it has been read.
+struct ReadWindow {
+    window: Arc<Window>,
+    /// Whether the task is not applying the window.
+    is_stalled: bool,
+}
+
 /// The bounds of a pair of snapshots, which outlive the snapshots themselves.
 pub struct Pair<'a> {
     servers: &'a Servers,
@@ -91,18 +98,22 @@ impl<'a> Pair<'a> {
         history: &'a PairHistory,
         sessions: &mut Sessions<'_>,
     ) -> TableResult<Self> {
-        let (context, alignment) = (&servers.context, &history.alignment);
+        let context = &servers.context;
+        let alignment = &history.alignment;
         loop {
-            let (began, mut committed) = (Instant::now(), Vec::new());
+            let began = Instant::now();
+            let mut committed = Vec::new();
             for (index, session) in &mut sessions.sources {
                 committed.push(Box::pin(committed_position(servers, history, *index, session)).await?);
             }
+
             let hold = context.apply_gate.hold().await;
             let is_applying = alignment.is_applying(context);
             // The sync unit stops first, so that it cannot overtake the source's snapshot.
             if is_applying && alignment.stop(context, &hold, None).await.is_none() {
                 continue;
             }
+
             let opening: Vec<_> = sessions
                 .sources
                 .iter_mut()
@@ -111,8 +122,10 @@ impl<'a> Pair<'a> {
                 .collect();
             let snapshots: BTreeMap<usize, SourceSnapshot> =
                 try_join_all(opening).await?.into_iter().collect();
+
+            // The sync unit catches up with the snapshot of its source, and stops there.
             let mut held_at = None;
-            if let Some(own) = snapshots.get(&servers.own).filter(|_| is_applying) {
+            if is_applying && let Some(own) = snapshots.get(&servers.own) {
                 let Some(held) = alignment.stop(context, &hold, Some(own.bounds.clone())).await else {
                     continue;
                 };
@@ -121,6 +134,7 @@ impl<'a> Pair<'a> {
                 }
                 held_at = Some(held);
             }
+
             #[cfg(feature = "test-switches")]
             dm_worker_core::test_switches::hold("diff_between_snapshots").await;
             let queries: Vec<String> = snapshots
@@ -128,14 +142,15 @@ impl<'a> Pair<'a> {
                 .flat_map(|index| AppliedState::queries(&servers.sources[*index].meta))
                 .collect();
             let mut results = sessions.target.begin_snapshot(&[], &queries).await?;
+
             let mut bounds = BTreeMap::new();
             for (index, source) in snapshots {
                 let target = parse_applied(servers, index, results.drain(..2).collect())?;
-                history.sources[index]
-                    .by_position
-                    .store(target.executed.mode() == TxnIdMode::Position, Ordering::Relaxed);
+                let by_position = target.executed.mode() == TxnIdMode::Position;
+                history.sources[index].by_position.store(by_position, Ordering::Relaxed);
                 bounds.insert(index, PairBounds { source, target });
             }
+
             let hold = is_applying.then_some(hold);
             return Ok(Self {
                 servers,
@@ -183,25 +198,28 @@ impl<'a> Pair<'a> {
                 shards.filter(|(shard, _)| shard.source == index).map(|(_, shard)| &shard.model).collect();
             let ancestors = cascade_ancestors(&self.servers.sources[index], &models).await?;
             let tables = models.iter().map(|model| &model.name).chain(&ancestors).cloned().collect();
-            let read = match index == self.servers.own && self.held_at.is_some() {
-                true => {
-                    Box::pin(self.read_own_window(tables, is_open_ended)).await.map(|window| (window, false))
-                }
-                false => Box::pin(self.read_backlog(index)).await,
+
+            let read = if index == self.servers.own && self.held_at.is_some() {
+                let window = Box::pin(self.read_own_window(tables, is_open_ended)).await;
+                window.map(|window| ReadWindow { window, is_stalled: false })
+            } else {
+                Box::pin(self.read_backlog(index)).await
             };
             #[cfg(feature = "test-switches")]
             let read = if dm_worker_core::test_switches::ignores_windows() {
-                Ok((Arc::default(), false))
+                Ok(ReadWindow { window: Arc::default(), is_stalled: false })
             } else {
                 read
             };
-            let (window, is_stalled) = match read {
+            let ReadWindow { window, is_stalled } = match read {
                 // The binlog has been purged, or the account may not read it.
                 Err(Interruption::Failed(failure)) if failure.retry_policy == RetryPolicy::Manual => {
-                    (Arc::new(Window::unknown(failure.message_with_cause())), true)
+                    let window = Arc::new(Window::unknown(failure.message_with_cause()));
+                    ReadWindow { window, is_stalled: true }
                 }
                 read => read?,
             };
+
             let has_cascades = ancestors
                 .iter()
                 .any(|table| window.changes.tables.get(table).is_some_and(|table| table.may_cascade));
@@ -216,27 +234,31 @@ impl<'a> Pair<'a> {
         tables: HashSet<TableName>,
         is_open_ended: bool,
     ) -> TableResult<Arc<Window>> {
-        let (process, own) = (&self.servers.context.process, self.servers.own);
-        let (source, bounds) = (&self.servers.sources[own], &self.bounds[&own]);
+        let process = &self.servers.context.process;
+        let source = &self.servers.sources[self.servers.own];
+        let bounds = &self.bounds[&self.servers.own];
+
         let window = match &mut self.own_window {
             Some(window) => window,
             empty => {
-                let start =
-                    match bounds.known_start(self.held_at.as_ref().and_then(|held| held.applied.as_ref())) {
-                        Some(start) => Some(start),
-                        None => bounds.search_start(process, source).await?,
-                    };
-                empty.insert(
-                    start.map_or_else(unknown_position, |start| {
-                        Window::new(start, is_open_ended, Some(tables))
-                    }),
-                )
+                let applied = self.held_at.as_ref().and_then(|held| held.applied.as_ref());
+                let start = match bounds.known_start(applied) {
+                    Some(start) => Some(start),
+                    None => bounds.search_start(process, source).await?,
+                };
+                let window = match start {
+                    Some(start) => Window::new(start, is_open_ended, Some(tables)),
+                    None => unknown_position(),
+                };
+                empty.insert(window)
             }
         };
-        self.held_at
-            .iter()
-            .flat_map(|held| &held.altering)
-            .for_each(|target| window.changes.record_altered(target));
+
+        if let Some(held) = &self.held_at {
+            for target in &held.altering {
+                window.changes.record_altered(target);
+            }
+        }
         window.extend(process, source, bounds).await?;
         Ok(Arc::new(window.clone()))
     }
@@ -252,26 +274,25 @@ impl<'a> Pair<'a> {
         })
     }
 
-    /// Reads the window of a source whose sync unit was not held, and returns whether that unit is stalled.
-    async fn read_backlog(&self, index: usize) -> TableResult<(Arc<Window>, bool)> {
-        let (process, source, bounds) =
-            (&self.servers.context.process, &self.servers.sources[index], &self.bounds[&index]);
+    /// Reads the window of a source whose sync unit was not held.
+    async fn read_backlog(&self, index: usize) -> TableResult<ReadWindow> {
+        let process = &self.servers.context.process;
+        let source = &self.servers.sources[index];
+        let bounds = &self.bounds[&index];
         let executed = &bounds.target.executed;
         let is_own = index == self.servers.own;
-        let tolerated = self.servers.context.status.tolerated_gtids().filter(|_| is_own);
+
+        let tolerated = if is_own { self.servers.context.status.tolerated_gtids() } else { None };
         if (is_own && self.has_rejected_source()) || !bounds.is_source_complete(source, tolerated).await? {
-            return Ok((
-                Arc::new(Window::unknown(
-                    "the source lacks transactions that the task has applied or still needs",
-                )),
-                is_own,
-            ));
+            let window =
+                Window::unknown("the source lacks transactions that the task has applied or still needs");
+            return Ok(ReadWindow { window: Arc::new(window), is_stalled: is_own });
         }
+
         let mut slot = self.history.sources[index].backlog.lock().await;
-        let mut backlog = match slot
-            .take()
-            .filter(|previous| previous.opened <= self.began || previous.opened == self.opened)
-        {
+        let covers_this_pair =
+            |previous: &Backlog| previous.opened <= self.began || previous.opened == self.opened;
+        let mut backlog = match slot.take().filter(covers_this_pair) {
             Some(previous) if previous.executed == *executed && !previous.window.is_partly_applied => {
                 previous
             }
@@ -282,17 +303,27 @@ impl<'a> Pair<'a> {
                     Some(start) => Some(start),
                     None => bounds.search_start(process, source).await?,
                 };
-                let Some(start) = start else { return Ok((Arc::new(unknown_position()), false)) };
+                let Some(start) = start else {
+                    return Ok(ReadWindow { window: Arc::new(unknown_position()), is_stalled: false });
+                };
                 let window = Arc::new(Window::new(start, true, None));
                 Backlog { window, executed: executed.clone(), opened: self.opened, pending_since: None }
             }
         };
+
         Arc::make_mut(&mut backlog.window).extend(process, source, bounds).await?;
-        let is_stalled = !backlog.window.changes.is_empty()
-            && (is_own
-                || backlog.pending_since.get_or_insert_with(Instant::now).elapsed()
-                    > OTHER_SOURCE_STALL_TIMEOUT);
-        Ok((Arc::clone(&slot.insert(backlog).window), is_stalled))
+
+        let is_stalled = if backlog.window.changes.is_empty() {
+            false
+        } else if is_own {
+            true
+        } else {
+            let pending_since = backlog.pending_since.get_or_insert_with(Instant::now);
+            pending_since.elapsed() > OTHER_SOURCE_STALL_TIMEOUT
+        };
+        let window = Arc::clone(&backlog.window);
+        *slot = Some(backlog);
+        Ok(ReadWindow { window, is_stalled })
     }
 }
 
@@ -307,6 +338,7 @@ async fn committed_position(
     if !identity.is_on("log_bin") {
         return Err(source_snapshot::no_binlog());
     }
+
     if identity.flavor == Flavor::MariaDb
         || (identity.enforces_gtids() && !history.sources[index].by_position.load(Ordering::Relaxed))
     {

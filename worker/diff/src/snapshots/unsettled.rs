@@ -51,17 +51,17 @@ impl Unsettled {
     /// Fails if a window may have DDL on a source table of `target`, also because its changes are unknown.
     pub fn rule_out_ddl(&self, target: &TableName) -> TableResult<()> {
         self.check_ddl(target)?;
-        match self
-            .0
-            .values()
-            .find_map(|source| Some((source.window.changes.unknown.as_ref()?, source.is_stalled)))
-        {
-            None => Ok(()),
-            Some((_, false)) => Err(Interruption::Ddl),
-            Some((reason, true)) => Err(Interruption::Incomparable(format!(
+
+        for source in self.0.values() {
+            let Some(reason) = &source.window.changes.unknown else { continue };
+            if !source.is_stalled {
+                return Err(Interruption::Ddl);
+            }
+            return Err(Interruption::Incomparable(format!(
                 "it is unknown whether the source has altered the table: {reason}"
-            ))),
+            )));
         }
+        Ok(())
     }
 
     /// Returns why the changes of a window are unknown, if they are.
@@ -105,9 +105,10 @@ impl Unsettled {
         let shard = &plan.group.shards[shard];
         let Some(source) = self.0.get(&shard.source) else { return RowChanges::default() };
         let changes = &source.window.changes;
-        let columns = match source.has_cascades || changes.unknown.is_some() {
-            true => !0,
-            false => changes.tables.get(&shard.name).map_or(0, |table| table.changed_columns(fingerprint())),
+        let columns = if source.has_cascades || changes.unknown.is_some() {
+            !0
+        } else {
+            changes.tables.get(&shard.name).map_or(0, |table| table.changed_columns(fingerprint()))
         };
         RowChanges { columns, is_stalled: source.is_stalled }
     }
@@ -123,12 +124,14 @@ pub async fn cascade_ancestors(source: &Source, tables: &[&TableModel]) -> Resul
             })
             .collect()
     };
-    let (mut ancestors, mut pending): (Vec<_>, Vec<_>) =
-        (Vec::new(), tables.iter().copied().flat_map(parents).collect());
+
+    let mut ancestors = Vec::new();
+    let mut pending: Vec<_> = tables.iter().copied().flat_map(parents).collect();
     while let Some(table) = pending.pop() {
         if !ancestors.contains(&table) {
-            let keys = read_keys(source, &table).await?;
-            pending.extend(keys.iter().flat_map(|keys| parents(&keys.0)));
+            if let Some(keys) = read_keys(source, &table).await? {
+                pending.extend(parents(&keys.model));
+            }
             ancestors.push(table);
         }
     }

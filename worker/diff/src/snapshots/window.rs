@@ -68,10 +68,13 @@ impl PairBounds {
         if let (ResumePoint::Gtid(applied), Some(tolerated)) = (&mut applied, tolerated) {
             applied.subtract(&tolerated);
         }
-        if matches!((&applied, &self.source.logged_gtids), (ResumePoint::Gtid(applied), Some(logged)) if applied.is_subset_of(logged))
+        if let ResumePoint::Gtid(applied) = &applied
+            && let Some(logged) = &self.source.logged_gtids
+            && applied.is_subset_of(logged)
         {
             return Ok(true);
         }
+
         let mut reader = BinlogEndReader::new(Arc::clone(&source.config));
         let end = source
             .server
@@ -106,6 +109,7 @@ impl PairBounds {
             (_, _, Some(lower)) => lower,
             _ => return Ok(None),
         };
+
         let mut range = open_range(process, source, StartAt::Gtid(in_both), end.clone()).await?;
         Ok(Some(match range.next_transaction().await? {
             Some(first) => window_start(&first.start, end),
@@ -134,7 +138,7 @@ pub struct Window {
     is_open_ended: bool,
     /// The tables whose rows are recorded, or `None` for all tables.
     tables: Option<HashSet<TableName>>,
-    keys: HashMap<TableName, Option<TableKeys>>,
+    keys: HashMap<TableName, Option<Arc<TableKeys>>>,
     /// The prepared XA transactions whose rows are recorded.
     prepared: HashSet<Xid>,
 }
@@ -154,13 +158,15 @@ impl Window {
 
     /// Returns a position at which the window of any later pair can start.
     pub fn next_start(&self) -> Option<&BinlogPosition> {
-        Some(self.first_change.as_ref().unwrap_or(&self.read_to)).filter(|start| !start.file.is_empty())
+        let start = self.first_change.as_ref().unwrap_or(&self.read_to);
+        if start.file.is_empty() { None } else { Some(start) }
     }
 
     /// Reads the binlog up to its current end.
     pub async fn extend(&mut self, process: &Process, source: &Source, pair: &PairBounds) -> TableResult<()> {
         while self.changes.unknown.is_none() {
-            let (end, known_tables) = (binlog_end(source).await?, self.keys.len());
+            let end = binlog_end(source).await?;
+            let known_tables = self.keys.len();
             if !self.read_to.is_comparable_with(&end) {
                 self.changes.unknown = Some("the source has changed the name of its binlog".to_owned());
                 break;
@@ -168,6 +174,7 @@ impl Window {
             if self.read_to >= end {
                 break;
             }
+
             let mut range =
                 open_range(process, source, StartAt::at_or_before(self.read_to.clone()), end.clone()).await?;
             while let Some(transaction) = range.next_transaction().await? {
@@ -176,7 +183,10 @@ impl Window {
                     self.read_to = transaction.end;
                 }
             }
-            self.read_to = end.max(std::mem::take(&mut self.read_to));
+            if end > self.read_to {
+                self.read_to = end;
+            }
+
             // A definition that was read meanwhile may be the result of DDL after `end`.
             if self.keys.len() == known_tables {
                 break;
@@ -192,11 +202,13 @@ impl Window {
         pair: &PairBounds,
         transaction: &Transaction,
     ) -> TableResult<()> {
-        let (txn, bounds) = (transaction.txn_id(&pair.target.executed)?, &pair.source.bounds);
+        let txn = transaction.txn_id(&pair.target.executed)?;
+        let bounds = &pair.source.bounds;
         let is_in_both = pair.target.executed.contains(&txn)
             && bounds.contains(transaction.gtid.as_ref(), &transaction.end);
         let is_applied = pair.target.has_started(&txn);
         let has_relevant_rows = self.is_open_ended || is_applied || transaction.end <= bounds.upper;
+
         match &transaction.xa {
             // The rows become visible with a later transaction.
             Some(XaStep::Prepare(xid)) => _ = self.prepared.insert(xid.clone()),
@@ -210,6 +222,7 @@ impl Window {
             None if is_in_both => return Ok(()),
             None => {}
         }
+
         if !is_in_both {
             self.first_change.get_or_insert_with(|| transaction.start.clone());
         }
@@ -222,6 +235,7 @@ impl Window {
         if let Some(ddl) = &transaction.ddl {
             self.changes.record_ddl(ddl, &source.rules)?;
         }
+
         self.is_partly_applied |= is_applied;
         if has_relevant_rows { self.record_rows(source, transaction).await } else { Ok(()) }
     }
@@ -240,10 +254,11 @@ impl Window {
                     if self.tables.as_ref().is_some_and(|tables| !tables.contains(&table)) {
                         continue;
                     }
+
                     if !self.keys.contains_key(&table) {
                         self.keys.insert(table.clone(), read_keys(source, &table).await?);
                     }
-                    let keys = self.keys.get(&table).and_then(Option::as_ref);
+                    let keys = self.keys.get(&table).and_then(Option::as_deref);
                     self.changes
                         .record_rows(table, &rows.decode().map_err(corrupt)?, keys, rows.resets_omitted)
                         .map_err(corrupt)?;
@@ -255,7 +270,7 @@ impl Window {
 }
 
 /// Reads a table's current definition. Returns `None` if it does not exist, or cannot be read or parsed.
-pub async fn read_keys(source: &Source, table: &TableName) -> Result<Option<TableKeys>, Failure> {
+pub async fn read_keys(source: &Source, table: &TableName) -> Result<Option<Arc<TableKeys>>, Failure> {
     let create = match definitions::show_create(&source.server, vec![table]).await {
         Ok(mut definitions) => definitions.remove(table),
         Err(Interruption::Failed(failure)) => return Err(failure),
@@ -263,7 +278,7 @@ pub async fn read_keys(source: &Source, table: &TableName) -> Result<Option<Tabl
     };
     let model = create.and_then(|create| definitions::parse(&create, table).ok());
     Ok(model.map(|model| {
-        let keys = ChangeKeys::new(&model);
-        Arc::new((model, keys))
+        let change_keys = ChangeKeys::new(&model);
+        Arc::new(TableKeys { model, change_keys })
     }))
 }

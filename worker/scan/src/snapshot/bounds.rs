@@ -44,6 +44,7 @@ impl SourceSnapshot {
             let after = [upper, "SELECT @@GLOBAL.gtid_binlog_pos"];
             return (before.map(str::to_owned).to_vec(), after.map(str::to_owned).to_vec());
         }
+
         (
             CommitState::queries(identity, "SELECT @@GLOBAL.gtid_executed"),
             vec![binlog_status_sql(identity).to_owned()],
@@ -60,6 +61,7 @@ impl SourceSnapshot {
             let bounds = SnapshotBounds { lower: Some(lower), gtids: None, upper };
             return Some(Self { bounds, logged_gtids: gtids(flavor, logged) });
         }
+
         let state = CommitState::parse(results)?;
         let executed = if by_gtid { gtids(flavor, &results[3]) } else { None };
         let bounds = SnapshotBounds {
@@ -95,6 +97,7 @@ impl SourceSnapshot {
         let Some(before) = bounds.lower.as_ref().filter(|lower| **lower < bounds.upper) else {
             return Ok(());
         };
+
         let after = mariadb::visible_position(witness).await?;
         if let Some(position) = mariadb::position_between(conn, before, &after).await?
             && position <= bounds.upper
@@ -125,27 +128,36 @@ pub async fn wait_for_commits<F: Future<Output = Result<BinlogRange, Failure>>>(
     if identity.flavor == Flavor::MariaDb {
         return QUERY_TIMEOUT.run(POSITION_ERROR, wait_for_mariadb_commits(conn, open_range)).await.map(Some);
     }
+
     let queries = CommitState::queries(identity, "SELECT @@GLOBAL.binlog_order_commits");
     let started = Instant::now();
     let mut first: Option<CommitState> = None;
     while started.elapsed() < COMMIT_TIMEOUT {
         let results = query(conn, &queries).await?;
         let now = CommitState::parse(&results).ok_or_else(no_binlog_position_error)?;
-        let Some(anonymous) = now.anonymous.or(identity.enforces_gtids().then_some(0)) else { break };
+        let anonymous = match now.anonymous {
+            Some(anonymous) => anonymous,
+            None if identity.enforces_gtids() => 0,
+            None => break,
+        };
         let mut committing = anonymous + now.owned.len();
         if committing == 0 {
             return Ok(Some(now.end));
         }
+
         let first = first.get_or_insert_with(|| now.clone());
         if identity.enforces_gtids() && first.owned.is_disjoint(&now.owned) {
             return Ok(Some(first.end.clone()));
         }
+
         // A busy source is always committing something. With `binlog_order_commits`, those are the last
         // transactions in its binlog, so it is enough that as many transactions follow the position.
         if first.end < now.end && text(&results[3], 0).as_deref() == Some("1") {
             let mut later = open_range(StartAt::at_or_before(first.end.clone()), now.end).await?;
             while let Some(transaction) = later.next_transaction().await? {
-                committing -= usize::from(transaction.end > first.end);
+                if transaction.end > first.end {
+                    committing -= 1;
+                }
                 if committing == 0 {
                     return Ok(Some(first.end.clone()));
                 }
@@ -162,12 +174,14 @@ async fn wait_for_mariadb_commits<F: Future<Output = Result<BinlogRange, Failure
 ) -> Result<BinlogPosition, Failure> {
     let end = read_binlog_end(conn).await?;
     QUERY_TIMEOUT.query(POSITION_ERROR, conn.query_batch(&["COMMIT".to_owned()])).await?;
+
     let mut previous = None;
     loop {
         let visible = mariadb::visible_position(conn).await?;
         if visible >= end {
             return Ok(end);
         }
+
         // The position does not always advance over the events that follow a rotation.
         if previous.as_ref() == Some(&visible) {
             let mut rest = open_range(StartAt::at_or_before(visible.clone()), end.clone()).await?;

@@ -39,6 +39,7 @@ pub(super) async fn open_optional(
     if threads == 1 || total <= threads {
         return Ok(Vec::new());
     }
+
     let log = |failure: &Failure| info!(%failure, "reading the tables with fewer connections");
     let spare = QUERY_TIMEOUT.query("cannot count the source's connections", count_spare(conn)).await?;
     let opened = join_all((0..spare).take(total - threads).map(|_| connect_for_scan(source))).await;
@@ -74,6 +75,7 @@ pub fn join_readers<T, F: Future<Output = Result<T, Failure>>>(
 /// the attempt's server, because binlog positions and connection IDs are valid only there.
 pub async fn connect_to_same_server(context: &SubtaskContext, settings: &str) -> Result<Conn, Failure> {
     let mut conn = connect_for_scan(&context.source).await?;
+
     let known = ["server_id", "server_uid", "server_uuid"]
         .into_iter()
         .filter(|name| !context.identity.variable(name).is_empty());
@@ -84,9 +86,11 @@ pub async fn connect_to_same_server(context: &SubtaskContext, settings: &str) ->
         convert_rows::<(String, String)>(results.pop().flatten().unwrap_or_default())
     };
     let variables = QUERY_TIMEOUT.query("cannot identify the source server", reading).await?;
+
     if variables.iter().all(|(name, value)| context.identity.variable(name) == value) {
         return Ok(conn);
     }
+
     Err(Failure::new(Code::LoadFailed, "the source's address has moved to another server during the copy")
         .scope(Scope::Upstream)
         .workaround(

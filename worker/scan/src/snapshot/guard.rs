@@ -66,16 +66,19 @@ impl GuardConnections {
             tables.map(|table| format!("SELECT 1 FROM {} WHERE FALSE", table.quoted())).collect();
         let probes: Vec<String> =
             selects.chunks(TABLES_PER_PROBE).map(|selects| selects.join(" UNION ALL ")).collect();
+
         let guard =
             SnapshotGuard { revoked: CancellationToken::new(), readers: Arc::new(Mutex::new(readers)) };
         let revoked = guard.revoked.clone();
         let readers = Arc::clone(&guard.readers);
+
         let guarding = async move {
             match self.probe_until_blocked(&probes, &revoked).await {
                 Ok(false) => {}
                 Ok(true) => info!("closing the snapshot to give way to a statement on the source"),
                 Err(failure) => warn!(%failure, "closing the snapshot"),
             }
+
             revoked.cancel();
             let readers = std::mem::take(&mut *readers.lock());
             for id in readers {
@@ -85,6 +88,7 @@ impl GuardConnections {
                 }
             }
         };
+
         tokio::spawn(guarding.in_current_span());
         guard
     }
@@ -124,6 +128,7 @@ impl GuardConnections {
                 Ok(response) => return response.map(|()| false),
                 Err(_) => {}
             }
+
             let state: Option<Option<String>> = self.control.query_first(&state_sql).await?;
             let state = state.flatten().unwrap_or_default();
             if state.ends_with("metadata lock") || state.ends_with("table flush") {

@@ -28,9 +28,10 @@ pub async fn open(
     read_lock: &ReadLock,
 ) -> Result<(), Failure> {
     // A global flush also waits for statements on tables that the account cannot see.
-    let methods = match context.identity.grants.has_global(&["SELECT"]) {
-        true => [LockMethod::Global, LockMethod::FlushTables, LockMethod::Tables],
-        false => [LockMethod::FlushTables, LockMethod::Tables, LockMethod::Global],
+    let methods = if context.identity.grants.has_global(&["SELECT"]) {
+        [LockMethod::Global, LockMethod::FlushTables, LockMethod::Tables]
+    } else {
+        [LockMethod::FlushTables, LockMethod::Tables, LockMethod::Global]
     };
     let tables: Vec<TableName> = snapshot.fingerprints.names().cloned().collect();
     let mut lock = match WriteLock::acquire(context, &methods, &tables).await {
@@ -41,17 +42,21 @@ pub async fn open(
             if !allows_no_lock || !context.gtid_mode() {
                 return Err(failure);
             }
+
             read_lock.acquire(&context.source).await?;
             return if unlocked::open(context, snapshot).await? { Ok(()) } else { Err(failure) };
         }
     };
+
     snapshot.fingerprints.only_these_locked = lock.method != LockMethod::Global;
     snapshot.method = format!("{} while the snapshot was opened", lock.method.name());
+
     let held = async {
         // A flush would wait for this lock, so this one is acquired second.
         read_lock.acquire(&context.source).await?;
         let before = read_position(context, &mut lock.conn).await?;
         try_join_all(snapshot.conns.iter_mut().map(begin_snapshot)).await?;
+
         // Writes to other tables may continue. The position may then be later than the GTID set, but no
         // transaction between the two changes a copied table.
         let after = read_position(context, &mut lock.conn).await?;

@@ -47,6 +47,7 @@ pub async fn open(
         if attempt == ATTEMPTS_WITH_OPTIONAL_CONNECTIONS {
             conns.truncate(snapshot.threads);
         }
+
         let logged_before = logged_gtids(witness).await?;
         let before = visible_position(witness).await?;
         QUERY_TIMEOUT.run(OPEN_ERROR, try_join_all(conns.iter_mut().map(begin_snapshot))).await?;
@@ -62,15 +63,19 @@ pub async fn open(
                 return Ok(());
             }
         }
+
+        // Something has committed meanwhile, so each connection must prove its own position.
         let mut positions = Vec::new();
         for conn in conns.iter_mut() {
             positions.push(position_between(conn, &before, &after).await?);
         }
+
         let agreeing =
             |position: &&BinlogPosition| positions.iter().flatten().filter(|other| other == position).count();
         let wanted = if attempt < ATTEMPTS_WITH_ALL_READERS { conns.len() } else { 1 };
-        if let Some(position) =
-            positions.iter().flatten().max_by_key(agreeing).filter(|best| agreeing(best) >= wanted)
+        let most_common = positions.iter().flatten().max_by_key(agreeing);
+        if let Some(position) = most_common
+            && agreeing(&position) >= wanted
         {
             let mut each = positions.iter();
             conns.retain(|_| each.next().is_some_and(|own| own.as_ref() == Some(position)));
@@ -79,6 +84,7 @@ pub async fn open(
         }
         sleep(RETRY_DELAY).await;
     }
+
     Err(Failure::new(Code::DumpFailed, "cannot confirm the binlog position of a snapshot on the source")
         .scope(Scope::Upstream)
         .retry_policy(RetryPolicy::Retry)
@@ -107,6 +113,7 @@ pub async fn position_between(
     if position <= *before || position >= *after {
         return Ok(None);
     }
+
     for _ in 1..READINGS {
         if read_position(conn).await? != position {
             return Ok(None);
@@ -135,8 +142,10 @@ async fn read_position(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
 pub fn parse_position(rows: &[Row]) -> Option<BinlogPosition> {
     let text = |row: &Row, column: usize| row.get_opt::<String, _>(column)?.ok();
     let value = |name: &str| {
-        text(rows.iter().find(|row| text(row, 0).is_some_and(|own| own.eq_ignore_ascii_case(name)))?, 1)
+        let row = rows.iter().find(|row| text(row, 0).is_some_and(|own| own.eq_ignore_ascii_case(name)))?;
+        text(row, 1)
     };
+
     let file = value("Binlog_snapshot_file").filter(|file| !file.is_empty())?;
     Some(BinlogPosition { file, pos: value("Binlog_snapshot_position")?.parse().ok()? })
 }

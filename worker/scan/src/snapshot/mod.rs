@@ -27,7 +27,7 @@ use self::{
     read_lock::ReadLock,
     table_fingerprints::TableFingerprints,
 };
-use super::{QUERY_TIMEOUT, definitions::lock_definition};
+use super::{QUERY_TIMEOUT, table_queries::lock_definition};
 
 /// An open snapshot: every read on its connections sees the source as it was at one moment.
 #[derive(Default)]
@@ -56,6 +56,7 @@ impl Snapshot {
         lock: &ReadLock,
     ) -> Result<(Self, SnapshotGuard), Failure> {
         let fingerprints = TableFingerprints::read(context, readers, wanted).await?;
+
         let source = &context.source;
         let (mut conns, mut guard) = tokio::try_join!(
             try_join_all((0..readers.max(1)).map(|_| connect_for_scan(source))),
@@ -65,17 +66,20 @@ impl Snapshot {
         let optional =
             connections::open_optional(source, &mut conns[0], threads, fingerprints.names().count()).await?;
         conns.extend(optional);
+
         let mut snapshot = Self { conns, threads, fingerprints, ..Self::default() };
         match context.identity.flavor {
             Flavor::MariaDb => {
                 lock.acquire(source).await?;
-                match needs_no_position(context) {
-                    true => mariadb::open_without_binlog(&mut snapshot).await?,
-                    false => mariadb::open(context, &mut snapshot, guard.idle_connection()).await?,
+                if needs_no_position(context) {
+                    mariadb::open_without_binlog(&mut snapshot).await?;
+                } else {
+                    mariadb::open(context, &mut snapshot, guard.idle_connection()).await?;
                 }
             }
             Flavor::MySql => locked::open(context, &mut snapshot, lock).await?,
         }
+
         let guard = guard.guard(snapshot.conns.iter().map(Conn::id).collect(), snapshot.fingerprints.names());
         Ok((snapshot, guard))
     }
@@ -109,6 +113,7 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
     if needs_no_position(context) {
         return Ok(BinlogLocation::default());
     }
+
     let mut conn = connect(&context.source).await?;
     let message = "cannot read the current binlog position from the source";
     let end = match context.identity.flavor {
@@ -125,6 +130,7 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
         }
         Flavor::MySql => QUERY_TIMEOUT.run(message, locked::read_position(context, &mut conn)).await?,
     };
+
     // The connection only read, so an error on disconnect does not matter.
     drop(conn.disconnect().await);
     Ok(end)

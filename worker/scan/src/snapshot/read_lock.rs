@@ -60,6 +60,7 @@ impl ReadLock {
         if self.tables.is_empty() {
             return Ok(());
         }
+
         let mut conn = connect_for_scan(source).await?;
         let list: Vec<String> = self.tables.iter().map(|name| format!("{name} READ")).collect();
         let locking = async {
@@ -73,6 +74,7 @@ impl ReadLock {
         QUERY_TIMEOUT
             .run(message, async { locking.await.map_err(|e| classify_lock_error(&e, message)) })
             .await?;
+
         *self.conn.lock().await = Some(conn);
         Ok(())
     }
@@ -108,11 +110,13 @@ impl ReadLock {
         if self.tables.is_empty() {
             return Ok(());
         }
+
         let started_at = tokio::time::Instant::now();
         while tokio::time::timeout(PING_INTERVAL, self.finished.cancelled()).await.is_err() {
             self.verify_held().await?;
         }
         self.verify_held().await?;
+
         if let Some(conn) = self.conn.lock().await.take() {
             // Closing the session releases the lock, even if the disconnect fails.
             drop(conn.disconnect().await);

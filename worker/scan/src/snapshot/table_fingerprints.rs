@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     SCAN_TIMEOUT,
-    definitions::{show_create, table_changed_error},
+    table_queries::{show_create, table_changed_error},
 };
 
 /// The hashes of the table definitions from before the snapshot.
@@ -43,6 +43,7 @@ impl TableFingerprints {
         let source = &context.source;
         let mut conn = connect_for_scan(source).await?;
         let mut hash_conns = try_join_all((0..readers.max(1)).map(|_| connect_for_scan(source))).await?;
+
         let mut tables: BTreeMap<TableName, u64> = BTreeMap::new();
         // Reading many definitions takes time. The second pass finds the tables that were created or dropped
         // during the first.
@@ -56,10 +57,12 @@ impl TableFingerprints {
                     existing.insert(source);
                 }
             }
+
             tables.retain(|name, _| existing.contains(name));
             existing.retain(|name| !tables.contains_key(name));
             tables.extend(hash_definitions(&mut hash_conns, existing).await?);
         }
+
         for conn in hash_conns.into_iter().chain([conn]) {
             // The connection only read, so an error on disconnect does not matter.
             drop(conn.disconnect().await);
@@ -70,10 +73,10 @@ impl TableFingerprints {
     /// Fails if a fingerprinted table is missing from `listed`.
     pub fn verify_none_dropped(&self, listed: &[TableSize]) -> Result<(), Failure> {
         let listed: BTreeSet<&TableName> = listed.iter().map(|l| &l.name).collect();
-        self.tables
-            .keys()
-            .find(|name| !listed.contains(name))
-            .map_or(Ok(()), |name| Err(table_changed_error(name)))
+        match self.tables.keys().find(|name| !listed.contains(name)) {
+            Some(dropped) => Err(table_changed_error(dropped)),
+            None => Ok(()),
+        }
     }
 
     /// Returns the names of the fingerprinted tables.
@@ -89,10 +92,10 @@ impl TableFingerprints {
     /// Fails if `create` differs from the table's fingerprint. A new table is accepted unless the snapshot
     /// was opened under `LOCK TABLES`.
     pub fn verify_unchanged(&self, name: &TableName, create: &str) -> Result<(), Failure> {
-        let same = self
-            .tables
-            .get(name)
-            .map_or(!self.only_these_locked, |before| *before == hash_definition(create));
+        let same = match self.tables.get(name) {
+            Some(before) => *before == hash_definition(create),
+            None => !self.only_these_locked,
+        };
         if same { Ok(()) } else { Err(table_changed_error(name)) }
     }
 }
@@ -130,7 +133,7 @@ mod tests {
     use dm_tests::{Database, DatabaseOptions, Flavor};
 
     use super::*;
-    use crate::{definitions::lock_definition, snapshot::begin_snapshot};
+    use crate::{snapshot::begin_snapshot, table_queries::lock_definition};
 
     #[tokio::test]
     async fn a_snapshot_opens_only_tables_that_existed_at_its_start() {

@@ -26,6 +26,7 @@ pub async fn open(context: &SubtaskContext, snapshot: &mut Snapshot) -> Result<b
             Ok((before, mysql_position(conn).await?))
         };
         let (before, after) = QUERY_TIMEOUT.run("cannot open a snapshot on the source", opening).await?;
+
         let set = GtidSet::parse(Flavor::MySql, &before.gtids).map_err(|e| {
             Failure::new(Code::GtidUnparseable, "cannot parse the source's gtid_executed")
                 .workaround(UNPARSEABLE_GTIDS_WORKAROUND)

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::{connections::connect_to_same_server, guard::kill_connection};
-use crate::{QUERY_TIMEOUT, definitions::CONCURRENT_DDL_WORKAROUND};
+use crate::{QUERY_TIMEOUT, table_queries::CONCURRENT_DDL_WORKAROUND};
 
 /// `lock_wait_timeout` applies to each table separately, so the worker enforces this limit itself.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
@@ -38,6 +38,12 @@ const LOCK_ATTEMPTS: u32 = 6;
 /// If the worker is frozen or disconnected for this long, the source closes the session, which releases the lock.
 const SESSION_TIMEOUT_SECONDS: u32 = 5;
 const STATEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const PRIVILEGE_ERRORS: [u16; 4] = [
+    ER_DBACCESS_DENIED_ERROR,
+    ER_ACCESS_DENIED_ERROR,
+    ER_TABLEACCESS_DENIED_ERROR,
+    ER_SPECIFIC_ACCESS_DENIED_ERROR,
+];
 
 /// A statement that blocks writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +84,7 @@ impl WriteLock {
             methods.iter().copied().filter(|method| method.is_allowed_by(consistency)).collect();
         let mut denials = Vec::new();
         let mut observer = connect_to_same_server(context, "lock_wait_timeout = 1").await?;
+
         for attempt in 1..=LOCK_ATTEMPTS {
             for method in allowed.clone() {
                 if method == LockMethod::Global && allowed[0] != method {
@@ -105,9 +112,11 @@ impl WriteLock {
                 }
             }
         }
+
         if allowed.is_empty() {
             return Err(denied_error(context).cause(denials.join("; ")));
         }
+
         let message = format!(
             "cannot lock the source for a snapshot: long statements or transactions blocked {} in {LOCK_ATTEMPTS} attempts",
             allowed[0].name()
@@ -172,23 +181,26 @@ impl LockMethod {
              net_read_timeout = {SESSION_TIMEOUT_SECONDS}, net_write_timeout = {SESSION_TIMEOUT_SECONDS}"
         );
         let mut conn = connect_to_same_server(context, &settings).await?;
+
         let message = format!("cannot execute {} on the source", self.name());
         if self != Self::Tables {
-            let flushed = (self != Self::Global).then_some(tables);
+            let flushed = if self == Self::Global { None } else { Some(tables) };
             if QUERY_TIMEOUT.query(&message, has_long_statement(observer, &context.identity, flushed)).await?
             {
                 return Ok(LockReply::Busy);
             }
         }
+
         let id = conn.id();
         let Ok(result) = timeout(LOCK_WAIT, conn.query_drop(self.statement(tables))).await else {
             kill_connection(observer, id).await?;
             return Ok(LockReply::Busy);
         };
+
         match &result {
             Ok(()) => Ok(LockReply::Granted(conn)),
             Err(mysql_async::Error::Server(e)) if matches!(e.code, ER_LOCK_WAIT_TIMEOUT | ER_LOCK_DEADLOCK) => Ok(LockReply::Busy),
-            Err(error @ mysql_async::Error::Server(e)) if matches!(e.code, ER_DBACCESS_DENIED_ERROR | ER_ACCESS_DENIED_ERROR | ER_TABLEACCESS_DENIED_ERROR | ER_SPECIFIC_ACCESS_DENIED_ERROR) => {
+Err(error @ mysql_async::Error::Server(e)) if PRIVILEGE_ERRORS.contains(&e.code) => {
                 Ok(LockReply::Denied(format_mysql_error(error)))
             }
             Err(error @ mysql_async::Error::Server(e))
@@ -234,6 +246,7 @@ async fn has_long_statement(
     if !is_busy || !sees_sessions {
         return Ok(is_busy);
     }
+
     // Overlapping or repeated short statements look the same. Only their age shows the difference.
     let sql = "SELECT 1 FROM information_schema.PROCESSLIST WHERE INFO IS NOT NULL AND TIME >= 1 LIMIT 1";
     Ok(conn.query_first::<u8, _>(sql).await?.is_some())
@@ -270,10 +283,12 @@ pub async fn may_flush_behind_hidden_statement(
     if !needs_global_lock || source.can(Capability::ReadRows) || source.can(Capability::ListSessions) {
         return Ok(false);
     }
+
     let polling = async {
         // This query is one of the threads, and since MySQL 8.0 so is an idle event scheduler.
         let has_scheduler = conn.query_first("SELECT @@GLOBAL.event_scheduler = 'ON'").await? == Some(true);
-        let idle_threads = 1 + u64::from(has_scheduler && source.is_mysql_since([8]));
+        let idle_threads = if has_scheduler && source.is_mysql_since([8]) { 2 } else { 1 };
+
         let started = Instant::now();
         while started.elapsed() < LOCK_WAIT {
             let row: Option<(String, u64)> =
@@ -299,6 +314,7 @@ fn denied_error(context: &SubtaskContext) -> Failure {
     if context.identity.forbids_explicit_locks() {
         statements = format!("{}; {statements}", context.identity.permit_explicit_locks_sql());
     }
+
     Failure::new(Code::DumpLockRefused, "cannot lock the source for a consistent snapshot")
         .scope(Scope::Upstream)
         .workaround(format!("Run \"{statements}\" on the source{also}, then run `resume-task`."))

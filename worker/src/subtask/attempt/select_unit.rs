@@ -35,10 +35,12 @@ impl Attempt {
             self.status.set_meta_owner(owner);
             self.wait_for_meta(MetaStage::MetaCreating).await?;
         }
+
         let desired = self.changes.borrow().clone();
         if desired.as_ref().is_some_and(|d| d.meta == MetaStage::MetaCreated) {
             return Ok(false);
         }
+
         let mut spec = target_spec(context);
         spec.address.activity = self.status.target_activity.clone();
         spec.may_create = true;
@@ -46,12 +48,14 @@ impl Attempt {
         let adopts = desired.map(|d| d.adopts).filter(|cluster| !cluster.is_empty());
         spec.adopt_from = self.reclaimable_cluster().or(adopts);
         let has_started = create_meta(&spec).await.map_err(|e| self.target_error(&e))?;
+
         // The previous run's rows must be removed before stage CREATED. A start time overrides them too.
         let removes = self.desired.remove_meta || !self.desired.start_time.is_empty();
         if removes {
             keep_removed_seal(context).await?;
             remove_meta(&spec).await.map_err(|e| self.target_error(&e))?;
         }
+
         info!("the checkpoint tables on the target are ready");
         self.wait_for_meta(MetaStage::MetaCreated).await?;
         Ok(removes || !has_started)
@@ -61,7 +65,8 @@ impl Attempt {
     async fn complete_profile(&self, context: &SubtaskContext) -> Result<Arc<Profile>, Failure> {
         let mut profile = Arc::clone(&context.profile);
         if profile.load_data.is_none() {
-            let (address, schema) = (self.watched_address(&context.subtask), &context.subtask.meta_schema);
+            let address = self.watched_address(&context.subtask);
+            let schema = &context.subtask.meta_schema;
             let probed = probe_rows(&address, schema, &self.task, Arc::make_mut(&mut profile)).await;
             probed.map_err(|e| self.target_error(&e))?;
             self.status.set_target_profile(profile.to_string());
@@ -103,10 +108,12 @@ impl Attempt {
             is_first = Box::pin(self.ensure_meta_tables(context)) => is_first? && may_load,
             never = Box::pin(connect_early) => never,
         };
+
         if context.profile.ddl == DdlTracking::Jobs {
             // The takeover needs this server's row size limit.
             context.profile = self.complete_profile(context).await?;
         }
+
         let first_load = async {
             if !is_first || DmTables::read(context, true).await?.checkpoint.is_some() {
                 return Ok(None);
@@ -119,25 +126,31 @@ impl Attempt {
         context.profile = profile?;
         if let Some((attachment, resume)) = first_load? {
             if resume.checkpoint.is_some() {
-                return Err(Failure::internal("cannot start the load: a checkpoint for this source was written to the target concurrently").retry_policy(RetryPolicy::Retry));
+                let message = "cannot start the load: a checkpoint for this source was written to the target concurrently";
+                return Err(Failure::internal(message).retry_policy(RetryPolicy::Retry));
             }
             return Ok(Some((SelectedUnit::load(None), attachment, resume)));
         }
+
         let (attachment, resume) = self.take_over_main_stream(context).await?;
         if resume.is_sealed {
             attachment.close().await.map_err(|e| self.target_error(&e))?;
             return Err(sealed_failure(&context.subtask));
         }
+
         if context.subtask.task_mode.syncs()
             && let Some(checkpoint) = &resume.checkpoint
         {
             let previous_ids = Box::pin(find_previous_ids(context, checkpoint)).await?;
             context.identity.set_previous_ids(previous_ids);
         }
+
         let context = &*context;
         if let Some(load) = &resume.load {
             Box::pin(compact_finished_load(context, &attachment, load)).await?;
         }
+
+        // A task that only loads has nothing left to run.
         let is_loading = has_unfinished_load(&resume);
         if resume.checkpoint.is_some() && !is_loading && !context.subtask.task_mode.syncs() {
             self.status.set_unit(Some(UnitKind::Load));
@@ -150,13 +163,15 @@ impl Attempt {
             attachment.close().await.map_err(|e| self.target_error(&e))?;
             return copied.map(|()| None);
         }
+
         let added = Box::pin(check_added_tables(context, &resume)).await?;
-        let follows = resume.checkpoint.is_some() || context.subtask.task_mode == TaskMode::Incremental;
-        if follows && added.is_none() && !is_loading {
+        let has_stream = resume.checkpoint.is_some() || context.subtask.task_mode == TaskMode::Incremental;
+        if has_stream && added.is_none() && !is_loading {
             return Ok(Some((SelectedUnit::sync(sync_unit()), attachment, resume)));
         }
+
         // A checkpoint of DM means that DM has already loaded this source.
-        if !follows && DmTables::read(context, true).await?.checkpoint.is_some() {
+        if !has_stream && DmTables::read(context, true).await?.checkpoint.is_some() {
             if !context.subtask.task_mode.syncs() {
                 let message = "cannot run a full load: DM has already loaded and replicated this source in a task with \
                  the same name";
@@ -167,11 +182,12 @@ impl Attempt {
             }
             return Ok(Some((SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume)));
         }
+
         // The load needs other lanes.
         if let Err(error) = attachment.close().await {
             warn!(%error, "cannot close the target connections before the load");
         }
-        let (attachment, resume) = self.take_over_for_load(context, follows).await?;
+        let (attachment, resume) = self.take_over_for_load(context, has_stream).await?;
         Ok(Some((SelectedUnit::load(added), attachment, resume)))
     }
 }

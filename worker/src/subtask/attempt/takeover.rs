@@ -29,6 +29,7 @@ impl Attempt {
         let Some(attachment) = self.until_drained(self.take_over_again()).await? else {
             return Ok(UnitEnd::Drained);
         };
+
         // This attachment has sent nothing that could arrive late.
         self.takeovers.settle();
         if let Err(error) = attachment.close().await {
@@ -41,14 +42,14 @@ impl Attempt {
     /// close gracefully, reuses its parameters, so that the source need not be reachable.
     async fn take_over_again(&self) -> Result<Attachment, Failure> {
         let known = self.takeovers.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
-        let taken = match known {
-            Some(spec) => self.take_over(spec).await,
+        let (attachment, _) = match known {
+            Some(spec) => self.take_over(spec).await?,
             None => {
                 self.status.set_unit(Some(UnitKind::Check));
-                self.take_over_main_stream(&self.build_context().await?).await
+                self.take_over_main_stream(&self.build_context().await?).await?
             }
         };
-        Ok(taken?.0)
+        Ok(attachment)
     }
 
     /// Takes over the target for a load. Its lanes also serve the stream, unless it reads dump files.
@@ -59,10 +60,12 @@ impl Attempt {
     ) -> Result<(Attachment, ResumeState), Failure> {
         let mut spec = target_spec(context);
         spec.loads = true;
+
         let writers = lane_count(context.subtask.loader.pool_size);
         spec.lanes = if has_stream { spec.lanes.max(writers) } else { writers };
         let readers = context.subtask.max_readers().min(writers) as usize;
         spec.limits.queue_bytes = spec.limits.queue_bytes.max(readers * QUEUE_BYTES_PER_READER);
+
         if context.subtask.task_mode.reads_files() && !has_stream {
             spec.stream = LOAD_STREAM;
             // Tables are loaded in any order, and the dump is already consistent.
@@ -77,15 +80,14 @@ impl Attempt {
         &self,
         context: &SubtaskContext,
     ) -> Result<(Attachment, ResumeState), Failure> {
-        let taken = self.take_over(target_spec(context)).await?;
-        if let Some(checkpoint) = &taken.1.checkpoint {
-            self.status
-                .set_needed_binlog(NeededBinlog::after(&taken.1.executed, &checkpoint.source_identity));
+        let (attachment, resume) = self.take_over(target_spec(context)).await?;
+        if let Some(checkpoint) = &resume.checkpoint {
+            self.status.set_needed_binlog(NeededBinlog::after(&resume.executed, &checkpoint.source_identity));
             restore_lookalikes(context, checkpoint);
-            self.set_loaded(context, !has_unfinished_load(&taken.1));
+            self.set_loaded(context, !has_unfinished_load(&resume));
             verification::start_reporting(context);
         }
-        Ok(taken)
+        Ok((attachment, resume))
     }
 
     /// Takes over the target and records the takeover. If the target has a record that rows may be wrong,
@@ -96,16 +98,18 @@ impl Attempt {
         allowed.former_clusters.extend(self.reclaimable_cluster());
         allowed.address.activity = self.status.target_activity.clone();
         allowed.witness = self.takeovers.witness();
-        let taken = Attachment::take_over(allowed).await.map_err(|e| self.target_error(&e))?;
-        self.takeovers.add(spec, &taken.0);
-        if taken.1.has_lost_commits {
-            warn!(executed = %taken.1.executed, "the target has lost commits; continuing from what it has");
+
+        let (attachment, resume) = Attachment::take_over(allowed).await.map_err(|e| self.target_error(&e))?;
+        self.takeovers.add(spec, &attachment);
+
+        if resume.has_lost_commits {
+            warn!(executed = %resume.executed, "the target has lost commits; continuing from what it has");
             verification::update(&self.status, Ledger::record_target_rewind);
         }
-        if let Some(record) = &taken.1.damage {
+        if let Some(record) = &resume.damage {
             damage::restore_damage(&self.status, record);
         }
-        Ok(taken)
+        Ok((attachment, resume))
     }
 
     /// Returns the other cluster that took over the target, if the operator has resumed the task since.

@@ -6,7 +6,7 @@ mod write;
 use std::sync::Arc;
 
 pub use self::{
-    script::{ScriptGuard, append_to_script, finish_script},
+    script::{append_to_script, finish_script},
     write::apply,
 };
 

@@ -11,41 +11,37 @@ use super::{
     statements::{Step, StepOptions, plan_steps},
 };
 use crate::{
-    compare::{Comparison, Difference},
-    context::DiffContext,
+    compare::{Comparison, ConfirmedRows},
+    context::{DiffContext, ScriptGuard},
 };
 
 /// Statements are collected up to this size before they are stored.
 const MAX_BUFFERED_BYTES: usize = 1 << 20;
-
-/// The state of the target at the script's first difference. The statements are safe only while it is unchanged.
-pub struct ScriptGuard {
-    row_requests: u64,
-    /// The serial number of the verification records, which DDL that removes rows advances.
-    serial: u64,
-}
 
 /// Appends the statements for the `confirmed` differences to the script, and returns an outcome for each entry.
 /// `row_requests` comes from the pair in which they were confirmed.
 pub async fn append_to_script(
     comparison: Comparison<'_>,
     row_requests: u64,
-    confirmed: &[(u128, Vec<Difference<'_>>)],
+    confirmed: &[ConfirmedRows<'_>],
 ) -> Result<Vec<RepairOutcome>, Failure> {
     let Comparison { diff, plan, .. } = comparison;
     let options = StepOptions { reinserts: true, guard: Some(SCRIPT_IS_CURRENT) };
-    let (item, serial) =
-        (plan.group.target.quoted(), verification::current_serial(&diff.servers.context).await?);
+    let item = plan.group.target.quoted();
+    let serial = verification::current_serial(&diff.servers.context).await?;
     let mut guard = diff.script_guard.lock().await;
     let mut writer = diff.writer().await?;
-    let (mut outcomes, mut sections) = (Vec::new(), BTreeMap::<ScriptSection, String>::new());
-    for (_, differences) in confirmed {
+
+    let mut outcomes = Vec::new();
+    let mut sections = BTreeMap::<ScriptSection, String>::new();
+    for ConfirmedRows { differences, .. } in confirmed {
         let steps = plan_steps(plan, differences, options);
         for Step { section, statement, count, .. } in steps.as_deref().unwrap_or_default() {
             let guard = guard.get_or_insert(ScriptGuard { row_requests, serial });
             guard.row_requests = guard.row_requests.min(row_requests);
 
-            let (line, text) = (format_line(&writer, statement), sections.entry(*section).or_default());
+            let line = format_line(&writer, statement);
+            let text = sections.entry(*section).or_default();
             for _ in 0..*count {
                 text.push_str(&line);
                 if text.len() > MAX_BUFFERED_BYTES {
@@ -58,6 +54,7 @@ pub async fn append_to_script(
         }
         outcomes.push(steps.err().unwrap_or(RepairOutcome::NotAttempted));
     }
+
     for (section, text) in sections {
         writer.append_script(section, &item, &text).await.map_err(|error| classify_target_error(&error))?;
     }
@@ -85,15 +82,11 @@ pub async fn finish_script(diff: &DiffContext) -> Result<(), Failure> {
     let current_serial = verification::serial_sql(&diff.servers.context).await?;
     let guard = diff.script_guard.lock().await;
     let mut writer = diff.writer().await?;
+
     let written = match &*guard {
         None => {
-            writer
-                .append_script(
-                    ScriptSection::Header,
-                    "",
-                    "-- dmctl diff has found no rows to change for this source.\n",
-                )
-                .await
+            let text = "-- dmctl diff has found no rows to change for this source.\n";
+            writer.append_script(ScriptSection::Header, "", text).await
         }
         Some(ScriptGuard { row_requests, serial }) => {
             writer.finish_script(*row_requests, &format!("{current_serial} <=> {serial}")).await

@@ -37,25 +37,26 @@ pub fn plan_steps(
     options: StepOptions<'_>,
 ) -> Result<Vec<Step>, RepairOutcome> {
     let rejected = |reason: &str| RepairOutcome::Rejected { reason: reason.into(), is_collision: false };
-    let repair = plan
-        .repair
-        .as_ref()
-        .ok_or(RepairOutcome::NotAttempted)?
-        .as_ref()
-        .map_err(|reason| rejected(reason))?;
+    let repair = match &plan.repair {
+        None => return Err(RepairOutcome::NotAttempted),
+        Some(Err(reason)) => return Err(rejected(reason)),
+        Some(Ok(repair)) => repair,
+    };
 
     let mut steps = Vec::new();
     for difference in differences {
-        if let (DifferenceKind::Changed { .. }, Some(reason)) =
-            (&difference.kind, &plan.group.unreadable_source)
+        if let DifferenceKind::Changed { .. } = difference.kind
+            && let Some(reason) = &plan.group.unreadable_source
         {
             return Err(rejected(&format!("the target's row may belong to another source table: {reason}")));
         }
+
         let statements =
             statements_for(repair, difference, options).map_err(|error| rejected(&error.to_string()))?;
         if statements.is_empty() {
             return Err(rejected("the target computes other values for a generated column"));
         }
+
         steps.extend(statements.into_iter().map(|(section, statement)| Step {
             section,
             statement,

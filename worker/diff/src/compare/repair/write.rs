@@ -16,7 +16,7 @@ use super::{
     statements::{Step, StepOptions, plan_steps},
 };
 use crate::{
-    compare::{Comparison, Difference, DifferenceKind},
+    compare::{Comparison, ConfirmedRows, Difference, DifferenceKind},
     error::ensure_not_sealed,
     repair_record,
 };
@@ -62,7 +62,7 @@ impl Fix {
 pub async fn apply(
     comparison: Comparison<'_>,
     applied: &AppliedState,
-    confirmed: &[(u128, Vec<Difference<'_>>)],
+    confirmed: &[ConfirmedRows<'_>],
     reinserts: bool,
     repaired: &mut u64,
 ) -> Result<Vec<RepairOutcome>, Failure> {
@@ -73,22 +73,26 @@ pub async fn apply(
             "the idle side may have had a foreign write during the repair",
         ));
     }
+
     let mut writer = comparison.diff.writer().await?;
     let mut outcomes = vec![RepairOutcome::Overtaken; confirmed.len()];
     let mut fixes = Vec::new();
-    for (index, (_, differences)) in confirmed.iter().enumerate() {
+    for (index, ConfirmedRows { differences, .. }) in confirmed.iter().enumerate() {
         match plan_fix(comparison, index, differences, reinserts, writer.max_allowed_packet()) {
             Ok(fix) => fixes.push(fix),
             Err(outcome) => outcomes[index] = outcome,
         }
     }
+
     if fixes.iter().flat_map(|fix| &fix.steps).any(|step| step.record.is_some()) {
         comparison.diff.record_upkeep.prepare(&comparison.diff.servers.context).await?;
     }
+
     fixes.sort_by_key(|fix| fix.steps.iter().map(|step| step.section).min());
-    let mut requests =
-        split_into_requests(comparison, &fixes, reinserts, MAX_REQUEST_BYTES.min(writer.max_request_bytes()));
+    let max_bytes = MAX_REQUEST_BYTES.min(writer.max_request_bytes());
+    let mut requests = split_into_requests(comparison, &fixes, reinserts, max_bytes);
     requests.reverse();
+
     let mut errors = 0;
     while let Some(request) = requests.pop() {
         let rejection = match writer.repair(applied, &build_batch(comparison, request)).await {
@@ -101,6 +105,7 @@ pub async fn apply(
                 continue;
             }
             Ok(false) => {
+                // The fence has rejected the request. The remaining outcomes stay `Overtaken`.
                 ensure_not_sealed(&mut writer, &comparison.diff.servers.context.task).await?;
                 break;
             }
@@ -110,12 +115,16 @@ pub async fn apply(
             }
             Err(error) => rejection(&error).ok_or_else(|| classify_target_error(&error))?,
         };
+
+        // Halving the request isolates the rows that the target rejects.
         errors += 1;
         if request.len() > 1 && errors < MAX_ISOLATED_ERRORS {
             let (first, second) = request.split_at(request.len() / 2);
             requests.extend([second, first]);
         } else {
-            request.iter().for_each(|fix| outcomes[fix.index] = rejection.clone());
+            for fix in request {
+                outcomes[fix.index] = rejection.clone();
+            }
         }
     }
     Ok(outcomes)
@@ -132,6 +141,7 @@ fn plan_fix(
     let mut steps =
         plan_steps(comparison.plan, differences, StepOptions { reinserts, ..StepOptions::default() })?;
     let context = &comparison.diff.servers.context;
+
     if let Some(Ok(repair)) = &comparison.plan.repair {
         let table = &comparison.plan.group.target;
         let is_extra = differences.iter().all(|found| matches!(found.kind, DifferenceKind::Extra { .. }));
@@ -143,16 +153,21 @@ fn plan_fix(
             });
         }
     }
+
     let bytes: usize = steps.iter().map(Step::bytes).sum();
     if bytes > max_packet - max_packet / 16 {
         let reason = format!("a statement of {bytes} bytes exceeds the target's max_allowed_packet");
         return Err(RepairOutcome::Rejected { reason: reason.into(), is_collision: false });
     }
+
     let weight = steps.iter().map(|step| statement_weight(comparison, step)).max().unwrap_or(1);
-    let max_count =
-        ((MAX_REQUEST_BYTES.min(max_packet / 2) / bytes) as u64).clamp(1, MAX_REQUEST_STATEMENTS / weight);
-    steps.iter_mut().for_each(|step| step.count = step.count.min(max_count));
+    let fitting_count = (MAX_REQUEST_BYTES.min(max_packet / 2) / bytes) as u64;
+    let max_count = fitting_count.clamp(1, MAX_REQUEST_STATEMENTS / weight);
+    for step in &mut steps {
+        step.count = step.count.min(max_count);
+    }
     let rows = differences.iter().map(|difference| difference.count.min(max_count)).sum();
+
     Ok(Fix {
         index,
         steps,
@@ -180,32 +195,46 @@ fn split_into_requests<'a>(
     reinserts: bool,
     max_bytes: usize,
 ) -> Vec<&'a [Fix]> {
-    let (mut requests, mut start, mut bytes, mut statements) = (Vec::new(), 0, 0, 0);
+    let mut requests = Vec::new();
+    let mut start = 0;
+    let mut bytes = 0;
+    let mut statements = 0;
     for (end, fix) in fixes.iter().enumerate() {
-        if end > start
-            && (bytes + fix.bytes() > max_bytes || (statements >= MAX_REQUEST_STATEMENTS && !reinserts))
-        {
+        let is_too_large = bytes + fix.bytes() > max_bytes;
+        let is_too_slow = statements >= MAX_REQUEST_STATEMENTS && !reinserts;
+        if end > start && (is_too_large || is_too_slow) {
             requests.push(&fixes[start..end]);
-            (start, bytes, statements) = (end, 0, 0);
+            start = end;
+            bytes = 0;
+            statements = 0;
         }
+
         bytes += fix.bytes();
         statements +=
             fix.steps.iter().map(|step| step.count * statement_weight(comparison, step)).sum::<u64>();
     }
-    requests.extend(Some(&fixes[start..]).filter(|rest| !rest.is_empty()));
+
+    if start < fixes.len() {
+        requests.push(&fixes[start..]);
+    }
     requests
 }
 
 /// Builds a batch in which each statement must match exactly one row.
 fn build_batch(comparison: Comparison<'_>, fixes: &[Fix]) -> Batch {
-    let (servers, mut batch) = (&comparison.diff.servers, Batch::new());
-    let (source, shards) = (servers.context.identity.server(), &comparison.plan.group.shards);
-    let origins = shards
+    let servers = &comparison.diff.servers;
+    let source = servers.context.identity.server();
+    let mut batch = Batch::new();
+    let origins = comparison
+        .plan
+        .group
+        .shards
         .iter()
         .filter(|shard| shard.source == servers.own)
         .map(|shard| Origin::new(&source, &shard.name))
         .collect();
     batch.origins = OriginMarker { origins, ..OriginMarker::default() }.encode();
+
     let mut steps: Vec<&Step> = fixes.iter().flat_map(|fix| &fix.steps).collect();
     steps.sort_by_key(|step| step.section);
     let mut utc_offset = 0;

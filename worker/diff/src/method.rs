@@ -24,7 +24,7 @@ struct Throughput {
 
 impl Throughput {
     fn rate(&self) -> Option<f64> {
-        (self.seconds > 0.0).then(|| self.bytes / self.seconds)
+        if self.seconds > 0.0 { Some(self.bytes / self.seconds) } else { None }
     }
 }
 
@@ -56,11 +56,15 @@ impl MethodChooser {
         if self.configured != DiffMethod::Auto {
             return self.configured == DiffMethod::Checksum;
         }
+
         let mut measured = self.measured.lock();
         measured.chunks += 1;
         let Some(rows) = measured.rows.rate().filter(|rate| *rate < FAST_READ_RATE) else { return false };
+
+        // Checksums count as faster until they have been measured, so that they are tried.
         let is_faster = measured.checksums.rate().is_none_or(|checksums| checksums > rows * REQUIRED_GAIN);
-        is_faster != measured.chunks.is_multiple_of(RETRIAL_INTERVAL)
+        let is_retrial = measured.chunks.is_multiple_of(RETRIAL_INTERVAL);
+        if is_retrial { !is_faster } else { is_faster }
     }
 
     /// Records the duration of a survey. For checksums that disagreed, it includes reading the rows afterwards.

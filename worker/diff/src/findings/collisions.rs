@@ -33,14 +33,18 @@ impl Collisions {
     /// Returns a chunk that contains the rows, and their identities.
     pub fn into_chunk(self, plan: &TablePlan) -> (Chunk, HashSet<u128>) {
         let mut keys: HashMap<Side, Vec<_>> = HashMap::new();
-        self.0.values().for_each(|(side, key)| keys.entry(*side).or_default().push(key.as_slice()));
+        for (side, key) in self.0.values() {
+            keys.entry(*side).or_default().push(key.as_slice());
+        }
+
         let condition = |to| {
             let lookups = keys.iter().map(|(from, keys)| plan.comparison.lookup_condition(*from, to, keys));
             (to, format!("({})", Vec::from_iter(lookups).join(" OR ")))
         };
-        let chunk = match plan.comparison.supports_lookup() {
-            true => Chunk::Keys(plan.sides(&Chunk::WholeTable).into_iter().map(condition).collect()),
-            false => Chunk::WholeTable,
+        let chunk = if plan.comparison.supports_lookup() {
+            Chunk::Keys(plan.sides(&Chunk::WholeTable).into_iter().map(condition).collect())
+        } else {
+            Chunk::WholeTable
         };
         (chunk, self.0.keys().copied().collect())
     }

@@ -1,0 +1,22 @@
+//! What a subtask publishes once its tables can be compared.
+use std::sync::Arc;
+
+use dm_worker_core::{context::SubtaskContext, desired::DesiredSubtask};
+
+/// A subtask whose load has finished and whose target this worker has taken over.
+pub struct LoadedSubtask {
+    /// The desired state for which `context` was built.
+    pub desired: DesiredSubtask,
+    pub context: SubtaskContext,
+}
+
+impl LoadedSubtask {
+    /// Returns whether the context still applies. The source's configuration may have changed, because a paused subtask
+    /// starts no new attempt for that.
+    pub(crate) fn is_valid_for(&self, desired: &DesiredSubtask) -> bool {
+        self.desired.allows_same_attempt(&DesiredSubtask {
+            source_config: Arc::clone(&self.desired.source_config),
+            ..desired.clone()
+        })
+    }
+}
