@@ -45,6 +45,7 @@ pub mod config;
 mod config_cache;
 pub mod cutover;
 mod ddl_text;
+pub mod diff;
 pub mod error;
 pub mod error_text;
 pub mod finding;

@@ -9,7 +9,7 @@ mod script;
 pub use client::DiffClient;
 pub use json::format_report;
 pub use meter::DiffRate;
-pub use report::{DiffReport, differing_rows, object_state_name, percent_read, state_name, waiting_reason};
+pub use report::{DiffReport, object_state_name, percent_read, state_name, waiting_reason};
 pub use script::ScriptFile;
 
 use dm_proto::error::shell_word;

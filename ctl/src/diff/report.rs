@@ -1,12 +1,13 @@
-//! Decides what the result of a diff means. Only a finished diff that compared all its tables and objects is equal.
+//! The result of a diff, with its totals, its error and its exit code. `dm_proto::diff` decides whether it is equal.
 
 use super::DiffScope;
+use dm_proto::diff::{DiffVerdict, unmatched_entries};
 use dm_proto::error::{Code, Error};
 use dm_proto::pb::{
     DiffMode, DiffObject, DiffObjectState, DiffProgress, DiffStage, DiffTable, DiffTableState,
     GetDiffResponse,
 };
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 /// The progress or the result of a diff.
 #[derive(Clone, Debug, Default)]
@@ -75,7 +76,7 @@ impl DiffReport {
 
     /// Returns the tables that a repair would change.
     pub fn repairable_tables(&self) -> impl Iterator<Item = &DiffTable> {
-        self.response.tables.iter().filter(|table| differing_rows(table) > 0)
+        self.response.tables.iter().filter(|table| table.differing_rows() > 0)
     }
 
     /// Returns whether this is a repair that has left rows different, each for a reason that its table names.
@@ -93,44 +94,28 @@ impl DiffReport {
 
     /// Counts the tables of which some or all rows were not compared.
     pub fn incomplete_tables(&self) -> usize {
-        let is_complete = |table: &DiffTable| match table.state() {
-            DiffTableState::DiffTableEqual => table.not_compared == 0,
-            DiffTableState::DiffTableDifferent => table.not_compared == 0 && table.reason.is_empty(),
-            _ => false,
-        };
-        self.response.tables.iter().filter(|table| !is_complete(table)).count()
+        self.response.tables.iter().filter(|table| !table.is_fully_compared()).count()
     }
 
     /// Counts the tables whose rows or definition differ.
     pub fn different_tables(&self) -> usize {
-        let tables = self.response.tables.iter();
-        tables.filter(|t| t.state() == DiffTableState::DiffTableDifferent || differing_rows(t) > 0).count()
+        self.response.tables.iter().filter(|table| table.has_differences()).count()
     }
 
-    fn has_differences(&self) -> bool {
-        self.different_tables() > 0 || self.object_totals().different > 0
-    }
-
-    fn is_complete(&self) -> bool {
-        self.is_finished()
-            && self.incomplete_tables() == 0
-            && self.object_totals().not_compared == 0
-            && self.error().is_none()
+    /// Judges by the scope's selection, because a merged report has the response of a later diff of fewer tables.
+    fn verdict(&self) -> DiffVerdict {
+        DiffVerdict::from_tables(&self.response, &self.scope.tables)
     }
 
     /// Returns the state of all tables and objects together.
     pub fn state(&self) -> DiffTableState {
-        match self.response.stage() {
-            DiffStage::DiffRunning => DiffTableState::DiffTableRunning,
-            _ if self.has_differences() => DiffTableState::DiffTableDifferent,
-            _ if self.is_complete() => DiffTableState::DiffTableEqual,
-            _ => DiffTableState::DiffTableNotCompared,
-        }
+        self.verdict().state()
     }
 
     /// Returns 2 unless everything was compared, else 1 if something differs, else 0.
     pub fn exit_code(&self) -> u8 {
-        if self.is_complete() { u8::from(self.has_differences()) } else { 2 }
+        let verdict = self.verdict();
+        if verdict.is_complete { u8::from(verdict.has_differences) } else { 2 }
     }
 
     /// Returns the error of a diff that has failed, or that has finished without a table that it should have
@@ -146,26 +131,16 @@ impl DiffReport {
             let unexplained = || Code::DiffFailed.error(format!("the diff of task {task} failed"));
             return Some(errors.next().unwrap_or_else(unexplained));
         }
-        let message = match self.unmatched_selections().as_slice() {
-            _ if !self.is_finished() => return None,
+        if !self.is_finished() {
+            return None;
+        }
+
+        let message = match unmatched_entries(&self.scope.tables, &self.response.tables).as_slice() {
             [] if self.response.tables.is_empty() => format!("task {task} has no tables to compare"),
             [] => return None,
             names => format!("task {task} migrates no table that matches {}", names.join(", ")),
         };
         Some(Code::DiffRejected.error(message).with_workaround("Check the names, and the task's filters."))
-    }
-
-    /// Returns the entries of `--tables` that select nothing. A worker cannot reject them, because they may
-    /// name a table of another source.
-    fn unmatched_selections(&self) -> Vec<&str> {
-        let names = self.response.tables.iter().flat_map(|t| t.source_tables.iter().chain([&t.table]));
-        // The servers may ignore the letter case of names.
-        let names: HashSet<String> = names.map(|name| name.to_lowercase()).collect();
-        let matches = |entry: String| match entry.strip_suffix('*').filter(|rest| rest.ends_with('.')) {
-            Some(prefix) => names.iter().any(|name| name.starts_with(prefix)),
-            None => names.contains(&entry),
-        };
-        self.scope.tables.iter().map(String::as_str).filter(|entry| !matches(entry.to_lowercase())).collect()
     }
 
     /// Combines this report with a later diff of some of its tables. A table that the later diff has not
@@ -204,10 +179,6 @@ impl DiffReport {
             table.repaired += counts.get(&table.table).unwrap_or(&0);
         }
     }
-}
-
-pub fn differing_rows(table: &DiffTable) -> u64 {
-    table.missing + table.extra + table.different
 }
 
 pub fn state_name(state: DiffTableState) -> &'static str {

@@ -12,11 +12,13 @@ use axum::{
 use dm_net::Caller;
 use dm_proto::{
     config::{Role, check_yaml_limits, parse_yaml_tree, redact_secrets, with_values},
+    diff::{DiffVerdict, unmatched_entries},
     error::{Code, Error},
-    pb::master_server::Master,
+    pb::{GetDiffResponse, master_server::Master},
 };
+use prost::{DecodeError, Message as _};
 use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tonic::Status;
 
 use super::{
@@ -61,16 +63,31 @@ pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         "GetValidationError" get_validation_error,
         "OperateValidationError" operate_validation_error,
         "OperateDiff" operate_diff,
-        "GetDiff" get_diff,
         "GetDiffSql" get_diff_sql,
         "OperateCutover" operate_cutover,
         "GetCutover" get_cutover,
     }
+
+    let get_diff = calls.handler("GetDiff", |s, r| s.get_diff(r)).with_extra_fields(diff_verdict);
     router
+        .route("/GetDiff", post(get_diff))
         .route("/session", post(get_session).with_state(Arc::clone(&node)))
         .route("/file", post(get_config_file).with_state(Arc::clone(service)))
         .route("/edit", post(edit_config_file))
         .layer(from_fn_with_state(node, reject_cross_origin))
+}
+
+/// Returns the field `verdict`, from which the page shows the outcome of a finished diff. The field is meaningful
+/// only if the page has requested the tables.
+fn diff_verdict(response: &[u8]) -> Result<Map<String, Value>, DecodeError> {
+    let diff = GetDiffResponse::decode(response)?;
+    let verdict = DiffVerdict::from_tables(&diff, &diff.selected_tables);
+    let json = json!({
+        "has_differences": verdict.has_differences,
+        "is_complete": verdict.is_complete,
+        "unmatched": unmatched_entries(&diff.selected_tables, &diff.tables),
+    });
+    Ok(Map::from_iter([("verdict".to_owned(), json)]))
 }
 
 /// Rejects requests from pages of other origins, requests that are not JSON and, without TLS, requests for an
@@ -85,6 +102,7 @@ async fn reject_cross_origin(State(node): State<Arc<Node>>, request: Request, ne
     {
         return error_response(&Status::permission_denied(origin::cross_origin_message(&parts)));
     }
+
     // A cross-origin form can send other content types.
     if parts.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
         return error_response(&Status::invalid_argument(
@@ -136,6 +154,7 @@ async fn get_config_file(
     // Use this master's own privileges. The secrets are masked below.
     let mut request = tonic::Request::new(());
     request.extensions_mut().insert(Caller::default());
+
     let (listed, name, missing) = match requested {
         FileRequest::Task(name) => {
             let listed = service.list_task_configs(request).await.map(tonic::Response::into_inner);
@@ -148,6 +167,7 @@ async fn get_config_file(
             (listed.map(|l| (l.result, l.msg, l.source_configs)), id, missing)
         }
     };
+
     match listed {
         Ok((true, _, files)) => {
             file_response(files.get(&name).ok_or(missing).and_then(|file| redact_secrets(file)))
@@ -176,6 +196,7 @@ async fn edit_config_file(Extension(caller): Extension<Caller>, request: Request
     if let Err(error) = caller.require_role(Role::Operator, "editing a file") {
         return error_response(&dm_net::reject_request(&caller.name, &error));
     }
+
     let Body(EditRequest { file, changes }) = match Body::from_request(request, &()).await {
         Ok(body) => body,
         Err(response) => return response,
@@ -183,6 +204,7 @@ async fn edit_config_file(Extension(caller): Extension<Caller>, request: Request
     if let Err(error) = check_yaml_limits(&file) {
         return invalid_request(StatusCode::PAYLOAD_TOO_LARGE, &error);
     }
+
     file_response(with_values(
         &file,
         changes.into_iter().map(|c| (c.path, c.value.map(|value| value.to_string()))),

@@ -10,7 +10,7 @@ use axum::{
 };
 use dm_proto::{config::did_you_mean, metadata::FORGET_META};
 use futures::future::BoxFuture;
-use prost::Message;
+use prost::{DecodeError, Message};
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions,
 };
@@ -48,7 +48,11 @@ pub struct MethodHandler {
     rpc: JsonRpc,
     name: &'static str,
     call: EncodedCall,
+    extra_fields: Option<ExtraFields>,
 }
+
+/// Derives additional fields of the JSON response from the encoded gRPC response.
+type ExtraFields = fn(&[u8]) -> Result<Map<String, Value>, DecodeError>;
 
 impl JsonRpc {
     /// Returns the HTTP handler for the gRPC method `name`, which `call` invokes.
@@ -63,7 +67,7 @@ impl JsonRpc {
                 Ok(call(&service, request.map(|_| message)).await?.get_ref().encode_to_vec())
             })
         });
-        MethodHandler { rpc: self.clone(), name, call }
+        MethodHandler { rpc: self.clone(), name, call, extra_fields: None }
     }
 }
 
@@ -86,16 +90,27 @@ impl Handler<(), ()> for MethodHandler {
 }
 
 impl MethodHandler {
+    /// Adds fields that the gRPC method does not have to each response.
+    pub fn with_extra_fields(self, extra_fields: ExtraFields) -> Self {
+        Self { extra_fields: Some(extra_fields), ..self }
+    }
+
     /// Calls the method, and returns its response as JSON.
     async fn respond(self, mut parts: Parts, body: &[u8]) -> Result<Vec<u8>, Status> {
         let (input, output) = method_types(self.name)?;
         let message = decode_request(input, &mut parts, body).await?.encode_to_vec();
+
         let forget =
             parts.headers.remove(FORGET_META).map(|value| (HeaderName::from_static(FORGET_META), value));
         let metadata = MetadataMap::from_headers(forget.into_iter().collect());
         let request = tonic::Request::from_parts(metadata, parts.extensions, message);
         let response = (self.call)(self.rpc.service, request).await?;
-        encode_response(output, &response, self.rpc.form)
+
+        let text = encode_response(output, &response, self.rpc.form)?;
+        let Some(extra_fields) = self.extra_fields else { return Ok(text) };
+        let mut json: Map<String, Value> = serde_json::from_slice(&text).map_err(internal_error)?;
+        json.extend(extra_fields(&response).map_err(internal_error)?);
+        serde_json::to_vec(&json).map_err(internal_error)
     }
 }
 
@@ -125,6 +140,7 @@ async fn decode_request(
         [] => Map::new(),
         body => serde_json::from_slice(body).map_err(|e| bad(&e))?,
     };
+
     let query = parts.extract::<Query<Vec<(String, String)>>>().await.map_err(|e| bad(&e))?;
     let path = parts.extract::<Path<Vec<(String, String)>>>().await.map_err(|e| bad(&e))?;
     for (name, text) in query.0.into_iter().chain(path.0) {
@@ -133,10 +149,13 @@ async fn decode_request(
         let value = parameter_value(&field, text);
         match json.get_mut(&name) {
             Some(Value::Array(list)) if field.is_list() => list.push(value),
-            _ if field.is_list() => drop(json.insert(name, json!([value]))),
-            _ => drop(json.insert(name, value)),
+            _ => {
+                let value = if field.is_list() { json!([value]) } else { value };
+                json.insert(name, value);
+            }
         }
     }
+
     let is_known = |name: &str| kind.fields().any(|field| field.name() == name || field.json_name() == name);
     if let Some(name) = json.keys().find(|name| !is_known(name)) {
         return Err(unknown_field(&kind, name));

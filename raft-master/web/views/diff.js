@@ -18,28 +18,13 @@ const MAX_NAMES = 5;
 const isRunning = (diff) => diff.stage === "DIFF_RUNNING";
 const listNames = (names) => names.slice(0, MAX_NAMES).join(", ") + (names.length > MAX_NAMES ? ", …" : "");
 
-/** Returns the selected names that match no table. The servers may ignore their letter case. */
-function unmatchedNames({ tables, selected_tables }) {
-  const names = new Set(tables.flatMap((item) => [item.table, ...item.source_tables]).map((name) => name.toLowerCase()));
-  const matches = (entry) =>
-    entry.endsWith(".*") ? [...names].some((name) => name.startsWith(entry.slice(0, -1))) : names.has(entry);
-  return selected_tables.filter((entry) => !matches(entry.toLowerCase()));
-}
-
-/** Renders the outcome of `diff`. It is equal only if `result` shows that every selected table and object was fully compared. */
+/** Renders the outcome of `diff`. The master decides whether a finished diff is equal, and sends that with `result`. */
 function outcomeBadges(diff, result) {
   if (isRunning(diff)) return badge("info", diff.mode === "DIFF_REPAIR" ? t("Repairing") : t("Comparing"));
   if (diff.stage === "DIFF_STOPPED") return badge("warn", t("Stopped"));
   if (diff.stage === "DIFF_FAILED") return badge("bad", t("Failed"));
   if (!result) return badge("idle", t("Finished"));
-  const isDifferent = (item) => item.state === "DIFF_TABLE_DIFFERENT";
-  const isCompared = (item) => !item.not_compared && (item.state === "DIFF_TABLE_EQUAL" || (isDifferent(item) && !item.reason));
-  const isComplete =
-    result.tables.length > 0 &&
-    !result.unmatched.length &&
-    result.tables.every(isCompared) &&
-    !sumOf(diff.sources, "objects_not_compared");
-  const differs = result.tables.some(isDifferent) || sumOf(diff.sources, "objects_different") > 0;
+  const { has_differences: differs, is_complete: isComplete } = result.verdict;
   return [
     differs ? badge("bad", t("Different")) : isComplete && badge("ok", t("Equal")),
     !isComplete && badge("warn", t("Incomplete")),
@@ -77,8 +62,8 @@ function summary(diff, result, selectedSources) {
       diff.mode === "DIFF_REPAIR" && [t("Repaired"), total("repaired")],
     ),
     diff.sources.map(sourceProblem).filter(Boolean).slice(0, MAX_NAMES),
-    result?.unmatched.length > 0 &&
-      h("p.outdated", t("The task migrates no table that matches {names}.", { names: listNames(result.unmatched) })),
+    result?.verdict.unmatched.length > 0 &&
+      h("p.outdated", t("The task migrates no table that matches {names}.", { names: listNames(result.verdict.unmatched) })),
     selection && h("p.hint", t("This diff covers only {selection}", { selection })),
   );
 }
@@ -119,7 +104,7 @@ export function diffView(task) {
     isFetching = true;
     try {
       const response = await call("GetDiff", { task, tables: true, samples: hasRole("operator") });
-      details = { ...response, tables: sortTables(response.tables), unmatched: unmatchedNames(response) };
+      details = { ...response, tables: sortTables(response.tables) };
       nextFetchAt = performance.now() + response.tables.length * REFRESH_MS_PER_TABLE;
       error = null;
     } catch (failure) {

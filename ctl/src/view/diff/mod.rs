@@ -5,7 +5,7 @@ mod rows;
 mod summary;
 
 use super::blocks::{join_blocks, paragraph};
-use crate::diff::{DiffReport, differing_rows, object_state_name, percent_read, state_name};
+use crate::diff::{DiffReport, object_state_name, percent_read, state_name};
 use crate::terminal::{Column, Grid, Line, Screen, Tone, format_count, pluralise, progress_bar, wrap};
 use dm_proto::pb::{DiffObjectState, DiffTable, DiffTableState};
 use std::cmp::Reverse;
@@ -39,7 +39,7 @@ const PLAN_COLUMNS: [Column; 4] = [
 /// late so that it stays on the screen.
 pub fn render_diff(report: &DiffReport, message: &str, screen: &Screen) -> String {
     let mut tables: Vec<&DiffTable> = report.response.tables.iter().collect();
-    tables.sort_by_key(|t| (attention_rank(t), Reverse(differing_rows(t) + t.repaired), t.notes.is_empty()));
+    tables.sort_by_key(|t| (attention_rank(t), Reverse(t.differing_rows() + t.repaired), t.notes.is_empty()));
     let rows = tables.iter().take(MAX_LISTED_TABLES).map(|table| result_row(table, screen));
     let mut list = Grid::new(RESULT_COLUMNS, rows).render(screen);
     list.extend(omission(tables.len(), MAX_LISTED_TABLES, "more table"));
@@ -60,7 +60,7 @@ pub fn render_diff(report: &DiffReport, message: &str, screen: &Screen) -> Strin
 pub fn render_repair_plan(report: &DiffReport, screen: &Screen) -> String {
     let mut tables: Vec<&DiffTable> = report.repairable_tables().collect();
     // Deletions come first, because the source has no copy of those rows.
-    tables.sort_by_key(|table| Reverse((table.extra, differing_rows(table))));
+    tables.sort_by_key(|table| Reverse((table.extra, table.differing_rows())));
     let rows = tables.iter().take(MAX_LISTED_TABLES).map(|t| {
         [t.table.clone(), format_count(t.missing), format_count(t.different), format_count(t.extra)]
             .map(Line::plain)
@@ -166,11 +166,11 @@ fn render_details(table: &DiffTable, screen: &Screen) -> Vec<Line> {
         lines.extend(omission(texts.len(), MAX_DETAILS, noun).map(indent));
     }
 
-    if differing_rows(table) > 0 && !table.samples.is_empty() {
+    if table.differing_rows() > 0 && !table.samples.is_empty() {
         let samples = table.samples.iter().take(MAX_DETAILS);
         lines.extend(samples.clone().flat_map(|row| rows::render_row(row, screen)));
         let shown: u64 = samples.map(|row| row.count.max(1)).sum();
-        lines.extend(omission(differing_rows(table) as usize, shown as usize, "more row").map(indent));
+        lines.extend(omission(table.differing_rows() as usize, shown as usize, "more row").map(indent));
     }
 
     if !lines.is_empty() {

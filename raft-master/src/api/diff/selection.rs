@@ -1,7 +1,10 @@
 //! Checks the sources and tables that a diff request selects.
 use std::collections::BTreeSet;
 
-use dm_proto::error::{Code, Error, shell_word};
+use dm_proto::{
+    diff::selecting_entries,
+    error::{Code, Error, shell_word},
+};
 use dm_state::State;
 use futures::{StreamExt as _, stream};
 
@@ -87,8 +90,9 @@ pub async fn check_tables_migrated(
         }
         for t in &listing.tables {
             for (database, table) in [(&t.schema, &t.table), (&t.target_schema, &t.target_table)] {
-                unmatched.remove(format!("{database}.{table}").as_str());
-                unmatched.remove(format!("{database}.*").as_str());
+                for entry in selecting_entries(database, table) {
+                    unmatched.remove(entry.as_str());
+                }
             }
         }
     }
@@ -101,7 +105,8 @@ fn unmatched_error(task: &str, unmatched: &BTreeSet<&str>) -> Error {
         0 => String::new(),
         count => format!(" and {count} more"),
     };
-    let (names, word) = (names.join(", "), shell_word(task));
+    let names = names.join(", ");
+    let word = shell_word(task);
     Code::DiffRejected
         .error(format!("task {task} migrates no table that matches {names}{more} from the selected sources"))
         .with_workaround(format!(

@@ -1,7 +1,11 @@
 //! The `/tasks/{task-name}/diff` endpoints.
 use axum::http::{Method, StatusCode};
-use dm_proto::pb::{
-    DiffMode, DiffOp, GetDiffRequest, GetDiffSqlRequest, OperateDiffRequest, master_server::Master,
+use dm_proto::{
+    diff::{DiffVerdict, state_from_totals},
+    pb::{
+        DiffMode, DiffOp, GetDiffRequest, GetDiffResponse, GetDiffSqlRequest, OperateDiffRequest,
+        master_server::Master,
+    },
 };
 
 use super::{
@@ -94,9 +98,24 @@ async fn get_diff(client: Client, parameters: Parameters, _: NoBody) -> Result<F
         samples,
         wait_ms: parameters.number("wait_ms").unwrap_or(0).try_into().unwrap_or(u32::MAX),
     };
+
+    let mut diff = fetch_diff(&client, request.clone()).await?;
+    if !tables {
+        if let Some(state) = state_from_totals(&diff) {
+            return Ok(Found(diff_json(diff, state, false)));
+        }
+        // The caller does not want the tables, but the state depends on them.
+        diff = fetch_diff(&client, GetDiffRequest { tables: true, wait_ms: 0, ..request }).await?;
+    }
+
+    let state = DiffVerdict::from_tables(&diff, &diff.selected_tables).state();
+    Ok(Found(diff_json(diff, state, tables)))
+}
+
+async fn fetch_diff(client: &Client, request: GetDiffRequest) -> Result<GetDiffResponse, ApiError> {
     let response = client.service.get_diff(client.request(request)).await?.into_inner();
     check_response(response.result, &response.msg, &[])?;
-    Ok(Found(diff_json(response, tables)))
+    Ok(response)
 }
 
 async fn get_diff_sql(client: Client, parameters: Parameters, _: NoBody) -> Result<Found<DiffSql>, ApiError> {

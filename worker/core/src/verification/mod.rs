@@ -7,6 +7,7 @@ mod store;
 
 use std::time::{Duration, SystemTime};
 
+use dm_proto::diff::selects_table;
 use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement},
@@ -121,12 +122,9 @@ pub async fn acknowledge(context: &SubtaskContext, entries: &[String]) -> Result
     let names = update_and_save(context, |ledger| {
         let mut names = Vec::new();
         for table in ledger.tables.clone().unwrap_or_default() {
-            let name = format!("{}.{}", table.schema, table.table);
-            let is_selected = entries.is_empty()
-                || entries.contains(&name)
-                || entries.contains(&format!("{}.*", table.schema));
+            let is_selected = entries.is_empty() || selects_table(entries, &table.schema, &table.table);
             if is_selected && ledger.acknowledge(&table) {
-                names.push(name);
+                names.push(format!("{}.{}", table.schema, table.table));
             }
         }
         names

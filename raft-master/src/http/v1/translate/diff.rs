@@ -6,9 +6,9 @@ use crate::http::v1::schema::{
     DiffRowKind, DiffStage, DiffState, DiffStatus, DiffTable, DiffValue, UnverifiedTable, Verification,
 };
 
-/// Converts a diff. Unless `with_tables` is set, the tables are absent, because an empty list would suggest that
-/// no table differs.
-pub fn diff_json(diff: pb::GetDiffResponse, with_tables: bool) -> Diff {
+/// Converts a diff with its overall `state`. Unless `with_tables` is set, the tables are absent, because an empty list
+/// would suggest that no table differs.
+pub fn diff_json(diff: pb::GetDiffResponse, state: pb::DiffTableState, with_tables: bool) -> Diff {
     Diff {
         id: diff.id,
         mode: match diff.mode() {
@@ -23,7 +23,7 @@ pub fn diff_json(diff: pb::GetDiffResponse, with_tables: bool) -> Diff {
             pb::DiffStage::DiffStopped => DiffStage::Stopped,
             pb::DiffStage::DiffFailed => DiffStage::Failed,
         },
-        state: overall_state(&diff),
+        state: state_json(state),
         started_at_ms: diff.started_at_ms,
         selected_tables: diff.selected_tables,
         objects: objects_json(&diff.sources),
@@ -32,16 +32,13 @@ pub fn diff_json(diff: pb::GetDiffResponse, with_tables: bool) -> Diff {
     }
 }
 
-/// A diff is equal only if it has finished, has compared a table, and has found every table and object equal.
-fn overall_state(diff: &pb::GetDiffResponse) -> DiffState {
-    let sources = || diff.sources.iter();
-    let all_equal = sources().any(|s| s.tables > 0)
-        && sources().all(|s| s.tables_equal == s.tables && s.objects_not_compared == 0);
-    match diff.stage() {
-        pb::DiffStage::DiffRunning => DiffState::Running,
-        _ if sources().any(|s| s.tables_different > 0 || s.objects_different > 0) => DiffState::Different,
-        pb::DiffStage::DiffFinished if all_equal => DiffState::Equal,
-        _ => DiffState::NotCompared,
+fn state_json(state: pb::DiffTableState) -> DiffState {
+    match state {
+        pb::DiffTableState::DiffTablePending => DiffState::Pending,
+        pb::DiffTableState::DiffTableRunning => DiffState::Running,
+        pb::DiffTableState::DiffTableEqual => DiffState::Equal,
+        pb::DiffTableState::DiffTableDifferent => DiffState::Different,
+        pb::DiffTableState::DiffTableNotCompared => DiffState::NotCompared,
     }
 }
 
@@ -96,13 +93,7 @@ fn object_json(source: &str, object: &pb::DiffObject) -> DiffObject {
 
 fn table_json(table: pb::DiffTable) -> DiffTable {
     DiffTable {
-        state: match table.state() {
-            pb::DiffTableState::DiffTablePending => DiffState::Pending,
-            pb::DiffTableState::DiffTableRunning => DiffState::Running,
-            pb::DiffTableState::DiffTableEqual => DiffState::Equal,
-            pb::DiffTableState::DiffTableDifferent => DiffState::Different,
-            pb::DiffTableState::DiffTableNotCompared => DiffState::NotCompared,
-        },
+        state: state_json(table.state()),
         source_name_list: table.sources,
         table: table.table,
         source_tables: table.source_tables,
