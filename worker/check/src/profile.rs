@@ -83,10 +83,11 @@ pub async fn check_cascade_support(
     let keys =
         keys.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys of the source"))?;
     let migrated = |child: &TableName| routes.iter().any(|route| route.source == *child);
-    let Some((child, ..)) = keys.iter().find(|(child, _, cascades)| *cascades && migrated(child)) else {
+    let Some(key) = keys.iter().find(|key| key.cascades && migrated(&key.child)) else {
         return Ok(());
     };
 
+    let child = &key.child;
     let message = format!(
         "table {child} has a cascading foreign key, but the source does not log cascaded changes and the \
          target does not perform them"

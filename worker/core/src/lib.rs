@@ -1,4 +1,4 @@
-//! The state and the mechanisms of a subtask that several of the worker's features share.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 pub mod added;
 pub mod checkpoint;

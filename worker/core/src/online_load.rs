@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     context::SubtaskContext,
     key_bound::KeyBound,
-    tables::{registry::TableRegistry, schema_tracker::SchemaTracker, table::ReplicatedTable},
-    transaction::assembler::{Statement, Transaction},
+    tables::{ReplicatedTable, SchemaTracker, TableRegistry},
+    transaction::{Statement, Transaction},
     unit::UnitEnd,
 };
 

@@ -15,7 +15,7 @@ use anyhow::{anyhow, bail};
 use dm_schema::{BrokenTokens, RowWriter};
 use dm_target::Broken;
 
-use crate::transaction::spool::SpooledRows;
+use crate::transaction::SpooledRows;
 
 static BROKEN: OnceLock<Broken> = OnceLock::new();
 static HOLD_DIR: OnceLock<PathBuf> = OnceLock::new();

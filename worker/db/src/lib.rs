@@ -1,4 +1,4 @@
-//! Reads from database servers: connections, catalogs, privileges, and the identity and binlog positions of a source.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 pub mod catalog;
 pub mod connection;

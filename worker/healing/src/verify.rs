@@ -22,7 +22,10 @@ use dm_worker_core::{
     target_server::TargetCatalog,
     verification::{self, Outcome, RowEffect, Suspicion, TableResult},
 };
-use dm_worker_db::failure::{Failure, RetryPolicy, TableFault};
+use dm_worker_db::{
+    catalog::ForeignKeyEdge,
+    failure::{Failure, RetryPolicy, TableFault},
+};
 use dm_worker_diff::{SettledTable, TableVerifier};
 use dm_worker_scan::TableGraph;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -205,14 +208,14 @@ impl Healer<'_> {
 
         let keys = TargetCatalog::new(self.context).foreign_keys().await?;
         let cascades =
-            TableGraph::new(keys.iter().filter(|key| key.2).map(|(child, parent, _)| (parent, child)));
+            TableGraph::new(keys.iter().filter(|key| key.cascades).map(|key| (&key.parent, &key.child)));
 
         verification::update(status, |ledger| {
             let parents = ledger.healing_tables().filter(|(_, suspicion)| concerns_children(suspicion));
             let parents = Vec::from_iter(parents.map(|(table, found)| (table.clone(), found.clone())));
             for (table, suspicion) in parents {
                 let descendants = cascades.reachable(&table);
-                for (child, parent, _) in &keys {
+                for ForeignKeyEdge { child, parent, .. } in &keys {
                     if !ledger.facts(child).may_heal() {
                         continue;
                     }

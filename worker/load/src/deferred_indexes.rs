@@ -68,9 +68,8 @@ pub async fn choose_deferred_indexes(
     }
 
     // The target may already have a child table that references a table which does not exist yet.
-    let target_parents = TargetCatalog::new(context).foreign_keys().await?;
-    let target_parents: BTreeSet<TableName> =
-        target_parents.into_iter().map(|(_, parent, _)| parent).collect();
+    let target_keys = TargetCatalog::new(context).foreign_keys().await?;
+    let target_parents: BTreeSet<TableName> = target_keys.into_iter().map(|key| key.parent).collect();
     for entry in entries {
         entry.defers_indexes &=
             !parents.contains(&entry.source()) && !target_parents.contains(&entry.target());

@@ -72,9 +72,9 @@ async fn can_follow_binlog(load: &Load<'_>, conn: &mut Conn) -> Result<bool, Fai
             && state.tables.contains_key(parent)
             && !load.context.profile.lacks.contains(&Feature::ForeignKeys)
     };
-    let loses_cascade = keys.iter().any(|(child, parent, cascades)| {
-        *cascades && load.rules.migrates(child) && !is_repeated(child, parent)
-    });
+    let loses_cascade = keys
+        .iter()
+        .any(|key| key.cascades && load.rules.migrates(&key.child) && !is_repeated(&key.child, &key.parent));
     Ok(status.do_db.is_empty() && status.ignore_db.is_empty() && !loses_cascade)
 }
 

@@ -21,11 +21,8 @@ use super::{
     rule_change::RuleChange,
 };
 use crate::{
-    checkpoint::{lookalikes::read_lookalikes, rule_history::PreviousRules, scan_unapplied_ddl},
-    rules::{
-        Rules,
-        stored::{load_rules_text, parse_rules_text},
-    },
+    checkpoint::{PreviousRules, read_lookalikes, scan_unapplied_ddl},
+    rules::{Rules, load_rules_text, parse_rules_text},
 };
 
 /// The name of the pre-check. By listing it in `ignore-checking-items`, the operator confirms that the target

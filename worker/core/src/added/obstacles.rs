@@ -11,7 +11,7 @@ use dm_proto::{
 };
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, ddl::DdlStatement};
 use dm_worker_db::{
-    catalog::{self, Occupancy},
+    catalog::{self, ForeignKeyEdge, Occupancy},
     connection::QueryTimeout,
     failure::{Failure, from_mysql},
     server::ServerInfo,
@@ -20,8 +20,7 @@ use mysql_async::Conn;
 
 use super::rule_change::{AffectedTables, RuleChange, objects_changed_by};
 use crate::{
-    checkpoint::reload_advice::reload_instructions, context::foreign_key_checks, rules::Rules,
-    transaction::text::abbreviate_sql,
+    checkpoint::reload_instructions, context::foreign_key_checks, rules::Rules, transaction::abbreviate_sql,
 };
 
 /// The workaround for an obstacle in the unread part of the binlog.
@@ -83,6 +82,7 @@ impl<'a> LoadCandidates<'a> {
             AffectedTables::Others => statement.iter().flat_map(objects_changed_by).find_map(merged_with)?,
             AffectedTables::Added => return None,
         };
+
         let sql =
             abbreviate_sql(&statement.iter().map(DdlStatement::canonical).collect::<Vec<_>>().join("; "));
         let reason = format!(
@@ -112,12 +112,19 @@ impl<'a> LoadCandidates<'a> {
         if identity.logs_cascades() && !checked {
             return Ok(None);
         }
+
         let keys = catalog::list_foreign_keys(source).await;
         let keys = keys
             .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys from the source"))?;
-        let joins = |added, other| self.targets.contains_key(added) && self.rules.previous.migrates(other);
-        let mut enforced = keys.iter().filter(|(_, _, cascades)| checked || *cascades);
-        Ok(enforced.find(|(child, parent, _)| joins(parent, child)).map(|(child, parent, _)| Obstacle {
+
+        let breaks_order = |key: &&ForeignKeyEdge| {
+            let is_enforced = checked || key.cascades;
+            is_enforced && self.targets.contains_key(&key.parent) && self.rules.previous.migrates(&key.child)
+        };
+        let Some(ForeignKeyEdge { child, parent, .. }) = keys.iter().find(breaks_order) else {
+            return Ok(None);
+        };
+        Ok(Some(Obstacle {
             reason: format!(
                 "the target enforces a foreign key of {child} to {parent}, so \
                  the parent must be copied before its child"
@@ -137,11 +144,13 @@ impl<'a> LoadCandidates<'a> {
     ) -> Result<Option<Obstacle>, Failure> {
         let others: Vec<Rules> = others.iter().map(Rules::new).collect::<Result<_, _>>()?;
         let routed = self.rules.previous.routed_tables(source_tables.iter())?;
+
         let mut non_empty = BTreeSet::new();
         for (name, to) in &self.targets {
             if target_occupancy(target, to).await? != Occupancy::HasRows {
                 continue;
             }
+
             let merged = routed.iter().any(|(_, routed)| may_be_same_table(routed, to))
                 || others.iter().any(|rules| rules.may_write_to(to));
             if !merged {
@@ -149,7 +158,9 @@ impl<'a> LoadCandidates<'a> {
                 let is_kept = keeps_target_rows
                     && !previously_migrated.contains(name)
                     && has_identity_key(target, to).await?;
-                non_empty.extend((!is_kept).then(|| to.quoted()));
+                if !is_kept {
+                    non_empty.insert(to.quoted());
+                }
             } else if previously_migrated.contains(name) || !has_identity_key(target, to).await? {
                 let reason = format!(
                     "target table {to} may contain an earlier copy of {name} mixed with rows of other tables"
@@ -157,8 +168,12 @@ impl<'a> LoadCandidates<'a> {
                 return Ok(Some(Obstacle { reason, remedy: Remedy::ReloadTask }));
             }
         }
+        if non_empty.is_empty() {
+            return Ok(None);
+        }
+
         let non_empty = Vec::from_iter(non_empty).join(", ");
-        Ok((!non_empty.is_empty()).then(|| Obstacle {
+        Ok(Some(Obstacle {
             reason: format!("the target already has rows in {}", abbreviate_sql(&non_empty)),
             remedy: Remedy::Other(format!(
                 "If these rows are an earlier copy, first run this on the target: DROP TABLE {non_empty};"

@@ -10,14 +10,11 @@ use super::{
     obstacles::CATCH_UP_WORKAROUND,
 };
 use crate::{
-    checkpoint::{
-        DmTables, check_source_continuity,
-        rule_history::{BaseStream, PreviousRules},
-    },
+    checkpoint::{BaseStream, DmTables, PreviousRules, check_source_continuity},
     context::SubtaskContext,
-    rules::stored::rules_text,
-    target_server::{self, errors::target_failure},
-    transaction::text::abbreviate_sql,
+    rules::rules_text,
+    target_server::{self, target_failure},
+    transaction::abbreviate_sql,
 };
 
 /// Returns a text that changes whenever anything is applied on the target, even a part of a transaction.

@@ -6,7 +6,7 @@ use dm_schema::{
 use dm_worker_db::failure::Failure;
 
 use crate::{
-    rules::{Rules, stored::parse_rules_text},
+    rules::{Rules, parse_rules_text},
     status::Lookalikes,
 };
 

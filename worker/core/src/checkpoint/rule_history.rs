@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     checkpoint::{StoredTables, compression::decompress_if_needed},
-    rules::stored::rules_text,
+    rules::rules_text,
 };
 
 /// The table rules as the checkpoint stores them. The field names are part of the checkpoint format.

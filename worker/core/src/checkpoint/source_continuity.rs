@@ -3,15 +3,15 @@ use dm_binlog::{BinlogPosition, Flavor, Gtid, GtidSet};
 use dm_proto::error::Code;
 use dm_target::{CheckpointRow, ExecutedSet, ResumePoint};
 use dm_worker_db::{
-    failure::{Failure, RetryPolicy},
-    server::{Role, ServerInfo},
+    failure::Failure,
     source::{SourceFingerprint, SourceGtids},
 };
 use tracing::warn;
 
 use super::{
     applied_before::AppliedBefore, earlier_gtids::lacks_only_earlier_gtids, galera::check_same_numbering,
-    resume_location::ResumeLocation, verify_source::verify_source_fingerprint,
+    late_replica::wait_for_late_replica, resume_location::ResumeLocation,
+    verify_source::verify_source_fingerprint,
 };
 use crate::context::SubtaskContext;
 
@@ -94,28 +94,6 @@ fn other_server_error(
              `dmctl start-task --remove-meta`. {reload}"
         )
     }))
-}
-
-/// Makes a failure about missing transactions wait for them, if `source` can still receive them. The address of a source
-/// can move to a replica before that replica has applied all that it has received.
-pub fn wait_for_late_replica(failure: Failure, source: &ServerInfo) -> Failure {
-    let follows_nobody =
-        source.role() == Role::Primary && source.cluster().is_none() && !source.may_hide_upstream();
-    if follows_nobody {
-        return failure.edit_workaround(|otherwise| {
-            format!(
-                "If you can still apply these transactions on this server, do so, then run `resume-task`. If they are \
-                 lost: {otherwise}"
-            )
-        });
-    }
-
-    failure.retry_policy(RetryPolicy::Unreachable).edit_workaround(|otherwise| {
-        format!(
-            "If this server is a replica that is still catching up, no action is needed: the task continues once the \
-             server has these transactions. If they are lost: {otherwise}"
-        )
-    })
 }
 
 /// Returns the source's GTIDs. Fails if a replicated transaction is missing: the source is then another

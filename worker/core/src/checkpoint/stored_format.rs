@@ -9,7 +9,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use crate::target_server::errors::classify_target_error;
+use crate::target_server::classify_target_error;
 
 /// Fails if a later release has written the meta rows of `source_id` in a format that this release cannot
 /// read.

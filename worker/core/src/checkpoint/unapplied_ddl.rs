@@ -6,10 +6,7 @@ use dm_schema::ddl::DdlStatement;
 use dm_target::{ExecutedSet, ResumePoint, TxnId};
 use dm_worker_db::{failure::Failure, server::ServerInfo, source::BinlogScan};
 
-use crate::transaction::{
-    statement::{SourceSyntax, parse_statement},
-    text,
-};
+use crate::transaction::{SourceSyntax, decode_query, parse_statement};
 
 /// Reads the source's binlog up to `until` or its end, and calls `visit` for each statement that is not in
 /// `executed`. Reads nothing if `executed` has no position to start from.
@@ -64,7 +61,7 @@ pub async fn scan_unapplied_ddl(
             Event::AnonymousGtid(_) => gtid = None,
             Event::MariaGtid(head) => gtid = Some(head.gtid.clone()),
             Event::Query(query) => {
-                let (sql, garbled) = text::decode_query(query);
+                let (sql, garbled) = decode_query(query);
                 if matches!(sql.trim(), "BEGIN" | "COMMIT" | "ROLLBACK") {
                     continue;
                 }

@@ -20,7 +20,7 @@ use dm_worker_db::{
 };
 use tracing::{info, warn};
 
-use super::{galera::other_node_failure, source_continuity::wait_for_late_replica};
+use super::{galera::other_node_failure, late_replica::wait_for_late_replica};
 use crate::{checkpoint::reload_advice::diverged_source_instructions, context::SubtaskContext};
 
 /// The server may have to skip a whole file until it finds a transaction.

@@ -17,7 +17,13 @@ mod unseen_triggers;
 pub mod visibility;
 mod watch;
 
-pub use hazard::{Hazard, format_name_list, is_ignored};
-pub use migrated::MigratedTables;
-pub use timeout::with_guard_timeout;
-pub use watch::GuardWatch;
+pub use self::{
+    automation::{Offenders, TriggersAndEvents},
+    binlog_filters::unlogged_databases,
+    hazard::{Hazard, format_name_list, is_ignored},
+    idle_side::has_no_foreign_write,
+    migrated::MigratedTables,
+    switched_tables::{SwitchedTables, keep_removed_seal, keep_seals},
+    timeout::with_guard_timeout,
+    watch::GuardWatch,
+};

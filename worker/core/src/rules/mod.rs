@@ -1,10 +1,19 @@
 //! Decides which tables and rows a subtask migrates, and what the tables are called on the target.
 pub mod expressions;
-pub mod hashes;
+pub(crate) mod hashes;
 mod lookalikes;
 mod online_names;
 pub(crate) mod row_filter;
 pub mod stored;
+
+pub use self::{
+    expressions::RowImageKind,
+    stored::{load_rules_text, load_selection, parse_rules_text, rules_text},
+};
+pub(crate) use self::{
+    hashes::{hash_table_rules, hash_task_rules},
+    row_filter::RowFilter,
+};
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The lookalike tables of a source, which all units of its subtask share. `crate::rules::lookalikes` defines them.
+//! The lookalike tables of a source, which all units of its subtask share. `rules/lookalikes.rs` defines them.
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_schema::TableName;

@@ -29,7 +29,7 @@ const RELAY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CONTINUITY_ITEM: &str = "binlog_continuity";
 
 enum FeedInput {
-    Source(BinlogClient),
+    Source(Box<BinlogClient>),
     Relay(Box<dm_relay::RelayReader>),
 }
 
@@ -76,7 +76,12 @@ struct RelaySwitch {
 impl BinlogFeed {
     /// Creates a feed that reads from an open source connection and never switches to the relay log.
     pub fn from_client(client: BinlogClient) -> Self {
-        Self { input: FeedInput::Source(client), relay_switch: None, origin: None, continuity: None }
+        Self {
+            input: FeedInput::Source(Box::new(client)),
+            relay_switch: None,
+            origin: None,
+            continuity: None,
+        }
     }
 
     /// Creates a feed that fails at the end of a relay log subdirectory, which `reader` reads from the beginning of a file.
@@ -133,7 +138,7 @@ impl BinlogFeed {
         let relay_switch = relay.map(|relay| RelaySwitch::new(relay, server, &at));
         let continuity = Self::continuity_check(context, &at);
         let client = open_binlog(&context.source, &context.identity, at).await?;
-        Ok(Self { input: FeedInput::Source(client), relay_switch, origin, continuity })
+        Ok(Self { input: FeedInput::Source(Box::new(client)), relay_switch, origin, continuity })
     }
 
     /// Waits for the next event or part of an event. This is not cancellation safe: do not call it again after a cancelled call.
@@ -175,8 +180,8 @@ impl BinlogFeed {
         let at = StartAt::beginning_of_file(file);
         self.relay_switch = Some(RelaySwitch::new(Arc::clone(relay), identity.unique_id(), &at));
 
-        let client = open_binlog(source, identity, at).await;
-        self.input = FeedInput::Source(client.map_err(|error| binlog_failure(&error))?);
+        let client = open_binlog(source, identity, at).await.map_err(|error| binlog_failure(&error))?;
+        self.input = FeedInput::Source(Box::new(client));
         Ok(())
     }
 

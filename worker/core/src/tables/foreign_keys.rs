@@ -3,7 +3,7 @@ use std::collections::{HashMap, HashSet};
 
 use dm_proto::error::Scope;
 use dm_schema::{TableModel, TableName};
-use dm_worker_db::{failure::Failure, source};
+use dm_worker_db::{catalog::ForeignKeyEdge, failure::Failure, source};
 
 use crate::{
     context::SubtaskContext,
@@ -29,28 +29,27 @@ pub struct ForeignKeys {
 }
 
 struct ForeignKeyGraph {
-    /// The child and the parent of each key, and whether it has a cascading action.
-    keys: Vec<(TableName, TableName, bool)>,
+    keys: Vec<ForeignKeyEdge>,
     /// The conflict token of each table's group.
     groups: HashMap<TableName, u64>,
-    /// The child and parent table of each key with a cascading action.
-    cascading: Vec<(TableName, TableName)>,
-    /// The children of each table (in lower case), and whether their key has a cascading action.
-    children: HashMap<TableName, Vec<(TableName, bool)>>,
+    /// The keys with a cascading action.
+    cascading: Vec<ForeignKeyEdge>,
+    /// The keys that refer to each table (in lower case).
+    by_parent: HashMap<TableName, Vec<ForeignKeyEdge>>,
 }
 
 impl ForeignKeyGraph {
-    /// Builds the graph from `(child, parent, cascades)` triples. Groups without a cascading key are kept
-    /// only if `all` is true.
-    fn new(keys: Vec<(TableName, TableName, bool)>, all: bool) -> Self {
-        let groups = group_tokens(&keys, all);
-        let mut children: HashMap<_, Vec<_>> = HashMap::new();
-        for (child, parent, cascades) in &keys {
-            children.entry(parent.folded()).or_default().push((child.clone(), *cascades));
+    /// Builds the graph. Groups without a cascading key are kept only if the target's sessions have
+    /// `foreign_key_checks` on, which `checked` says.
+    fn new(keys: Vec<ForeignKeyEdge>, checked: bool) -> Self {
+        let groups = group_tokens(&keys, checked);
+        let cascading = keys.iter().filter(|key| key.cascades).cloned().collect();
+
+        let mut by_parent: HashMap<_, Vec<_>> = HashMap::new();
+        for key in &keys {
+            by_parent.entry(key.parent.folded()).or_default().push(key.clone());
         }
-        let cascading =
-            keys.iter().filter(|k| k.2).map(|(child, parent, _)| (child.clone(), parent.clone())).collect();
-        Self { keys, groups, cascading, children }
+        Self { keys, groups, cascading, by_parent }
     }
 }
 
@@ -63,15 +62,14 @@ impl ForeignKeys {
     async fn graph(&mut self, definitions: &mut TargetCatalog) -> Result<&ForeignKeyGraph, Failure> {
         Ok(match &mut self.graph {
             Some(graph) => graph,
-            read => read.insert(ForeignKeyGraph::new(definitions.foreign_keys().await?, self.checked)),
+            unread => unread.insert(ForeignKeyGraph::new(definitions.foreign_keys().await?, self.checked)),
         })
     }
 
     /// Returns whether a cached key refers to one of `targets`, which are in lower case.
     pub fn has_children(&self, targets: &[TableName]) -> bool {
-        self.graph
-            .as_ref()
-            .is_some_and(|graph| targets.iter().any(|target| graph.children.contains_key(target)))
+        let Some(graph) = &self.graph else { return false };
+        targets.iter().any(|target| graph.by_parent.contains_key(target))
     }
 
     /// Works like [`connected_tables`] with the cached keys.
@@ -85,7 +83,8 @@ impl ForeignKeys {
 
     /// Clears the cache, because DDL may have changed the keys.
     pub fn invalidate(&mut self) {
-        (self.graph, self.risky) = (None, None);
+        self.graph = None;
+        self.risky = None;
     }
 
     /// Returns the updates and deletes of parent tables whose cascading actions the target would miss because
@@ -128,21 +127,26 @@ impl ForeignKeys {
         let mut names = Vec::new();
         let mut parents = vec![target];
         while let Some(parent) = parents.pop() {
-            for (child, cascades) in graph.children.get(&parent.folded()).into_iter().flatten() {
-                if names.len() == MAX_DESCENDANTS || names.contains(&child) {
+            for key in graph.by_parent.get(&parent.folded()).into_iter().flatten() {
+                if names.len() == MAX_DESCENDANTS || names.contains(&&key.child) {
                     return None;
                 }
-                names.push(child);
-                parents.extend(cascades.then_some(child));
+                names.push(&key.child);
+                if key.cascades {
+                    parents.push(&key.child);
+                }
             }
         }
+
         let mut models = Vec::new();
         for name in names {
-            let read = definitions.read_model(name).await;
-            models.push(
-                read.inspect_err(|error| tracing::debug!(%target, %error, "not merging cascading deletions"))
-                    .ok()??,
-            );
+            match definitions.read_model(name).await {
+                Ok(model) => models.push(model?),
+                Err(error) => {
+                    tracing::debug!(%target, %error, "not merging cascading deletions");
+                    return None;
+                }
+            }
         }
         Some(models)
     }
@@ -156,8 +160,8 @@ impl ForeignKeys {
         target: &TableName,
         definitions: &TargetCatalog,
     ) -> Result<Option<Vec<usize>>, Failure> {
-        let rules = self.graph.iter().flat_map(|keys| &keys.cascading);
-        let keys: Vec<_> = rules.filter(|(_, parent)| parent.folded() == target.folded()).cloned().collect();
+        let cascading = self.graph.iter().flat_map(|graph| &graph.cascading);
+        let keys: Vec<_> = cascading.filter(|key| key.parent.folded() == target.folded()).collect();
         if keys.is_empty() {
             return Ok(None);
         }
@@ -172,13 +176,13 @@ impl ForeignKeys {
 }
 
 /// Finds the updates and deletes of parent tables whose cascading actions the target would miss because of
-/// the task's filters. `target_keys` has the child and the parent of each cascading key on the target.
+/// the task's filters. `target_keys` has the cascading keys on the target.
 ///
 /// The source's catalog may be ahead of the stream, whereas the target's keys are those of the stream's
 /// position. The target therefore decides which tables have a cascading key, and the source supplies the
 /// actions.
 async fn find_risky_changes(
-    target_keys: &[(TableName, TableName)],
+    target_keys: &[ForeignKeyEdge],
     context: &SubtaskContext,
     rules: &Rules,
 ) -> Result<RiskyChanges, Failure> {
@@ -189,21 +193,21 @@ async fn find_risky_changes(
         && rules.where_condition().is_none();
     let suspects: Vec<_> = target_keys
         .iter()
-        .filter(|(child, parent)| {
-            rules.may_write_to(child) && !(only_selects_tables && rules.migrates(parent))
-        })
+        .filter(|key| rules.may_write_to(&key.child) && !(only_selects_tables && rules.migrates(&key.parent)))
         .collect();
     if suspects.is_empty() {
         return Ok(RiskyChanges::default());
     }
+
     let source_keys = cascades::read_cascading_keys(&mut source::connect(&context.source).await?).await?;
-    let children: HashSet<TableName> = suspects.iter().map(|(child, _)| child.folded()).collect();
+    let children: HashSet<TableName> = suspects.iter().map(|key| key.child.folded()).collect();
     let mut lost = cascades::lost_to_filters(&source_keys, subtask, rules);
     lost.retain(
         |one| matches!(rules.target_of(&one.child), Ok(Some(child)) if children.contains(&child.folded())),
     );
+
     let parents: HashSet<TableName> = source_keys.iter().map(|key| key.parent.folded()).collect();
-    for (child, parent) in suspects {
+    for ForeignKeyEdge { child, parent, .. } in suspects {
         if !rules.migrates(parent) && !rules.may_write_to(parent) && !parents.contains(&parent.folded()) {
             lost.extend(LostCascade::for_excluded_parent(child, parent));
         }
@@ -212,13 +216,14 @@ async fn find_risky_changes(
 }
 
 /// Returns `targets` and all tables that foreign keys connect to them, directly or transitively, in lower
-/// case. `keys` holds `(child, parent, cascades)` triples.
-pub fn connected_tables(targets: &[TableName], keys: &[(TableName, TableName, bool)]) -> Vec<TableName> {
+/// case.
+pub fn connected_tables(targets: &[TableName], keys: &[ForeignKeyEdge]) -> Vec<TableName> {
     let mut all: Vec<TableName> = targets.iter().map(TableName::folded).collect();
     let mut next = 0;
     while let Some(table) = all.get(next).cloned() {
-        for (child, parent, _) in keys {
-            let (child, parent) = (child.folded(), parent.folded());
+        for key in keys {
+            let child = key.child.folded();
+            let parent = key.parent.folded();
             let other = if child == table {
                 parent
             } else if parent == table {
@@ -240,19 +245,21 @@ pub fn connected_tables(targets: &[TableName], keys: &[(TableName, TableName, bo
 ///
 /// A cascade must stay in order with the child's own changes, and a parent's change with those of the
 /// children that restrict it.
-fn group_tokens(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<TableName, u64> {
+fn group_tokens(keys: &[ForeignKeyEdge], all: bool) -> HashMap<TableName, u64> {
+    // Each table maps to the name of its group, which is one of the members. A key merges two groups.
     let mut group: HashMap<TableName, TableName> = HashMap::new();
-    for (child, parent, _) in keys {
-        let name = |of: &TableName, group: &HashMap<TableName, TableName>| {
-            group.get(&of.folded()).cloned().unwrap_or_else(|| of.folded())
-        };
-        let (from, into) = (name(child, &group), name(parent, &group));
+    for ForeignKeyEdge { child, parent, .. } in keys {
+        let group_of =
+            |table: &TableName| group.get(&table.folded()).cloned().unwrap_or_else(|| table.folded());
+        let from = group_of(child);
+        let into = group_of(parent);
         group.entry(child.folded()).or_insert_with(|| from.clone());
         group.entry(parent.folded()).or_insert_with(|| into.clone());
         for member in group.values_mut().filter(|g| **g == from) {
             member.clone_from(&into);
         }
     }
+
     // Name each group after its smallest table, whatever the order of the keys: cached tables keep their
     // token when the keys are reloaded.
     let mut least: HashMap<TableName, TableName> = HashMap::new();
@@ -267,11 +274,15 @@ fn group_tokens(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<Tab
             name.clone_from(least);
         }
     }
-    let cascading: Vec<TableName> =
-        keys.iter().filter(|k| all || k.2).filter_map(|k| group.get(&k.0.folded()).cloned()).collect();
+
+    let ordered_groups: Vec<TableName> = keys
+        .iter()
+        .filter(|key| all || key.cascades)
+        .filter_map(|key| group.get(&key.child.folded()).cloned())
+        .collect();
     group
         .into_iter()
-        .filter(|(_, name)| cascading.contains(name))
+        .filter(|(_, name)| ordered_groups.contains(name))
         .map(|(table, name)| (table, xxhash_rust::xxh3::xxh3_64(format!("foreign keys\0{name}").as_bytes())))
         .collect()
 }
@@ -280,20 +291,21 @@ fn group_tokens(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<Tab
 mod tests {
     use super::*;
 
+    fn key(child: &str, parent: &str, cascades: bool) -> ForeignKeyEdge {
+        ForeignKeyEdge { child: TableName::new("d", child), parent: TableName::new("d", parent), cascades }
+    }
+
     #[test]
     fn tables_with_cascading_keys_share_a_group() {
         let t = |n: &str| TableName::new("d", n);
-        let keys = [
-            (t("child"), t("Parent"), true),
-            (t("grandchild"), t("child"), false),
-            (t("other"), t("plain"), false),
-        ];
+        let keys =
+            [key("child", "Parent", true), key("grandchild", "child", false), key("other", "plain", false)];
         assert_eq!(group_tokens(&keys, true).len(), 5);
         let groups = super::group_tokens(&keys, false);
         assert_eq!(groups.len(), 3, "{groups:?}");
         assert!(groups.contains_key(&t("parent")) && groups[&t("child")] == groups[&t("grandchild")]);
         // A table that was resolved before the keys were reloaded must have the same token as the others.
-        let mut keys = [(t("child"), t("parent"), true), (t("child"), t("second"), true)];
+        let mut keys = [key("child", "parent", true), key("child", "second", true)];
         let before = super::group_tokens(&keys, false);
         keys.reverse();
         assert_eq!(before, super::group_tokens(&keys, false), "whatever the order");
@@ -302,7 +314,7 @@ mod tests {
     #[test]
     fn all_tables_that_foreign_keys_connect_are_found() {
         let t = |n: &str| TableName::new("d", n);
-        let keys = [(t("C"), t("p"), false), (t("g"), t("c"), true), (t("x"), t("y"), true)];
+        let keys = [key("C", "p", false), key("g", "c", true), key("x", "y", true)];
         assert_eq!(connected_tables(&[t("P")], &keys), [t("p"), t("c"), t("g")]);
         assert_eq!(connected_tables(&[t("z")], &keys), [t("z")]);
     }

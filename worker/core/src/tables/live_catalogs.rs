@@ -7,7 +7,7 @@ use dm_worker_db::{
 };
 
 use super::other_sources::OtherSources;
-use crate::{checkpoint::stored::StoredTable, context::SubtaskContext, target_server::TargetCatalog};
+use crate::{checkpoint::StoredTable, context::SubtaskContext, target_server::TargetCatalog};
 
 /// Connections over which definitions are read.
 pub struct LiveCatalogs {

@@ -1,13 +1,14 @@
 //! The replicated tables: their definitions at the stream's binlog position, and how their rows are written.
 //!
-//! [`registry::TableRegistry`] resolves a TABLE_MAP event to a table and its row writer. It combines the
-//! tracked definitions ([`schema_tracker`]), the servers' current definitions ([`live_catalogs`]), the
+//! [`TableRegistry`] resolves a TABLE_MAP event to a table and its row writer. It combines the
+//! tracked definitions ([`SchemaTracker`]), the servers' current definitions ([`LiveCatalogs`]), the
 //! target's foreign keys and a cache of row writers.
 mod compatibility;
 mod concurrent_changes;
 mod foreign_keys;
 mod listed;
 pub mod live_catalogs;
+mod loaded_unverified;
 pub mod named_objects;
 pub mod names;
 pub mod other_sources;
@@ -28,9 +29,25 @@ pub mod unexplained;
 mod unverified;
 mod writers;
 
-pub use compatibility::{
-    check_replicable, tracked_definition_advice, unwritable_table_error, unwritable_value_error,
+pub use self::{
+    compatibility::{
+        check_replicable, tracked_definition_advice, unwritable_table_error, unwritable_value_error,
+    },
+    live_catalogs::LiveCatalogs,
+    loaded_unverified::suspect_unchecked_tables,
+    named_objects::NamedObjects,
+    names::table_number,
+    other_sources::{OtherSources, OtherSourcesSnapshot, encode_listed_tables},
+    parse::parse_definition,
+    persisted::PersistedDefinitions,
+    provenance::{Provenance, find_other_owners, read_facts_for_ddl, read_history, read_provenance},
+    registry::TableRegistry,
+    removed::removed_names,
+    schema_tracker::SchemaTracker,
+    table::ReplicatedTable,
+    target_definitions::{
+        Alteration, check_definitions, compare_definition, parse_printed, printed_definition,
+        record_replaced_tables,
+    },
+    unexplained::foreign_column,
 };
-pub use parse::parse_definition;
-pub use persisted::PersistedDefinitions;
-pub use unverified::suspect_unchecked_tables;

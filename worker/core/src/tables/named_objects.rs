@@ -9,7 +9,7 @@ use dm_schema::{
 use dm_target::ExecutedSet;
 use dm_worker_db::failure::Failure;
 
-use crate::{checkpoint::unapplied_ddl::scan_unapplied_ddl, context::SubtaskContext};
+use crate::{checkpoint::scan_unapplied_ddl, context::SubtaskContext};
 
 /// The tables and databases that DDL statements name, by their names in lower case.
 #[derive(Default)]

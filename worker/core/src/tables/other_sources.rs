@@ -20,11 +20,7 @@ use mysql_async::Conn;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use crate::{
-    checkpoint::{
-        compression::{compress_if_large, decompress_if_needed},
-        stored::PendingDdl,
-        stored_format::check_stored_format,
-    },
+    checkpoint::{PendingDdl, check_stored_format, compress_if_large, decompress_if_needed},
     context::SubtaskContext,
     target_server,
 };
@@ -272,7 +268,7 @@ fn combine_records(
 
     let pending = global_state.as_ref().or(definitions.as_ref()).and_then(|record| record.pending.as_ref());
     if let Some(pending) = pending {
-        known.tables.extend(pending.after.iter().map(crate::checkpoint::stored::StoredTable::name));
+        known.tables.extend(pending.after.iter().map(crate::checkpoint::StoredTable::name));
         known.removes = pending.removes.iter().map(|(s, t)| TableName::new(s, t)).collect();
     }
     Some(known)

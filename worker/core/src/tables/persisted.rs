@@ -13,8 +13,7 @@ use dm_worker_db::failure::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::{
-    compression::compress_if_large,
-    stored::{ExcludedXa, PendingDdl, StoredOnlineDdl, StoredTable, StoredTables},
+    ExcludedXa, PendingDdl, StoredOnlineDdl, StoredTable, StoredTables, compress_if_large,
 };
 
 /// The size of a definition row in addition to its names and its text.

@@ -6,7 +6,7 @@ use dm_target::{CheckpointRow, CheckpointUpdate, Definition, ExecutedSet};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use super::persisted::PersistedDefinitions;
-use crate::checkpoint::stored::{PendingDdl, StoredDdl, StoredOnlineDdl, StoredTable, StoredTables};
+use crate::checkpoint::{PendingDdl, StoredDdl, StoredOnlineDdl, StoredTable, StoredTables};
 
 const MAX_PACKET: usize = 16 << 20;
 

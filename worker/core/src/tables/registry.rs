@@ -31,10 +31,10 @@ use super::{
     writers::{TokenSwitch, WriterCache},
 };
 use crate::{
-    checkpoint::stored::{PendingDdl, StoredTables},
+    checkpoint::{PendingDdl, StoredTables},
     context::SubtaskContext,
     guards::cascades::RiskyChanges,
-    rules::{Rules, row_filter::RowFilter},
+    rules::{RowFilter, Rules},
     status::SubtaskStatus,
     verification::{self, TableEvent},
 };

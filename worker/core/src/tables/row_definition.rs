@@ -13,8 +13,8 @@ use super::{
     schema_tracker::SchemaTracker,
 };
 use crate::{
-    checkpoint::{reload_advice::reload_table_steps, stored::StoredTable},
-    transaction::text::charset_of_collation,
+    checkpoint::{StoredTable, reload_table_steps},
+    transaction::charset_of_collation,
 };
 
 /// The inputs for finding the definition with which the rows of one table are decoded.

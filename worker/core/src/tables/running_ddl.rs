@@ -3,7 +3,7 @@ use dm_binlog::TableMap;
 use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 
-use crate::{checkpoint::stored::PendingDdl, rules::Rules};
+use crate::{checkpoint::PendingDdl, rules::Rules};
 
 #[derive(Debug)]
 pub struct RunningDdl {

@@ -13,8 +13,7 @@ use super::{
 };
 use crate::{
     checkpoint::{
-        lookalikes::lookalike_names,
-        stored::{ExcludedXa, PendingDdl, StoredMerge, StoredOnlineDdl, StoredTable, StoredTables},
+        ExcludedXa, PendingDdl, StoredMerge, StoredOnlineDdl, StoredTable, StoredTables, lookalike_names,
     },
     rules::Rules,
 };

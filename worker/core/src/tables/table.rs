@@ -5,7 +5,7 @@ use dm_binlog::ColumnHint;
 use dm_schema::{RowChange, RowWriter, TableName};
 use dm_target::MissObserver;
 
-use crate::rules::row_filter::RowFilter;
+use crate::rules::RowFilter;
 
 /// A source table with everything that is needed to decode, filter and write its rows.
 #[derive(Clone)]

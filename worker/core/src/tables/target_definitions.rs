@@ -9,9 +9,7 @@ use super::{
     parse_definition,
     unexplained::unexplained_difference,
 };
-use crate::{
-    checkpoint::stored::StoredTable, context::SubtaskContext, target_server::TargetCatalog, verification,
-};
+use crate::{checkpoint::StoredTable, context::SubtaskContext, target_server::TargetCatalog, verification};
 
 /// A target table, and its source's definition at the same position if that is known.
 pub type TrackedTable<'a> = (TableName, Option<&'a StoredTable>);

@@ -9,7 +9,7 @@ use dm_schema::{
 use dm_table_state::storage_options;
 use dm_target::{Feature, Profile};
 
-use crate::checkpoint::stored::StoredTable;
+use crate::checkpoint::StoredTable;
 
 /// Further keywords that a server prints only if a statement has asked for them.
 const EXPLICIT_OPTIONS: [&str; 7] = [

@@ -9,14 +9,12 @@ use std::{
 };
 
 use dm_proto::error::Code;
-use dm_schema::{TableName, has_unchecked_generated_columns};
+use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 use tokio::time::Instant;
 
-use super::{parse_definition, registry::TableRegistry, schema_tracker::SchemaTracker};
+use super::schema_tracker::SchemaTracker;
 use crate::{
-    checkpoint::stored::StoredTables,
-    context::SubtaskContext,
     guards::format_name_list,
     status::SubtaskStatus,
     target_server::TargetCatalog,
@@ -123,24 +121,7 @@ impl UnverifiedTables {
     }
 }
 
-/// Has a task that heals compare the `loaded` tables whose generated columns the load could not check. Each item is a
-/// source table, its target table and its definition.
-pub async fn suspect_unchecked_tables(
-    context: &SubtaskContext,
-    loaded: &[(TableName, TableName, String)],
-) -> Result<(), Failure> {
-    let tracker = TableRegistry::new(context, StoredTables::default())?.tracker;
-    for (source, target, create) in loaded {
-        if may_heal(&context.status, &tracker, source, target)?
-            && has_unchecked_generated_columns(&parse_definition(create, source)?)
-        {
-            verification::update_and_save(context, |ledger| ledger.suspect(target, &suspicion())).await?;
-        }
-    }
-    Ok(())
-}
-
-fn may_heal(
+pub(super) fn may_heal(
     status: &SubtaskStatus,
     tracker: &SchemaTracker,
     source: &TableName,
@@ -149,7 +130,7 @@ fn may_heal(
     Ok(tracker.table_facts(status, source, target)?.may_heal())
 }
 
-fn suspicion() -> Suspicion {
+pub(super) fn suspicion() -> Suspicion {
     // Without a key, a row with another value is both missing and extra.
     Suspicion::of_rows("the target has computed its stored generated columns", RowEffect::Keys)
 }

@@ -9,7 +9,7 @@ use super::{
     table::ReplicatedTable,
     token_modes::{TokenAdjustment, TokenModes},
 };
-use crate::checkpoint::stored::PendingDdl;
+use crate::checkpoint::PendingDdl;
 
 /// The cache of table maps is cleared when it reaches this size.
 const MAX_CACHED_TABLE_MAPS: usize = 4096;

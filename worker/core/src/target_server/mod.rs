@@ -5,9 +5,12 @@ mod online_log;
 mod target_catalog;
 mod time_zone;
 
-pub use contents::DatabaseContents;
-pub use online_log::OnlineLog;
-pub use target_catalog::TargetCatalog;
+pub use self::{
+    contents::DatabaseContents,
+    errors::{RAISE_PACKET_LIMIT_WORKAROUND, classify_target_error, target_failure},
+    online_log::OnlineLog,
+    target_catalog::TargetCatalog,
+};
 
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_worker_db::{connection, failure::Failure};

@@ -9,7 +9,7 @@ use dm_proto::error::{Code, Scope};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, normalise_charset, quote_string};
 use dm_target::{DdlTracking, Feature, Profile};
 use dm_worker_db::{
-    catalog::{self, definition_from_result, show_create_table_sql},
+    catalog::{self, ForeignKeyEdge, definition_from_result, show_create_table_sql},
     connection::{BatchQuery as _, QueryTimeout, SharedConnection, convert_rows},
     failure::{Failure, UNPARSEABLE_TARGET_TABLE_WORKAROUND},
 };
@@ -32,9 +32,8 @@ pub struct TargetCatalog {
     profile: Arc<Profile>,
     /// The prefetched definitions, each with the time of reading. An entry is used only once.
     prefetched: HashMap<TableName, (Instant, String)>,
-    /// The child and the parent of each foreign key with a referential action, as [`Self::foreign_keys`] last
-    /// read them from TiDB.
-    cascading: Vec<(TableName, TableName)>,
+    /// The foreign keys with a referential action, as [`Self::foreign_keys`] last read them from TiDB.
+    cascading: Vec<ForeignKeyEdge>,
     /// The definitions that have been read since [`Self::reuse_definitions`], while its result exists.
     reused: Weak<ReusedDefinitions>,
 }
@@ -57,6 +56,7 @@ impl TargetCatalog {
         model.lacks_gb18030 = self.profile.mariadb;
         model.validates_ascii =
             !self.profile.mariadb && !model.utf8_only && !self.profile.version.starts_with("5.");
+
         for column in &mut model.columns {
             let Some(charset) = &column.charset else { continue };
             let is_binary = |(own, default): (&String, &String)| {
@@ -91,13 +91,18 @@ impl TargetCatalog {
         if names.first().is_none_or(is_fresh) {
             return Ok(());
         }
+
         names.sort_unstable();
         names.dedup();
         let names = Vec::from_iter(names.into_iter().cloned());
         let results = self.read_definitions(&names).await?;
-        let named = |(name, create): (TableName, Option<String>)| Some((name, (Instant::now(), create?)));
+
         self.prefetched.retain(|_, (at, _)| at.elapsed() < MAX_PREFETCH_AGE);
-        self.prefetched.extend(names.into_iter().zip(results).filter_map(named));
+        for (name, create) in names.into_iter().zip(results) {
+            if let Some(create) = create {
+                self.prefetched.insert(name, (Instant::now(), create));
+            }
+        }
         Ok(())
     }
 
@@ -130,6 +135,7 @@ impl TargetCatalog {
         if let Some(known) = reused.as_ref().and_then(|reused| reused.lock().get(name).cloned()) {
             return Ok(known);
         }
+
         let statements = match set_time_zone {
             None => vec![show_create_table_sql(name)],
             Some(set_time_zone) => vec![
@@ -138,10 +144,12 @@ impl TargetCatalog {
                 "SET time_zone = '+00:00'".to_owned(),
             ],
         };
+
         let message = format!("cannot read the definition of table {name} on the target");
         let results = QUERY_TIMEOUT.query(&message, self.connection.query_batch(&statements)).await?;
-        let definition =
-            results.into_iter().nth(usize::from(set_time_zone.is_some())).and_then(definition_from_result);
+        let show_create_index = if set_time_zone.is_some() { 1 } else { 0 };
+        let definition = results.into_iter().nth(show_create_index).and_then(definition_from_result);
+
         if let Some(reused) = reused {
             reused.lock().insert(name.clone(), definition.clone());
         }
@@ -195,24 +203,28 @@ impl TargetCatalog {
         })
     }
 
-    /// Lists the target's foreign keys as (child, parent, whether a referential action changes the child's
-    /// rows).
-    pub async fn foreign_keys(&mut self) -> Result<Vec<(TableName, TableName, bool)>, Failure> {
+    /// Lists the target's foreign keys.
+    pub async fn foreign_keys(&mut self) -> Result<Vec<ForeignKeyEdge>, Failure> {
         let message = "cannot read the foreign keys of the target";
         let listed =
             LIST_TIMEOUT.query(message, catalog::list_referential_constraints(&mut self.connection)).await?;
         if !self.profile.lacks.contains(&Feature::ListedParents) {
             return Ok(listed);
         }
+
+        // The list of this target lacks the parents' databases, so the keys are read from the definitions.
+        let children: BTreeSet<_> = listed.into_iter().map(|key| key.child).collect();
         let mut keys = Vec::new();
-        for child in listed.into_iter().map(|(child, ..)| child).collect::<BTreeSet<_>>() {
-            for key in self.read_model(&child).await?.map(|model| model.foreign_keys).unwrap_or_default() {
+        for child in children {
+            let Some(model) = self.read_model(&child).await? else { continue };
+            for key in model.foreign_keys {
                 let parent =
                     TableName::new(key.parent_schema.as_ref().unwrap_or(&child.schema), key.parent_table);
-                keys.push((child.clone(), parent, key.cascades));
+                keys.push(ForeignKeyEdge { child: child.clone(), parent, cascades: key.cascades });
             }
         }
-        self.cascading = keys.iter().filter(|key| key.2).map(|key| (key.0.clone(), key.1.clone())).collect();
+
+        self.cascading = keys.iter().filter(|key| key.cascades).cloned().collect();
         Ok(keys)
     }
 
@@ -223,25 +235,29 @@ impl TargetCatalog {
         if self.profile.ddl != DdlTracking::Jobs {
             return Ok(Vec::new());
         }
-        let (mut results, mut parents) = (BTreeSet::new(), vec![table]);
+
+        let mut descendants = BTreeSet::new();
+        let mut parents = vec![table];
         while let Some(parent) = parents.pop() {
             let parent = parent.quoted().to_lowercase();
-            let children = self.cascading.iter().filter(|(_, other)| other.quoted().to_lowercase() == parent);
-            parents.extend(
-                children.map(|(child, _)| child).filter(|child| results.insert(TableName::clone(child))),
-            );
+            for key in &self.cascading {
+                if key.parent.quoted().to_lowercase() == parent && descendants.insert(key.child.clone()) {
+                    parents.push(&key.child);
+                }
+            }
         }
+
         let mut models = Vec::new();
-        for name in results {
+        for name in descendants {
             models.extend(self.read_model(&name).await?);
         }
         Ok(models)
     }
 
-    /// Returns the parent columns that the foreign keys between these (child, parent) tables reference.
-    pub async fn referenced_columns(&self, keys: &[(TableName, TableName)]) -> Result<Vec<String>, Failure> {
+    /// Returns the parent columns that the foreign keys between the tables of `keys` reference.
+    pub async fn referenced_columns(&self, keys: &[&ForeignKeyEdge]) -> Result<Vec<String>, Failure> {
         let message = "cannot read the referenced columns of foreign keys on the target";
-        let build_sql = |(child, parent): &(TableName, TableName)| {
+        let build_sql = |ForeignKeyEdge { child, parent, .. }: &ForeignKeyEdge| {
             // Filter by the child table, because the server would otherwise open every table.
             let [schema, table, parent_schema, parent_table] =
                 [&child.schema, &child.table, &parent.schema, &parent.table].map(|name| quote_string(name));
@@ -253,7 +269,7 @@ impl TargetCatalog {
                  AND REFERENCED_TABLE_SCHEMA IN ({parent_schema}, {listed_as}) AND REFERENCED_TABLE_NAME = {parent_table}"
             )
         };
-        let queries: Vec<String> = keys.iter().map(build_sql).collect();
+        let queries: Vec<String> = keys.iter().copied().map(build_sql).collect();
         self.query_all(message, &queries).await
     }
 }

@@ -1,5 +1,5 @@
 //! Assembles binlog events into complete transactions, without using a socket or a clock. Row events are
-//! buffered in a [`spool`](super::spool).
+//! buffered in a `Spool`.
 mod payload;
 mod replace;
 mod skipped;
@@ -18,7 +18,7 @@ use dm_proto::{error::Code, worker::ErrorOperator};
 use dm_worker_db::{failure::Failure, server::ServerInfo, source::corrupt_event_failure};
 
 use self::{payload::SpooledPayload, replace::Annotation};
-pub(crate) use super::statement::SourceSyntax;
+use super::statement::SourceSyntax;
 pub use super::{Transaction, statement::Statement, text::abbreviate_sql};
 use super::{
     excluded::ExcludedTables,

@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 use dm_binlog::TableMap;
 use dm_schema::TableName;
 
-use crate::rules::{Rules, row_filter::RowFilter};
+use crate::rules::{RowFilter, Rules};
 
 /// The cache is cleared when it reaches this size.
 const MAX_CACHED_TABLE_MAPS: usize = 4096;

@@ -8,17 +8,11 @@ use dm_schema::{
     lex::{Cursor, tokenize},
 };
 
-use super::statement::SourceSyntax;
-
 /// Returns the TRUNCATE TABLE that is equivalent to the server's own DELETE, or `None` for any other event. `sql` is the
 /// event's decoded text.
-pub(super) fn truncate_after_restart(
-    query: &QueryEvent<'_>,
-    sql: &str,
-    syntax: &SourceSyntax,
-) -> Option<String> {
+pub(super) fn truncate_after_restart(query: &QueryEvent<'_>, sql: &str, is_mariadb: bool) -> Option<String> {
     // A client can send the same text, and its DELETE fires triggers and cascades.
-    if syntax.mariadb || query.vars.lists_updated_databases || !sql.starts_with("DELETE FROM ") {
+    if is_mariadb || query.vars.lists_updated_databases || !sql.starts_with("DELETE FROM ") {
         return None;
     }
 

@@ -17,6 +17,28 @@ pub mod statement_dml;
 pub mod text;
 pub mod xid;
 
+pub use self::{
+    assembler::Assembler,
+    binlog_range::BinlogRange,
+    excluded::ExcludedTables,
+    gtid_order::GtidOrder,
+    location::TransactionLocation,
+    observer::{Observed, TransactionObserver},
+    operators::{find_operator, is_caused_by_event, replaces_event},
+    prepared_xa::PreparedXa,
+    recent::{OpenDdl, RecentTransactions},
+    spool::{ExcludedRows, SpooledEvent, SpooledRows},
+    spool_space::SpoolSpace,
+    statement::{PrintedDefinition, SessionVariables, Statement},
+    statement_dml::SideEffectChecker,
+    text::{abbreviate_sql, charset_of_collation, encoding_of},
+    xid::{XaStep, Xid},
+};
+pub(crate) use self::{
+    statement::{SourceSyntax, parse_statement},
+    text::decode_query,
+};
+
 use std::collections::BTreeSet;
 
 use dm_binlog::{BinlogPosition, Gtid};
@@ -25,9 +47,7 @@ use dm_schema::TableName;
 use dm_target::{ExecutedSet, TxnId};
 use dm_worker_db::failure::Failure;
 
-use self::{
-    savepoint::Savepoints, spool::Spool, statement::Statement, statement_dml::StatementDml, xid::XaStep,
-};
+use self::{savepoint::Savepoints, spool::Spool, statement_dml::StatementDml};
 use crate::guards::loops::OriginMarker;
 
 /// A source transaction, as the assembler has read it from the binlog.

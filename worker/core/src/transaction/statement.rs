@@ -130,7 +130,7 @@ pub(crate) fn parse_statement(
     header: &EventHeader,
     in_transaction: bool,
 ) -> Result<Statement, Failure> {
-    let truncate = truncate_after_restart(query, sql, syntax);
+    let truncate = truncate_after_restart(query, sql, syntax.mariadb);
     let sql = truncate.as_deref().unwrap_or(sql);
     let vars: &StatusVars<'_> = &query.vars;
     let mut sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).with_mariadb(syntax.mariadb);

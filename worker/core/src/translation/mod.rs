@@ -12,7 +12,7 @@ use dm_target::{DdlTracking, Feature, Profile};
 use dm_worker_db::failure::Failure;
 use tracing::warn;
 
-use crate::{context::SubtaskContext, rules::Rules, transaction::text::abbreviate_sql};
+use crate::{context::SubtaskContext, rules::Rules, transaction::abbreviate_sql};
 
 pub use self::rename::{DEFINITION_SESSION, rename_definition};
 

@@ -30,10 +30,7 @@ use tracing::{Instrument, warn};
 use super::store::LedgerStore;
 use crate::{
     context::SubtaskContext,
-    rules::{
-        Rules,
-        hashes::{hash_table_rules, hash_task_rules},
-    },
+    rules::{Rules, hash_table_rules, hash_task_rules},
     status::Lookalikes,
 };
 

@@ -19,17 +19,28 @@ const RULES_SQL: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT
 const REFERENCES_SQL: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME \
      FROM information_schema.KEY_COLUMN_USAGE WHERE REFERENCED_TABLE_NAME IS NOT NULL";
 
-/// Lists foreign keys as (child, parent, whether a referential action changes the child's rows), with one query.
-/// MariaDB omits the tables on which the account has only SELECT.
+/// A foreign key, as an edge of the graph of tables.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ForeignKeyEdge {
+    pub child: TableName,
+    pub parent: TableName,
+    /// Whether a referential action changes the child's rows.
+    pub cascades: bool,
+}
+
+/// Lists foreign keys with one query. MariaDB omits the tables on which the account has only SELECT.
 pub async fn list_referential_constraints(
     server: &mut impl BatchQuery,
-) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
+) -> mysql_async::Result<Vec<ForeignKeyEdge>> {
     let rows: Vec<(String, String, String, String, bool)> = server
         .query_rows(format!("{FOREIGN_KEYS_SQL} WHERE {}", is_user_database("CONSTRAINT_SCHEMA")))
         .await?;
-    let keys = rows.into_iter().map(|(schema, table, parent_schema, parent_table, cascades)| {
-        (TableName::new(schema, table), TableName::new(parent_schema, parent_table), cascades)
-    });
+    let keys =
+        rows.into_iter().map(|(schema, table, parent_schema, parent_table, cascades)| ForeignKeyEdge {
+            child: TableName::new(schema, table),
+            parent: TableName::new(parent_schema, parent_table),
+            cascades,
+        });
     Ok(keys.collect())
 }
 
@@ -84,11 +95,15 @@ impl ForeignKeyRules {
     }
 }
 
-/// Lists the foreign keys of every table that the account can read, as (child, parent, whether a referential
-/// action changes the child's rows).
-pub async fn list_foreign_keys(conn: &mut Conn) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
+/// Lists the foreign keys of every table that the account can read.
+pub async fn list_foreign_keys(conn: &mut Conn) -> mysql_async::Result<Vec<ForeignKeyEdge>> {
     let keys = list_foreign_key_rules(conn).await?;
-    Ok(keys.iter().map(|key| (key.child.clone(), key.parent.clone(), key.cascades())).collect())
+    let edges = keys.into_iter().map(|key| ForeignKeyEdge {
+        cascades: key.cascades(),
+        child: key.child,
+        parent: key.parent,
+    });
+    Ok(edges.collect())
 }
 
 /// Returns the keys in `REFERENTIAL_CONSTRAINTS`. The list is complete for an account that may write to the tables.
@@ -116,6 +131,7 @@ pub async fn list_foreign_key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<
     if references.is_empty() {
         return Ok(Vec::new());
     }
+
     let mut keys = list_visible_foreign_key_rules(conn).await?;
     let listed: HashSet<TableName> = keys.iter().map(|key| key.child.clone()).collect();
     let mut unlisted: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
@@ -125,6 +141,8 @@ pub async fn list_foreign_key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<
             unlisted.entry(child).or_default().push(TableName::new(parent_schema, parent_table));
         }
     }
+
+    // The actions of the unlisted keys are only in the definitions of their tables.
     let definitions = read_definitions(conn, &unlisted.keys().collect::<Vec<_>>()).await?;
     for ((child, parents), definition) in unlisted.into_iter().zip(definitions) {
         let key = |parent, on_update, on_delete| ForeignKeyRules {
@@ -133,20 +151,21 @@ pub async fn list_foreign_key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<
             on_update,
             on_delete,
         };
-        match definition {
-            Some(table) => keys.extend(table.foreign_keys.iter().map(|own| {
-                let parent =
-                    TableName::new(own.parent_schema.as_ref().unwrap_or(&child.schema), &own.parent_table);
-                let action = |change| ReferentialAction::from_definition(&own.reference_tail.0, change);
-                key(parent, action("UPDATE"), action("DELETE"))
-            })),
-            None => keys.extend(
-                parents
-                    .into_iter()
-                    .map(|parent| key(parent, ReferentialAction::Unknown, ReferentialAction::Unknown)),
-            ),
+        let Some(table) = definition else {
+            for parent in parents {
+                keys.push(key(parent, ReferentialAction::Unknown, ReferentialAction::Unknown));
+            }
+            continue;
+        };
+
+        for own in &table.foreign_keys {
+            let parent =
+                TableName::new(own.parent_schema.as_ref().unwrap_or(&child.schema), &own.parent_table);
+            let action = |change| ReferentialAction::from_definition(&own.reference_tail.0, change);
+            keys.push(key(parent, action("UPDATE"), action("DELETE")));
         }
     }
+
     Ok(keys)
 }
 
@@ -158,6 +177,7 @@ async fn read_definitions(
 ) -> mysql_async::Result<Vec<Option<TableModel>>> {
     const STATEMENTS_PER_REQUEST: usize = 200;
     let mut models = Vec::with_capacity(names.len());
+    // A request ends at its first error, so the next one starts with the first table that has no result.
     while let Some(batch) = names[models.len()..].chunks(STATEMENTS_PER_REQUEST).next() {
         let statements: Vec<String> = batch.iter().copied().map(show_create_table_sql).collect();
         for (name, reply) in batch.iter().zip(dm_dial::query_until_error(conn, &statements).await?) {
@@ -197,7 +217,9 @@ mod tests {
             let mut keys = list_foreign_keys(&mut open(&source.source_config()?.from).await?).await?;
             keys.sort();
             let table = |name| TableName::new("d", name);
-            assert_eq!(keys, [(table("c"), table("p"), true), (table("c"), table("q"), false)], "{server}");
+            let key =
+                |parent, cascades| ForeignKeyEdge { child: table("c"), parent: table(parent), cascades };
+            assert_eq!(keys, [key("p", true), key("q", false)], "{server}");
         }
         Ok(())
     }

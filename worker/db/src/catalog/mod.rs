@@ -18,7 +18,7 @@ pub use self::{
         list_visible_databases,
     },
     definitions::{definition_from_result, show_create, show_create_table_sql, table_definition},
-    foreign_keys::{list_foreign_keys, list_referential_constraints},
+    foreign_keys::{ForeignKeyEdge, list_foreign_keys, list_referential_constraints},
     objects::{
         BarrierTrigger, OWN_OBJECT_PREFIX, StoredObjectKind, list_barrier_triggers, list_stored_objects,
     },

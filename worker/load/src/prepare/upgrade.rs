@@ -70,7 +70,7 @@ pub async fn upgrade(
             let can_replace = has_full_images
                 && (entry.may_empty || entry.replaces)
                 && !foreign_key_checks(&context.subtask)
-                && !foreign_keys.iter().any(|(child, parent, _)| [child, parent].contains(&&target))
+                && !foreign_keys.iter().any(|key| key.child == target || key.parent == target)
                 && targets
                     .read_model(&target)
                     .await?

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
+use dm_worker_db::catalog::ForeignKeyEdge;
 use dm_worker_scan::{CHUNK_BYTES, SHORT_SNAPSHOT_BYTES, TableGraph};
 
 use crate::ledger::table::ReadMethod;
@@ -30,20 +31,20 @@ pub struct ForeignKeyOrder {
 impl ForeignKeyOrder {
     /// Builds the graphs from `(child, parent, cascades)` triples. All keys of a child count if it `is_checked`.
     pub fn new(
-        keys: &[(TableName, TableName, bool)],
+        keys: &[ForeignKeyEdge],
         logs_cascades: bool,
         is_checked: impl Fn(&TableName) -> bool,
     ) -> Self {
-        let upwards = || keys.iter().map(|(child, parent, _)| (child, parent));
+        let upwards = || keys.iter().map(|key| (&key.child, &key.parent));
         let unlogged =
-            || keys.iter().filter(|key| key.2 && !logs_cascades).map(|(child, parent, _)| (child, parent));
+            || keys.iter().filter(|key| key.cascades && !logs_cascades).map(|key| (&key.child, &key.parent));
         Self {
             parents: TableGraph::new(upwards()),
             prerequisites: TableGraph::new(
                 unlogged().chain(upwards().filter(|(child, _)| is_checked(child))),
             ),
             cascades: TableGraph::new(
-                keys.iter().filter(|key| key.2).map(|(child, parent, _)| (parent, child)),
+                keys.iter().filter(|key| key.cascades).map(|key| (&key.parent, &key.child)),
             ),
             related: TableGraph::new(
                 upwards().flat_map(|(child, parent)| [(child, parent), (parent, child)]),

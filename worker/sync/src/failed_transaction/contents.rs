@@ -120,5 +120,5 @@ async fn may_cascade(context: &SubtaskContext, counts: &RowCounts) -> Result<boo
     let keys = QueryTimeout::target(FOREIGN_KEYS_TIMEOUT)
         .run("cannot read the foreign keys of the target", TargetCatalog::new(context).foreign_keys())
         .await?;
-    Ok(keys.iter().any(|(_, parent, cascades)| *cascades && changed.contains(&parent.folded())))
+    Ok(keys.iter().any(|key| key.cascades && changed.contains(&key.parent.folded())))
 }

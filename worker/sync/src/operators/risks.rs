@@ -45,11 +45,9 @@ pub async fn operator_risks(
         let keys = tables.servers.target.foreign_keys().await?;
         let mut parents: Vec<TableName> = targets.iter().map(TableName::folded).collect();
         while let Some(table) = parents.pop() {
-            for (child, _, _) in
-                keys.iter().filter(|(_, parent, cascades)| *cascades && parent.folded() == table)
-            {
-                if targets.insert(child.clone()) {
-                    parents.push(child.folded());
+            for key in keys.iter().filter(|key| key.cascades && key.parent.folded() == table) {
+                if targets.insert(key.child.clone()) {
+                    parents.push(key.child.folded());
                 }
             }
         }
