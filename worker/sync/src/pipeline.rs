@@ -10,6 +10,7 @@
 //! | `OperatorExecutor` | transactions for which a binlog operator is set |
 mod dispatch;
 mod excluded_xa;
+mod failures;
 mod heartbeats;
 mod key_look_ahead;
 mod load_stream;
@@ -21,8 +22,7 @@ mod source_restarts;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, FormatDescription, GtidSet};
-use dm_proto::error::Code;
+use dm_binlog::{BinlogPosition, Decoder, Event, GtidSet};
 use dm_replication::StartAt;
 use dm_table_state::Shutdown;
 use dm_target::{ExecutedSet, ResumeState};
@@ -43,11 +43,8 @@ use dm_worker_core::{
         spool_space::SpoolSpace,
     },
 };
-use dm_worker_db::{
-    failure::{Failure, RetryPolicy},
-    source::SourceGtids,
-};
-use tracing::{info, warn};
+use dm_worker_db::{failure::Failure, source::SourceGtids};
+use tracing::info;
 
 use self::{mariadb_gtids::PositionSwitch, source_restarts::SourceRuns};
 use super::{
@@ -62,7 +59,7 @@ use super::{
     rows::{applier::RowApplier, batcher::Batcher, side_effects::SideEffectGuard},
     start::StreamStart,
     stop_point::with_stop_point,
-    target::{SyncTarget, with_detail},
+    target::SyncTarget,
 };
 
 /// How long a stopping subtask that merges shards waits for its concurrent DDL statement.
@@ -252,32 +249,6 @@ impl<'a> Pipeline<'a> {
         Ok(())
     }
 
-    /// Submits the transactions that were read before a failure, and lets a running DDL statement finish if the task
-    /// will retry. Returns the failure to report.
-    async fn wind_down_after(&mut self, mut failure: Failure) -> Failure {
-        if failure.error.is(Code::SourceLacksTransactions) {
-            let position = format!(
-                "executed set {}, binlog read up to {}",
-                self.target.low_watermark(),
-                self.assembler.position().text()
-            );
-            failure = with_detail(failure, &position);
-        }
-
-        if let Err(error) = self.state.flush().await {
-            tracing::debug!(%failure, %error, "cannot send the transactions read before the error to the target; the next attempt reads \
-             them again");
-        }
-
-        let will_retry = matches!(failure.retry_policy, RetryPolicy::Retry | RetryPolicy::Unreachable);
-        if will_retry && self.target.is_ddl_running() {
-            warn!(%failure, "waiting for the running DDL on the target before retrying");
-            // The result can be ignored, because the unit receives errors of the target from the attachment.
-            self.context.drain.run_until_cancelled(self.target.wait_for_ddl()).await;
-        }
-        failure
-    }
-
     /// Releases everything but the table definitions.
     pub fn into_tables(self) -> TableRegistry {
         self.state.into_tables()
@@ -383,35 +354,6 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    /// Reopens a lost binlog stream while a concurrent DDL statement runs. A new attempt would abort and
-    /// restart that statement, which may have run for hours. Returns the stream's error `lost` if no DDL is
-    /// running, if the DDL finishes first, or if the stream cannot be resumed.
-    async fn reconnect_during_ddl(
-        &mut self,
-        reader: &mut BinlogReader,
-        lost: Failure,
-    ) -> Result<(), Failure> {
-        if !self.state.has_concurrent_ddl() || lost.retry_policy != RetryPolicy::Unreachable {
-            return Err(lost);
-        }
-
-        warn!(failure = %lost, "lost the binlog connection; reconnecting while the DDL on the target continues");
-        self.state.flush().await?;
-        self.context.status.sync.set_drained(false);
-
-        let continued = tokio::select! {
-            continued = self.last_event.resume_stream(self.context, &self.assembler.position().file) => continued,
-            ended = self.target.wait_for_ddl() => ended.map(|()| None)?,
-            () = self.context.drain.cancelled() => None,
-        };
-
-        let lost_reader = std::mem::replace(reader, continued.ok_or(lost)?);
-        lost_reader.stop().await;
-        // The new stream starts at a file position, so the source does not omit the applied transactions.
-        self.allow_events_before_start();
-        Ok(())
-    }
-
     /// Decodes one binlog event, and applies the transaction that the event completes, if any.
     async fn handle_event(&mut self, raw: &Bytes) -> Result<(), Failure> {
         let begin = self.assembler.position().pos;
@@ -464,20 +406,6 @@ impl<'a> Pipeline<'a> {
         let Some(transaction) = finished else { return Ok(()) };
         let final_event = FinalEvent { begin, hash: self.assembler.hash_event(&self.decoder, &header, raw) };
         self.handle_transaction(transaction, final_event).await
-    }
-
-    /// Handles the first event of a binlog file.
-    async fn handle_file_start(
-        &mut self,
-        header: &EventHeader,
-        format: &FormatDescription,
-    ) -> Result<(), Failure> {
-        self.reads_own_file =
-            header.server_id == self.context.identity.server_id || !self.context.status.sync.is_relayed();
-        self.check_for_source_restart(header, format).await?;
-        self.checkpoint.echoes.lock().record_rotation();
-        self.release_excluded_xa().await?;
-        self.check_for_renamed_binlog().await
     }
 
     /// Returns whether the transaction that is being read may turn out to be in the executed set.

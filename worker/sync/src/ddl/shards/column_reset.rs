@@ -13,7 +13,7 @@ use dm_worker_db::{
 use mysql_async::Conn;
 use tracing::{info, warn};
 
-use super::decision::ShardDdlRequest;
+use super::request::ShardDdlRequest;
 use crate::{
     apply_state::ApplyState,
     ddl::{

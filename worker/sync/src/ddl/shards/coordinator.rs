@@ -27,8 +27,8 @@ use crate::{
         shards::{
             column_reset::reset_columns,
             conflict::{WaitAdvice, WaitReport, conflict_error},
-            decision::{BlockedDdl, ShardDdlRequest, TurnOutcome, creates_table, decide_shard_ddl},
-            request::{AlteredShard, altered_shard, build_request},
+            decision::{BlockedDdl, TurnOutcome, decide_shard_ddl},
+            request::{AlteredShard, ShardDdlRequest, altered_shard, build_request, creates_table},
         },
     },
     pending_operators::PendingOperators,

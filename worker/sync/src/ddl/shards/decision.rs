@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use dm_proto::worker::{ShardDdl, ShardGroup, ShardTurn, ShardVerdict};
 use dm_schema::{
     ConflictRemedy, MergeTurn, OtherShard, PlannedReset, ShardMerge, ShardMergeState, ShardSourceState,
-    SqlMode, TableDefaults, TableModel, TableName, added_columns,
-    ddl::{DdlKind, parse},
-    is_staging_column, recreated_column,
+    SqlMode, TableDefaults, TableModel, TableName, added_columns, is_staging_column, recreated_column,
 };
 use dm_target::{DdlStep, strip_auto_increment};
 use dm_worker_core::{checkpoint::stored::StoredTable, tables::schema_tracker::SchemaTracker};
 use dm_worker_db::failure::Failure;
 
+use super::request::{ShardDdlRequest, creates_table};
 use crate::{
     ddl::{
         facts::{Facts, RuleError},
@@ -21,28 +20,6 @@ use crate::{
     pending_operators::is_operator_step,
     shard_state::{end_staging, store_merge_state, stored_merge_state},
 };
-
-/// A shard's DDL statement that awaits a decision.
-pub struct ShardDdlRequest {
-    pub shard: TableName,
-    pub target: TableName,
-    /// The shard's definition before the statement, unless it is unknown or newer than the stream.
-    pub before: Option<StoredTable>,
-    /// The shard's definition after the statement, if known.
-    pub after: Option<StoredTable>,
-    /// The SET statement for the time zone in which the statement's TIMESTAMP defaults are written.
-    pub set_time_zone: Option<String>,
-    /// The statement as it is reported to the leader.
-    pub report: ShardDdl,
-    /// The decision of a binlog operator, which overrides that of `unlock`.
-    pub verdict: Option<ShardVerdict>,
-    /// Whether a binlog operator has supplied statements.
-    pub has_user_steps: bool,
-    /// The statements of an event that a binlog operator replaces. The replacement may give existing rows other values.
-    pub replaced_sql: Option<String>,
-    /// Cleared once the old values of a column that is added again have proved impossible to reset.
-    pub allows_resets: bool,
-}
 
 /// The result of one turn.
 pub enum TurnOutcome {
@@ -300,12 +277,6 @@ fn may_catch_up(other: &OtherShard, ddl: &ShardDdl, own: &ShardMergeState) -> bo
         }
     };
     other.source != ShardSourceState::Same && !has_added
-}
-
-/// Returns whether the SQL is a CREATE TABLE statement.
-pub fn creates_table(sql: &str) -> bool {
-    let kinds = [DdlKind::CreateTable, DdlKind::CreateTableLike];
-    parse(sql, SqlMode::default(), "").is_ok_and(|parts| parts.iter().any(|part| kinds.contains(&part.kind)))
 }
 
 /// Converts a group of shards from the leader's report to the input of the merge.

@@ -1,14 +1,15 @@
 //! Builds a shard's request for the turn to change its target table.
-use dm_proto::worker::ShardDdl;
+use dm_proto::worker::{ShardDdl, ShardVerdict};
 use dm_schema::{
-    TableModel, TableName,
-    ddl::{DdlKind, DdlStatement},
+    SqlMode, TableModel, TableName,
+    ddl::{DdlKind, DdlStatement, parse},
 };
 use dm_target::{DdlStep, TxnId};
-use dm_worker_core::{context::SubtaskContext, tables::schema_tracker::SchemaTracker};
+use dm_worker_core::{
+    checkpoint::stored::StoredTable, context::SubtaskContext, tables::schema_tracker::SchemaTracker,
+};
 use dm_worker_db::failure::Failure;
 
-use super::decision::{ShardDdlRequest, creates_table};
 use crate::{
     apply_state::ApplyState,
     ddl::{plan::Plan, session::source::SessionVariable},
@@ -16,6 +17,28 @@ use crate::{
     shard_report::is_ahead_of_stream,
     shard_state::stored_merge_state,
 };
+
+/// A shard's DDL statement that awaits a decision.
+pub struct ShardDdlRequest {
+    pub shard: TableName,
+    pub target: TableName,
+    /// The shard's definition before the statement, unless it is unknown or newer than the stream.
+    pub before: Option<StoredTable>,
+    /// The shard's definition after the statement, if known.
+    pub after: Option<StoredTable>,
+    /// The SET statement for the time zone in which the statement's TIMESTAMP defaults are written.
+    pub set_time_zone: Option<String>,
+    /// The statement as it is reported to the leader.
+    pub report: ShardDdl,
+    /// The decision of a binlog operator, which overrides that of `unlock`.
+    pub verdict: Option<ShardVerdict>,
+    /// Whether a binlog operator has supplied statements.
+    pub has_user_steps: bool,
+    /// The statements of an event that a binlog operator replaces. The replacement may give existing rows other values.
+    pub replaced_sql: Option<String>,
+    /// Cleared once the old values of a column that is added again have proved impossible to reset.
+    pub allows_resets: bool,
+}
 
 /// A source table, and the target table into which it is merged.
 pub struct AlteredShard {
@@ -121,4 +144,10 @@ pub async fn build_request(
         replaced_sql: None,
         has_user_steps,
     })
+}
+
+/// Returns whether the SQL is a CREATE TABLE statement.
+pub fn creates_table(sql: &str) -> bool {
+    let kinds = [DdlKind::CreateTable, DdlKind::CreateTableLike];
+    parse(sql, SqlMode::default(), "").is_ok_and(|parts| parts.iter().any(|part| kinds.contains(&part.kind)))
 }
