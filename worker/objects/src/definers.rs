@@ -16,7 +16,7 @@ use dm_worker_db::{
 use mysql_async::{Conn, Result};
 
 use super::{
-    accounts::Account,
+    account::Account,
     definition::definer_sql,
     problem::{OBJECTS, PRIVILEGES, lacking},
 };

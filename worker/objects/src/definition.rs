@@ -18,7 +18,7 @@ use super::{
     printed::PrintedParts,
     settings::{RAW_BYTES, Settings},
 };
-use crate::accounts::Account;
+use crate::account::Account;
 
 /// The kinds of objects, in the order of their creation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

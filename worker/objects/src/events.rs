@@ -12,7 +12,7 @@ use super::{
     routes::mentions_database,
     settings::Settings,
 };
-use crate::accounts::Account;
+use crate::account::Account;
 
 const EVENTS_SQL: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, STATUS, \
     CHARACTER_SET_CLIENT, COLLATION_CONNECTION, EVENT_DEFINITION FROM information_schema.EVENTS ORDER BY 1, 2";

@@ -1,5 +1,6 @@
 #![cfg_attr(doc, doc = include_str!("../README.md"))]
 
+mod account;
 pub mod accounts;
 mod apply;
 mod collations;

@@ -21,7 +21,7 @@ use super::{
     definition::{Definition, Firing, ObjectKey, ObjectKind},
     settings::Settings,
 };
-use crate::accounts::Account;
+use crate::account::Account;
 
 /// The errors for an object that was dropped, or replaced by a table, after it was listed.
 const DROPPED: [u16; 6] = [

@@ -15,7 +15,7 @@ use super::{
     pipeline::{DdlScript, LEAVE_DATABASE_SQL, run_scripts},
     privileges::ACCESS_DENIED,
 };
-use crate::accounts::Account;
+use crate::account::Account;
 
 /// The privileges of one account on a routine.
 struct RoutineGrant {

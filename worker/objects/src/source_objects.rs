@@ -8,7 +8,7 @@ use dm_worker_db::{catalog, failure::Failure, server::ServerInfo};
 use mysql_async::Conn;
 
 use super::{
-    accounts::Account,
+    account::Account,
     definers::map_definer,
     definition::{ObjectKey, ObjectKind},
     read::{ListedObject, list_objects},

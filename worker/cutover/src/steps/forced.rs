@@ -8,7 +8,6 @@ use super::{
     barriers,
     close::lock_out_writers,
     events::set_events,
-    seal::seals,
     state::{Steps, audit_entry},
     watch::report_write,
 };
@@ -38,7 +37,7 @@ pub fn abandon_target(steps: &Steps) -> CutoverStep {
 
 /// Fences the reverse task and restores the triggers of a source. Returns the note for the timeline.
 pub async fn recover_source(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<String, Failure> {
-    let fences = seals(steps, gate).into_iter().flat_map(|seal| seal.begin);
+    let fences = steps.seals(gate).into_iter().flat_map(|seal| seal.begin);
     let statements = Vec::from_iter(plan.admit_replication_sql().into_iter().chain(fences));
     // The target may have died before the reverse task had created its tables.
     gate.main.execute_tolerating("fence the reverse task", &statements, &MISSING_TABLE).await?;

@@ -9,7 +9,6 @@ use super::{
     confirm::{ReadOnlyBySwitch, ensure_primaries},
     events::{missed_events_note, start_events},
     forced::recover_source,
-    seal::seals,
     state::Steps,
 };
 use crate::{
@@ -125,7 +124,7 @@ pub async fn admit_application(gate: &Gate, plan: ServerPlan) -> Result<(), Fail
 
 /// Fails if a crash or a failover has lost the seals, and possibly the last replicated rows with them.
 async fn ensure_sealed(steps: &Steps, gate: &Gate) -> Result<(), Failure> {
-    for seal in seals(steps, gate) {
+    for seal in steps.seals(gate) {
         if gate.main.rows::<u8>("read the mark of the switch", seal.select).await?.is_empty() {
             let message = format!(
                 "{} has lost its last commits since the point of no return, so it stays closed",

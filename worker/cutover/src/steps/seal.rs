@@ -1,7 +1,6 @@
 //! Completes the new side while no side accepts writes.
 use dm_proto::{error::Code, worker::CutoverStep};
 use dm_schema::TableName;
-use dm_target::SealSql;
 use dm_worker_core::guards::format_name_list;
 use dm_worker_db::{failure::Failure, server::Capability};
 
@@ -55,28 +54,17 @@ pub async fn seal(steps: &mut Steps) -> StepResult {
     Ok(CutoverStep { plan: Some(plan.to_json()), ..steps.step(event) })
 }
 
-/// Returns the statements about the seals of the subtasks that write to the gate's server.
-pub fn seals(steps: &Steps, gate: &Gate) -> Vec<SealSql> {
-    let subtasks = steps
-        .topology
-        .channels()
-        .iter()
-        .filter(|channel| channel.to == gate.key())
-        .map(|channel| &channel.subtask);
-    subtasks.map(|subtask| SealSql::new(&subtask.meta_schema, &subtask.task, &subtask.source_id)).collect()
-}
-
 /// Creates the triggers and writes the seals. Returns the position from which the application's writes will follow.
 async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Option<Position>, Failure> {
     // A worker that received the source during the drain may be running the subtask again.
-    let fences: Vec<String> = seals(steps, gate).into_iter().flat_map(|seal| seal.begin).collect();
+    let fences: Vec<String> = steps.seals(gate).into_iter().flat_map(|seal| seal.begin).collect();
     gate.main.execute("fence the task", &fences).await?;
 
     create_triggers(gate, steps.triggers.get(gate.key()).map_or(&[], Vec::as_slice)).await?;
 
     let tables = Vec::from_iter(steps.survey(gate.key())?.tables.iter().map(TableName::quoted));
     let completions =
-        seals(steps, gate).into_iter().map(|seal| seal.complete(steps.plan.switch_id, &tables)).collect();
+        steps.seals(gate).into_iter().map(|seal| seal.complete(steps.plan.switch_id, &tables)).collect();
     gate.main.execute("mark the task as switched", &plan.durably(completions)).await?;
 
     if gate.info.has_binlog() && gate.info.can(Capability::ReadBinlogPosition) {

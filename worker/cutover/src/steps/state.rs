@@ -6,6 +6,7 @@ use std::{
 };
 
 use dm_proto::worker::{AssignedCutover, CutoverStep};
+use dm_target::SealSql;
 use dm_worker_core::context::Process;
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 use dm_worker_objects::Trigger;
@@ -113,6 +114,15 @@ impl Steps {
 
     pub(super) fn survey(&self, key: &str) -> Result<&Survey, Failure> {
         self.surveys.get(key).ok_or_else(|| Failure::internal("the cutover has not checked a server"))
+    }
+
+    /// Returns the statements about the seals of the subtasks that write to the gate's server.
+    pub(super) fn seals(&self, gate: &Gate) -> Vec<SealSql> {
+        let channels = self.topology.channels().iter().filter(|channel| channel.to == gate.key());
+        let subtasks = channels.map(|channel| &channel.subtask);
+        subtasks
+            .map(|subtask| SealSql::new(&subtask.meta_schema, &subtask.task, &subtask.source_id))
+            .collect()
     }
 
     /// Runs `action` concurrently on the servers of `side`, and returns the results by server key. A failure on one

@@ -11,7 +11,6 @@ use super::{
     confirm::{ensure_primary, reason_to_skip_undo},
     events::{missed_events_note, start_events},
     open::admit_application,
-    seal::seals,
     state::Steps,
 };
 use crate::{
@@ -107,7 +106,7 @@ async fn restore_server(steps: &Steps, key: &str) -> Result<Option<String>, Fail
     let mut deletes = Vec::new();
     if began_sealing {
         triggers.extend(undo.triggers.iter().map(|(schema, name)| TableName::new(schema, name)));
-        deletes.extend(seals(steps, gate).into_iter().map(|seal| seal.delete));
+        deletes.extend(steps.seals(gate).into_iter().map(|seal| seal.delete));
     }
 
     let drops = triggers.iter().map(|name| format!("DROP TRIGGER IF EXISTS {}", name.quoted()));

@@ -4,7 +4,6 @@
 //! compares that with what it has. `apply` runs the resulting steps, and `report` describes those that remain.
 //! `ledger` records which accounts the task has created. `access` checks the result for a switch.
 mod access;
-mod account;
 mod apply;
 mod catalog;
 mod connections;
@@ -34,7 +33,6 @@ use futures::future::BoxFuture;
 
 pub use self::{
     access::SwitchFacts,
-    account::Account,
     ledger::held_accounts,
     writers::{Login, read_logins},
 };
@@ -42,6 +40,7 @@ use self::{
     connections::{Connections, Reading},
     report::Progress,
 };
+pub use crate::account::Account;
 
 /// Creates the accounts that have rights on the migrated databases or are among `definers`, and updates those that
 /// the task has created and that are still locked. Returns the checklist lines for whatever still differs.

@@ -42,7 +42,7 @@ impl Account {
     }
 
     /// Returns whether the account belongs to the server or to its provider.
-    pub(super) fn is_system(&self, server: &ServerInfo) -> bool {
+    pub(crate) fn is_system(&self, server: &ServerInfo) -> bool {
         let user = self.user.as_str();
         // On other servers, these names can be the user's own.
         let is_reserved = match server.provider() {
@@ -66,7 +66,7 @@ impl Account {
     }
 
     /// Returns whether this account's host may match every client that the host of `other` matches.
-    pub(super) fn host_includes(&self, other: &Self) -> bool {
+    pub(crate) fn host_includes(&self, other: &Self) -> bool {
         let hosts = NameMatching { literal_names: false, folds_names: true };
         self.host.is_empty()
             || (self.host.contains('/') && other.host.starts_with(|c: char| c.is_ascii_digit()))
