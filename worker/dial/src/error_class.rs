@@ -1,7 +1,9 @@
 //! Classifies server error numbers. One table covers MySQL, MariaDB and TiDB, as sources and as targets.
 use crate::error_number::{
-    ER_GET_ERRMSG, ER_INTERNAL_ERROR, ER_QUERY_TIMEOUT, ER_UNKNOWN_ERROR, MARIADB_STATEMENT_TIMEOUT,
-    TIDB_QUERY_MEMORY_EXCEEDED, TIDB_TRANSACTION_TOO_LARGE,
+    ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION, ER_DISK_FULL, ER_GET_ERRMSG, ER_INTERNAL_ERROR,
+    ER_LOCK_DEADLOCK, ER_LOCK_WAIT_TIMEOUT, ER_OPTION_PREVENTS_STATEMENT, ER_QUERY_INTERRUPTED,
+    ER_QUERY_TIMEOUT, ER_READ_ONLY_MODE, ER_RECORD_FILE_FULL, ER_RUN_HOOK_ERROR, ER_TABLE_DEF_CHANGED,
+    ER_UNKNOWN_ERROR, MARIADB_STATEMENT_TIMEOUT, TIDB_QUERY_MEMORY_EXCEEDED, TIDB_TRANSACTION_TOO_LARGE,
 };
 
 /// What a server error implies: whether the statement took effect, and whether a retry can succeed.
@@ -21,14 +23,15 @@ pub enum ServerErrorClass {
 }
 
 /// The error numbers of each class. An error that is not listed is permanent.
+#[rustfmt::skip] // related numbers share a line and a comment
 const ERROR_CLASSES: &[(ServerErrorClass, &[u16])] = &[
     (
         ServerErrorClass::Conflict,
         &[
             1020, // CHECKREAD: MariaDB's innodb_snapshot_isolation
-            1205, // LOCK_WAIT_TIMEOUT
-            1213, // LOCK_DEADLOCK, also of Galera's certification
-            1412, // TABLE_DEF_CHANGED
+            ER_LOCK_WAIT_TIMEOUT,
+            ER_LOCK_DEADLOCK, // also of Galera's certification
+            ER_TABLE_DEF_CHANGED,
             3101, // TRANSACTION_ROLLBACK_DURING_COMMIT: group replication
             8002, 8005, 8022, 9007, // TiDB: write conflicts at COMMIT
             8027, 8028, 8245, // TiDB: concurrent schema change
@@ -38,27 +41,27 @@ const ERROR_CLASSES: &[(ServerErrorClass, &[u16])] = &[
     (
         ServerErrorClass::Unavailable,
         &[
-            3, 20,   // a temporary file can't be written: disk full
-            1021, // DISK_FULL
-            1023, 1026,
-            1030, // ERROR_ON_CLOSE, ERROR_ON_WRITE, GET_ERRNO: of the storage engine, mostly a full disk
+            3, 20, // a temporary file can't be written: disk full
+            ER_DISK_FULL,
+            1023, 1026, 1030, // ERROR_ON_CLOSE, ERROR_ON_WRITE, GET_ERRNO: of the storage engine, mostly a full disk
             1037, 1038, 1041, // out of memory, of sort memory, of resources
             1040, // CON_COUNT_ERROR: too many connections
             1047, // a Galera node that is not part of its cluster
-            1114, // RECORD_FILE_FULL
+            ER_RECORD_FILE_FULL,
             1129, // HOST_IS_BLOCKED
             1135, // CANT_CREATE_THREAD
             1203, 1226, // an account's connections and other limits
             1206, // LOCK_TABLE_FULL
             1223, // CANT_UPDATE_WITH_READLOCK: a backup
-            1290, // OPTION_PREVENTS_STATEMENT: read_only, super_read_only
+            ER_OPTION_PREVENTS_STATEMENT, // read_only, super_read_only
             1297, // GET_TEMPORARY_ERRMSG
             1637, // TOO_MANY_CONCURRENT_TRXS
-            1792, // CANT_EXECUTE_IN_READ_ONLY_TRANSACTION: a replica of a managed service
-            1836, 1874, // READ_ONLY_MODE, INNODB_READ_ONLY
+            ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION, // a replica of a managed service
+            ER_READ_ONLY_MODE,
+            1874, // INNODB_READ_ONLY
             3019, // INNODB_UNDO_LOG_FULL
             3032, // SERVER_OFFLINE_MODE
-            3100, // RUN_HOOK_ERROR: a member of a replication group without a majority
+            ER_RUN_HOOK_ERROR, // a member of a replication group without a majority
             3168, // SERVER_ISNT_AVAILABLE: the server is starting
             8055, 8229, 9006, // TiDB: a snapshot or transaction that is too old
             8176, 8252, // TiDB: the server's memory, a resource group's limit
@@ -72,7 +75,7 @@ const ERROR_CLASSES: &[(ServerErrorClass, &[u16])] = &[
             1077, 1079, 1080, // the server is shutting down
             1152, 1154, 1155, 1156, 1157, 1158, 1159, 1160, 1161, 1184, // network errors
             1180, 1181, // ERROR_DURING_COMMIT, ERROR_DURING_ROLLBACK
-            1317, // QUERY_INTERRUPTED
+            ER_QUERY_INTERRUPTED,
             1598, // BINLOG_LOGGING_IMPOSSIBLE
             1927, 3169, // the connection or the session was killed
             2006, 2013, // gone away, lost
@@ -95,10 +98,11 @@ pub fn classify_server_error(code: u16, message: &str) -> ServerErrorClass {
     if code == ER_UNKNOWN_ERROR && message.contains("Information schema is") {
         return ServerErrorClass::Conflict;
     }
+
     ERROR_CLASSES
         .iter()
         .find(|(_, codes)| codes.contains(&code))
-        .map_or(ServerErrorClass::Permanent, |(outcome, _)| *outcome)
+        .map_or(ServerErrorClass::Permanent, |(class, _)| *class)
 }
 
 /// Returns whether an error says neither what has caused it nor whether the statement took effect. TiDB returns such

@@ -20,6 +20,7 @@ pub async fn forward_until_closed(mut client: UnixStream, server: impl AsyncRead
     let (from_client, mut to_client) = client.split();
     let (from_server, mut to_server) = split(server);
     let mut from_server = BufReader::with_capacity(BUFFER_BYTES, from_server);
+
     // The driver reports the failure to its caller when it finds its socket closed.
     let ended = tokio::select! {
         ended = forward_to_server(from_client, &mut to_server) => ended,
@@ -28,6 +29,7 @@ pub async fn forward_until_closed(mut client: UnixStream, server: impl AsyncRead
     if let Err(error) = ended {
         tracing::debug!(%error, "lost a database connection");
     }
+
     let _ = timeout(DRAIN_TIMEOUT, to_server.shutdown()).await;
 }
 
@@ -43,6 +45,7 @@ async fn forward_to_server(
         if len == 0 {
             return Ok(());
         }
+
         let mut sending = pin!(async {
             server.write_all(&buffer[..len]).await?;
             server.flush().await

@@ -1,7 +1,4 @@
-//! Opens database connections, and implements the TLS upgrade of the MySQL protocol for the replication
-//! client and the SQL driver.
-//!
-//! A caller that requests TLS gets a TLS connection or an error, never a plaintext connection.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod error;
 mod error_class;

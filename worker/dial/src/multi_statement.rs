@@ -20,6 +20,7 @@ pub fn query_until_error<'a>(
         if statements.is_empty() {
             return Ok(replies);
         }
+
         let reading = async {
             let mut result = conn.query_iter(statements.join(";")).await?;
             for _ in statements {
@@ -38,6 +39,7 @@ pub fn query_until_error<'a>(
             }
             result.drop_result().await
         };
+
         match reading.await {
             Ok(()) => {}
             Err(Error::Server(refusal)) if replies.len() < statements.len() => replies.push(Err(refusal)),

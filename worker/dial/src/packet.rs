@@ -4,6 +4,10 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
+/// A packet's header has the length of the payload in three bytes, and then the sequence id.
+pub(crate) const HEADER_BYTES: usize = 4;
+/// The offset of the sequence id in a packet.
+pub(crate) const SEQUENCE_ID: usize = 3;
 /// A limit far above the size of any packet of the connection phase.
 const MAX_PACKET_BYTES: usize = 1 << 20;
 
@@ -17,7 +21,7 @@ pub(crate) mod answer {
 
 /// Reads one packet and returns it with its 4-byte header.
 pub(crate) async fn read_packet(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
-    let mut packet = vec![0; 4];
+    let mut packet = vec![0; HEADER_BYTES];
     from.read_exact(&mut packet).await?;
     let len = usize::from(packet[0]) | usize::from(packet[1]) << 8 | usize::from(packet[2]) << 16;
     if len > MAX_PACKET_BYTES {
@@ -26,8 +30,9 @@ pub(crate) async fn read_packet(from: &mut (impl AsyncRead + Unpin)) -> io::Resu
             "the server does not use the MySQL protocol: its handshake message is too large",
         ));
     }
-    packet.resize(4 + len, 0);
-    from.read_exact(&mut packet[4..]).await?;
+
+    packet.resize(HEADER_BYTES + len, 0);
+    from.read_exact(&mut packet[HEADER_BYTES..]).await?;
     Ok(packet)
 }
 

@@ -17,7 +17,13 @@ impl ServerIdentity {
 
     /// Returns `server_uuid` and `server_id`, which stay the same when a server restarts on another host.
     pub fn instance(&self) -> String {
-        Vec::from_iter(self.text.split('|').step_by(2).take(2)).join("|")
+        let mut values = self.text.split('|');
+        let server_uuid = values.next().unwrap_or_default();
+        // `server_uid` lies between the two.
+        match values.nth(1) {
+            Some(server_id) => format!("{server_uuid}|{server_id}"),
+            None => server_uuid.to_owned(),
+        }
     }
 
     /// Builds the identity from a server's variables. `value` returns an empty string for a missing variable.

@@ -145,20 +145,27 @@ pub struct Session {
 /// timeout.
 pub async fn open(opts: impl Into<Opts>, tls: Option<&Tls>, statements: &[String]) -> Result<Session, Error> {
     let mut conn = connect(opts, tls).await?;
+
     let names: Vec<String> = PINNED_VARIABLES.iter().map(|(name, _)| format!("'{name}'")).collect();
     let show = format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", names.join(", "));
     let request = [&[FIRST_SETTINGS.to_owned(), show], statements].concat();
     let mut replies = query_until_error(&mut conn, &request).await?;
     let inherited = collect_rows(replies.drain(..replies.len().min(2)))?.pop().unwrap_or_default();
+
+    // A refused setting ends its request, so the loop sends the remaining settings again.
     let mut pending = unsuitable_variables(inherited);
     let mut unpinned = Vec::new();
     while !pending.is_empty() {
-        let settings = pending.iter().map(|(name, _, wanted)| format!("SET SESSION {name} = {wanted}"));
+        let settings = pending
+            .iter()
+            .map(|PendingSetting { variable, wanted, .. }| format!("SET SESSION {variable} = {wanted}"));
         let request: Vec<String> = settings.chain(statements.iter().cloned()).collect();
         replies = query_until_error(&mut conn, &request).await?;
+
         let answered = replies.len().min(pending.len());
-        for ((variable, value, wanted), reply) in pending.drain(..answered).zip(replies.drain(..answered)) {
+        for (setting, reply) in pending.drain(..answered).zip(replies.drain(..answered)) {
             if let Err(error) = reply {
+                let PendingSetting { variable, value, wanted } = setting;
                 unpinned.push(UnpinnedVariable { variable, value, wanted, error });
             }
         }
@@ -167,6 +174,7 @@ pub async fn open(opts: impl Into<Opts>, tls: Option<&Tls>, statements: &[String
             replies = query_until_error(&mut conn, statements).await?;
         }
     }
+
     Ok(Session { conn, results: collect_rows(replies)?, unpinned })
 }
 
@@ -175,17 +183,31 @@ fn collect_rows(replies: impl IntoIterator<Item = RowsOrError>) -> Result<Vec<Ve
     Ok(replies.into_iter().collect::<Result<_, _>>()?)
 }
 
-/// Returns the name, the inherited value and the wanted literal of each variable that has to change.
-fn unsuitable_variables(inherited: Vec<Row>) -> Vec<(&'static str, String, String)> {
+/// A variable that the session has inherited with an unsuitable value.
+struct PendingSetting {
+    variable: &'static str,
+    value: String,
+    /// The SQL literal of the value that it should have.
+    wanted: String,
+}
+
+/// Returns the variables that have to change, given the result of `SHOW VARIABLES`.
+fn unsuitable_variables(inherited: Vec<Row>) -> Vec<PendingSetting> {
     let text = |row: &Row, index| {
         let bytes = row.get_opt::<Vec<u8>, usize>(index)?.ok()?;
         Some(String::from_utf8_lossy(&bytes).into_owned())
     };
-    let check = |row: Row| {
-        let (variable, value) = (text(&row, 0)?, text(&row, 1)?);
-        let (name, suitable) =
-            PINNED_VARIABLES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&variable))?;
-        (!suitable.accepts(&value)).then(|| (*name, value, suitable.replacement_literal()))
-    };
-    inherited.into_iter().filter_map(check).collect()
+
+    let mut pending = Vec::new();
+    for row in inherited {
+        let Some(name) = text(&row, 0) else { continue };
+        let Some(value) = text(&row, 1) else { continue };
+        let pinned = PINNED_VARIABLES.iter().find(|(variable, _)| variable.eq_ignore_ascii_case(&name));
+        if let Some(&(variable, accepted)) = pinned
+            && !accepted.accepts(&value)
+        {
+            pending.push(PendingSetting { variable, value, wanted: accepted.replacement_literal() });
+        }
+    }
+    pending
 }

@@ -4,7 +4,7 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::packet::{answer, read_packet, send_payload};
+use crate::packet::{HEADER_BYTES, SEQUENCE_ID, answer, read_packet, send_payload};
 
 /// The name of the plugin in the protocol.
 pub const PLUGIN: &str = "sha256_password";
@@ -21,6 +21,7 @@ const REQUEST_PUBLIC_KEY: u8 = 0x01;
 pub fn encrypt_password(password: &[u8], nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, String> {
     let zeroed = password.iter().chain(&[0]);
     let mixed: Vec<u8> = zeroed.zip(nonce.iter().cycle()).map(|(byte, mask)| byte ^ mask).collect();
+
     // The library reports both faults by panicking.
     std::panic::catch_unwind(|| mysql_common::crypto::encrypt(&mixed, key)).map_err(|_| {
         "cannot encrypt the password with the server's RSA public key: the key is malformed, or too short for the \
@@ -30,7 +31,8 @@ pub fn encrypt_password(password: &[u8], nonce: &[u8], key: &[u8]) -> Result<Vec
 
 /// Returns the nonce if `packet`, which includes its header, is a request to switch to `sha256_password`.
 pub(crate) fn parse_switch_request(packet: &[u8]) -> Option<Vec<u8>> {
-    let data = packet.get(4..)?.strip_prefix(&[answer::SWITCH])?.strip_prefix(PLUGIN.as_bytes())?;
+    let data =
+        packet.get(HEADER_BYTES..)?.strip_prefix(&[answer::SWITCH])?.strip_prefix(PLUGIN.as_bytes())?;
     Some(data.strip_prefix(&[0])?.get(..NONCE_BYTES)?.to_vec())
 }
 
@@ -39,16 +41,21 @@ pub(crate) fn parse_switch_request(packet: &[u8]) -> Option<Vec<u8>> {
 pub(crate) async fn log_in(
     server: &mut (impl AsyncRead + AsyncWrite + Unpin),
     sequence_id: u8,
-    (password, nonce): (&[u8], &[u8]),
+    password: &[u8],
+    nonce: &[u8],
     secure: bool,
 ) -> io::Result<Vec<u8>> {
     let plaintext = [password, &[0]].concat();
     let first = if secure || password.is_empty() { plaintext } else { vec![REQUEST_PUBLIC_KEY] };
     send_payload(server, sequence_id.wrapping_add(1), &first).await?;
     let reply = read_packet(server).await?;
-    let Some(key) = reply[4..].strip_prefix(&[answer::MORE]).filter(|_| !secure) else { return Ok(reply) };
+    if secure {
+        return Ok(reply);
+    }
+
+    let Some(key) = reply[HEADER_BYTES..].strip_prefix(&[answer::MORE]) else { return Ok(reply) };
     let ciphertext = encrypt_password(password, nonce, key).map_err(io::Error::other)?;
-    send_payload(server, reply[3].wrapping_add(1), &ciphertext).await?;
+    send_payload(server, reply[SEQUENCE_ID].wrapping_add(1), &ciphertext).await?;
     read_packet(server).await
 }
 

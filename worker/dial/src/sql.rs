@@ -14,12 +14,16 @@ use crate::{
     DialError, Tls,
     error_number::{ER_ACCESS_DENIED_ERROR, ER_UNKNOWN_ERROR},
     forward::forward_until_closed,
-    packet::{answer, read_packet, send_packet},
+    packet::{HEADER_BYTES, SEQUENCE_ID, answer, read_packet, send_packet},
     prepare_ssl_request, sha256, signature, upgrade_to_tls,
 };
 
 /// The largest `max_allowed_packet` of any server. Each server still enforces its own limit.
 const MAX_ALLOWED_PACKET: usize = 1 << 30;
+/// The header of the `SSLRequest` packet: 32 bytes of payload, and sequence id 1.
+const SSL_REQUEST_HEADER: [u8; HEADER_BYTES] = [32, 0, 0, 1];
+/// The byte after [`answer::MORE`] with which `caching_sha2_password` accepts a password from its cache.
+const FAST_AUTHENTICATION_SUCCEEDED: u8 = 0x03;
 
 /// Opens a SQL connection, over TLS if `tls` is given. The caller must apply a timeout; dropping the future
 /// closes the connection.
@@ -51,23 +55,25 @@ fn log_in(opts: Opts, tls: Option<&Tls>) -> BoxFuture<'_, Result<Conn, Error>> {
         let builder =
             OptsBuilder::from_opts(opts).max_allowed_packet(Some(MAX_ALLOWED_PACKET)).wait_timeout(Some(0));
         let opts = Opts::from(builder);
-        if let Some(path) = socket_path(opts.ip_or_hostname()).filter(|_| tls.is_none()) {
+
+        if tls.is_some() {
+            return connect_through_proxy(opts, tls).await;
+        }
+        if let Some(path) = socket_path(opts.ip_or_hostname()) {
             return Conn::new(OptsBuilder::from_opts(opts.clone()).socket(Some(path))).await;
         }
-        let Some(tls) = tls else {
-            return match Conn::new(opts.clone()).await {
-                Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {
-                    connect_through_proxy(opts, None).await
-                }
-                // The driver may have truncated the nonce (see `signature`). If the retry fails too, return the
-                // original error.
-                Err(Error::Server(refusal)) if refusal.code == ER_ACCESS_DENIED_ERROR => {
-                    connect_through_proxy(opts, None).await.map_err(|_| Error::Server(refusal))
-                }
-                connected => connected,
-            };
-        };
-        connect_through_proxy(opts, Some(tls)).await
+
+        match Conn::new(opts.clone()).await {
+            Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {
+                connect_through_proxy(opts, None).await
+            }
+            // The driver may have truncated the nonce (see `signature`). If the retry fails too, return the
+            // original error.
+            Err(Error::Server(refusal)) if refusal.code == ER_ACCESS_DENIED_ERROR => {
+                connect_through_proxy(opts, None).await.map_err(|_| Error::Server(refusal))
+            }
+            connected => connected,
+        }
     })
 }
 
@@ -79,25 +85,32 @@ async fn connect_through_proxy(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Er
     if let Some(time) = opts.tcp_keepalive() {
         SockRef::from(&server).set_tcp_keepalive(&TcpKeepalive::new().with_time(time))?;
     }
+
     // A socket in Linux's abstract namespace has no file and disappears with the listener.
     let socket_name = format!("\0raft-dm-{:032x}", rand::random::<u128>());
     let listener = UnixListener::bind(&socket_name)?;
     let driver = Box::pin(Conn::new(OptsBuilder::from_opts(opts.clone()).socket(Some(socket_name))));
+
     let proxy = Box::pin(async {
         let mut client = accept_from_own_process(&listener).await?;
         drop(listener);
+
         let greeting = read_packet(&mut server).await?;
         client.write_all(&greeting).await?;
-        if greeting.get(4) == Some(&answer::ERR) {
+        if greeting.get(HEADER_BYTES) == Some(&answer::ERR) {
             return Ok(());
         }
+
         let mut response = read_packet(&mut client).await?;
         let password = opts.pass().unwrap_or_default().as_bytes();
         // The forwarding task ends when the driver or the server closes its connection.
         match tls {
             Some(tls) => {
-                let mut ssl_request = vec![32, 0, 0, 1];
-                ssl_request.extend(prepare_ssl_request(server_capabilities(&greeting), &mut response[4..])?);
+                let mut ssl_request = SSL_REQUEST_HEADER.to_vec();
+                ssl_request.extend(prepare_ssl_request(
+                    server_capabilities(&greeting),
+                    &mut response[HEADER_BYTES..],
+                )?);
                 server.write_all(&ssl_request).await?;
                 let mut server = upgrade_to_tls(server, tls, opts.ip_or_hostname()).await?;
                 proxy_authentication(&mut client, &mut server, response, password, true).await?;
@@ -110,6 +123,7 @@ async fn connect_through_proxy(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Er
         }
         Ok::<_, Error>(())
     });
+
     // The first failure is the cause. The other future only sees a closed socket.
     let (conn, ()) = tokio::try_join!(driver, proxy)?;
     Ok(conn)
@@ -139,30 +153,32 @@ async fn proxy_authentication(
     let sequence_offset = u8::from(secure);
     let mut signature_requested = false;
     loop {
-        let next = response[3].wrapping_add(1);
-        response[3] = response[3].wrapping_add(sequence_offset);
+        let driver_expects = response[SEQUENCE_ID].wrapping_add(1);
+        response[SEQUENCE_ID] = response[SEQUENCE_ID].wrapping_add(sequence_offset);
         // If the write fails, the next read returns the server's reason for closing the connection.
         let _ = send_packet(server, &response).await;
+
         loop {
             let mut packet = read_packet(server).await?;
-            packet[3] = packet[3].wrapping_sub(sequence_offset);
-            if packet.get(4) == Some(&answer::SWITCH) {
+            packet[SEQUENCE_ID] = packet[SEQUENCE_ID].wrapping_sub(sequence_offset);
+            if packet.get(HEADER_BYTES) == Some(&answer::SWITCH) {
                 signature_requested = signature::terminate_signature_nonce(&mut packet);
             }
             if let Some(nonce) = sha256::parse_switch_request(&packet) {
-                let number = packet[3].wrapping_add(sequence_offset);
-                packet = sha256::log_in(server, number, (password, &nonce), secure).await?;
-                packet[3] = next;
+                let sequence_id = packet[SEQUENCE_ID].wrapping_add(sequence_offset);
+                packet = sha256::log_in(server, sequence_id, password, &nonce, secure).await?;
+                packet[SEQUENCE_ID] = driver_expects;
             } else if !secure && !is_safe_without_tls(&packet, signature_requested) {
                 // The driver considers a Unix socket secure, and could send the password in plaintext.
                 let message = "the authentication plugin of the database account changed during login";
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, message).into());
             }
+
             client.write_all(&packet).await?;
-            match packet[4..] {
+            match packet[HEADER_BYTES..] {
                 [answer::OK | answer::ERR, ..] => return Ok(()),
-                // Fast authentication succeeded, and an OK packet follows.
-                [answer::MORE, 0x03] => {}
+                // An OK packet follows, without a response of the driver.
+                [answer::MORE, FAST_AUTHENTICATION_SUCCEEDED] => {}
                 _ => break,
             }
         }
@@ -173,7 +189,7 @@ async fn proxy_authentication(
 /// Returns whether a server packet can be forwarded to the driver without the risk that it responds with the
 /// plaintext password. `signature_requested` is whether the latest plugin switch requested a signature.
 fn is_safe_without_tls(packet: &[u8], signature_requested: bool) -> bool {
-    signature_requested || matches!(packet[4..], [answer::OK | answer::ERR, ..])
+    signature_requested || matches!(packet[HEADER_BYTES..], [answer::OK | answer::ERR, ..])
 }
 
 /// Returns the lower 16 capability flags of the server's handshake packet, or 0 if the packet is malformed.

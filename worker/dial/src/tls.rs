@@ -27,6 +27,7 @@ pub fn prepare_ssl_request(server_capabilities: u32, response: &mut [u8]) -> Res
     if server_capabilities & CLIENT_SSL == 0 {
         return Err(DialError::NotOffered);
     }
+
     let too_short =
         || DialError::Refused("cannot request TLS: the client's handshake response is too short".to_owned());
     let request = response.get_mut(..SSL_REQUEST_BYTES).ok_or_else(too_short)?;

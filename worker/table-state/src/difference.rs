@@ -32,6 +32,7 @@ impl Difference {
             let may_be_part = !found.is_complete && rows.count <= accepted.count;
             rows.count == 0 || rows == accepted || may_be_part
         };
+
         covers_rows(self.missing, found.missing)
             && covers_rows(self.extra, found.extra)
             && covers_rows(self.changed, found.changed)
@@ -53,6 +54,7 @@ impl fmt::Display for Difference {
         if !self.definitions.is_empty() {
             parts.push("another definition".to_owned());
         }
+
         f.write_str(&parts.join(", "))
     }
 }

@@ -38,9 +38,10 @@ pub struct PrintedDefinition {
 impl PrintedDefinition {
     /// `model` must have explicit collations. Without a model, only the details are compared.
     pub fn new(create: &str, model: Option<&TableModel>, version: &str) -> Self {
-        let (texts, changes): (Vec<String>, Vec<String>) =
-            model.map(|model| shape_parts(model, create)).unwrap_or_default().into_iter().unzip();
-        let hashes = Vec::from_iter(texts.iter().map(|text| xxh3_64(text.as_bytes())));
+        let parts = model.map(|model| shape_parts(model, create)).unwrap_or_default();
+        let hashes = Vec::from_iter(parts.iter().map(|part| xxh3_64(part.text.as_bytes())));
+        let changes = parts.into_iter().map(|part| part.change).collect();
+
         let fingerprint = DefinitionFingerprint {
             shape: hashes.iter().copied().fold(0, u64::wrapping_add),
             parts: hashes.iter().map(|hash| format!("{:0PART_DIGITS$x}", hash & 0xffff)).collect(),
@@ -55,45 +56,56 @@ impl PrintedDefinition {
         let own = &self.fingerprint;
         if own.shape == earlier.shape {
             let is_changed = own.version == earlier.version && own.details != earlier.details;
-            return is_changed
-                .then(|| "the target has its own default, comment, expression or option".to_owned());
+            if !is_changed {
+                return None;
+            }
+            return Some("the target has its own default, comment, expression or option".to_owned());
         }
+
         let is_known = |part: &[u8]| earlier.parts.as_bytes().chunks(PART_DIGITS).any(|known| known == part);
-        let changed = own.parts.as_bytes().chunks(PART_DIGITS).position(|part| !is_known(part));
-        let change = changed.and_then(|index| self.changes.get(index));
-        Some(
-            change
-                .map_or("an index or a foreign key has been removed on the target", String::as_str)
-                .to_owned(),
-        )
+        let first_new_part = own.parts.as_bytes().chunks(PART_DIGITS).position(|part| !is_known(part));
+        match first_new_part.and_then(|index| self.changes.get(index)) {
+            Some(change) => Some(change.clone()),
+            None => Some("an index or a foreign key has been removed on the target".to_owned()),
+        }
     }
 }
 
-/// Returns the text of each part of the shape, with the description of its change.
-fn shape_parts(model: &TableModel, create: &str) -> Vec<(String, String)> {
+/// One column, index, foreign key or option of a table's shape.
+struct ShapePart {
+    /// The text that is hashed.
+    text: String,
+    /// The description of the change, for the case that an earlier fingerprint lacks this part.
+    change: String,
+}
+
+fn shape_parts(model: &TableModel, create: &str) -> Vec<ShapePart> {
     let mut parts = Vec::new();
+    let mut add = |text: String, change: String| parts.push(ShapePart { text, change });
+
     for column in &model.columns {
         let change =
             format!("the target has its own definition of column {}", quote_identifier(&column.name));
-        parts.push((column_text(column), change));
+        add(column_text(column), change);
     }
     for key in &model.keys {
-        parts.push((key_text(key), format!("only the target has index {}", quote_identifier(&key.name))));
+        add(key_text(key), format!("only the target has index {}", quote_identifier(&key.name)));
     }
     // DDL on another table can rename a key's parent, and RENAME TABLE renames the key itself.
     for key in &model.foreign_keys {
         let text = format!("foreign key {} {}", key.columns.join(","), key.cascades);
-        parts.push((text, "the target has a foreign key of its own".to_owned()));
+        add(text, "the target has a foreign key of its own".to_owned());
     }
     for option in storage_options(create) {
-        parts.push((option.to_owned(), format!("only the target has {option}")));
+        add(option.to_owned(), format!("only the target has {option}"));
     }
+
     let names = Vec::from_iter(model.columns.iter().map(|column| column.name.as_str())).join(",");
     let collation = model.collation.clone().unwrap_or_default();
     let engine = model.engine.clone().unwrap_or_default();
-    parts.push((format!("columns {names}"), "a column has been moved or removed on the target".to_owned()));
-    parts.push((format!("collation {collation}"), "the target has its own default collation".to_owned()));
-    parts.push((format!("engine {engine}"), "the target has its own storage engine".to_owned()));
+    add(format!("columns {names}"), "a column has been moved or removed on the target".to_owned());
+    add(format!("collation {collation}"), "the target has its own default collation".to_owned());
+    add(format!("engine {engine}"), "the target has its own storage engine".to_owned());
     parts
 }
 
@@ -129,29 +141,36 @@ fn key_text(key: &Key) -> String {
 fn hash_details(create: &str) -> u64 {
     let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
     let body = tokens.iter().position(|token| token.is_punct('(')).unwrap_or(0);
-    let mut c = Cursor::new(&tokens[body..]);
+    let mut cursor = Cursor::new(&tokens[body..]);
+
     let mut lines = vec![String::new()];
-    while !c.at_end() {
+    while !cursor.at_end() {
         // The shape has the collations, which a server prints or omits depending on the table's history.
-        if c.eat_words(&["CHARACTER", "SET"]) || c.eat_any_word(&["CHARSET", "COLLATE", "CONSTRAINT"]) {
-            c.eat_punct('=');
-            c.take();
-        } else if c.eat_word("AUTO_INCREMENT") {
-            if c.eat_punct('=') {
-                c.take();
+        if cursor.eat_words(&["CHARACTER", "SET"])
+            || cursor.eat_any_word(&["CHARSET", "COLLATE", "CONSTRAINT"])
+        {
+            cursor.eat_punct('=');
+            cursor.take();
+        } else if cursor.eat_word("AUTO_INCREMENT") {
+            if cursor.eat_punct('=') {
+                cursor.take();
             }
-        } else if c.eat_word("REFERENCES") {
-            while c.take().is_some_and(|token| !token.is_punct(')')) {}
-        } else if let Some(token) = c.take() {
-            if create[..token.start].trim_end_matches(' ').ends_with('\n') {
+        } else if cursor.eat_word("REFERENCES") {
+            while cursor.take().is_some_and(|token| !token.is_punct(')')) {}
+        } else if let Some(token) = cursor.take() {
+            let starts_line = create[..token.start].trim_end_matches(' ').ends_with('\n');
+            if starts_line {
                 lines.push(String::new());
             }
-            if let Some(line) = lines.last_mut().filter(|_| !token.is_punct(',')) {
+            if !token.is_punct(',')
+                && let Some(line) = lines.last_mut()
+            {
                 line.push_str(&create[token.start..token.end]);
                 line.push(' ');
             }
         }
     }
+
     lines.iter().map(|line| xxh3_64(line.as_bytes())).fold(0, u64::wrapping_add)
 }
 
@@ -160,6 +179,7 @@ pub fn storage_options(sql: &str) -> Vec<&'static str> {
     // TiDB prints its own options in comments, and MariaDB quotes those of an engine.
     let sql = sql.replace("`ENCRYPTED`", "ENCRYPTED");
     let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
+
     let is_tidb_option = |option: &str| sql.contains("/*T!") && sql.contains(option);
     STORAGE_OPTIONS
         .into_iter()

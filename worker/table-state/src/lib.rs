@@ -1,4 +1,5 @@
-//! The known facts about each target table, and the one rule that permits destroying its rows. See the README.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
+
 mod difference;
 mod fingerprint;
 mod history;

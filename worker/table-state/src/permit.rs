@@ -263,6 +263,7 @@ impl TableFacts {
         if !consent.covers(A::KIND) {
             return Err(Obstacle::NoConsent);
         }
+
         let mut current =
             self.obstacles.iter().filter(|obstacle| !(self.is_empty && obstacle.ends_with_rows()));
         match current.find(|obstacle| obstacle.forbids(A::KIND, consent)) {

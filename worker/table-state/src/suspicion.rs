@@ -78,6 +78,7 @@ impl Suspicion {
         if self.ownership == Ownership::Unknown {
             self.ownership.clone_from(&later.ownership);
         }
+
         self.rows = self.rows.max(later.rows);
         self.concerns_definition |= later.concerns_definition;
         self.concerns_references |= later.concerns_references;

@@ -16,9 +16,11 @@ impl TargetActivity {
     /// Adds the connection that has this id on the server. It is listed until the result is dropped.
     pub fn register(&self, id: u32) -> Arc<ConnectionActivity> {
         let connection = Arc::new(ConnectionActivity { id: id.into(), pending: Arc::default() });
+
         let mut all = self.0.lock();
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&connection));
+
         connection
     }
 

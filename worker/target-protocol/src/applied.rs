@@ -40,9 +40,11 @@ impl AppliedState {
         let rows = meta_rows::parse_lane_rows(&mut results)?;
         let Some((executed, source_identity)) = results.first::<(String, String)>()? else { return Ok(None) };
         meta_rows::find_control_row(&rows)?;
+
         let executed = ExecutedSet::parse(&executed)?;
         let mode = executed.mode();
         let mut state = Self { executed, source_identity, partial: Vec::new(), lanes: Vec::new() };
+
         for row in rows.iter().filter(|row| row.stream == MAIN_STREAM) {
             let done = row.parse_done(mode)?;
             state.executed.merge(&row.parse_low(mode)?)?;
@@ -50,6 +52,7 @@ impl AppliedState {
             state.partial.extend(done.part);
             state.lanes.push((row.lane, row.seq));
         }
+
         Ok(Some(state))
     }
 

@@ -12,7 +12,8 @@ pub(crate) const FOREIGN_KEY_CHECKS_OFF: &str = "SET foreign_key_checks = 0";
 
 /// Returns the statement that sets the session's time zone to an offset in minutes east of UTC.
 pub fn time_zone_statement(minutes: i16) -> String {
-    let (sign, size) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
+    let sign = if minutes < 0 { '-' } else { '+' };
+    let size = minutes.unsigned_abs();
     format!("SET time_zone = '{sign}{:02}:{:02}'", size / 60, size % 60)
 }
 
@@ -178,8 +179,10 @@ impl Batch {
     /// Adds a statement that verifies the rows of the previous statement, and runs in the same `sql_mode`. If it matches a
     /// row, nothing of the batch is committed, and the error is [`crate::TargetError::CheckFailed`].
     pub fn push_check(&mut self, sql: &[u8], finding: Arc<str>, remedy: Arc<str>) {
-        let (txns, non_strict) =
-            self.statements.last().map_or(((0, 0), false), |s| (s.txns, s.expected.non_strict));
+        let previous = self.statements.last();
+        let txns = previous.map_or((0, 0), |statement| statement.txns);
+        let non_strict = previous.is_some_and(|statement| statement.expected.non_strict);
+
         self.checks.push(Check { statement: self.statements.len(), finding, remedy });
         self.write_statement(txns, |out| {
             out.extend_from_slice(sql);
@@ -209,6 +212,7 @@ impl Batch {
         debug_assert!(
             self.is_appendable_chunk() && other.is_appendable_chunk() && other.appended_chunks.is_empty()
         );
+
         self.appended_chunks.extend(other.chunk.clone().map(|mark| (self.statements.len(), mark)));
         self.tables.extend(&other.tables);
         self.append_rows(other);
@@ -222,15 +226,22 @@ impl Batch {
             checks: std::mem::take(&mut self.checks),
             ..Self::default()
         };
+
         self.check_foreign_keys(false);
         self.append_rows(rows);
         self.check_foreign_keys(true);
-        self.appended_chunks.iter_mut().for_each(|(first, _)| *first += 1);
+
+        // The first `SET` has moved every statement back by one.
+        for (first_statement, _) in &mut self.appended_chunks {
+            *first_statement += 1;
+        }
     }
 
     /// Appends the statements of `other`, which must not need an input for `LOAD DATA`.
     pub fn append_rows(&mut self, other: Self) {
-        let (first, offset) = (self.statements.len(), self.sql.len());
+        let first = self.statements.len();
+        let offset = self.sql.len();
+
         self.sql.extend(other.sql);
         self.statements.extend(other.statements.into_iter().map(|s| Statement { end: offset + s.end, ..s }));
         self.checks.extend(other.checks.into_iter().map(|c| Check { statement: first + c.statement, ..c }));
@@ -241,7 +252,8 @@ impl Batch {
 
     /// Records the SQL that was appended since the previous statement as a new statement.
     fn end_statement(&mut self, expected: Expected) {
-        let (end, txn) = (self.sql.len(), self.txns.len());
+        let end = self.sql.len();
+        let txn = self.txns.len();
         self.statements.push(Statement { end, expected, txns: (txn, txn) });
     }
 
@@ -260,13 +272,16 @@ impl Batch {
 
     /// Sets the observer of the last added statement.
     pub fn observe_misses(&mut self, observer: &MissObserver) {
-        self.miss_observers.extend(self.statements.len().checked_sub(1).map(|last| (last, observer.clone())));
+        if let Some(last) = self.statements.len().checked_sub(1) {
+            self.miss_observers.push((last, observer.clone()));
+        }
     }
 
     /// Returns the observer of a statement, if it has one.
     pub(crate) fn miss_observer(&self, statement: usize) -> Option<&MissObserver> {
-        let found = self.miss_observers.binary_search_by_key(&statement, |(index, _)| *index);
-        found.ok().map(|at| &self.miss_observers[at].1)
+        let at = self.miss_observers.binary_search_by_key(&statement, |(index, _)| *index).ok()?;
+        let (_, observer) = &self.miss_observers[at];
+        Some(observer)
     }
 
     /// Makes any warning from the last added statement abort the request.
@@ -290,6 +305,7 @@ impl Batch {
             (None, Some(chunk)) => return format!("chunk {} of the load", chunk.chunk),
             (None, None) => {}
         }
+
         let txn = |index: usize| self.txns.get(index).or(self.txns.last());
         let (first, last) = self.statements.get(statement).map_or((0, 0), |s| s.txns);
         match (txn(first), txn(last)) {
@@ -302,11 +318,8 @@ impl Batch {
     /// Adds `SET foreign_key_checks`, for the statements that follow.
     pub fn check_foreign_keys(&mut self, on: bool) {
         self.changes_session = true;
-        self.push_statement(
-            if on { FOREIGN_KEY_CHECKS_ON } else { FOREIGN_KEY_CHECKS_OFF }.as_bytes(),
-            None,
-            false,
-        );
+        let sql = if on { FOREIGN_KEY_CHECKS_ON } else { FOREIGN_KEY_CHECKS_OFF };
+        self.push_statement(sql.as_bytes(), None, false);
     }
 
     /// Sets the time zone of the statements that follow, in minutes east of UTC. Each batch begins and ends in UTC.

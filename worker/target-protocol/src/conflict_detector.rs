@@ -3,13 +3,21 @@
 use nohash_hasher::IntMap;
 use smallvec::SmallVec;
 
+/// A batch that has been assigned to a lane.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BatchRef {
+    pub(crate) lane: u32,
+    /// The batch's number in source order.
+    pub(crate) number: u64,
+}
+
 /// The lane and the dependencies of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Placement {
     pub(crate) lane: u32,
-    /// The batches on other lanes that must commit first, as (lane, batch number). A lane commits in order,
-    /// so its last conflicting batch is enough.
-    pub(crate) waits: Vec<(u32, u64)>,
+    /// The batches on other lanes that must commit first. A lane commits in order, so its last conflicting batch is
+    /// enough.
+    pub(crate) waits: Vec<BatchRef>,
 }
 
 #[derive(Debug, Default, Clone)]
@@ -18,8 +26,8 @@ struct LaneLoad {
     bytes: usize,
 }
 
-/// Maps a token or table id to unacknowledged batches, as (lane, batch number).
-type OpenBatches = IntMap<u64, SmallVec<[(u32, u64); 1]>>;
+/// Maps a token or table id to unacknowledged batches.
+type OpenBatches = IntMap<u64, SmallVec<[BatchRef; 1]>>;
 
 /// Chooses each batch's lane and its dependencies: the earlier unacknowledged batches on other lanes that
 /// share a conflict token with it. Dependencies only point backwards, so they cannot form a cycle.
@@ -45,8 +53,8 @@ impl ConflictDetector {
         }
     }
 
-    /// Returns each lane's last unacknowledged batch that changes one of `tables`, as (lane, batch number).
-    pub(crate) fn open_batches_for_tables(&self, tables: &[u64]) -> Vec<(u32, u64)> {
+    /// Returns each lane's last unacknowledged batch that changes one of `tables`.
+    pub(crate) fn open_batches_for_tables(&self, tables: &[u64]) -> Vec<BatchRef> {
         last_batch_per_lane(&self.tables, tables)
     }
 
@@ -59,24 +67,29 @@ impl ConflictDetector {
     pub(crate) fn place(
         &mut self,
         number: u64,
-        (tokens, tables): (&[u64], &[u64]),
+        tokens: &[u64],
+        tables: &[u64],
         bytes: usize,
         lane: Option<u32>,
     ) -> Placement {
-        let mut last_on = last_batch_per_lane(&self.tokens, tokens);
+        let mut conflicts = last_batch_per_lane(&self.tokens, tokens);
+
         // Prefer the lane of the last conflicting batch, which saves a wait. Without a conflict, take the
         // least loaded lane.
         let lane = lane
-            .or_else(|| last_on.iter().max_by_key(|(_, n)| *n).map(|(l, _)| *l))
+            .or_else(|| conflicts.iter().max_by_key(|batch| batch.number).map(|batch| batch.lane))
             .unwrap_or_else(|| self.least_loaded());
-        last_on.retain(|(l, _)| *l != lane);
-        register_batch(&mut self.tokens, tokens, (lane, number));
-        register_batch(&mut self.tables, tables, (lane, number));
+        conflicts.retain(|batch| batch.lane != lane);
+
+        let batch = BatchRef { lane, number };
+        register_batch(&mut self.tokens, tokens, batch);
+        register_batch(&mut self.tables, tables, batch);
         if let Some(load) = self.loads.get_mut(lane as usize) {
             load.batches += 1;
             load.bytes += bytes;
         }
-        Placement { lane, waits: last_on }
+
+        Placement { lane, waits: conflicts }
     }
 
     /// Returns the lane with the fewest open batches, then bytes. Ties are broken round-robin.
@@ -97,16 +110,10 @@ impl ConflictDetector {
     }
 
     /// Releases the tokens, tables and bytes of an acknowledged batch.
-    pub(crate) fn release(
-        &mut self,
-        number: u64,
-        lane: u32,
-        (tokens, tables): (&[u64], &[u64]),
-        bytes: usize,
-    ) {
-        unregister_batch(&mut self.tokens, tokens, (lane, number));
-        unregister_batch(&mut self.tables, tables, (lane, number));
-        if let Some(load) = self.loads.get_mut(lane as usize) {
+    pub(crate) fn release(&mut self, batch: BatchRef, tokens: &[u64], tables: &[u64], bytes: usize) {
+        unregister_batch(&mut self.tokens, tokens, batch);
+        unregister_batch(&mut self.tables, tables, batch);
+        if let Some(load) = self.loads.get_mut(batch.lane as usize) {
             load.batches = load.batches.saturating_sub(1);
             load.bytes = load.bytes.saturating_sub(bytes);
         }
@@ -119,30 +126,30 @@ impl ConflictDetector {
     }
 }
 
-/// Returns each lane's last unacknowledged batch that holds one of `keys`, as (lane, batch number).
-fn last_batch_per_lane(open: &OpenBatches, keys: &[u64]) -> Vec<(u32, u64)> {
-    let mut last_on: Vec<(u32, u64)> = Vec::new();
-    for &(lane, number) in keys.iter().filter_map(|key| open.get(key)).flatten() {
-        match last_on.iter_mut().find(|(l, _)| *l == lane) {
-            Some((_, n)) => *n = (*n).max(number),
-            None => last_on.push((lane, number)),
+/// Returns each lane's last unacknowledged batch that holds one of `keys`.
+fn last_batch_per_lane(open: &OpenBatches, keys: &[u64]) -> Vec<BatchRef> {
+    let mut last_batches: Vec<BatchRef> = Vec::new();
+    for &batch in keys.iter().filter_map(|key| open.get(key)).flatten() {
+        match last_batches.iter_mut().find(|last| last.lane == batch.lane) {
+            Some(last) => last.number = last.number.max(batch.number),
+            None => last_batches.push(batch),
         }
     }
-    last_on
+    last_batches
 }
 
 /// Records the batch as its lane's last holder of each key.
-fn register_batch(open: &mut OpenBatches, keys: &[u64], (lane, number): (u32, u64)) {
+fn register_batch(open: &mut OpenBatches, keys: &[u64], batch: BatchRef) {
     for key in keys {
-        let open = open.entry(*key).or_default();
-        match open.iter_mut().find(|(l, _)| *l == lane) {
-            Some((_, n)) => *n = number,
-            None => open.push((lane, number)),
+        let holders = open.entry(*key).or_default();
+        match holders.iter_mut().find(|holder| holder.lane == batch.lane) {
+            Some(holder) => holder.number = batch.number,
+            None => holders.push(batch),
         }
     }
 }
 
-fn unregister_batch(open: &mut OpenBatches, keys: &[u64], batch: (u32, u64)) {
+fn unregister_batch(open: &mut OpenBatches, keys: &[u64], batch: BatchRef) {
     for key in keys {
         if let Some(entries) = open.get_mut(key) {
             entries.retain(|entry| *entry != batch);
@@ -157,7 +164,7 @@ fn unregister_batch(open: &mut OpenBatches, keys: &[u64], batch: (u32, u64)) {
 mod tests {
     use proptest::prelude::*;
 
-    use super::ConflictDetector;
+    use super::{BatchRef, ConflictDetector};
 
     proptest! {
         /// In every execution order that lanes and dependencies allow, batches that share a token keep their
@@ -177,8 +184,8 @@ mod tests {
             while next < batches.len() || open > 0 {
                 let runnable: Vec<usize> = (0..lanes as usize)
                     .filter(|&l| {
-                        queues[l].front().is_some_and(|(_, waits): &(u64, Vec<(u32, u64)>)| {
-                            waits.iter().all(|(lane, n)| acked[*lane as usize] > *n)
+                        queues[l].front().is_some_and(|(_, waits): &(u64, Vec<BatchRef>)| {
+                            waits.iter().all(|batch| acked[batch.lane as usize] > batch.number)
                         })
                     })
                     .collect();
@@ -188,18 +195,19 @@ mod tests {
                 let pick = choice.index(runnable.len() + usize::from(cut));
                 if pick == runnable.len() {
                     let number = next as u64;
-                    let placed = detector.place(number, (&batches[next], &batches[next]), 1, None);
+                    let placed = detector.place(number, &batches[next], &batches[next], 1, None);
                     let mut last = detector.open_batches_for_tables(&batches[next]);
-                    last.retain(|(lane, _)| *lane == placed.lane);
+                    last.retain(|batch| batch.lane == placed.lane);
                     prop_assert_eq!(last.len(), usize::from(!batches[next].is_empty()));
-                    prop_assert!(last.iter().all(|(_, n)| *n == number), "a DDL would not wait for it");
+                    prop_assert!(last.iter().all(|batch| batch.number == number), "a DDL would not wait for it");
                     queues[placed.lane as usize].push_back((number, placed.waits));
                     next += 1;
                     open += 1;
                 } else {
                     let lane = runnable[pick];
                     let (number, _) = queues[lane].pop_front().unwrap();
-                    detector.release(number, lane as u32, (&batches[number as usize], &batches[number as usize]), 1);
+                    let keys = &batches[number as usize];
+                    detector.release(BatchRef { lane: lane as u32, number }, keys, keys, 1);
                     acked[lane] = number + 1;
                     order.push(number as usize);
                     open -= 1;

@@ -7,12 +7,12 @@ use crate::{
     error::TargetError,
     literal, meta_rows,
     names::CONTROL_LANE,
-    request::{Request, Swap},
+    request::{Request, Swap, lost_commits_guard},
     resume::CheckpointUpdate,
     shared::{ControlLane, Shared},
     spec::{MAIN_STREAM, RULES_ROW, TABLES_ROW},
     txn::TxnId,
-    witness::{LaneSeqs, lost_commits_guard},
+    witness::LaneSeqs,
 };
 
 impl Shared {
@@ -33,6 +33,7 @@ impl Shared {
             }
             (state.tracker.low().to_string(), done)
         };
+
         let done_text = done.text();
         let other_lanes =
             lost_commits_guard(&self.spec, &self.names, &self.spec.witness.seqs(), &LaneSeqs::new());
@@ -44,12 +45,14 @@ impl Shared {
             done: &done_text,
             other_lanes: other_lanes.as_deref(),
         };
+
         let mut request = Request::begin(&self.spec, &self.names, swap);
         fill(&mut request);
         let request = request.commit();
         self.send(&mut control.link, &request).await?;
+
         control.seq += 1;
-        self.spec.witness.record(&self.spec, CONTROL_LANE, control.seq);
+        self.spec.witness.record(MAIN_STREAM, CONTROL_LANE, control.seq);
         self.state().control_done = done;
         Ok(())
     }
@@ -70,19 +73,13 @@ impl Shared {
         control: &mut ControlLane,
         update: CheckpointUpdate,
     ) -> Result<(), TargetError> {
-        let (executed, covered, retire) = {
+        let (executed, covered, has_surplus_lanes) = {
             let state = self.state();
             let executed = state.tracker.acked().clone();
             let covered: Vec<(TxnId, String)> =
                 state.ddl_done.iter().filter(|(txn, _)| executed.contains(txn)).cloned().collect();
-            let nothing_else = update.source_identity.is_none()
-                && update.source_fingerprint.is_none()
-                && update.schemas.is_none()
-                && update.rules.is_none()
-                && update.tables.is_none()
-                && update.definitions.is_empty()
-                && update.extra_statements.is_empty();
-            if nothing_else
+
+            if update.is_empty()
                 && covered.is_empty()
                 && !state.has_surplus_lanes
                 && executed == state.checkpointed
@@ -91,10 +88,12 @@ impl Shared {
             }
             (executed, covered, state.has_surplus_lanes)
         };
+
         let lanes = u32::try_from(self.lane_acked.len()).unwrap_or(u32::MAX);
-        if retire {
+        if has_surplus_lanes {
             self.set_roster(MAIN_STREAM, lanes);
         }
+
         hold(Failpoint::BeforeCheckpoint);
         let mut sql = format!("UPDATE {} SET `executed` = ", self.names.checkpoint).into_bytes();
         literal::text(&mut sql, &executed.to_string());
@@ -116,6 +115,7 @@ impl Shared {
         sql.extend_from_slice(
             format!(" WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}").as_bytes(),
         );
+
         self.send_control_request(control, &[], |request| {
             request.record_exactly(&sql, 1);
             if let Some(rules) = &update.rules {
@@ -131,6 +131,7 @@ impl Shared {
             for statement in &update.extra_statements {
                 request.record(statement.as_bytes());
             }
+
             for (_, text) in &covered {
                 let txn = literal::text_literal(text);
                 request.record(
@@ -141,7 +142,7 @@ impl Shared {
                     .as_bytes(),
                 );
             }
-            if retire {
+            if has_surplus_lanes {
                 request.record(
                     format!(
                         "DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} AND `lane` >= {lanes}",
@@ -153,6 +154,7 @@ impl Shared {
         })
         .await?;
         hold(Failpoint::AfterCheckpoint);
+
         let mut state = self.state();
         state.ddl_done.retain(|entry| !covered.contains(entry));
         state.has_surplus_lanes = false;

@@ -24,7 +24,8 @@ pub(crate) async fn clear_damage(spec: &TargetSpec) -> Result<(), TargetError> {
 }
 
 pub(crate) fn clear_damage_sql(spec: &TargetSpec) -> String {
-    let (table, source) = (MetaNames::new(spec).checkpoint, text_literal(&spec.source_id));
+    let table = MetaNames::new(spec).checkpoint;
+    let source = text_literal(&spec.source_id);
     format!("DELETE FROM {table} WHERE `source_id` = {source} AND `stream` = {DAMAGE_ROW}")
 }
 

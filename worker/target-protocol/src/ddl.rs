@@ -1,6 +1,8 @@
 //! DDL statements and their records. DDL commits implicitly, so an intent record is stored before each
 //! statement and marked as done afterwards.
 
+use std::fmt;
+
 use dm_binlog::BinlogPosition;
 use serde::{Deserialize, Serialize};
 
@@ -131,6 +133,24 @@ pub struct DdlJobs {
 impl DdlJobs {
     pub(crate) fn all_parts_executed(&self) -> bool {
         self.executed >= self.parts.len().max(1)
+    }
+}
+
+/// The state of a DDL job that has not finished.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DdlJobState {
+    /// The job waits for `ADMIN RESUME DDL JOBS`.
+    Paused,
+    /// Any other state, as the server names it.
+    Active(String),
+}
+
+impl fmt::Display for DdlJobState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Paused => "paused",
+            Self::Active(state) => state,
+        })
     }
 }
 

@@ -1,31 +1,11 @@
 //! Tracks DDL on servers such as TiDB, whose DDL jobs outlive their connection. Each statement carries a
 //! marker, so that its outcome can be read from the server's job list.
 
-use std::fmt;
-
-use crate::ddl::DdlJobs;
+use crate::ddl::{DdlJobState, DdlJobs};
 use crate::error::{Operation, TargetError};
 use crate::link::Link;
 use crate::profile::Guard;
 use crate::spec::TargetSpec;
-
-/// The state of a DDL job that has not finished.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DdlJobState {
-    /// The job waits for `ADMIN RESUME DDL JOBS`.
-    Paused,
-    /// Any other state, as the server names it.
-    Active(String),
-}
-
-impl fmt::Display for DdlJobState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Paused => "paused",
-            Self::Active(state) => state,
-        })
-    }
-}
 
 /// The progress of one DDL statement according to the server's job list.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -66,6 +46,7 @@ impl DdlJobs {
         } else {
             self.parts.iter().map(String::as_bytes).collect()
         };
+
         let marked = |(number, sql): (usize, &[u8])| {
             // The marker follows the first keyword, so that the server keeps it in the statement's text.
             let (verb, rest) = sql.split_at(sql.iter().take_while(|b| b.is_ascii_alphabetic()).count());
@@ -90,6 +71,7 @@ impl DdlJobs {
     fn progress_from_rows(&self, mut rows: Vec<(u64, String, Vec<u8>)>) -> JobProgress {
         // The subjobs of a multi-change ALTER follow their job, with the same id but their own states.
         rows.dedup_by_key(|(id, ..)| *id);
+
         let mut listed = JobProgress::default();
         for (id, state, text) in rows {
             let text = String::from_utf8_lossy(&text);
@@ -134,7 +116,10 @@ pub(crate) async fn is_sender_connected(
     let sql =
         format!("SELECT HOST FROM information_schema.cluster_processlist WHERE ID = {}", jobs.connection);
     let found = link.rows::<String>(&sql, spec.limits.statement).await?.contains(&jobs.client);
-    Ok((found || link.warnings() == 0).then_some(found))
+
+    // A server that does not respond causes only a warning.
+    let is_certain = found || link.warnings() == 0;
+    Ok(if is_certain { Some(found) } else { None })
 }
 
 #[cfg(test)]

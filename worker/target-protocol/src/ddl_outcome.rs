@@ -29,9 +29,11 @@ impl Shared {
                 format!("SHOW CREATE DATABASE {}", quote_identifier(&object.schema)),
             ),
         };
+
         if link.first::<u8>(&exists, timeout).await?.is_none() {
             return Ok(None);
         }
+
         let row: Option<mysql_async::Row> = link.first(&show, timeout).await?;
         let text = row.and_then(|mut row| row.take_opt::<Vec<u8>, usize>(1)?.ok());
         match text {
@@ -56,12 +58,10 @@ impl Shared {
         record: &DdlRecord,
     ) -> Result<Option<DdlDecision>, TargetError> {
         if let Some(jobs) = &record.jobs {
-            return Ok(Some(if jobs.all_parts_executed() {
-                DdlDecision::Executed
-            } else {
-                DdlDecision::Run
-            }));
+            let decision = if jobs.all_parts_executed() { DdlDecision::Executed } else { DdlDecision::Run };
+            return Ok(Some(decision));
         }
+
         match record.class {
             DdlClass::Repeatable => Ok(Some(DdlDecision::Run)),
             DdlClass::Neither => Ok(None),
@@ -77,6 +77,7 @@ impl Shared {
                         changed += 1;
                     }
                 }
+
                 Ok(match changed {
                     _ if record.before.is_empty() => None,
                     0 => Some(DdlDecision::Run),
@@ -92,10 +93,13 @@ impl Shared {
 
 /// Returns whether `sql` is a CREATE statement other than CREATE INDEX.
 fn creates_object(sql: &[u8]) -> bool {
-    sql.get(..7).is_some_and(|head| head.eq_ignore_ascii_case(b"CREATE "))
-        && !sql
-            .get(7..)
-            .is_some_and(|rest| rest.to_ascii_uppercase().windows(6).take(24).any(|w| w == b"INDEX "))
+    let Some((verb, rest)) = sql.split_at_checked("CREATE ".len()) else { return false };
+    if !verb.eq_ignore_ascii_case(b"CREATE ") {
+        return false;
+    }
+
+    let creates_index = rest.to_ascii_uppercase().windows(6).take(24).any(|word| word == b"INDEX ");
+    !creates_index
 }
 
 /// Removes the table option `AUTO_INCREMENT=n` from a definition, because inserts change it.
@@ -103,6 +107,7 @@ pub fn strip_auto_increment(create: &str) -> String {
     let marker = " AUTO_INCREMENT=";
     // Search from the end, because the table options follow the columns.
     let Some(at) = create.rfind(marker) else { return create.to_owned() };
+
     let rest = create.get(at + marker.len()..).unwrap_or_default();
     let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
     if digits == 0 {

@@ -7,9 +7,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     DdlClass,
-    attachment::ddl_pool::PooledDdl,
     ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep},
     ddl_jobs::session_moved_error,
+    ddl_pool::PooledDdl,
     error::TargetError,
     link::{Link, RequestError},
     literal::{self, quote_identifier, text_literal},
@@ -63,6 +63,7 @@ impl Shared {
                 format!("load:{:016x}:{seq}", self.attempt)
             }
         };
+
         let mut before = Vec::with_capacity(step.objects.len());
         for object in &step.objects {
             before.push((object.clone(), self.read_definition(link, object).await?));
@@ -86,16 +87,18 @@ impl Shared {
             done: false,
             jobs,
         };
+
         let intent = self.intent_sql(&record);
         let origins = record.txn.as_ref().and_then(|txn| self.state().ddl_origins.get(txn).cloned());
         let origins = origins.unwrap_or_default();
         hold(Failpoint::BeforeIntent);
         // Session settings have no lasting effect, so they are sent concurrently with the records.
-        let (stored, set) =
+        let (stored, session_set) =
             tokio::join!(self.store_intent(&intent, &origins), self.set_session(link, &record));
         stored?;
         hold(Failpoint::AfterIntent);
-        set?;
+        session_set?;
+
         if let Err(error) = self.run_statement(link, &record, layout).await {
             if error.is_permanent_rejection() {
                 self.record_rejection(&record).await?;
@@ -103,12 +106,16 @@ impl Shared {
             return Err(error);
         }
         hold(Failpoint::AfterStatement);
+
         let (done, restored) =
             tokio::join!(self.record_ddl_done(&record), self.restore_session(link, &record));
         done?;
         hold(Failpoint::AfterDone);
         restored?;
-        if let Some(txn) = record.txn.filter(|_| record.last) {
+
+        if record.last
+            && let Some(txn) = record.txn
+        {
             let mut state = self.state();
             let number = state.tracker.push(vec![txn], None)?;
             state.tracker.ack(number)?;
@@ -124,8 +131,7 @@ impl Shared {
             return Ok(());
         }
         self.with_control_lane(async |shared, control| {
-            let marker =
-                origins_marker_sql(&shared.spec, &shared.names, (CONTROL_LANE, control.seq), origins);
+            let marker = origins_marker_sql(&shared.spec, &shared.names, CONTROL_LANE, control.seq, origins);
             let fill = |request: &mut Request| {
                 request.record(intent);
                 if let Some(marker) = &marker {
@@ -169,10 +175,14 @@ impl Shared {
             self.with_ddl_link(async |shared, link| shared.run_again(link, record.clone()).await).await?;
             hold(Failpoint::AfterStatement);
         }
+
         self.record_ddl_done(record).await?;
         hold(Failpoint::AfterDone);
+
         let mut state = self.state();
-        if let Some(txn) = record.txn.as_ref().filter(|_| record.last) {
+        if record.last
+            && let Some(txn) = &record.txn
+        {
             state.tracker.insert(txn)?;
             state.stats.transactions += 1;
         }
@@ -190,6 +200,7 @@ impl Shared {
         hold(Failpoint::BeforeSkip);
         self.send_control_request(control, &[txn], |_| {}).await?;
         hold(Failpoint::AfterSkip);
+
         let mut state = self.state();
         let number = state.tracker.push(vec![txn.clone()], None)?;
         state.tracker.ack(number)?;
@@ -231,6 +242,7 @@ impl Shared {
             .await?;
             hold(Failpoint::AfterIntent);
         }
+
         self.set_session(link, &record).await?;
         self.run_statement(link, &record, DdlLayout::Serial(&[0])).await?;
         self.restore_session(link, &record).await
@@ -244,9 +256,13 @@ impl Shared {
             .before
             .iter()
             .find(|(object, definition)| object.table.is_some() && (creates || definition.is_some()));
-        let mut statements =
-            Vec::from_iter(table.map(|(object, _)| format!("USE {}", quote_identifier(&object.schema))));
+
+        let mut statements = Vec::new();
+        if let Some((object, _)) = table {
+            statements.push(format!("USE {}", quote_identifier(&object.schema)));
+        }
         statements.extend_from_slice(&record.session);
+
         if !statements.is_empty() {
             link.execute(statements.join(";").as_bytes(), self.spec.limits.statement).await?;
         }
@@ -284,6 +300,7 @@ impl Shared {
                 }
             }
         }
+
         self.state().times.add_ddl(started.elapsed());
         Ok(())
     }
@@ -313,10 +330,12 @@ impl Shared {
     ) -> Result<(), RequestError> {
         let results_per_statement = 1 + usize::from(guarded);
         let started = tokio::time::Instant::now();
-        let (mut executed, mut warned_of) = (0, None);
+        let mut executed = 0;
+        let mut last_warned_statement = None;
         // TRUNCATE has to wait for as long as the load builds an index of its table.
         let is_index_build = record.txn.is_none() && record.class == DdlClass::Neither;
         let waits_for_index = || !is_index_build && self.state().index_builds > 0;
+
         loop {
             let remaining = &sql[starts.get(executed).copied().unwrap_or(0)..];
             let results = link.send_request(remaining, &Bytes::new(), self.spec.limits.ddl).await;
@@ -334,8 +353,10 @@ impl Shared {
                         && (started.elapsed() < self.spec.limits.retry || waits_for_index()) =>
                 {
                     self.state().stats.retries += 1;
-                    if warned_of.replace(executed) != Some(executed) {
+                    if last_warned_statement != Some(executed) {
+                        last_warned_statement = Some(executed);
                         let waiting = &sql[starts.get(executed).copied().unwrap_or(0)..];
+                        // The statement may follow its guard.
                         let waiting = waiting
                             .splitn(results_per_statement, |byte| *byte == b';')
                             .last()
@@ -345,9 +366,8 @@ impl Shared {
                     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
                 }
                 Err(error) => {
-                    if let (TargetError::Sql { .. }, true) =
-                        (&error, !is_index_build && *self.ddl_open.borrow())
-                    {
+                    let is_concurrent_ddl = !is_index_build && *self.ddl_open.borrow();
+                    if is_concurrent_ddl && matches!(error, TargetError::Sql { .. }) {
                         self.state().rejected_transactions = record.txn.iter().cloned().collect();
                     }
                     return Err(RequestError { statement: executed, error });
@@ -360,14 +380,17 @@ impl Shared {
     /// its transaction as applied.
     async fn record_ddl_done(&self, record: &DdlRecord) -> Result<(), TargetError> {
         let intent = self.intent_condition(record);
-        let applied: Vec<_> =
-            record.txn.iter().filter(|_| record.last && !self.spec.breaks_ddl_set()).collect();
+        let mut applied = Vec::new();
+        if record.last && !self.spec.breaks_ddl_set() {
+            applied.extend(&record.txn);
+        }
         let sql = if record.txn.is_some() {
             format!("UPDATE {} SET `state` = 'done' WHERE {intent}", self.names.ddl)
         } else {
             format!("DELETE FROM {} WHERE {intent}", self.names.ddl)
         };
-        let records = u64::from(!self.spec.breaks_intent());
+        let records = if self.spec.breaks_intent() { 0 } else { 1 };
+
         self.with_control_lane(async |shared, control| {
             shared
                 .send_control_request(control, &applied, |request| {
@@ -376,6 +399,7 @@ impl Shared {
                 .await
         })
         .await?;
+
         if let Some(txn) = &record.txn {
             self.state().ddl_done.push((txn.clone(), record.txn_text.clone()));
         }

@@ -44,6 +44,7 @@ pub(crate) fn write_all(
 ) {
     let source = text_literal(&spec.source_id);
     request.record(format!("DELETE FROM {} WHERE `source_id` = {source}", names.definition).as_bytes());
+
     let row = |table: &str, text: &[u8]| Definition {
         schema: String::new(),
         table: table.to_owned(),
@@ -61,7 +62,8 @@ pub(crate) fn write_rows(request: &mut Request, spec: &TargetSpec, names: &MetaN
     let source = text_literal(&spec.source_id);
     let mut sql = Vec::new();
     for Definition { schema, table, text } in rows {
-        let (schema, table) = (text_literal(schema), text_literal(table));
+        let schema = text_literal(schema);
+        let table = text_literal(table);
         let Some(text) = text else {
             request.record(
                 format!(
@@ -72,6 +74,7 @@ pub(crate) fn write_rows(request: &mut Request, spec: &TargetSpec, names: &MetaN
             );
             continue;
         };
+
         if sql.is_empty() {
             let columns = "`source_id`, `schema_name`, `table_name`, `definition`";
             sql.extend_from_slice(
@@ -84,6 +87,7 @@ pub(crate) fn write_rows(request: &mut Request, spec: &TargetSpec, names: &MetaN
         literal::blob(&mut sql, text);
         sql.push(b')');
     }
+
     if !sql.is_empty() {
         request.record(&sql);
     }
@@ -106,6 +110,7 @@ pub(crate) fn fill_checkpoint(
     if !definitions_have_moved(&checkpoint.schemas) {
         return Ok(());
     }
+
     let mut all = None;
     let mut rows = Vec::with_capacity(found.len());
     for (schema, table, text) in found {
@@ -115,6 +120,7 @@ pub(crate) fn fill_checkpoint(
             _ => rows.push(Definition { schema, table, text: Some(text) }),
         }
     }
+
     checkpoint.schemas = all.ok_or_else(|| TargetError::MetaMissing {
         what: "the record of the source's table definitions".to_owned(),
     })?;

@@ -7,18 +7,36 @@ use crate::shared::{ControlLane, DdlLink, Shared};
 /// A connection with a flag that is set during an operation. If the flag is still set when the lock is
 /// acquired, the previous operation was cancelled.
 pub(crate) trait Exclusive {
-    fn link_and_busy_flag(&mut self) -> (&Link, &mut bool);
+    fn link(&self) -> &Link;
+    fn is_busy(&self) -> bool;
+    fn set_busy(&mut self, busy: bool);
 }
 
 impl Exclusive for ControlLane {
-    fn link_and_busy_flag(&mut self) -> (&Link, &mut bool) {
-        (&self.link, &mut self.busy)
+    fn link(&self) -> &Link {
+        &self.link
+    }
+
+    fn is_busy(&self) -> bool {
+        self.busy
+    }
+
+    fn set_busy(&mut self, busy: bool) {
+        self.busy = busy;
     }
 }
 
 impl Exclusive for DdlLink {
-    fn link_and_busy_flag(&mut self) -> (&Link, &mut bool) {
-        (&self.link, &mut self.busy)
+    fn link(&self) -> &Link {
+        &self.link
+    }
+
+    fn is_busy(&self) -> bool {
+        self.busy
+    }
+
+    fn set_busy(&mut self, busy: bool) {
+        self.busy = busy;
     }
 }
 
@@ -36,21 +54,22 @@ impl Shared {
             () = self.dead.cancelled() => return Err(self.failure_reason()),
             taken = connection.lock() => taken,
         };
-        if let (link, true) = taken.link_and_busy_flag() {
+        if taken.is_busy() {
             self.fail(TargetError::connection_unusable(
-                link.role,
+                taken.link().role,
                 "an operation was cancelled while it was using the connection",
             ));
         }
         self.check_alive()?;
-        *taken.link_and_busy_flag().1 = true;
+
+        taken.set_busy(true);
         let outcome = tokio::select! {
             biased;
             () = self.dead.cancelled() => Err(self.failure_reason()),
             outcome = work(self, &mut taken) => outcome,
         };
         match &outcome {
-            Ok(_) => *taken.link_and_busy_flag().1 = false,
+            Ok(_) => taken.set_busy(false),
             Err(error) => self.fail(error.clone()),
         }
         outcome

@@ -9,15 +9,16 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::{
     batch::Batch,
+    conflict_detector::BatchRef,
     error::{Recovery, TargetError},
     lane_progress::LaneProgress,
     link::{Link, StatementResult},
     literal::text_literal,
     meta_rows::origins_marker_sql,
-    request::{MissedStatement, Request, Swap, owned_lane_condition},
+    request::{MissedStatement, Request, Swap, lost_commits_guard, owned_lane_condition},
     resume::CheckpointUpdate,
     shared::Shared,
-    witness::{LaneSeqs, lost_commits_guard},
+    witness::LaneSeqs,
 };
 
 /// The number of tables whose missed rows are counted separately.
@@ -28,7 +29,8 @@ const MAX_MISSED_TABLES: usize = 20;
 pub(crate) struct QueuedBatch {
     pub(crate) number: u64,
     pub(crate) batch: Batch,
-    pub(crate) waits: Vec<(u32, u64)>,
+    /// The batches on other lanes that must commit first.
+    pub(crate) waits: Vec<BatchRef>,
     pub(crate) bytes: usize,
     /// Set for a part whose mark belongs in the row of another lane. That lane is idle until the part has committed.
     pub(crate) mark_lane: Option<u32>,
@@ -100,6 +102,7 @@ impl Lane {
         if work.batch.independent_statements.is_none() {
             self.wait_for_dependencies(shared, &work, std::future::pending::<()>()).await?;
         }
+
         let (low, done) = self.progress_after(shared, &work).await?;
         let done_text = done.text();
         // Reading the commits after `low` ensures that they include all of it.
@@ -126,6 +129,7 @@ impl Lane {
         if work.batch.chunk.is_some() {
             hold(Failpoint::BeforeChunk);
         }
+
         let started = tokio::time::Instant::now();
         let (request, results) = match self.commit(shared, &mut work, swap).await {
             Ok(committed) => committed,
@@ -138,6 +142,7 @@ impl Lane {
                 return Err(error.with_batch_context(&work.batch));
             }
         };
+
         shared.state().times.add_rows(started.elapsed());
         record_times(shared, &work.batch, &request, &results);
         hold(Failpoint::AfterSend);
@@ -147,10 +152,12 @@ impl Lane {
         if work.batch.chunk.is_some() {
             hold(Failpoint::AfterChunk);
         }
+
         self.seq += 1;
-        shared.spec.witness.record(&shared.spec, swap.lane, self.seq);
+        shared.spec.witness.record(shared.spec.stream, swap.lane, self.seq);
         self.checked = known;
         self.checked.insert((shared.spec.stream, swap.lane), self.seq);
+
         let (missed, warnings) = request.count_misses_and_warnings(&results);
         if missed > 0 {
             self.report_misses(shared, &work.batch, request.missed_statements(&results), missed);
@@ -169,14 +176,18 @@ impl Lane {
         let request = begin_request(shared, &work.batch, swap);
         let early_results = self.start_early(shared, work, &request).await?;
         let mut request = finish_request(shared, request, work);
-        if let Some((mut results, (_, rest))) = early_results.zip(request.halves())
-            && let Some(more) = self.try_send(shared, &request, rest).await?
+
+        if let Some(mut results) = early_results
+            && let Some(halves) = request.halves()
+            && let Some(more) = self.try_send(shared, &request, halves.dependent).await?
         {
             results.extend(more);
             request.check_complete(&results)?;
 
             return Ok((request, results));
         }
+
+        // The caller has a slower form of the batch, so the connection must survive a rejection.
         if work.batch.fallback.is_some() {
             self.link.tolerates_errors = true;
             let outcome = shared.send(&mut self.link, &request).await;
@@ -190,6 +201,7 @@ impl Lane {
                 outcome => return Ok((request, outcome?)),
             }
         }
+
         let results = shared.send(&mut self.link, &request).await?;
         Ok((request, results))
     }
@@ -202,21 +214,25 @@ impl Lane {
         statements: Vec<MissedStatement<'_>>,
         missed: u64,
     ) {
-        let (mut tables, mut keys, mut is_risk) = (BTreeSet::new(), Vec::new(), false);
+        let mut tables = BTreeSet::new();
+        let mut keys = Vec::new();
+        let mut is_risk = false;
         for MissedStatement { index, sql, table, rows } in statements {
             if let Some(observer) = batch.miss_observer(index) {
                 is_risk = true;
-                keys.extend(
-                    observer.observe(sql).map(|keys| format!("{rows} of the rows of {table} with {keys}")),
-                );
+                if let Some(row_keys) = observer.observe(sql) {
+                    keys.push(format!("{rows} of the rows of {table} with {row_keys}"));
+                }
             }
+
             let counts = &mut shared.state().stats.rows_missed_by_table;
             if counts.len() < MAX_MISSED_TABLES || counts.contains_key(&table) {
                 *counts.entry(table.clone()).or_default() += rows;
             }
             tables.insert(table);
         }
-        let keys = (!keys.is_empty()).then(|| keys.join("; "));
+
+        let keys = if keys.is_empty() { None } else { Some(keys.join("; ")) };
         let tables = Vec::from_iter(tables).join(", ");
         let advice =
             is_risk.then(|| with_task("run `dmctl diff --repair` to make the rows equal", &shared.spec.task));
@@ -239,12 +255,15 @@ impl Lane {
                 let mut done = state.lane_done.get(self.index as usize).cloned().ok_or_else(|| {
                     TargetError::Misuse { message: format!("lane {} does not exist", self.index) }
                 })?;
+
                 // Only transactions that an acknowledged checkpoint covers may be dropped.
                 done.set.prune(&state.checkpointed);
-                let alone = done.set.is_empty();
+                // A checkpoint could not shorten a text that has only this batch's transactions.
+                let has_only_this_batch = done.set.is_empty();
                 for txn in &batch.txns {
                     done.set.insert(txn)?;
                 }
+
                 done.part = match (own_part, done.part.take()) {
                     (Some(part), _) => Some(part.clone()),
                     // A mark stays until its transaction is complete.
@@ -255,7 +274,8 @@ impl Lane {
                     }
                     (None, _) => None,
                 };
-                if alone || done.text().len() <= shared.spec.limits.done_bytes {
+
+                if has_only_this_batch || done.text().len() <= shared.spec.limits.done_bytes {
                     return Ok((state.tracker.low().to_string(), done));
                 }
             }
@@ -273,16 +293,18 @@ impl Lane {
         warnings: u64,
     ) -> Result<(), TargetError> {
         shared.read_ahead.remove_batch(work.number);
+
         let mut state = shared.state();
         let transactions = state.tracker.ack(work.number)?;
-        let held = (work.batch.tokens.as_slice(), work.batch.tables.as_slice());
-        state.detector.release(work.number, self.index, held, work.bytes);
+        let batch_ref = BatchRef { lane: self.index, number: work.number };
+        state.detector.release(batch_ref, &work.batch.tokens, &work.batch.tables, work.bytes);
         if let Some(slot) = state.lane_done.get_mut(self.index as usize) {
             *slot = done;
         }
         if let Some(lane) = work.mark_lane {
             state.lane_done[lane as usize].part.clone_from(&work.batch.part);
         }
+
         state.stats.requests += 1;
         state.stats.transactions += transactions;
         state.stats.rows += work.batch.rows;
@@ -292,9 +314,11 @@ impl Lane {
         }
         state.stats.rows_missed += missed;
         state.stats.warnings += warnings;
+
         let remaining = state.in_flight.saturating_sub(1);
         shared.set_in_flight(&mut state, remaining);
         drop(state);
+
         if warnings > 0 {
             // These columns are identical on source and target. Strict mode would have rejected a truncated
             // value.
@@ -310,8 +334,7 @@ impl Lane {
 /// Builds a request up to the batch's last row statement.
 fn begin_request(shared: &Shared, batch: &Batch, swap: Swap<'_>) -> Request {
     let mut request = Request::begin_divisible(&shared.spec, &shared.names, swap);
-    if let Some(marker) =
-        origins_marker_sql(&shared.spec, &shared.names, (swap.lane, swap.seq), &batch.origins)
+    if let Some(marker) = origins_marker_sql(&shared.spec, &shared.names, swap.lane, swap.seq, &batch.origins)
     {
         request.record(&marker);
     }
@@ -349,6 +372,7 @@ fn may_need_fallback(error: &TargetError) -> bool {
 fn record_times(shared: &Shared, batch: &Batch, request: &Request, results: &[StatementResult]) {
     let elapsed = results.iter().map(|result| result.elapsed).sum();
     shared.throughput.record(batch.rows, elapsed);
+
     let mut statements = request.statement_times(results);
     let times = &mut shared.state().times;
     for (first, cost) in batch.costs.iter().rev() {

@@ -45,6 +45,7 @@ impl LaneProgress {
             what: "column `done` of the `_lane` table".to_owned(),
             message: reason.to_owned(),
         };
+
         let mut done = Self::empty(mode, generation);
         done.is_loading = text.starts_with(LOADING_STAMP);
         let mut sections = text.trim_start_matches(LOADING_STAMP).split('|');
@@ -52,25 +53,18 @@ impl LaneProgress {
             None | Some("") => {}
             Some(set) => done.set = ExecutedSet::parse(set)?,
         }
+
         for section in sections {
             let (kind, rest) = section.split_once(' ').ok_or_else(|| bad("an entry has no value"))?;
             match kind {
                 "part" => {
-                    let mut fields = rest.splitn(3, ' ');
-                    let mark = (|| {
-                        Some(PartMark {
-                            ordinal: fields.next()?.parse().ok()?,
-                            checksum: u64::from_str_radix(fields.next()?, 16).ok()?,
-                            txn: TxnId::parse(mode, fields.next()?)?,
-                        })
-                    })();
+                    let mark = parse_part_mark(mode, rest);
                     done.part = Some(mark.ok_or_else(|| bad("the `part` entry is invalid"))?);
                 }
                 "lanes" => {
                     for entry in rest.split(',') {
-                        let pair =
-                            entry.split_once(':').and_then(|(s, n)| Some((s.parse().ok()?, n.parse().ok()?)));
-                        done.roster.push(pair.ok_or_else(|| bad("the `lanes` entry is invalid"))?);
+                        let entry = parse_roster_entry(entry);
+                        done.roster.push(entry.ok_or_else(|| bad("the `lanes` entry is invalid"))?);
                     }
                 }
                 _ => return Err(bad("an entry has an unknown type")),
@@ -78,6 +72,22 @@ impl LaneProgress {
         }
         Ok(done)
     }
+}
+
+/// Parses `ORDINAL CHECKSUM TXN`.
+fn parse_part_mark(mode: TxnIdMode, text: &str) -> Option<PartMark> {
+    let mut fields = text.splitn(3, ' ');
+    Some(PartMark {
+        ordinal: fields.next()?.parse().ok()?,
+        checksum: u64::from_str_radix(fields.next()?, 16).ok()?,
+        txn: TxnId::parse(mode, fields.next()?)?,
+    })
+}
+
+/// Parses `STREAM:COUNT`.
+fn parse_roster_entry(text: &str) -> Option<(u32, u32)> {
+    let (stream, count) = text.split_once(':')?;
+    Some((stream.parse().ok()?, count.parse().ok()?))
 }
 
 /// Parses a `low` or `executed` column; empty text is the empty set.

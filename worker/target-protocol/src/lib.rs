@@ -1,14 +1,4 @@
-//! The target protocol, which applies each source transaction exactly once.
-//!
-//! Every write goes through an [`Attachment`]: the connections of one source, which a takeover opens together
-//! and any error closes together. Rows and the record that they are applied commit in one target transaction.
-//! That transaction begins with a compare-and-swap on a *lane row*, which holds an epoch, an attempt and a
-//! sequence number. After a takeover by another worker, a duplicate request or a lost commit, the swap fails
-//! and the target aborts the request (error 1242) before any row statement.
-//!
-//! Call [`probe`] to get the server's profile, [`create_meta`] once per subtask (meta stage CREATING), and
-//! then [`Attachment::take_over`]. After any error, drop the attachment and take over again. The progress is
-//! always read from the target ([`ResumeState::executed`]), never kept in memory.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod activity;
 mod applied;
@@ -21,6 +11,7 @@ mod damage;
 mod ddl;
 mod ddl_jobs;
 mod ddl_outcome;
+mod ddl_pool;
 mod ddl_run;
 mod definitions;
 mod diff;
@@ -63,14 +54,14 @@ mod witness;
 
 pub use activity::{ConnectionActivity, PendingRequest, TargetActivity};
 pub use applied::AppliedState;
-pub use attachment::{Attachment, ddl_pool::DdlPool, index_build::IndexBuildError};
+pub use attachment::{Attachment, index_build::IndexBuildError};
 pub use batch::{Batch, ChunkMark, Expected, MissObserver, PageReads, PartMark, time_zone_statement};
 #[cfg(feature = "broken")]
 pub use broken::Broken;
 pub use damage::record_damage;
-pub use ddl::{ConcurrentDdl, DdlClass, DdlDecision, DdlJobs, DdlObject, DdlRecord, DdlStep};
-pub use ddl_jobs::DdlJobState;
+pub use ddl::{ConcurrentDdl, DdlClass, DdlDecision, DdlJobState, DdlJobs, DdlObject, DdlRecord, DdlStep};
 pub use ddl_outcome::strip_auto_increment;
+pub use ddl_pool::DdlPool;
 pub use definitions::{ALL as ALL_DEFINITIONS, definitions_have_moved};
 pub use diff::{DiffWriter, SCRIPT_IS_CURRENT, ScriptSection, read_script_page};
 pub use error::{ConnectionRole, ErrorContext, Recovery, TargetError};

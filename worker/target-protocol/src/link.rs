@@ -36,6 +36,13 @@ pub(crate) struct RequestError {
     pub(crate) error: TargetError,
 }
 
+/// Why the results of a request could not be read to the end.
+enum ReadFailure {
+    Driver(mysql_async::Error),
+    /// The server has not responded to one statement in time.
+    TimedOut,
+}
+
 /// A connection to the target. It becomes unusable after a timeout, a cancellation or any error other than a
 /// lock conflict, so that partial work is never continued.
 pub(crate) struct Link {
@@ -58,7 +65,8 @@ enum Transport {
 impl Link {
     /// Connects and sets up the session.
     pub(crate) async fn open(spec: &TargetSpec, role: ConnectionRole) -> Result<Self, TargetError> {
-        Ok(Self::open_with_queries(spec, role, &[]).await?.0)
+        let (link, _) = Self::open_with_queries(spec, role, &[]).await?;
+        Ok(link)
     }
 
     /// Connects and returns the results of short `queries`, which are sent together with the session
@@ -71,10 +79,11 @@ impl Link {
         let settings = session::writer_settings(spec);
         let mut results = Vec::new();
         let opening = async {
-            let wire;
-            (wire, results) = dial(spec, &[&settings, queries].concat()).await?;
-            Ok(wire)
+            let (transport, rows) = dial(spec, &[&settings, queries].concat()).await?;
+            results = rows;
+            Ok(transport)
         };
+
         let link =
             Self::open_with_timeout(Box::pin(opening), &spec.address, role, spec.limits.connect).await?;
         Ok((link, ResultSets::new(results).skip(settings.len())))
@@ -162,16 +171,21 @@ impl Link {
         let mut conn = self.take().map_err(|error| RequestError { statement: 0, error })?;
         let mut results = Vec::new();
         set_infile_data(&mut conn, lines);
+
         self.activity.begin_request();
         let outcome = read_results(&mut conn, sql, time_limit, &mut results).await;
-        self.activity.end_request(outcome.as_ref().err().and_then(Option::as_ref));
+        self.activity.end_request(match &outcome {
+            Err(ReadFailure::Driver(error)) => Some(error),
+            Ok(()) | Err(ReadFailure::TimedOut) => None,
+        });
+
         let statement = results.len();
         match outcome {
             Ok(()) => {
                 self.conn = Some(conn);
                 Ok(results)
             }
-            Err(Some(e)) => {
+            Err(ReadFailure::Driver(e)) => {
                 if self.survives(&e) {
                     self.conn = Some(conn);
                 } else {
@@ -182,7 +196,7 @@ impl Link {
                     error: TargetError::from_driver(&e, self.role, Operation::Execute),
                 })
             }
-            Err(None) => {
+            Err(ReadFailure::TimedOut) => {
                 let context = ErrorContext::new(self.role, Operation::Execute);
                 Err(RequestError { statement, error: TargetError::Unanswered { context, after: time_limit } })
             }
@@ -208,17 +222,20 @@ impl Link {
         time_limit: Duration,
     ) -> Result<Vec<Result<Vec<Row>, TargetError>>, TargetError> {
         let mut conn = self.take()?;
+
         let started = Instant::now();
         self.activity.begin_request();
         let Ok(replies) = timeout(time_limit, replies_until_error(&mut conn, statements)).await else {
             return Err(TargetError::Timeout { what: "a query on the target".to_owned(), after: time_limit });
         };
         self.fastest_query = self.fastest_query.min(started.elapsed());
+
         let replies = match replies {
             Ok(replies) => replies.into_iter().map(|reply| reply.map_err(mysql_async::Error::from)).collect(),
             Err(error) => vec![Err(error)],
         };
         self.activity.end_request(replies.last().and_then(|reply| reply.as_ref().err()));
+
         match replies.last() {
             Some(Err(error)) if !self.survives(error) => {
                 disconnect(conn).await;
@@ -226,6 +243,7 @@ impl Link {
             }
             _ => self.conn = Some(conn),
         }
+
         let failed = |error| TargetError::from_driver(&error, self.role, Operation::Query);
         Ok(replies.into_iter().map(|reply| reply.map_err(failed)).collect())
     }
@@ -312,6 +330,7 @@ async fn dial(spec: &TargetSpec, statements: &[String]) -> mysql_async::Result<(
             replies_until_error(&mut wire, statements).await?.into_iter().collect::<Result<_, _>>()?;
         return Ok((wire, results));
     }
+
     let session = connect(&spec.address, statements).await?;
     Ok((Transport::Server(session.conn), session.results))
 }
@@ -345,6 +364,7 @@ fn set_infile_data(wire: &mut Transport, lines: &Bytes) {
     if lines.is_empty() {
         return;
     }
+
     let packets: Vec<_> = (0..lines.len())
         .step_by(INFILE_PACKET_BYTES)
         .map(|at| Ok(lines.slice(at..lines.len().min(at + INFILE_PACKET_BYTES))))
@@ -371,31 +391,35 @@ async fn disconnect(wire: Transport) {
 /// Sends `sql` and appends each statement's result to `results` until one fails. The driver reports such an
 /// error only from `next`.
 ///
-/// `Err(None)` means that a statement timed out. The limit is per statement, so a long request succeeds as
-/// long as it makes progress.
+/// The time limit is per statement, so a long request succeeds as long as it makes progress.
 async fn read_results(
     wire: &mut Transport,
     sql: &[u8],
     time_limit: Duration,
     results: &mut Vec<StatementResult>,
-) -> Result<(), Option<mysql_async::Error>> {
+) -> Result<(), ReadFailure> {
     #[allow(clippy::infallible_destructuring_match)] // in a build without simulations
     let conn = match wire {
         Transport::Server(conn) => conn,
         #[cfg(feature = "simulation")]
         Transport::Simulated(session) => {
-            let reply = timeout(time_limit, session.query(sql)).await.map_err(|_| None)?;
-            let reply = reply.map_err(|e| Some(e.into()))?;
+            let reply = timeout(time_limit, session.query(sql)).await.map_err(|_| ReadFailure::TimedOut)?;
+            let reply = reply.map_err(|e| ReadFailure::Driver(e.into()))?;
             results.extend(reply.answers.iter().map(|&(affected, warnings)| StatementResult {
                 affected,
                 warnings,
                 elapsed: Duration::ZERO,
             }));
-            return reply.server_error().map_or(Ok(()), |refusal| Err(Some(refusal.into())));
+            return match reply.server_error() {
+                Some(refusal) => Err(ReadFailure::Driver(refusal.into())),
+                None => Ok(()),
+            };
         }
     };
+
     let mut previous = Instant::now();
-    let mut result = timeout(time_limit, conn.query_iter(sql)).await.map_err(|_| None)?.map_err(Some)?;
+    let sent = timeout(time_limit, conn.query_iter(sql)).await.map_err(|_| ReadFailure::TimedOut)?;
+    let mut result = sent.map_err(ReadFailure::Driver)?;
     loop {
         let elapsed = std::mem::replace(&mut previous, Instant::now()).elapsed();
         let counts = StatementResult {
@@ -404,7 +428,13 @@ async fn read_results(
             warnings: u64::from(result.warnings()),
         };
         let more = !result.is_empty();
-        while timeout(time_limit, result.next()).await.map_err(|_| None)?.map_err(Some)?.is_some() {}
+        loop {
+            let row = timeout(time_limit, result.next()).await.map_err(|_| ReadFailure::TimedOut)?;
+            if row.map_err(ReadFailure::Driver)?.is_none() {
+                break;
+            }
+        }
+
         results.push(counts);
         if !more {
             return Ok(());

@@ -25,6 +25,7 @@ impl Shared {
         let (ids, rows): (Vec<String>, String) = marks
             .map(|mark| (mark.chunk.to_string(), format!(" WHEN {} THEN {}", mark.chunk, mark.rows)))
             .unzip();
+
         let mut sql = format!("UPDATE {} SET ", self.names.load).into_bytes();
         if let Some(bounds) = &batch.remaining_bounds {
             sql.extend_from_slice(b"`bounds` = ");
@@ -52,17 +53,25 @@ impl Shared {
     ) -> Result<(), TargetError> {
         let source = literal::text_literal(&self.spec.source_id);
         let clear = format!("DELETE FROM {} WHERE `source_id` = {source}", self.names.load);
+
         hold(Failpoint::BeforePlan);
         let mut statements = vec![clear.into_bytes()];
         let planned =
             |chunk: &LoadChunk| ChunkState { chunk: chunk.clone(), batches: 0, rows: 0, done: false };
         statements.extend(self.insert_chunks(&Vec::from_iter(chunks.iter().map(planned))));
+
+        // The DELETE shares its request with the first INSERT.
         let (first, rest) = statements.split_at(statements.len().min(2));
-        self.send_control_request(control, &[], |request| first.iter().for_each(|sql| request.record(sql)))
-            .await?;
+        self.send_control_request(control, &[], |request| {
+            for sql in first {
+                request.record(sql);
+            }
+        })
+        .await?;
         for sql in rest {
             self.send_control_request(control, &[], |request| request.record(sql)).await?;
         }
+
         let marker = self.insert_manifest(manifest);
         hold(Failpoint::HalfPlan);
         self.send_control_request(control, &[], |request| request.record(&marker)).await?;
@@ -83,6 +92,7 @@ impl Shared {
         for sql in self.insert_chunks(chunks) {
             self.send_control_request(control, &[], |request| request.record(&sql)).await?;
         }
+
         hold(Failpoint::HalfPlan);
         self.send_control_request(control, &[], |request| {
             self.delete_chunks(request, removed);
@@ -103,7 +113,9 @@ impl Shared {
         hold(Failpoint::BeforePlan);
         self.send_control_request(control, &[], |request| {
             self.delete_chunks(request, removed);
-            self.insert_chunks(chunks).iter().for_each(|sql| request.record(sql));
+            for sql in self.insert_chunks(chunks) {
+                request.record(&sql);
+            }
         })
         .await?;
         hold(Failpoint::AfterSplit);
@@ -154,12 +166,14 @@ impl Shared {
             literal::text(&mut sql, &chunk.table);
             sql.extend_from_slice(b", ");
             literal::blob(&mut sql, &chunk.bounds);
+
             let state = match (done, batches) {
                 (true, _) => "done",
                 (false, 0) => "planned",
                 (false, _) => "loading",
             };
             sql.extend_from_slice(format!(", {batches}, {rows}, '{state}')").as_bytes());
+
             if sql.len() >= PLAN_REQUEST_BYTES || index + 1 == chunks.len() {
                 statements.push(sql.clone());
                 sql.truncate(insert.len());

@@ -38,6 +38,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
             message: "the meta tables may only be created in stage CREATING".to_owned(),
         });
     }
+
     let names = MetaNames::new(spec);
     let schema = format!(
         "SELECT 1 FROM information_schema.schemata WHERE schema_name = {}",
@@ -45,6 +46,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     );
     let (link, mut schemas) = Link::open_with_queries(spec, ConnectionRole::Meta, &[schema]).await?;
     let mut link = link.tolerating_errors();
+
     let mut statements = Vec::new();
     // Check first, so that an existing schema needs no CREATE privilege.
     if schemas.first::<u8>()?.is_none() {
@@ -62,8 +64,10 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     // Create these tables after the INSERT, because DDL flushes the server's log even if commits do not. The
     // leader is about to commit stage CREATED, after which a lost row would stop the task.
     statements.extend(others);
+
     hold(Failpoint::BeforeMeta);
     link.execute(statements.join(";").as_bytes(), spec.limits.statement).await?;
+
     // DM's table comes last, so that the other queries return results even if it is rejected.
     let mut queries = engine_queries(spec).to_vec();
     queries.push(dm_checkpoint_table_sql(spec, &names));
@@ -78,25 +82,26 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
         _ => {}
     }
     check_engines(spec, &mut ResultSets::new(results.into_iter().collect::<Result<_, _>>()?))?;
+
     let source = text_literal(&spec.source_id);
-    let mut last = Vec::new();
+    let mut last_request = Vec::new();
     if spec.adopt || spec.adopt_from.is_some() {
-        let from = spec.adopt_from.as_ref().filter(|_| !spec.adopt);
-        let from = from.map(|cluster| format!(" AND `cluster_id` = {}", text_literal(cluster)));
-        let adopt = format!(
-            "UPDATE {} SET `cluster_id` = {} WHERE `source_id` = {source}{}",
+        let only_from = match &spec.adopt_from {
+            Some(cluster) if !spec.adopt => format!(" AND `cluster_id` = {}", text_literal(cluster)),
+            _ => String::new(),
+        };
+        last_request.push(format!(
+            "UPDATE {} SET `cluster_id` = {} WHERE `source_id` = {source}{only_from}",
             names.lane,
             text_literal(&spec.cluster_id),
-            from.unwrap_or_default()
-        );
-        last.push(adopt);
+        ));
     }
-    last.push(meta_rows::control_query(spec, &names, false));
-    let found = meta_rows::parse_lane_rows(
-        &mut link.query_many(&last, spec.limits.statement).await?.skip(last.len() - 1),
-    )?;
+    last_request.push(meta_rows::control_query(spec, &names, false));
+    let results = link.query_many(&last_request, spec.limits.statement).await?;
+    let found = meta_rows::parse_lane_rows(&mut results.skip(last_request.len() - 1))?;
     link.close().await;
     hold(Failpoint::AfterMeta);
+
     let control = meta_rows::find_control_row(&found)?;
     spec.check_owner(&control.cluster_id)?;
     if control.epoch > 0 {
@@ -116,6 +121,7 @@ pub async fn foreign_owner(spec: &TargetSpec) -> Result<Option<String>, TargetEr
         None => Vec::new(),
     };
     link.close().await;
+
     let control = rows.into_iter().find(meta_rows::LaneRow::is_control).map(|row| row.cluster_id);
     Ok(control.filter(|cluster| spec.check_owner(cluster).is_err()))
 }
@@ -188,10 +194,13 @@ pub(crate) async fn create_definition_table(
     names: &MetaNames,
 ) -> Result<(), TargetError> {
     link.execute(definition_table_sql(names).as_bytes(), spec.limits.statement).await?;
-    match check_engines(spec, &mut link.query_many(&engine_queries(spec), spec.limits.statement).await?)? {
-        true => Ok(()),
-        false => Err(TargetError::MetaMissing { what: format!("table {}", names.definition) }),
+
+    let mut engines = link.query_many(&engine_queries(spec), spec.limits.statement).await?;
+    let has_definition_table = check_engines(spec, &mut engines)?;
+    if !has_definition_table {
+        return Err(TargetError::MetaMissing { what: format!("table {}", names.definition) });
     }
+    Ok(())
 }
 
 /// Returns a query for the storage engine of each meta table. A missing table yields no row.
@@ -234,6 +243,7 @@ pub(crate) fn check_engines(spec: &TargetSpec, engines: &mut ResultSets) -> Resu
         }),
         None => Ok(false),
     };
+
     let [required @ .., definitions] = MetaNames::unquoted(spec);
     for table in required {
         if !exists(&table)? {

@@ -97,15 +97,18 @@ impl StoredMeta {
             ),
         ];
         let queries = [&[lanes_query(spec, names, false)], &queries[..]].concat();
+
         let mut results =
             link.query_many(&queries, spec.limits.statement).await.map_err(map_missing_table)?;
         let lanes = parse_lane_rows(&mut results)?;
         check(&lanes)?;
+
         let mut checkpoint = parse_checkpoint(&mut results, spec.mode)?;
         let definitions = results.rows()?;
         if let Some(checkpoint) = &mut checkpoint {
             definitions::fill_checkpoint(checkpoint, definitions)?;
         }
+
         Ok(Self {
             lanes,
             checkpoint,
@@ -174,12 +177,11 @@ pub(crate) async fn read_lane_rows(
     names: &MetaNames,
     lock: bool,
 ) -> Result<Vec<LaneRow>, TargetError> {
-    parse_lane_rows(
-        &mut link
-            .query_many(&[lanes_query(spec, names, lock)], spec.limits.statement)
-            .await
-            .map_err(map_missing_table)?,
-    )
+    let mut results = link
+        .query_many(&[lanes_query(spec, names, lock)], spec.limits.statement)
+        .await
+        .map_err(map_missing_table)?;
+    parse_lane_rows(&mut results)
 }
 
 /// Reads the control lane's row, and fails if it is missing.
@@ -228,6 +230,7 @@ pub(crate) fn parse_checkpoint(
     let Some((generation, executed, source_identity, source_fingerprint, schemas, windows)) = row else {
         return Ok(None);
     };
+
     let executed = parse_set(mode, generation, &executed)?;
     let definitions = None;
     Ok(Some(CheckpointRow {
@@ -261,13 +264,15 @@ pub(crate) fn extra_row_sql(spec: &TargetSpec, names: &MetaNames, number: u32, t
 pub(crate) fn origins_marker_sql(
     spec: &TargetSpec,
     names: &MetaNames,
-    (lane, seq): (i32, u64),
+    lane: i32,
+    seq: u64,
     origins: &[u8],
 ) -> Option<Vec<u8>> {
     const FIRST_ROW: u32 = 2000;
     if origins.is_empty() || !spec.profile.has_binlog {
         return None;
     }
+
     // Each lane has its own row, so that lanes do not wait for each other.
     let row = (FIRST_ROW + stream_of(spec, lane) * 1000).saturating_add_signed(lane + 1);
     // A row that does not change is not logged, so the text ends with the lane's sequence number.
@@ -279,17 +284,20 @@ fn parse_ddl_record(mut row: Row, mode: TxnIdMode) -> Result<DdlRecord, TargetEr
         what: format!("column {what} of a DDL record"),
         message: "unexpected value".to_owned(),
     };
+
     let txn_text: String = take_column(&mut row, 0)?;
     let txn = if txn_text.starts_with("load:") {
         None
     } else {
         Some(TxnId::parse(mode, &txn_text).ok_or_else(|| bad("txn"))?)
     };
+
     let class: String = take_column(&mut row, 4)?;
     let state: String = take_column(&mut row, 5)?;
     let session: String = take_column(&mut row, 7)?;
     let definitions: String = take_column(&mut row, 8)?;
     let (session, jobs) = parse_session(&session).ok_or_else(|| bad("session"))?;
+
     Ok(DdlRecord {
         txn_text,
         txn,
@@ -320,7 +328,10 @@ pub(crate) fn session_text(record: &DdlRecord) -> String {
 
 /// Parses the output of [`session_text`] into a DDL record's `SET` and `USE` statements and its jobs.
 fn parse_session(text: &str) -> Option<(Vec<String>, Option<DdlJobs>)> {
-    serde_json::from_str(text).map(|session| (session, None)).or_else(|_| serde_json::from_str(text)).ok()
+    if let Ok(statements) = serde_json::from_str(text) {
+        return Some((statements, None));
+    }
+    serde_json::from_str(text).ok()
 }
 
 /// Encodes the `definitions` column as JSON: `[[schema, table or null, text or null], ...]`.
@@ -365,6 +376,7 @@ fn parse_load_state(rows: Vec<ChunkTuple>) -> Result<Option<LoadState>, TargetEr
     if rows.is_empty() {
         return Ok(None);
     }
+
     let mut load = LoadState::default();
     for (chunk, schema, table, bounds, batches, rows, state) in rows {
         let Some(status) = LoadRowStatus::parse(&state) else {
@@ -379,6 +391,7 @@ fn parse_load_state(rows: Vec<ChunkTuple>) -> Result<Option<LoadState>, TargetEr
                 rows,
                 done: status == LoadRowStatus::Done,
             }),
+            // The manifest row has a negative id.
             Err(_) => {
                 load.manifest = bounds;
                 load.planned = true;

@@ -11,6 +11,7 @@ use dm_failpoints::{Failpoint, hold};
 use tokio::time::Instant;
 
 use crate::{
+    conflict_detector::BatchRef,
     error::TargetError,
     lane::{Lane, QueuedBatch},
     link::StatementResult,
@@ -51,11 +52,13 @@ impl Lane {
         request: &Request,
     ) -> Result<Option<Vec<StatementResult>>, TargetError> {
         let mut timeouts = shared.last_lock_timeout.subscribe();
-        if let Some((early, _)) = request.halves()
+        let is_unacknowledged =
+            |batch: &BatchRef| *shared.lane_acked[batch.lane as usize].borrow() <= batch.number;
+        if let Some(halves) = request.halves()
             && shared.allows_overlap()
-            && work.waits.iter().any(|&(lane, number)| *shared.lane_acked[lane as usize].borrow() <= number)
+            && work.waits.iter().any(is_unacknowledged)
         {
-            if let Some(results) = self.try_send(shared, request, early).await? {
+            if let Some(results) = self.try_send(shared, request, halves.independent).await? {
                 hold(Failpoint::AfterEarlyStatements);
                 // The server cannot detect a deadlock with a dependency, because it does not see this wait.
                 if self.wait_for_dependencies(shared, work, timeouts.changed()).await? {
@@ -64,6 +67,7 @@ impl Lane {
             }
             self.link.execute(b"ROLLBACK", shared.spec.limits.statement).await?;
         }
+
         self.wait_for_dependencies(shared, work, std::future::pending::<()>()).await?;
         Ok(None)
     }
@@ -79,9 +83,11 @@ impl Lane {
         if request.text.len() >= shared.max_packet {
             return Ok(None);
         }
+
         self.link.tolerates_errors = true;
         let outcome = self.link.send_request(half, &request.infile_data, request.time_limit).await;
         self.link.tolerates_errors = false;
+
         match outcome.map_err(|failed| failed.error) {
             Err(error) if error.is_conflict() => shared.record_conflict(&error),
             Err(error @ TargetError::Sql { .. }) => {
@@ -100,7 +106,7 @@ impl Lane {
         interrupt: impl Future,
     ) -> Result<bool, TargetError> {
         let mut interrupt = std::pin::pin!(interrupt);
-        for &(lane, number) in &work.waits {
+        for &BatchRef { lane, number } in &work.waits {
             let mut acked = shared.lane_acked[lane as usize].subscribe();
             // The other lane's timeouts bound this wait. It can exceed this connection's `wait_timeout`, hence the pings.
             loop {

@@ -28,6 +28,7 @@ impl OwnerSql {
             text_literal(&spec.source_id),
             clusters.join(", ")
         );
+
         let condition = format!("({epoch_query}) = {}", spec.epoch);
         Self { clear_damage: format!("{} AND {condition}", clear_damage_sql(spec)), epoch_query, condition }
     }

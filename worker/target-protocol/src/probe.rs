@@ -48,10 +48,12 @@ pub async fn probe(address: &TargetAddress, meta_schema: &str, task: &str) -> Re
     if crate::simulation::is_installed() {
         return Ok(Profile::default());
     }
+
     let (mut probe, mut other) = tokio::try_join!(
         Probe::open(address, meta_schema, task),
         Link::open_for_probe(address, PROBE_TIMEOUT)
     )?;
+
     let found = Box::pin(probe.run_all(&mut other)).await;
     probe.link.close().await;
     other.close().await;
@@ -97,7 +99,8 @@ fn unsafe_target(reason: &str, remedy: impl Into<String>) -> TargetError {
 
 /// Returns whether the server accepted the SELECT of a condition and evaluated it as true.
 fn is_true(result: QueryResult) -> Result<bool, TargetError> {
-    Ok(if_supported(result)?.map(convert_rows::<Option<u8>>).transpose()? == Some(vec![Some(1)]))
+    let Some(rows) = if_supported(result)? else { return Ok(false) };
+    Ok(convert_rows::<Option<u8>>(rows)? == [Some(1)])
 }
 
 /// Runs all statements and returns each result. Those that may fail belong at the end, where an error costs
@@ -120,6 +123,7 @@ async fn detect_guard(link: &mut Link) -> Result<(Guard, u64), TargetError> {
         let result = link.execute(request.as_bytes(), PROBE_TIMEOUT).await;
         let aborted = matches!(result, Err(TargetError::Sql { code: GUARD_FAILED, .. }));
         if_supported(result)?;
+
         if !aborted {
             continue;
         }
@@ -152,6 +156,7 @@ impl Probe {
         // queries failed too.
         let (guard, id) = guard?;
         let (mut profile, has_table) = features?;
+
         profile.guard = guard;
         profile.can_kill = self.can_kill(profile.ddl, other, id).await?;
         if has_table {
@@ -184,6 +189,7 @@ impl Probe {
         ];
         let [variables, defaults, _assignment, warned, mariadb, converts, collates, table] =
             query_each(&mut self.link, queries).await?;
+
         let variables: BTreeMap<String, String> = convert_rows(variables?)?.into_iter().collect();
         let value = |name: &str| variables.get(name).map_or("", String::as_str);
         let settings = SETTINGS.iter().filter(|(name, _)| variables.contains_key(*name));
@@ -211,10 +217,12 @@ impl Probe {
             load_data_locks: !tidb && value("innodb_autoinc_lock_mode") == "1",
             ..Profile::default()
         };
+
         // TiDB is recognised by a variable, because testing its DDL jobs and missing features would require
         // DDL.
-        let vector = if tidb {
-            (profile.begin, profile.ddl) = ("BEGIN /*T! PESSIMISTIC */", DdlTracking::Jobs);
+        let vector_function = if tidb {
+            profile.begin = "BEGIN /*T! PESSIMISTIC */";
+            profile.ddl = DdlTracking::Jobs;
             profile.lacks = self.missing_in_tidb().await?;
             "VEC_FROM_TEXT"
         } else if profile.mariadb {
@@ -222,12 +230,14 @@ impl Probe {
         } else {
             "STRING_TO_VECTOR"
         };
+
         if !tidb
-            && let [Ok(pool), Ok(page)] =
-                ["innodb_buffer_pool_size", "innodb_page_size"].map(|name| value(name).parse())
+            && let Ok(pool) = value("innodb_buffer_pool_size").parse()
+            && let Ok(page) = value("innodb_page_size").parse()
         {
             profile.buffer_pool_pages = u64::checked_div(pool, page);
         }
+
         let implicit_timestamps = !tidb && matches!(value("explicit_defaults_for_timestamp"), "OFF" | "0");
         let tablespaces = if tidb || profile.mariadb {
             "DO 0"
@@ -236,15 +246,21 @@ impl Probe {
         } else {
             "SELECT NAME FROM information_schema.INNODB_TABLESPACES_BRIEF WHERE NAME NOT LIKE '%/%'"
         };
-        let load_setting = match profile.mariadb {
-            true => Some(NO_ANNOTATIONS),
-            false => (value("innodb_ddl_buffer_size") == "1048576").then_some(LARGER_DDL_BUFFER),
+        let load_setting = if tidb {
+            None
+        } else if profile.mariadb {
+            Some(NO_ANNOTATIONS)
+        } else if value("innodb_ddl_buffer_size") == "1048576" {
+            Some(LARGER_DDL_BUFFER)
+        } else {
+            None
         };
-        let load_setting = load_setting.filter(|_| !tidb);
+
         // MySQL 8.4 always tracks writesets, and has no variable that selects the method.
         if profile.has_binlog && value("binlog_transaction_dependency_tracking") != "COMMIT_ORDER" {
             profile.writeset_history = value("binlog_transaction_dependency_history_size").parse().ok();
         }
+
         let queries = [
             "SELECT COLLATION_NAME FROM information_schema.COLLATIONS",
             tablespaces,
@@ -253,16 +269,21 @@ impl Probe {
             // the full names.
             "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY",
             load_setting.unwrap_or("DO 0"),
-            &format!("SELECT {vector}('[1]') IS NOT NULL"),
+            &format!("SELECT {vector_function}('[1]') IS NOT NULL"),
         ];
         let [collations, tablespaces, explicit, full_names, tuned, vectors] =
             query_each(&mut self.link, queries).await?;
+
         profile.tablespaces = convert_rows(if_supported(tablespaces)?.unwrap_or_default())?;
         match if_supported(explicit)? {
             Some(_) if implicit_timestamps => profile.settings.push(EXPLICIT_TIMESTAMPS.to_owned()),
             _ => profile.implicit_timestamps = implicit_timestamps,
         }
-        profile.collations = convert_rows(if_supported(full_names)?.map_or(collations, Ok)?)?;
+        let collations = match if_supported(full_names)? {
+            Some(full_names) => full_names,
+            None => collations?,
+        };
+        profile.collations = convert_rows(collations)?;
         if if_supported(tuned)?.is_some() {
             profile.load_settings.extend(load_setting.map(str::to_owned));
         }
@@ -329,6 +350,7 @@ impl Probe {
         if !found {
             return Ok(false);
         }
+
         if_supported(self.link.execute(format!("KILL CONNECTION {id}").as_bytes(), PROBE_TIMEOUT).await)?;
         // The first ping may succeed while the connection is closing.
         Ok(other.ping(PROBE_TIMEOUT).await.is_err() || other.ping(PROBE_TIMEOUT).await.is_err())
@@ -339,7 +361,8 @@ impl Probe {
     async fn finds_by_lock(&mut self, other: &mut Link, id: u64) -> Result<bool, TargetError> {
         let lock =
             other.first::<Option<u8>>(&format!("SELECT GET_LOCK('{}', 0)", self.name), PROBE_TIMEOUT).await;
-        if if_supported(lock)? != Some(Some(Some(1))) {
+        let is_locked = if_supported(lock)?.flatten().flatten() == Some(1);
+        if !is_locked {
             let strict_mode = self
                 .rows::<(String, String)>("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('pxc_strict_mode')")
                 .await?;
@@ -368,13 +391,19 @@ impl Probe {
         let grants: Vec<String> = self.link.rows("SHOW GRANTS", PROBE_TIMEOUT).await?;
         let global =
             grants.iter().any(|grant| grant.contains(" ON *.* ") && !grant.starts_with("GRANT USAGE ON"));
+
         let jobs = self.rows::<u64>("SELECT JOB_ID FROM information_schema.ddl_jobs LIMIT 1").await?;
         let listed = self
             .rows::<u64>(&format!("SELECT ID FROM information_schema.cluster_processlist WHERE ID = {id}"))
             .await?;
-        if let Some(listed) = listed.filter(|listed| global && jobs.is_some() && !listed.is_empty()) {
+        if global
+            && jobs.is_some()
+            && let Some(listed) = listed
+            && !listed.is_empty()
+        {
             return Ok(listed.len() == 1);
         }
+
         let account: String =
             self.link.first("SELECT CURRENT_USER()", PROBE_TIMEOUT).await?.unwrap_or_default();
         let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
@@ -397,11 +426,13 @@ impl Probe {
             "({}, 0, -2, '', 0, 0, 0, 0, '', REPEAT('x', {LARGE_ROW_BYTES}))",
             text_literal(&self.name)
         );
+
         let result = self
             .link
             .execute(format!("{};INSERT INTO {lanes} VALUES {row}", profile.begin).as_bytes(), PROBE_TIMEOUT)
             .await;
         self.link.execute(b"ROLLBACK", PROBE_TIMEOUT).await?;
+
         match result {
             // "entry too large, the max entry size is N, the size of data is M"
             Err(TargetError::Sql { code: TIDB_ENTRY_TOO_LARGE, message, .. }) => {
@@ -420,6 +451,7 @@ impl Probe {
             profile.begin,
             profile.guard.rows(1)
         );
+
         let counts =
             match self.link.send_request(request.as_bytes(), &line, PROBE_TIMEOUT).await.map_err(|e| e.error)
             {
@@ -427,10 +459,12 @@ impl Probe {
                 Err(TargetError::Lost { .. }) => return Ok(false),
                 result => if_supported(result)?.is_some(),
             };
+
         let check = self.no_scratch_row_query();
         let [rolled_back, gone] = query_each(&mut self.link, ["ROLLBACK", &check]).await?;
         rolled_back?;
         let undone = is_true(gone)?;
+
         if !undone {
             let delete = format!("DELETE FROM {lanes} WHERE `source_id` = '{}'", self.name);
             self.link.execute(delete.as_bytes(), PROBE_TIMEOUT).await?;

@@ -192,6 +192,7 @@ impl fmt::Display for Profile {
         };
         let kill = if self.can_kill { "works" } else { "is not used" };
         let text = if self.converts_text { "as the source has it" } else { "as UTF-8" };
+
         write!(
             f,
             "server {}; guard: {guard}; DDL: {ddl}; KILL {kill}; load: {load}; text: {text}",
@@ -206,6 +207,9 @@ impl fmt::Display for Profile {
         if !self.applies_collations {
             write!(f, ", which all compare bytes")?;
         }
-        self.max_row.map_or(Ok(()), |bytes| write!(f, "; rows up to {bytes} bytes"))
+        if let Some(bytes) = self.max_row {
+            write!(f, "; rows up to {bytes} bytes")?;
+        }
+        Ok(())
     }
 }

@@ -41,6 +41,7 @@ pub async fn remove_meta(spec: &TargetSpec) -> Result<(), TargetError> {
             message: "the meta rows may only be removed in stage CREATING".to_owned(),
         });
     }
+
     let names = MetaNames::new(spec);
     let mut link = Link::open(spec, ConnectionRole::Meta).await?;
     let tables = format!(
@@ -48,6 +49,7 @@ pub async fn remove_meta(spec: &TargetSpec) -> Result<(), TargetError> {
         text_literal(&spec.meta_schema)
     );
     let present: Vec<String> = link.rows(&tables, spec.limits.statement).await?;
+
     let outcome = delete_source_rows(&mut link, spec, &names, &present).await;
     // An open transaction ends with its connection.
     link.close().await;
@@ -71,6 +73,7 @@ async fn delete_source_rows(
             return Err(TargetError::Fenced { epoch: spec.epoch, epoch_found: row.epoch });
         }
     }
+
     let mut statements = vec![
         // Keep any row that a later owner has inserted since the check.
         format!("DELETE FROM {} WHERE `source_id` = {source} AND `epoch` <= {}", names.lane, spec.epoch),
@@ -91,6 +94,7 @@ async fn delete_source_rows(
          `table_schemas`, `windows`) VALUES ({source}, {META_REMOVED_ROW}, 0, '', '', '', '', '')",
         names.checkpoint
     ));
+
     for (suffix, column) in OTHER_META_TABLES {
         let name = format!("{}{suffix}", spec.task);
         if present.contains(&name) {
@@ -102,6 +106,7 @@ async fn delete_source_rows(
         }
     }
     statements.push("COMMIT".to_owned());
+
     hold(Failpoint::BeforeRemove);
     link.execute(statements.join(";").as_bytes(), spec.limits.statement).await?;
     hold(Failpoint::AfterRemove);

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use crate::batch::{Batch, Expected, FOREIGN_KEY_CHECKS_OFF, FOREIGN_KEY_CHECKS_ON};
 use crate::error::{ConnectionRole, ErrorContext, Operation, TargetError};
-use crate::link::RequestError;
+use crate::link::{RequestError, StatementResult};
 use crate::literal;
 use crate::names::{MetaNames, stream_of};
 use crate::profile::Guard;
 use crate::session;
 use crate::spec::TargetSpec;
+use crate::witness::LaneSeqs;
 
 const SET_UTC: &[u8] = b"SET time_zone = '+00:00'";
 
@@ -55,6 +56,14 @@ pub(crate) struct MissedStatement<'a> {
     pub(crate) rows: u64,
 }
 
+/// The text of a request that is sent in two steps, within one transaction.
+pub(crate) struct Halves<'a> {
+    /// The statements that can start at once.
+    pub(crate) independent: &'a [u8],
+    /// The statements that must wait for other batches, and COMMIT.
+    pub(crate) dependent: &'a [u8],
+}
+
 /// One fenced target transaction, sent as a single multi-statement request.
 #[derive(Debug)]
 pub(crate) struct Request {
@@ -76,6 +85,7 @@ impl Request {
     /// swap fails.
     pub(crate) fn begin(spec: &TargetSpec, names: &MetaNames, swap: Swap<'_>) -> Self {
         let mut request = Self::begin_unfenced(spec);
+
         let out = &mut request.text;
         out.extend_from_slice(format!("UPDATE {} SET `seq` = `seq` + 1, `low` = ", names.lane).as_bytes());
         literal::text(out, swap.low);
@@ -89,6 +99,7 @@ impl Request {
         }
         out.push(b';');
         request.roles.push(StatementRole::Frame);
+
         request.add(StatementRole::Fence, request.guard.rows(1).as_bytes());
         if let Some(guard) = swap.other_lanes {
             request.add(StatementRole::Fence, guard.as_bytes());
@@ -104,9 +115,11 @@ impl Request {
         Self { confirmation, ..Self::begin(spec, names, swap) }
     }
 
-    /// Returns the text of the statements that can start at once, and of the others.
-    pub(crate) fn halves(&self) -> Option<(&[u8], &[u8])> {
-        self.dependent_start.map(|start| (&self.text[..start - 1], &self.text[start..]))
+    /// Returns the two halves of the text, or `None` if the request must be sent in one step.
+    pub(crate) fn halves(&self) -> Option<Halves<'_>> {
+        let start = self.dependent_start?;
+        // The semicolon between the halves belongs to neither.
+        Some(Halves { independent: &self.text[..start - 1], dependent: &self.text[start..] })
     }
 
     /// Ends the first half before the batch's statement with this index, if it is the first dependent statement.
@@ -130,6 +143,7 @@ impl Request {
             dependent_start: None,
             confirmation: String::new(),
         };
+
         if !spec.breaks_rollback() {
             request.add(StatementRole::Frame, b"ROLLBACK");
         }
@@ -155,20 +169,20 @@ impl Request {
     /// because the request may be retried after a deadlock part way through.
     pub(crate) fn add_batch(&mut self, batch: &Batch, spec: &TargetSpec) {
         if batch.changes_session {
-            self.add(
-                StatementRole::Frame,
-                if spec.foreign_key_checks { FOREIGN_KEY_CHECKS_ON } else { FOREIGN_KEY_CHECKS_OFF }
-                    .as_bytes(),
-            );
+            let setting =
+                if spec.foreign_key_checks { FOREIGN_KEY_CHECKS_ON } else { FOREIGN_KEY_CHECKS_OFF };
+            self.add(StatementRole::Frame, setting.as_bytes());
         }
         if batch.changes_time_zone {
             self.add(StatementRole::Frame, SET_UTC);
         }
+
         let mode = |non_strict| session::set_mode(&spec.address, non_strict).into_bytes();
         let mut is_non_strict = false;
         if batch.statements.iter().any(|s| s.expected.non_strict) {
             self.add(StatementRole::Frame, &mode(false));
         }
+
         self.text.reserve(batch.sql.len() + batch.statement_count() * 80);
         self.infile_data = batch.infile_data.clone();
         self.time_limit *= 1 + batch.extra_timeouts;
@@ -179,21 +193,26 @@ impl Request {
                 self.add(StatementRole::Frame, &mode(non_strict));
                 is_non_strict = non_strict;
             }
+
             let start = self.text.len();
             self.add(StatementRole::Row { expected: rows, start, end: start + sql.len() }, sql);
             if let Some(warnings) = warnings {
                 // A truncated DECIMAL digit raises only a note, which no `sql_mode` turns into an error.
                 // `@@warning_count` includes notes.
-                let rows = rows.filter(|_| strict).map(|rows| ("ROW_COUNT()", rows));
-                let expected: Vec<_> = rows.into_iter().chain([("@@warning_count", warnings)]).collect();
-                self.add(StatementRole::WarningGuard { statement: n }, self.guard.text(&expected).as_bytes());
-            } else if let (Some(expected), true) = (rows, strict) {
+                let warning_count = ("@@warning_count", warnings);
+                let guard = match rows {
+                    Some(rows) if strict => self.guard.text(&[("ROW_COUNT()", rows), warning_count]),
+                    _ => self.guard.text(&[warning_count]),
+                };
+                self.add(StatementRole::WarningGuard { statement: n }, guard.as_bytes());
+            } else if strict && let Some(expected) = rows {
                 self.add(
                     StatementRole::Guard { statement: n, expected },
                     self.guard.rows(expected).as_bytes(),
                 );
             }
         }
+
         self.divide_before(batch.statement_count(), batch);
         if is_non_strict {
             self.add(StatementRole::Frame, &mode(false));
@@ -223,7 +242,7 @@ impl Request {
 
     /// Returns the total deviation from the expected row counts, and the total warnings, of the row
     /// statements.
-    pub(crate) fn count_misses_and_warnings(&self, results: &[crate::link::StatementResult]) -> (u64, u64) {
+    pub(crate) fn count_misses_and_warnings(&self, results: &[StatementResult]) -> (u64, u64) {
         let mut missed = 0;
         let mut warnings = 0;
         for (role, result) in self.roles.iter().zip(results) {
@@ -236,14 +255,14 @@ impl Request {
     }
 
     /// Returns the time of each of the batch's statements.
-    pub(crate) fn statement_times(&self, results: &[crate::link::StatementResult]) -> Vec<Duration> {
+    pub(crate) fn statement_times(&self, results: &[StatementResult]) -> Vec<Duration> {
         let rows =
             self.roles.iter().zip(results).filter(|(role, _)| matches!(role, StatementRole::Row { .. }));
         rows.map(|(_, result)| result.elapsed).collect()
     }
 
     /// Fails unless the target has responded to every statement.
-    pub(crate) fn check_complete(&self, results: &[crate::link::StatementResult]) -> Result<(), TargetError> {
+    pub(crate) fn check_complete(&self, results: &[StatementResult]) -> Result<(), TargetError> {
         if results.len() == self.roles.len() {
             return Ok(());
         }
@@ -253,34 +272,32 @@ impl Request {
     }
 
     /// Returns the statements with an unexpected row count.
-    pub(crate) fn missed_statements(
-        &self,
-        results: &[crate::link::StatementResult],
-    ) -> Vec<MissedStatement<'_>> {
-        let rows = self.roles.iter().zip(results).filter_map(|(role, result)| match *role {
-            StatementRole::Row { expected, start, end } => {
-                Some((&self.text[start..end], expected.map_or(0, |n| n.abs_diff(result.affected))))
+    pub(crate) fn missed_statements(&self, results: &[StatementResult]) -> Vec<MissedStatement<'_>> {
+        let mut missed = Vec::new();
+        let mut index = 0;
+        for (role, result) in self.roles.iter().zip(results) {
+            let StatementRole::Row { expected, start, end } = *role else { continue };
+
+            let rows = expected.map_or(0, |n| n.abs_diff(result.affected));
+            if rows > 0 {
+                let sql = &self.text[start..end];
+                let table = first_quoted_name(sql).unwrap_or_default();
+                missed.push(MissedStatement { index, sql, table, rows });
             }
-            _ => None,
-        });
-        rows.enumerate()
-            .filter(|(_, (_, rows))| *rows > 0)
-            .map(|(index, (sql, rows))| MissedStatement {
-                index,
-                sql,
-                table: first_quoted_name(sql).unwrap_or_default(),
-                rows,
-            })
-            .collect()
+            index += 1;
+        }
+        missed
     }
 
     /// Interprets an error by the role of the statement that failed, and adds the table of a row statement.
     pub(crate) fn classify(&self, failed: RequestError, connection: ConnectionRole) -> TargetError {
         let RequestError { statement: index, mut error } = failed;
+
         let operation = self.table_written_by(index).map_or(Operation::Execute, Operation::WriteRows);
         if let TargetError::Sql { context, .. } | TargetError::Unanswered { context, .. } = &mut error {
             context.operation = operation.clone();
         }
+
         let TargetError::Sql { code: GUARD_FAILED, .. } = error else { return error };
         let context = ErrorContext::new(connection, operation);
         match self.roles.get(index) {
@@ -322,6 +339,35 @@ pub(crate) fn owned_lane_condition(spec: &TargetSpec, lane: i32, attempt: u64) -
     }
 }
 
+/// Returns a query that fails with error 1242 if the target lacks one of the `known` commits that are not `checked`, or
+/// `None` if there are no such commits. A plain SELECT locks no row.
+///
+/// A lane that passes its own fence has its previous request on the target, and therefore all that this request has
+/// checked. While only one lane writes, it needs no query.
+pub(crate) fn lost_commits_guard(
+    spec: &TargetSpec,
+    names: &MetaNames,
+    known: &LaneSeqs,
+    checked: &LaneSeqs,
+) -> Option<String> {
+    let mut is_behind = Vec::new();
+    for (key @ (stream, lane), seq) in known {
+        if checked.get(key) != Some(seq) {
+            is_behind.push(format!("(`stream` = {stream} AND `lane` = {lane} AND `seq` < {seq})"));
+        }
+    }
+
+    if is_behind.is_empty() || spec.breaks_other_lanes() {
+        return None;
+    }
+    Some(format!(
+        "SELECT (SELECT 1 UNION ALL SELECT 1 FROM {} WHERE `source_id` = {} AND ({}))",
+        names.lane,
+        literal::text_literal(&spec.source_id),
+        is_behind.join(" OR ")
+    ))
+}
+
 /// Returns the first backtick-quoted name of a row statement, which is its table. Reading the name back after an
 /// error saves storing one with every statement.
 fn first_quoted_name(sql: &[u8]) -> Option<String> {
@@ -330,6 +376,8 @@ fn first_quoted_name(sql: &[u8]) -> Option<String> {
     if head.iter().any(|byte| b"(=".contains(byte)) {
         return None;
     }
+
+    // The name ends at the first byte outside backticks that is not the dot between database and table.
     let mut quoted = false;
     let end = rest.iter().position(|byte| {
         quoted ^= *byte == b'`';

@@ -27,7 +27,9 @@ impl ResultSets {
 
     /// Skips the result sets of the next `statements` statements.
     pub(crate) fn skip(mut self, statements: usize) -> Self {
-        self.0.by_ref().take(statements).for_each(drop);
+        for _ in 0..statements {
+            self.0.next();
+        }
         self
     }
 }

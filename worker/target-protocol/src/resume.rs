@@ -121,6 +121,19 @@ pub struct CheckpointUpdate {
     pub extra_statements: Vec<String>,
 }
 
+impl CheckpointUpdate {
+    /// Returns whether the update keeps every stored value.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.source_identity.is_none()
+            && self.source_fingerprint.is_none()
+            && self.schemas.is_none()
+            && self.rules.is_none()
+            && self.tables.is_none()
+            && self.definitions.is_empty()
+            && self.extra_statements.is_empty()
+    }
+}
+
 /// Counters of one attachment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TargetStats {
@@ -136,7 +149,6 @@ pub struct TargetStats {
     pub rows_missed: u64,
     /// The same count by quoted table name, for a limited number of tables.
     pub rows_missed_by_table: std::collections::BTreeMap<String, u64>,
-
     /// Warnings of row statements.
     pub warnings: u64,
     /// Requests retried after a deadlock or lock wait timeout.

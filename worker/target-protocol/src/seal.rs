@@ -8,7 +8,6 @@ use crate::{literal::text_literal, meta_table::MetaTable, spec::SEAL_ROW};
 pub struct SealSql {
     /// Writes the seal, and then invalidates the requests of every earlier takeover.
     pub begin: [String; 2],
-
     /// Returns a row if the seal is complete.
     pub select: String,
     /// Removes the seal.
@@ -21,9 +20,11 @@ impl SealSql {
     /// Builds the statements for the subtask of `task` on `source_id`.
     pub fn new(meta_schema: &str, task: &str, source_id: &str) -> Self {
         let table = |table: MetaTable| table.quoted(meta_schema, task);
-        let (checkpoint, lane, source) =
-            (table(MetaTable::Checkpoint), table(MetaTable::Lane), text_literal(source_id));
+        let checkpoint = table(MetaTable::Checkpoint);
+        let lane = table(MetaTable::Lane);
+        let source = text_literal(source_id);
         let row = format!("WHERE `source_id` = {source} AND `stream` = {SEAL_ROW}");
+
         Self {
             begin: [
                 format!(
@@ -32,7 +33,6 @@ impl SealSql {
                 ),
                 format!("UPDATE {lane} SET `seq` = `seq` + 1 WHERE `source_id` = {source}"),
             ],
-
             select: format!("SELECT 1 FROM {checkpoint} {row} AND `generation` = 1"),
             delete: format!("DELETE FROM {checkpoint} {row}"),
             checkpoint,

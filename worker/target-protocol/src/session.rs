@@ -39,11 +39,15 @@ pub fn writer_mark(task: &str) -> u64 {
 
 /// Returns [`session_statements`] plus the settings that the target's profile requires.
 pub(crate) fn writer_settings(spec: &TargetSpec) -> Vec<String> {
-    let of_load = spec.profile.load_settings.iter().filter(|_| spec.loads);
+    let mut settings = Vec::new();
     // The load's settings only save time, so the user's variables override them.
-    let session = session_statements(&spec.address, spec.foreign_key_checks);
-    let mark = format!("SET {WRITER_VARIABLE} = {}", writer_mark(&spec.task));
-    [of_load.cloned().collect(), session, vec![mark], spec.profile.settings.clone()].concat()
+    if spec.loads {
+        settings.extend_from_slice(&spec.profile.load_settings);
+    }
+    settings.extend(session_statements(&spec.address, spec.foreign_key_checks));
+    settings.push(format!("SET {WRITER_VARIABLE} = {}", writer_mark(&spec.task)));
+    settings.extend_from_slice(&spec.profile.settings);
+    settings
 }
 
 /// Variables that a DDL statement can set to the values of its session on the source.
@@ -63,17 +67,18 @@ const SET_BY_DDL: [&str; 10] = [
 /// Returns the statements that restore the usual session variables after `settings`, the `SET` statements
 /// that preceded a DDL statement.
 pub(crate) fn after_ddl(spec: &TargetSpec, settings: &[String]) -> Vec<String> {
-    // A variable that the statement did not set can be missing on this server, or need a privilege.
-    let plain = |setting: &&String| !setting.contains("/*");
-    let changed =
-        SET_BY_DDL.iter().filter(|name| settings.iter().filter(plain).any(|set| set.contains(**name)));
-    let restore = |name: &&str| {
-        format!(
-            "SET SESSION {name} = {}",
-            dm_dial::pinned_value(name).unwrap_or_else(|| "DEFAULT".to_owned())
-        )
-    };
-    changed.map(restore).chain(writer_settings(spec)).collect()
+    let mut statements = Vec::new();
+    for name in SET_BY_DDL {
+        // A variable that the statement did not set can be missing on this server, or need a privilege.
+        let was_set = settings.iter().any(|setting| !setting.contains("/*") && setting.contains(name));
+        if was_set {
+            let value = dm_dial::pinned_value(name).unwrap_or_else(|| "DEFAULT".to_owned());
+            statements.push(format!("SET SESSION {name} = {value}"));
+        }
+    }
+
+    statements.extend(writer_settings(spec));
+    statements
 }
 
 /// Returns the required SQL modes plus the permitted ones from the user's `session`.
@@ -92,8 +97,10 @@ fn sql_modes(address: &TargetAddress) -> Vec<String> {
 /// Returns the statement that sets the usual `sql_mode`, without the strict modes if `non_strict` is set.
 pub(crate) fn set_mode(address: &TargetAddress, non_strict: bool) -> String {
     let mut modes = sql_modes(address);
-    // TRADITIONAL implies strict mode.
-    modes.retain(|mode| !non_strict || (!mode.starts_with("STRICT_") && mode != "TRADITIONAL"));
+    if non_strict {
+        // TRADITIONAL implies strict mode.
+        modes.retain(|mode| !mode.starts_with("STRICT_") && mode != "TRADITIONAL");
+    }
     format!("SET SESSION sql_mode = '{}'", modes.join(","))
 }
 

@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    conflict_detector::ConflictDetector,
+    conflict_detector::{BatchRef, ConflictDetector},
     error::{ConnectionRole, ErrorContext, Operation, TargetError},
     executed::ExecutedSet,
     lane_progress::LaneProgress,
     link::{Link, StatementResult},
     meta_rows,
     names::MetaNames,
-    read_ahead::ReadQueue,
+    read_ahead::queue::ReadQueue,
     request::Request,
     resume::TargetStats,
     round_trip::RoundTripTime,
@@ -40,8 +40,8 @@ pub(crate) struct SplitTransaction {
     pub(crate) txn: TxnId,
     /// The lane whose row holds the mark.
     pub(crate) lane: u32,
-    /// The lane and the number of the latest part.
-    pub(crate) latest: (u32, u64),
+    /// The latest part.
+    pub(crate) latest: BatchRef,
 }
 
 /// The mutable state of an attachment. None of it survives a failure.
@@ -148,6 +148,7 @@ impl Shared {
         let factor = round_trip_time.size_factor().max(if has_large_batches { 2 } else { 1 });
         let queue_bytes = spec.limits.queue_bytes.saturating_mul(factor);
         let queue_bytes = queue_bytes.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
+
         Self {
             lane_acked: state.lane_done.iter().map(|_| watch::Sender::new(0)).collect(),
             queue: Arc::new(Semaphore::new(queue_bytes)),
@@ -194,6 +195,7 @@ impl Shared {
             *failure = Some(error);
         }
         drop(failure);
+
         self.dead.cancel();
         self.queue.close();
     }
@@ -261,6 +263,7 @@ impl Shared {
                 context: ErrorContext::new(link.role, Operation::Execute),
             });
         }
+
         let started = Instant::now();
         let mut pause = Duration::from_millis(5);
         let mut warned = false;
@@ -280,6 +283,7 @@ impl Shared {
                         self.warn_of_lock(link, "a batch of rows", &e.error);
                         warned = true;
                     }
+
                     let jitter = rand::rng().random_range(0.5..1.5);
                     tokio::time::sleep(pause.mul_f64(jitter)).await;
                     pause = (pause * 2).min(Duration::from_millis(500));
@@ -298,10 +302,12 @@ impl Shared {
         if !matches!(error, TargetError::Refused1242 { .. }) {
             return error;
         }
+
         tracing::warn!(
             source = %self.spec.source_id, task = %self.spec.task, epoch = self.spec.epoch, %error,
             "request rejected by the target's fence (error 1242)"
         );
+
         let Ok(mut link) = Link::open(&self.spec, ConnectionRole::OwnerCheck).await else { return error };
         let row = meta_rows::read_control_row(&mut link, &self.spec, &self.names).await;
         link.close().await;

@@ -31,14 +31,16 @@ impl Shared {
                 message: "the start position and the task use different GTID modes".to_owned(),
             });
         }
-        let (source, names) = (literal::text_literal(&self.spec.source_id), &self.names);
+
+        let source = literal::text_literal(&self.spec.source_id);
+        let names = &self.names;
         let write_checkpoint = |request: &mut Request, generation: u64, executed: &ExecutedSet| {
             let mut checkpoint = format!(
-            "REPLACE INTO {} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, `position_proof`, \
+                "REPLACE INTO {} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, `position_proof`, \
                  `table_schemas`, `windows`) VALUES ({source}, {MAIN_STREAM}, {generation}, ",
-            names.checkpoint
-        )
-        .into_bytes();
+                names.checkpoint
+            )
+            .into_bytes();
             literal::text(&mut checkpoint, &executed.to_string());
             checkpoint.extend_from_slice(b", ");
             literal::text(&mut checkpoint, &start.source_identity);
@@ -48,6 +50,7 @@ impl Shared {
             literal::blob(&mut checkpoint, &definitions::moved_placeholder(&self.spec));
             checkpoint.extend_from_slice(b", '')");
             request.record(&checkpoint);
+
             if !start.rules.is_empty() {
                 request.record(&meta_rows::extra_row_sql(&self.spec, names, RULES_ROW, &start.rules));
             }
@@ -56,6 +59,7 @@ impl Shared {
                 request.record(statement.as_bytes());
             }
         };
+
         let generation = self.start_generation(control, &start.executed, finish, write_checkpoint).await?;
         self.state().windows = start.windows;
         Ok(generation)
@@ -91,21 +95,27 @@ impl Shared {
         finish: bool,
         write_checkpoint: impl FnOnce(&mut Request, u64, &ExecutedSet),
     ) -> Result<u64, TargetError> {
-        let (mode, generation) = (executed.mode(), self.state().generation + 1);
+        let mode = executed.mode();
+        let generation = self.state().generation + 1;
         let executed = executed.with_generation(generation);
-        let mut roster = LaneProgress::empty(mode, generation);
-        roster.roster.clone_from(&self.state().control_done.roster);
-        roster.is_loading = self.state().control_done.is_loading && !finish;
+
+        // The control row keeps only its roster and the stamp of an unfinished load.
+        let mut control_done = LaneProgress::empty(mode, generation);
+        control_done.roster.clone_from(&self.state().control_done.roster);
+        control_done.is_loading = self.state().control_done.is_loading && !finish;
         if finish {
-            roster.roster.retain(|(stream, _)| *stream != LOAD_STREAM);
+            control_done.roster.retain(|(stream, _)| *stream != LOAD_STREAM);
         }
-        let (source, names) = (literal::text_literal(&self.spec.source_id), &self.names);
+
+        let source = literal::text_literal(&self.spec.source_id);
+        let names = &self.names;
         let clear = format!(
             "UPDATE {} SET `generation` = {generation}, `low` = '', `done` = IF(`lane` = {CONTROL_LANE}, {}, '') \
              WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}",
             names.lane,
-            literal::text_literal(&roster.text()),
+            literal::text_literal(&control_done.text()),
         );
+
         hold(Failpoint::BeforeBegin);
         self.send_control_request(control, &[], |request| {
             request.record(clear.as_bytes());
@@ -123,6 +133,7 @@ impl Shared {
         })
         .await?;
         hold(Failpoint::AfterBegin);
+
         let mut state = self.state();
         state.generation = generation;
         state.checkpointed = executed.clone();
@@ -130,7 +141,7 @@ impl Shared {
         for done in &mut state.lane_done {
             *done = LaneProgress::empty(mode, generation);
         }
-        state.control_done = roster;
+        state.control_done = control_done;
         state.ddl_done.clear();
         state.has_unfinished_ddl = false;
         state.load_finished = finish;
@@ -143,7 +154,8 @@ impl Shared {
         control: &mut ControlLane,
         added: AddedTables,
     ) -> Result<(), TargetError> {
-        let (spec, names) = (&self.spec, &self.names);
+        let spec = &self.spec;
+        let names = &self.names;
         let mut moved =
             format!("UPDATE {} SET `windows` = '', `table_schemas` = ", names.checkpoint).into_bytes();
         literal::blob(&mut moved, &definitions::moved_placeholder(spec));
@@ -174,13 +186,15 @@ impl Shared {
     /// Adds the statements that mark the load as finished and delete its lane rows. They abort the request
     /// unless every chunk is done.
     fn end_load(&self, request: &mut Request) {
-        let (source, names) = (literal::text_literal(&self.spec.source_id), &self.names);
+        let source = literal::text_literal(&self.spec.source_id);
+        let names = &self.names;
+
         // This guard aborts the request unless every chunk is recorded as done.
         request.record(
             format!(
                 "SET @dm = (SELECT 1 UNION ALL SELECT 2 FROM {} WHERE `source_id` = {source} AND `chunk` >= 0 AND \
                  `state` <> 'done')",
-names.load
+                names.load
             )
             .as_bytes(),
         );
@@ -196,15 +210,5 @@ names.load
             format!("DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {LOAD_STREAM}", names.lane)
                 .as_bytes(),
         );
-    }
-}
-
-impl ExecutedSet {
-    /// Returns a copy in `generation`. Only position sets have a generation.
-    pub(crate) fn with_generation(&self, generation: u64) -> Self {
-        match self {
-            Self::Position(set) => Self::Position(set.with_generation(generation)),
-            other => other.clone(),
-        }
     }
 }

@@ -20,7 +20,9 @@ struct Slot {
 /// Derives the executed set from acknowledgements that arrive out of order.
 #[derive(Debug)]
 pub(crate) struct AckTracker {
+    /// The number of the first batch in `window`.
     front: u64,
+    /// The batches from the first unacknowledged one onwards.
     window: VecDeque<Slot>,
     /// The transactions before the first unacknowledged batch. It counts only commits that this attachment
     /// acknowledged or read during its takeover.
@@ -54,6 +56,7 @@ impl AckTracker {
                 message: format!("transaction {known} was submitted although it is already applied"),
             });
         }
+
         self.window.push_back(Slot { txns, acked: false, _permit: permit });
         Ok(self.front + self.window.len() as u64 - 1)
     }
@@ -65,13 +68,17 @@ impl AckTracker {
         let Some(slot) = slot else {
             return Err(TargetError::Misuse { message: format!("batch {number} was acknowledged twice") });
         };
+
         slot.acked = true;
         let count = slot.txns.len() as u64;
+
+        // A batch that has overtaken an earlier one must not move the watermark.
         if number != self.front {
             for txn in &slot.txns {
                 self.acked.insert(txn)?;
             }
         }
+
         while self.window.front().is_some_and(|s| s.acked) {
             let Some(slot) = self.window.pop_front() else { break };
             self.front += 1;

@@ -20,7 +20,7 @@ pub use columns::extracted::{ExtractedColumn, extracted_column_errors};
 pub use columns::fit::ColumnFit;
 pub use columns::plan::{incompatible_columns, narrower_columns};
 pub use columns::strict_mode::{ExecutionMode, StrictModeNeeds};
-pub use conflicts::merge_order::OrderRule;
+pub use conflicts::order_rule::OrderRule;
 #[cfg(feature = "broken")]
 pub use conflicts::tokens::BrokenTokens;
 pub use conflicts::tokens::{TableTokenReason, TokenMode};
@@ -30,7 +30,7 @@ pub use generated_columns::check::{CheckStatement, CheckedRow, has_unchecked_gen
 pub use load::insert::LoadWriter;
 pub use load::load_data::LoadDataWriter;
 pub use lookup::finder::{ROW_EXISTENCE_BIT, RowFinder};
-pub use lookup::unique_keys::KeyConflict;
+pub use lookup::key_conflicts::KeyConflict;
 pub use statements::keyless_scan::ScanStatement;
 pub(crate) use values::literal::uuid_text;
 pub use writer::fragments::{EncodedChange, RowKind, SqlFragments};

@@ -56,6 +56,7 @@ impl Conditions {
         if *table != ALL_TABLES {
             return;
         }
+
         if !self.servers.is_empty() {
             record.servers.clone_from(&self.servers);
         }
@@ -120,8 +121,13 @@ impl Ledger {
 
         for (table, stored, current) in changed {
             self.edit(&table).rules = Some(current);
+
             // Under the same rules, a table's hash changes only if the source creates, drops or renames a shard.
-            let Some(stored) = stored.filter(|stored| stored.task != current.task) else { continue };
+            let Some(stored) = stored else { continue };
+            if stored.task == current.task {
+                continue;
+            }
+
             if table == ALL_TABLES {
                 // An unfinished comparison has read some of its rows under the previous rules.
                 self.edit(&table).replaced_serial = self.next_serial();
@@ -146,6 +152,7 @@ impl Ledger {
         if !self.is_in_use() || stored.is_some_and(|stored| is_same_start(stored, started_at)) {
             return;
         }
+
         if stored.is_some() {
             self.add_server_risk(TARGET_RESTART_REASON);
         }
@@ -177,6 +184,7 @@ impl Ledger {
             Shutdown::Unknown if stored.is_some() => self.add_server_risk(SOURCE_RESTART_REASON),
             Shutdown::Unknown | Shutdown::Clean => {}
         }
+
         if self.is_in_use() {
             self.edit(&ALL_TABLES).source_started_at = Some(started_at);
         }

@@ -29,11 +29,13 @@ impl Ledger {
         let may_be_own = record.is_some_and(|record| record.is_altering);
         let recorded =
             record.and_then(|record| record.definition.as_ref()).map(|left| found.change_since(left));
+        // A change during the worker's own statement may be that statement's result, so the record cannot decide.
         let change = match (recorded, unexplained) {
             (Some(change), _) if change.is_none() || !may_be_own => change,
             (_, Some(unexplained)) => unexplained(),
             (_, None) => return false,
         };
+
         if let Some(change) = change {
             self.mark_foreign_definition(table, change);
         }
@@ -75,8 +77,11 @@ impl Ledger {
     pub fn record_definition(&mut self, table: &TableName, found: &PrintedDefinition) {
         self.altering.remove(table);
         let fingerprint = Some(found.fingerprint.clone());
-        if self.records.get(table).is_none_or(|record| record.is_altering || record.definition != fingerprint)
-        {
+        let is_recorded = self
+            .records
+            .get(table)
+            .is_some_and(|record| !record.is_altering && record.definition == fingerprint);
+        if !is_recorded {
             let record = self.edit(table);
             record.definition = fingerprint;
             record.is_altering = false;

@@ -10,8 +10,10 @@ use crate::{
 impl TableRecord {
     /// Returns why the table has rows that its source lacks, if it does.
     pub fn row_obstacle(&self) -> Option<Obstacle> {
-        let kept = self.kept_rows.clone().map(Obstacle::KeptRows);
-        kept.or_else(|| self.foreign_rows.clone().map(Obstacle::ForeignRows))
+        if let Some(reason) = &self.kept_rows {
+            return Some(Obstacle::KeptRows(reason.clone()));
+        }
+        self.foreign_rows.clone().map(Obstacle::ForeignRows)
     }
 }
 
@@ -42,16 +44,7 @@ impl Ledger {
     pub fn facts(&self, table: &TableName) -> TableFacts {
         let unrecorded = TableRecord::default();
         let record = self.records.get(table).unwrap_or(&unrecorded);
-        let general =
-            self.general_risk().filter(|risk| !risk.is_failover && risk.serial > record.cleared_serial);
-        let risk = record.open_risk().or(general);
-        let abandoned = record.suspicion.as_ref().filter(|suspicion| suspicion.is_abandoned);
-        let has_other_rows =
-            record.may_differ_deliberately() && !record.has_equal_rows && record.suspicion.is_none();
-        let intervention = abandoned
-            .map(|suspicion| suspicion.reason.as_str())
-            .or(risk.map(|risk| risk.reason.as_str()))
-            .or(has_other_rows.then_some("the last diff found differences that were not repaired"));
+        let intervention = self.user_intervention(record);
 
         let mut facts = TableFacts::new(table);
         facts.add_if(!self.heals, Obstacle::NoAutoRepair);
@@ -64,16 +57,43 @@ impl Ledger {
         facts
     }
 
+    /// Returns how the user has caused or seen differences in the table of `record`, if they have.
+    fn user_intervention<'a>(&'a self, record: &'a TableRecord) -> Option<&'a str> {
+        if let Some(suspicion) = &record.suspicion
+            && suspicion.is_abandoned
+        {
+            return Some(&suspicion.reason);
+        }
+        if let Some(risk) = record.open_risk() {
+            return Some(&risk.reason);
+        }
+        if let Some(risk) = self.general_risk()
+            && !risk.is_failover
+            && risk.serial > record.cleared_serial
+        {
+            return Some(&risk.reason);
+        }
+
+        let has_other_rows =
+            record.may_differ_deliberately() && !record.has_equal_rows && record.suspicion.is_none();
+        has_other_rows.then_some("the last diff found differences that were not repaired")
+    }
+
+    /// Adds `event` to the table's suspicion, or starts a suspicion with it.
     pub fn suspect(&mut self, table: &TableName, event: &Suspicion) {
         let serial = self.next_serial();
         let record = self.edit(table);
         let may_be_deliberate = record.may_differ_deliberately();
-        let known = || Ownership::User("the last diff found a difference that may be deliberate".to_owned());
-        let first = || Suspicion {
-            ownership: may_be_deliberate.then(known).unwrap_or_default(),
-            ..Suspicion::default()
-        };
-        record.suspicion.get_or_insert_with(first).merge(event, serial);
+
+        let suspicion = record.suspicion.get_or_insert_with(|| {
+            let ownership = if may_be_deliberate {
+                Ownership::User("the last diff found a difference that may be deliberate".to_owned())
+            } else {
+                Ownership::Unknown
+            };
+            Suspicion { ownership, ..Suspicion::default() }
+        });
+        suspicion.merge(event, serial);
     }
 
     /// Records that healing is about to empty a table that it could not check for the rows of other clients.
@@ -112,6 +132,7 @@ impl Ledger {
         if !self.clear_suspicion(table, serial) {
             return;
         }
+
         let mut empty = TableRecord { healed_serial: self.serial(), ..TableRecord::default() };
         empty.rules = self.records.get(table).and_then(|record| record.rules);
         if self.records.get(table) == Some(&empty) {

@@ -8,6 +8,7 @@ mod events;
 mod healing;
 mod passes;
 mod results;
+mod statements;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -22,6 +23,7 @@ pub use self::{
     events::TableEvent,
     passes::Passes,
     results::{Coverage, Outcome, TableResult},
+    statements::PendingEvents,
 };
 use self::{
     conditions::{Conditions, FAILOVER_REASON, RULES_REASON, RulesStamp},
@@ -31,7 +33,6 @@ use crate::{difference::Difference, fingerprint::DefinitionFingerprint, suspicio
 
 /// The key of the record whose risk applies to every table.
 pub static ALL_TABLES: TableName = TableName { schema: String::new(), table: String::new() };
-const SHARD_REASON: &str = "the DDL of a shard has computed values that the binlog does not contain";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Risk {
@@ -148,8 +149,10 @@ impl TableRecord {
 
     /// Returns why a table that receives these rows needs a diff, if it does.
     fn inherited_reason(&self) -> Option<String> {
-        let different = || self.different.then(|| "it received the rows of a table that differed".to_owned());
-        self.open_risk().map(|risk| risk.reason.clone()).or_else(different)
+        if let Some(risk) = self.open_risk() {
+            return Some(risk.reason.clone());
+        }
+        self.different.then(|| "it received the rows of a table that differed".to_owned())
     }
 }
 
@@ -160,16 +163,6 @@ pub enum TableState<'a> {
     Outdated(&'a str),
     NeverVerified,
     VerifiedAt(u64),
-}
-
-/// The effects that a statement has once it has run. [`Ledger::finish`] applies them.
-#[derive(Debug, Default)]
-pub struct PendingEvents {
-    /// The records of the tables that are renamed or receive rows, and `None` for names that disappear.
-    records: BTreeMap<TableName, Option<TableRecord>>,
-    risks: Vec<(TableName, String)>,
-    suspicions: Vec<(TableName, Suspicion)>,
-    truncated: Vec<TableName>,
 }
 
 /// The records of one source's target tables.
@@ -220,20 +213,20 @@ impl Ledger {
     /// Replaces the records with those of the target. Unsaved risks are kept, and get new serials.
     pub fn restore(&mut self, epoch: u64, serial: Option<u64>, records: BTreeMap<TableName, TableRecord>) {
         let previous = std::mem::replace(&mut self.records, records);
+
         // A running diff may have a serial that the target has lost, and its results must not clear this risk.
-        let lowest = if self.unsaved.contains(&ALL_TABLES)
-            && previous.get(&ALL_TABLES).is_some_and(|all| all.open_risk().is_some())
-        {
-            self.serial
-        } else {
-            0
-        };
-        (self.loaded_epoch, self.stored_serial, self.serial) =
-            (Some(epoch), serial, serial.unwrap_or(0).max(lowest));
+        let has_unsaved_general_risk = self.unsaved.contains(&ALL_TABLES)
+            && previous.get(&ALL_TABLES).is_some_and(|all| all.open_risk().is_some());
+        let lowest_serial = if has_unsaved_general_risk { self.serial } else { 0 };
+        self.loaded_epoch = Some(epoch);
+        self.stored_serial = serial;
+        self.serial = serial.unwrap_or(0).max(lowest_serial);
+
         if let Some(risk) = self.records.get_mut(&ALL_TABLES).and_then(|all| all.risk.as_mut()) {
             // Release f0aa9b84 stored only the text.
             risk.is_failover |= risk.reason == FAILOVER_REASON;
         }
+
         let stored_servers = self.records.get(&ALL_TABLES).map(|all| all.servers.clone()).unwrap_or_default();
         for table in std::mem::take(&mut self.unsaved) {
             if let Some(risk) = previous.get(&table).and_then(TableRecord::open_risk) {
@@ -243,6 +236,7 @@ impl Ledger {
                 self.suspect(&table, suspicion);
             }
         }
+
         self.compare_conditions(&stored_servers);
     }
 
@@ -266,6 +260,7 @@ impl Ledger {
         }
     }
 
+    /// Returns a table's record for a change, creating it if necessary, and marks it as unsaved.
     fn edit(&mut self, table: &TableName) -> &mut TableRecord {
         self.unsaved.insert(table.clone());
         let record = self.records.entry(table.clone()).or_default();
@@ -283,9 +278,12 @@ impl Ledger {
         let serial = self.next_serial();
         let record = self.edit(table);
         let columns = record.risk.take().map(|risk| risk.columns).unwrap_or_default();
-        let reason = match Vec::from_iter(columns.iter().map(|name| quote_identifier(name))).as_slice() {
-            [] => reason.to_owned(),
-            names => format!("{reason}; these columns may differ: {}", names.join(", ")),
+
+        let reason = if columns.is_empty() {
+            reason.to_owned()
+        } else {
+            let names = Vec::from_iter(columns.iter().map(|name| quote_identifier(name)));
+            format!("{reason}; these columns may differ: {}", names.join(", "))
         };
         record.risk = Some(Risk { serial, reason, columns, is_failover: false });
     }
@@ -301,147 +299,22 @@ impl Ledger {
         self.edit(table).ignored_delete_serial = self.next_serial();
     }
 
-    /// Records the events of a statement that is about to run. This only makes states worse, so the result is
-    /// safe whether the statement runs, fails or is repeated after a crash.
-    pub fn begin(&mut self, events: &[TableEvent]) -> PendingEvents {
-        for event in events {
-            match event {
-                TableEvent::ColumnRisk(table, columns) => {
-                    self.edit(table).risk.get_or_insert_default().columns.extend(columns.iter().cloned())
-                }
-                TableEvent::RowsKept(table, reason) => self.edit(table).kept_rows = Some(reason.clone()),
-                TableEvent::HasForeignRows(table, reason) => {
-                    self.edit(table).foreign_rows = Some(reason.clone())
-                }
-                TableEvent::HasForeignDefinition(table, reason) => {
-                    self.edit(table).foreign_definition = Some(reason.clone())
-                }
-                _ => {}
-            }
-        }
-        let pending = self.effects_of(events);
-        let inherited = pending
-            .records
-            .iter()
-            .filter_map(|(table, next)| Some((table, next.as_ref()?.suspicion.as_ref()?)));
-        for (table, suspicion) in inherited.chain(pending.suspicions.iter().map(|(table, own)| (table, own)))
-        {
-            self.suspect(table, suspicion);
-        }
-        for (table, reason) in &pending.risks {
-            self.add_risk(table, reason);
-            // The user has intervened, so the table is theirs to verify.
-            self.edit(table).suspicion.take_if(|suspicion| !suspicion.is_abandoned);
-        }
-        if !self.is_in_use() {
-            return pending;
-        }
-        let serial = self.next_serial();
-        for (table, next) in &pending.records {
-            let record = self.edit(table);
-            record.verified_at_ms = None;
-            let Some(next) = next else { continue };
-            record.replaced_serial = serial;
-            record.foreign_rows = record.foreign_rows.take().or_else(|| next.foreign_rows.clone());
-            record.foreign_definition =
-                record.foreign_definition.take().or_else(|| next.foreign_definition.clone());
-            record.kept_rows = record.kept_rows.take().or_else(|| next.kept_rows.clone());
-            record.ignored_delete_serial = record.ignored_delete_serial.max(next.ignored_delete_serial);
-            if let Some(reason) = next.inherited_reason() {
-                record.risk = Some(Risk { serial, reason, ..Risk::default() });
-            }
-        }
-        pending
-    }
-
-    /// Applies the effects of a statement that has run. Its risks are recorded again, because a comparison that
-    /// began while the statement was running may have read the previous rows.
-    pub fn finish(&mut self, pending: PendingEvents) {
-        if !self.is_in_use() {
-            return;
-        }
-        let replaced_serial = self.next_serial();
-        for (table, record) in pending.records {
-            self.unsaved.insert(table.clone());
-            match record {
-                Some(record) => self.records.insert(table, TableRecord { replaced_serial, ..record }),
-                None => self.records.remove(&table),
-            };
-        }
-        for table in &pending.truncated {
-            let record = self.edit(table);
-            record.kept_rows = None;
-            record.ignored_delete_serial = 0;
-            record.foreign_rows = None;
-        }
-        for (table, suspicion) in &pending.suspicions {
-            self.suspect(table, suspicion);
-        }
-        for (table, reason) in &pending.risks {
-            self.add_risk(table, reason);
-        }
-    }
-
-    /// Follows the records through `events` in order, as a RENAME TABLE that swaps two tables requires.
-    fn effects_of(&self, events: &[TableEvent]) -> PendingEvents {
-        let mut pending = PendingEvents::default();
-        for event in events {
-            let current = |table: &TableName| {
-                let changed = pending.records.get(table).cloned();
-                changed.unwrap_or_else(|| self.records.get(table).cloned()).unwrap_or_default()
-            };
-            match event {
-                TableEvent::Risk(table, reason) => pending.risks.push((table.clone(), reason.clone())),
-                TableEvent::ColumnRisk(table, _) => {
-                    pending.risks.push((table.clone(), SHARD_REASON.to_owned()))
-                }
-                TableEvent::Suspect(table, suspicion) => {
-                    pending.suspicions.push((table.clone(), suspicion.clone()))
-                }
-                TableEvent::RowsRemoved
-                | TableEvent::RowsKept(..)
-                | TableEvent::HasForeignRows(..)
-                | TableEvent::HasForeignDefinition(..) => {}
-                TableEvent::Truncated(table) => pending.truncated.push(table.clone()),
-                TableEvent::Dropped(database) if database.is_schema() => {
-                    let tables = self.records.keys().filter(|table| table.schema == database.schema);
-                    pending.records.extend(tables.map(|table| (table.clone(), None)));
-                }
-                TableEvent::Dropped(table) => pending.records.extend([(table.clone(), None)]),
-                TableEvent::Renamed { from, to } => {
-                    let record = current(from);
-                    pending.records.extend([(from.clone(), None), (to.clone(), Some(record))]);
-                }
-                TableEvent::RowsReceived { from, to } => {
-                    let (origin, mut record) = (from.as_ref().map(current).unwrap_or_default(), current(to));
-                    record.verified_at_ms = record.verified_at_ms.min(origin.verified_at_ms);
-                    record.cleared_serial = record.cleared_serial.min(origin.cleared_serial);
-                    record.risk = current(to).open_risk().cloned();
-                    record.kept_rows = record.kept_rows.or_else(|| origin.kept_rows.clone());
-                    record.ignored_delete_serial =
-                        record.ignored_delete_serial.max(origin.ignored_delete_serial);
-                    record.foreign_rows = record.foreign_rows.or_else(|| origin.foreign_rows.clone());
-                    pending
-                        .suspicions
-                        .extend(origin.suspicion.clone().map(|suspicion| (to.clone(), suspicion)));
-                    pending.risks.extend(origin.inherited_reason().map(|reason| (to.clone(), reason)));
-                    pending.records.insert(to.clone(), Some(record));
-                }
-            }
-        }
-        pending
-    }
-
     /// Returns why a comparison of `table` that began at `serial` is no longer valid, if it is not.
     pub fn risk_since(&self, table: &TableName, serial: u64) -> Option<&str> {
         let risk = [table, &ALL_TABLES].into_iter().find_map(|key| self.records.get(key)?.risk_after(serial));
+        if let Some(risk) = risk {
+            return Some(&risk.reason);
+        }
+
         let is_replaced =
             |name: &TableName| self.records.get(name).is_some_and(|record| record.replaced_serial > serial);
+        if is_replaced(table) {
+            return Some("it received the rows of another table");
+        }
+
         let has_other_rules = is_replaced(&ALL_TABLES)
             || self.records.get(table).is_some_and(|record| record.rules_changed_serial > serial);
-        risk.map(|risk| risk.reason.as_str())
-            .or(is_replaced(table).then_some("it received the rows of another table"))
-            .or(has_other_rules.then_some("the task's rules have changed"))
+        has_other_rules.then_some("the task's rules have changed")
     }
 
     pub fn state_of(&self, table: &TableName) -> TableState<'_> {
@@ -458,11 +331,15 @@ impl Ledger {
         if record.is_some_and(|record| record.rules_changed_serial > cleared) {
             return TableState::Outdated(RULES_REASON);
         }
-        let general = self.general_risk().filter(|risk| risk.serial > cleared);
-        match (record.and_then(TableRecord::open_risk).or(general), record.and_then(|r| r.verified_at_ms)) {
-            (Some(risk), _) => TableState::Outdated(&risk.reason),
-            (None, Some(at)) => TableState::VerifiedAt(at),
-            (None, None) => TableState::NeverVerified,
+
+        let general_risk = self.general_risk().filter(|risk| risk.serial > cleared);
+        if let Some(risk) = record.and_then(TableRecord::open_risk).or(general_risk) {
+            return TableState::Outdated(&risk.reason);
+        }
+
+        match record.and_then(|record| record.verified_at_ms) {
+            Some(at) => TableState::VerifiedAt(at),
+            None => TableState::NeverVerified,
         }
     }
 

@@ -229,6 +229,7 @@ impl Ledger {
         if was_rebuilt {
             self.edit(table).was_rebuilt_uncounted = false;
         }
+
         let Some(found) = self.records.get(table).and_then(|record| record.differing_result.clone()) else {
             return was_rebuilt;
         };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tracing::Instrument;
 
 use super::{Attachment, check_accepts_writes};
+use crate::conflict_detector::BatchRef;
 use crate::ddl::ConcurrentDdl;
 use crate::error::TargetError;
 use crate::shared::Shared;
@@ -26,25 +27,24 @@ impl Attachment {
         let shared = &self.shared;
         let _order = shared.order.lock().await;
         check_accepts_writes(&shared.state())?;
-        let complete = ddl.steps.split_last().is_some_and(|(last, rest)| {
-            last.last
-                && rest.iter().all(|s| !s.last)
-                && ddl.steps.iter().all(|s| s.txn.as_ref() == Some(&ddl.txn))
-        });
-        if !complete {
+
+        if !is_complete_transaction(&ddl) {
             return Err(TargetError::Misuse {
                 message: format!("the DDL statements of {} do not form a complete transaction", ddl.txn),
             });
         }
+
         // Only one concurrent DDL runs at a time.
         shared.wait_for_ddl().await?;
         if !shared.spec.breaks_ddl_order() {
             shared.drain_tables(&ddl.tables).await?;
         }
+
         let mut tasks = self.tasks.lock().await;
         // The set keeps the memory of each finished statement until its task is joined.
         while tasks.try_join_next().is_some() {}
         shared.check_alive()?;
+
         // There is no await below, so cancellation cannot leave the state half updated.
         let mut state = shared.state();
         if state.tracker.acked().contains(&ddl.txn) {
@@ -52,10 +52,12 @@ impl Attachment {
                 message: format!("the DDL of {} is already applied", ddl.txn),
             });
         }
+
         // Later transactions enter the executed set first, so this one must stay a hole.
         state.tracker.mark_hole(&ddl.txn, &ddl.start)?;
         state.ddl_tables.clone_from(&ddl.tables);
         drop(state);
+
         shared.ddl_open.send_replace(true);
         tasks.spawn(run_concurrent_ddl(Arc::clone(shared), ddl).in_current_span());
         Ok(())
@@ -72,6 +74,15 @@ impl Attachment {
     }
 }
 
+/// Returns whether all steps belong to the transaction of `ddl`, and only the final step completes it.
+fn is_complete_transaction(ddl: &ConcurrentDdl) -> bool {
+    let Some((final_step, earlier_steps)) = ddl.steps.split_last() else { return false };
+
+    final_step.last
+        && earlier_steps.iter().all(|step| !step.last)
+        && ddl.steps.iter().all(|step| step.txn.as_ref() == Some(&ddl.txn))
+}
+
 /// Executes the steps of `ddl` in order. An error fails the attachment, so it needs no other reporting.
 async fn run_concurrent_ddl(shared: Arc<Shared>, ddl: ConcurrentDdl) {
     for step in ddl.steps {
@@ -79,6 +90,7 @@ async fn run_concurrent_ddl(shared: Arc<Shared>, ddl: ConcurrentDdl) {
             return;
         }
     }
+
     shared.state().ddl_tables.clear();
     shared.ddl_open.send_replace(false);
 }
@@ -97,7 +109,7 @@ impl Shared {
     /// Waits for the batches in flight that change `tables`. The lanes' statement timeouts bound the wait.
     async fn drain_tables(&self, tables: &[u64]) -> Result<(), TargetError> {
         let waits = self.state().detector.open_batches_for_tables(tables);
-        for (lane, number) in waits {
+        for BatchRef { lane, number } in waits {
             let Some(acked) = self.lane_acked.get(lane as usize) else { continue };
             let mut acked = acked.subscribe();
             tokio::select! {

@@ -49,26 +49,24 @@ pub(super) async fn open_identified(
     lane_attempt: Option<(i32, u64)>,
     queries: &[String],
 ) -> Result<(IdentifiedLink, ResultSets), TargetError> {
-    let lane_attempt = lane_attempt.filter(|_| spec.profile.ddl == DdlTracking::UserLock);
-    let identity =
-        if spec.profile.ddl == DdlTracking::UserLock { IDENTITY_QUERY } else { TIDB_IDENTITY_QUERY };
+    let uses_locks = spec.profile.ddl == DdlTracking::UserLock;
+    let identity = if uses_locks { IDENTITY_QUERY } else { TIDB_IDENTITY_QUERY };
     let mut statements = vec![identity.to_owned()];
-    statements.extend(
-        lane_attempt
-            .map(|(lane, attempt)| lock_query(&lock_name(spec, stream_of(spec, lane), lane, attempt))),
-    );
+    if uses_locks && let Some((lane, attempt)) = lane_attempt {
+        statements.push(lock_query(&lock_name(spec, stream_of(spec, lane), lane, attempt)));
+    }
     statements.extend_from_slice(queries);
+
     let (link, mut results) = Link::open_with_queries(spec, role, &statements).await?;
     let (_, server, max_packet): (String, String, u64) = results.first()?.ok_or_else(|| {
         TargetError::Corrupt { what: "the server's identity".to_owned(), message: "no row".to_owned() }
     })?;
-    if lane_attempt.is_some() && !lock_acquired(&mut results)? {
+    if uses_locks && lane_attempt.is_some() && !lock_acquired(&mut results)? {
         return Err(TargetError::connection_unusable(role, "GET_LOCK() failed on a new connection"));
     }
-    Ok((
-        IdentifiedLink { link, server, max_packet: usize::try_from(max_packet).unwrap_or(usize::MAX) },
-        results,
-    ))
+
+    let max_packet = usize::try_from(max_packet).unwrap_or(usize::MAX);
+    Ok((IdentifiedLink { link, server, max_packet }, results))
 }
 
 /// Opens the connections of `lanes` concurrently.
@@ -80,7 +78,9 @@ pub(super) async fn open_lanes(
     try_join_all(lanes.map(|index| async move {
         let lane = i32::try_from(index)
             .map_err(|_| TargetError::Misuse { message: format!("lane number {index} is out of range") })?;
-        Ok(open_identified(spec, ConnectionRole::Lane(index), Some((lane, attempt)), &[]).await?.0)
+        let (opened, _) =
+            open_identified(spec, ConnectionRole::Lane(index), Some((lane, attempt)), &[]).await?;
+        Ok(opened)
     }))
     .await
 }

@@ -9,6 +9,10 @@ use crate::literal::text_literal;
 use crate::names::MetaNames;
 use crate::spec::TargetSpec;
 
+// The statements of the self-test are ROLLBACK, BEGIN, INSERT, swap, guard, SET, swap, guard, SET and COMMIT.
+const FIRST_SWAP: usize = 3;
+const SECOND_GUARD: usize = 7;
+
 /// Tests the fence on a scratch row that is never committed. A matching swap must pass its guard, and a
 /// second swap with the same `seq` must abort the request with error 1242. That error closes the connection.
 pub(super) async fn verify_fence(
@@ -23,7 +27,8 @@ pub(super) async fn verify_fence(
         "UPDATE {} SET `seq` = `seq` + 1, `low` = 'x' WHERE {row} AND `epoch` = 7 AND `seq` = 5;",
         names.lane
     );
-    let (begin, guard) = (spec.profile.begin, spec.profile.guard.rows(1));
+    let begin = spec.profile.begin;
+    let guard = spec.profile.guard.rows(1);
     let text = format!(
         "ROLLBACK;{begin};INSERT INTO {} (`source_id`, `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, \
          `generation`, `low`, `done`) VALUES ({}, {key}, -2, '', 7, 0, 5, 0, '', '');\
@@ -31,20 +36,20 @@ pub(super) async fn verify_fence(
         names.lane,
         text_literal(&spec.source_id),
     );
-    // ROLLBACK, BEGIN, INSERT, swap, guard, SET, swap, guard: the guard of the second swap is statement 7.
+
     match link.send_request(text.as_bytes(), &Bytes::new(), spec.limits.statement).await {
         Ok(_) => {
             return Err(not_held("the self-test continued after a statement that had to fail".to_owned()));
         }
         Err(e) => match e.error {
-            TargetError::Sql { code: GUARD_FAILED, .. } if e.statement == 7 => {}
+            TargetError::Sql { code: GUARD_FAILED, .. } if e.statement == SECOND_GUARD => {}
             // A missing privilege, a lock or a read-only server says nothing about the fence.
             error @ TargetError::Sql {
                 code: ER_TABLEACCESS_DENIED_ERROR | ER_COLUMNACCESS_DENIED_ERROR,
                 ..
             } => return Err(error),
             error if error.is_transient() => return Err(error),
-            TargetError::Sql { .. } if e.statement >= 3 => {
+            TargetError::Sql { .. } if e.statement >= FIRST_SWAP => {
                 return Err(not_held(format!(
                     "statement {} of the self-test failed: {}",
                     e.statement,

@@ -57,6 +57,7 @@ impl Attachment {
             let executed = self.execute_load_ddl(step, more).await;
             return executed.map_err(|error| IndexBuildError { statement: self.rejected_statement(), error });
         };
+
         let (sql, starts) = join_statements(first.into(), more);
         let record = DdlRecord {
             txn_text: String::new(),
@@ -71,6 +72,7 @@ impl Attachment {
             done: false,
             jobs: None,
         };
+
         shared.state().index_builds += 1;
         hold(Failpoint::BeforeDdl);
         let sending = shared.send_ddl_with_retries(&mut link, &record, &record.sql, &starts, false);
@@ -78,6 +80,7 @@ impl Attachment {
             return Err(IndexBuildError { statement: 0, error: shared.failure_reason() });
         };
         hold(Failpoint::AfterStatement);
+
         match &sent {
             // Only a takeover ends a statement whose outcome is unknown.
             Err(failed) if !failed.error.is_ddl_error() => shared.fail(failed.error.clone()),
@@ -95,6 +98,7 @@ impl Shared {
         if self.spec.profile.ddl != DdlTracking::UserLock {
             return Ok(None);
         }
+
         let fence = [
             // The server may still be closing the slot's previous connection.
             format!("SELECT GET_LOCK({}, 2)", text_literal(&ddl_pool_lock_names(&self.spec)[slot])),
@@ -111,14 +115,18 @@ impl Shared {
                     return Ok(None);
                 }
             };
+
         if !lock_acquired(&mut results)? || results.first::<Option<u64>>()?.flatten().is_none() {
             return Ok(None);
         }
+
         let rows = meta_rows::parse_lane_rows(&mut results)?;
         let owner = meta_rows::find_control_row(&rows)?;
         if owner.attempt != self.attempt && !self.spec.breaks_build_fence() {
             self.fail(superseded_error(&self.spec, owner));
         }
-        self.check_alive().map(|()| Some(link))
+
+        self.check_alive()?;
+        Ok(Some(link))
     }
 }

@@ -2,7 +2,7 @@
 
 mod concurrent_ddl;
 mod connections;
-pub(crate) mod ddl_pool;
+mod ddl_pool;
 mod fence_self_test;
 pub(crate) mod index_build;
 mod load_records;
@@ -80,6 +80,7 @@ impl Attachment {
     pub async fn submit(&self, mut batch: Batch) -> Result<(), TargetError> {
         let shared = &self.shared;
         let _order = shared.order.lock().await;
+
         let weight = batch.weight().min(shared.queue_bytes).max(1);
         let permits = u32::try_from(weight).unwrap_or(u32::MAX);
         let permit = match Arc::clone(&shared.queue).try_acquire_many_owned(permits) {
@@ -93,6 +94,7 @@ impl Attachment {
             },
         };
         shared.check_alive()?;
+
         // There is no await below, so a batch is queued completely or not at all.
         let mut state = shared.state();
         check_accepts_writes(&state)?;
@@ -101,13 +103,14 @@ impl Attachment {
                 message: "rows of a table were submitted while its DDL was running".to_owned(),
             });
         }
-        let whole = batch.part.is_none() && batch.chunk.is_none();
-        if !whole && !batch.txns.is_empty() {
+        let has_whole_transactions = batch.part.is_none() && batch.chunk.is_none();
+        if !has_whole_transactions && !batch.txns.is_empty() {
             return Err(TargetError::Misuse {
                 message: "a batch with a transaction part or a load chunk must not list transactions"
                     .to_owned(),
             });
         }
+
         let number = state.tracker.push(batch.txns.clone(), Some(permit))?;
         // The final batch of a split transaction must follow its parts on their lane, even if it is empty.
         if batch.has_no_statements() && forced_lane(&state, &batch).is_none() {
@@ -116,14 +119,17 @@ impl Attachment {
             state.stats.transactions += count;
             return Ok(());
         }
+
         shared.read_ahead.add_batch(number, batch.rows, std::mem::take(&mut batch.reads));
         let (lane, work) = place_batch(&mut state, &shared.spec, batch, number);
         let in_flight = state.in_flight + 1;
         shared.set_in_flight(&mut state, in_flight);
+
         let lanes = self.lanes.lock();
         // Sending under the state lock keeps each lane's queue in source order.
-        let sent = lanes.as_ref().and_then(|l| l.get(lane as usize)).is_some_and(|l| l.send(work).is_ok());
-        if sent { Ok(()) } else { Err(shared.failure_reason()) }
+        let lane_queue = lanes.as_ref().and_then(|queues| queues.get(lane as usize));
+        let is_queued = lane_queue.is_some_and(|queue| queue.send(work).is_ok());
+        if is_queued { Ok(()) } else { Err(shared.failure_reason()) }
     }
 
     /// Returns those of `tokens` that a batch in flight has, for [`Batch::independent_statements`]. Returns `None` if
@@ -184,6 +190,7 @@ impl Attachment {
     /// Waits until every batch is acknowledged and no concurrent DDL is running.
     pub async fn drain(&self) -> Result<(), TargetError> {
         self.shared.drained().await?;
+
         let mut state = self.shared.state();
         if state.in_flight == 0 {
             // An interrupted chunk would keep later chunks from using its lane.
@@ -213,6 +220,7 @@ impl Attachment {
         {
             return Err(TargetError::Misuse { message: format!("the DDL of {txn} is already applied") });
         }
+
         self.shared.run_ddl(step).await
     }
 
@@ -254,6 +262,7 @@ impl Attachment {
         if self.shared.state().tracker.acked().contains(txn) {
             return Err(TargetError::Misuse { message: format!("transaction {txn} is already applied") });
         }
+
         self.shared.with_control_lane(async |shared, control| shared.record_skipped(control, txn).await).await
     }
 
@@ -346,8 +355,12 @@ impl Attachment {
     async fn start(&self, start: StartPoint, finish: bool) -> Result<u64, TargetError> {
         let _order = self.shared.order.lock().await;
         // An unfinished DDL does not block a restart, which deletes its record.
-        let check = if finish { check_accepts_writes } else { check_load_not_finished };
-        check(&self.shared.state())?;
+        if finish {
+            check_accepts_writes(&self.shared.state())?;
+        } else {
+            check_load_not_finished(&self.shared.state())?;
+        }
+
         self.shared.drained().await?;
         self.shared
             .with_control_lane(async |shared, control| shared.start_main_stream(control, start, finish).await)
@@ -416,6 +429,7 @@ impl Attachment {
     pub async fn close(&self) -> Result<(), TargetError> {
         let time_limit = self.shared.spec.limits.close;
         let timed_out = |what: &str| TargetError::Timeout { what: what.to_owned(), after: time_limit };
+
         let ending = async {
             let _order = self.shared.order.lock().await;
             self.shared.drained().await?;
@@ -428,6 +442,7 @@ impl Attachment {
             Ok(outcome) => outcome,
             Err(_) => Err(timed_out("waiting for pending writes before closing the target connections")),
         };
+
         // Without senders, the lanes exit and close their connections gracefully.
         self.lanes.lock().take();
         self.shared.fail(outcome.clone().err().unwrap_or(TargetError::Closed));
@@ -436,12 +451,14 @@ impl Attachment {
         if joined.is_err() {
             tasks.shutdown().await;
         }
+
         // The lock order is the DDL connection, then the control lane.
         let mut ddl = self.shared.ddl.lock().await;
         let mut control = self.shared.control.lock().await;
         // The request of a cancelled operation may still be executed.
         let is_busy = ddl.busy || control.busy || self.shared.state().index_builds > 0;
         self.shared.closed_gracefully.store(outcome.is_ok() && !is_busy, Ordering::Release);
+
         ddl.link.disconnect().await;
         control.link.disconnect().await;
         outcome

@@ -1,6 +1,7 @@
 //! Assigns each batch to a lane.
 
 use crate::batch::{Batch, ChunkMark};
+use crate::conflict_detector::BatchRef;
 use crate::shared::{SplitTransaction, State};
 use crate::txn::TxnId;
 use crate::{lane::QueuedBatch, spec::TargetSpec};
@@ -31,21 +32,25 @@ pub(super) fn place_batch(
         (None, Some(_)) => lane = lane.or_else(|| Some(state.detector.least_loaded())),
         (None, None) => {}
     }
+
     let bytes = batch.sql_bytes();
-    let mut placement = state.detector.place(number, (&batch.tokens, &batch.tables), bytes, lane);
+    let mut placement = state.detector.place(number, &batch.tokens, &batch.tables, bytes, lane);
     placement.waits.extend(previous_part);
+
     match &batch.chunk {
         Some(mark) => remember_chunk(state, mark, placement.lane),
         None => {
             let lane = mark_lane.unwrap_or(placement.lane);
-            let latest = (placement.lane, number);
+            let latest = BatchRef { lane: placement.lane, number };
             state.split_transaction =
                 batch.part.as_ref().map(|part| SplitTransaction { txn: part.txn.clone(), lane, latest });
         }
     }
+
     (placement.lane, QueuedBatch { number, batch, waits: placement.waits, bytes, mark_lane })
 }
 
+/// Returns whether `batch` is a part of `txn`, or completes it.
 fn concerns(batch: &Batch, txn: &TxnId) -> bool {
     batch.part.as_ref().is_some_and(|part| part.txn == *txn) || batch.txns.contains(txn)
 }
@@ -60,18 +65,24 @@ pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
     {
         return Some(split.lane);
     }
+
     // If an earlier attachment applied a part, use the lane that holds its mark.
-    let marked =
-        state.lane_done.iter().position(|d| d.part.as_ref().is_some_and(|p| concerns(batch, &p.txn)));
+    let marked = state
+        .lane_done
+        .iter()
+        .position(|done| done.part.as_ref().is_some_and(|part| concerns(batch, &part.txn)));
+    if let Some(lane) = marked {
+        return u32::try_from(lane).ok();
+    }
+
     // A new large transaction must not overwrite the mark that an earlier attachment left for another one:
     // after a source switchover they can arrive in a different order. A takeover opens one lane more than
     // there are marks.
-    let free = || state.lane_done.iter().position(|d| d.part.is_none());
-    let lane = match marked {
-        None if batch.part.is_some() && state.lane_done.iter().any(|d| d.part.is_some()) => free(),
-        marked => marked,
-    };
-    u32::try_from(lane?).ok()
+    if batch.part.is_some() && state.lane_done.iter().any(|done| done.part.is_some()) {
+        let unmarked = state.lane_done.iter().position(|done| done.part.is_none())?;
+        return u32::try_from(unmarked).ok();
+    }
+    None
 }
 
 fn chunk_lane(state: &State, chunk: u64) -> Option<u32> {

@@ -29,14 +29,17 @@ pub(super) async fn kill_previous_lanes(
     if spec.breaks_kill() || !spec.profile.can_kill || spec.profile.ddl != DdlTracking::UserLock {
         return Ok(());
     }
+
     // A row with attempt 0 has never had a connection.
     let previous: Vec<&LaneRow> = previous.iter().filter(|row| row.attempt != 0).collect();
     if previous.is_empty() {
         return Ok(());
     }
+
     let query = |row: &&LaneRow| lock_holder_query(&lock_name(spec, row.stream, row.lane, row.attempt));
     let queries: Vec<String> = previous.iter().map(query).collect();
     let mut holders = link.query_many(&queries, spec.limits.statement).await?;
+
     let mut ids = Vec::new();
     for row in previous {
         if let Some(id) = holders.first::<Option<u64>>()?.flatten() {
@@ -59,6 +62,7 @@ pub(super) async fn acquire_ddl_lock(
     if spec.breaks_ddl_wait() {
         return Ok(());
     }
+
     let started = Instant::now();
     let mut pause = Duration::from_millis(5);
     let mut last_warning = Instant::now();
@@ -67,11 +71,13 @@ pub(super) async fn acquire_ddl_lock(
         if acquired && holders.is_empty() {
             return Ok(());
         }
+
         // A worker that has been superseded must not kill its successor's connection.
         let row = meta_rows::read_control_row(link, spec, names).await?;
         if row.epoch != spec.epoch || row.attempt != attempt {
             return Err(superseded_error(spec, &row));
         }
+
         if let Some(&id) = holders.first() {
             if !spec.breaks_ddl_kill() {
                 kill_connections(spec, &holders).await?;
@@ -84,6 +90,7 @@ pub(super) async fn acquire_ddl_lock(
                 tracing::warn!(source = %spec.source_id, id, "waiting for the previous owner's DDL connection to close");
             }
         }
+
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(Duration::from_millis(200));
     }
@@ -96,8 +103,14 @@ async fn try_ddl_lock(link: &mut Link, spec: &TargetSpec) -> Result<(bool, Vec<u
     let mut queries = vec![lock_query(&name), lock_holder_query(&name)];
     queries.extend(ddl_pool_lock_names(spec).map(|name| lock_holder_query(&name)));
     let mut results = link.query_many(&queries, spec.limits.statement).await?;
+
     let acquired = lock_acquired(&mut results)?;
-    let mut holders = Vec::from_iter(results.first::<Option<u64>>()?.flatten().filter(|_| !acquired));
+    let ddl_holder = results.first::<Option<u64>>()?.flatten();
+    let mut holders = Vec::new();
+    if !acquired {
+        holders.extend(ddl_holder);
+    }
+    // The remaining results are those of the pool's locks.
     for _ in 2..queries.len() {
         holders.extend(results.first::<Option<u64>>()?.flatten());
     }
@@ -118,6 +131,7 @@ pub(super) async fn wait_for_ddl_jobs(
         let connected = is_sender_connected(link, spec, jobs).await?;
         let JobProgress { executed, running } = read_job_progress(link, spec, jobs).await?;
         jobs.executed = executed;
+
         let waits_for = match running {
             Some((id, state)) => TargetError::DdlJob { id, state },
             None if connected == Some(false) || jobs.all_parts_executed() => return Ok(()),
@@ -128,6 +142,7 @@ pub(super) async fn wait_for_ddl_jobs(
                 TargetError::DdlStillRunning { connection_id: jobs.connection, waited: started.elapsed() }
             }
         };
+
         if started.elapsed() > spec.limits.previous_ddl {
             return Err(waits_for);
         }
@@ -164,10 +179,12 @@ async fn kill_connections(spec: &TargetSpec, ids: &[u64]) -> Result<(), TargetEr
     if !spec.profile.can_kill || ids.is_empty() {
         return Ok(());
     }
+
     let mut link = Link::open(spec, ConnectionRole::Kill).await?.tolerating_errors();
     let statements: Vec<String> = ids.iter().map(|id| format!("KILL CONNECTION {id}")).collect();
     let outcomes = link.query_each(&statements, spec.limits.statement).await;
     link.close().await;
+
     for (id, outcome) in ids.iter().zip(outcomes?) {
         match outcome {
             Ok(_) | Err(TargetError::Sql { code: ER_NO_SUCH_THREAD, .. }) => {}

@@ -12,6 +12,7 @@ use super::{
     previous_owner::{acquire_ddl_lock, kill_previous_lanes, superseded_error, wait_for_ddl_jobs},
 };
 use crate::{
+    batch::PartMark,
     conflict_detector::ConflictDetector,
     error::{ConnectionRole, TargetError},
     executed::ExecutedSet,
@@ -40,6 +41,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
             message: "a takeover needs an epoch and at least one lane".to_owned(),
         });
     }
+
     let names = MetaNames::new(&spec);
     let attempt: u64 = rand::random::<u64>() | 1;
 
@@ -53,37 +55,44 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         )
     };
     let (inspected, opened) = tokio::join!(Box::pin(inspect_meta(&spec, &names, attempt)), Box::pin(opening));
-    let (IdentifiedLink { link: mut control, server, max_packet: max_allowed_packet }, previous, mode) =
-        inspected?;
+    let (control, previous, mode) = inspected?;
+    let IdentifiedLink { link: mut control, server, max_packet: max_allowed_packet } = control;
     let (mut opened, (ddl_link, _), test_link) = opened?;
+
     // A stream keeps the transaction id mode that it started with. The caller reads the mode from the
     // executed set.
     spec.mode = mode;
-    let more = spec.lanes..min_lanes_for_parts(&spec, &previous)?;
-    spec.lanes = spec.lanes.max(more.end);
-    opened.extend(open_lanes(&spec, more, attempt).await?);
-    let lane = |(index, opened): (u32, IdentifiedLink)| {
-        Ok(Lane { index, link: opened.require_server(&spec, &server)?, seq: 0, checked: Default::default() })
-    };
-    let mut lanes = (0..).zip(opened).map(lane).collect::<Result<Vec<_>, TargetError>>()?;
+    let extra_lanes = spec.lanes..min_lanes_for_parts(&spec, &previous)?;
+    spec.lanes = spec.lanes.max(extra_lanes.end);
+    opened.extend(open_lanes(&spec, extra_lanes, attempt).await?);
+
+    let mut lanes = Vec::with_capacity(opened.len());
+    for (index, opened) in (0..).zip(opened) {
+        let link = opened.require_server(&spec, &server)?;
+        lanes.push(Lane { index, link, seq: 0, checked: Default::default() });
+    }
     let mut ddl_link = ddl_link.require_server(&spec, &server)?;
     verify_fence(test_link, &spec, &names).await?;
 
     // (1) Kill the previous connections to release their row locks.
     hold(Failpoint::BeforeKill);
     kill_previous_lanes(&mut control, &spec, &previous).await?;
+
     // (2) Claim the lane rows.
     let (previous, pinged) = tokio::join!(
         Box::pin(claim_lane_rows(&mut control, &spec, &names, attempt, &previous)),
         RoundTripTime::measure(&mut ddl_link, spec.limits.statement)
     );
-    let (previous, pinged) = (previous?, pinged?);
+    let previous = previous?;
+    let pinged = pinged?;
     hold(Failpoint::AfterTakeOver);
+
     // (3) Kill what remains of the previous attempt, and wait for its DDL connection to close.
     kill_previous_lanes(&mut control, &spec, &previous).await?;
     if spec.profile.ddl == DdlTracking::UserLock {
         acquire_ddl_lock(&mut ddl_link, &spec, &names, attempt).await?;
     }
+
     // (4) Read the progress. No previous owner can commit any more.
     let is_ours = |found: &[LaneRow]| match meta_rows::find_control_row(found)? {
         own if own.epoch == spec.epoch && own.attempt == attempt => Ok(()),
@@ -93,6 +102,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     let reading = StoredMeta::read(&mut control, &spec, &names, is_ours);
     let StoredMeta { lanes: found, checkpoint, rules, meta_was_removed, damage, is_sealed, ddl, load } =
         Box::pin(keep_alive_during(reading, idle, &spec)).await?;
+
     let own = meta_rows::find_control_row(&found)?;
     let control_done = own.parse_done(spec.mode)?;
     if !spec.breaks_roster() {
@@ -102,25 +112,14 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     if generation > 0 && checkpoint.as_ref().is_none_or(|c| c.generation != generation) {
         return Err(TargetError::MetaMissing { what: format!("the checkpoint of generation {generation}") });
     }
+
     let mut executed = ExecutedSet::empty(spec.mode, generation);
-    let mut parts = Vec::new();
     if let Some(checkpoint) = &checkpoint {
         executed.merge(&checkpoint.executed)?;
     }
     let checkpointed = executed.clone();
-    for row in found.iter().filter(|r| r.stream == MAIN_STREAM) {
-        if row.generation != generation {
-            return Err(TargetError::Corrupt {
-                what: format!("row {} of the `_lane` table", row.lane),
-                message: format!("generation {} instead of {generation}", row.generation),
-            });
-        }
-        executed.merge(&row.parse_low(spec.mode)?)?;
-        let done = row.parse_done(spec.mode)?;
-        executed.merge(&done.set)?;
-        parts.extend(done.part);
-    }
-    parts.retain(|part| !executed.contains(&part.txn));
+    let parts = merge_lane_progress(&mut executed, &found, &spec, generation)?;
+
     let mut unfinished = ddl.iter().find(|r| !r.done).cloned();
     if let Some(jobs) = unfinished.as_mut().and_then(|record| record.jobs.as_mut()) {
         // A superseded worker must not kill its successor's statement.
@@ -142,6 +141,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         let done = row.map(|r| r.parse_done(spec.mode)).transpose()?;
         lane_done.push(done.unwrap_or_else(|| LaneProgress::empty(spec.mode, generation)));
     }
+
     let in_stream = found.iter().filter(|r| r.stream == spec.stream && r.lane >= 0).count();
     let state = State {
         tracker: AckTracker::new(executed.clone()),
@@ -167,14 +167,17 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         stats: crate::TargetStats::default(),
         times: crate::ExecutionTimes::default(),
     };
+
     let seq = own.seq;
-    let has_lost_commits = spec.witness.reset(&found);
+    let has_lost_commits =
+        spec.witness.reset(found.iter().map(|row| ((row.stream, row.lane), row.seq)).collect());
     let epoch_changed = previous.iter().any(|r| r.epoch != spec.epoch);
+    let round_trip_time = RoundTripTime(pinged.0.min(control.fastest_query));
     let shared = Shared::new(
         spec,
         names,
         attempt,
-        (max_allowed_packet, RoundTripTime(pinged.0.min(control.fastest_query))),
+        (max_allowed_packet, round_trip_time),
         state,
         ControlLane { link: control, seq, busy: false },
         ddl_link,
@@ -185,6 +188,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         lane.seq = found.iter().find(|r| is_lane(r, &shared.spec, index)).map_or(0, |r| r.seq);
         lane.checked = shared.spec.witness.seqs();
     }
+
     let done_ddl =
         done_ddl.into_iter().filter(|r| r.txn.as_ref().is_some_and(|t| !executed.contains(t))).collect();
     let resume = ResumeState {
@@ -217,6 +221,7 @@ async fn inspect_meta(
     let (mut control, mut engines) =
         open_identified(spec, ConnectionRole::Control, Some((CONTROL_LANE, attempt)), &engine_queries(spec))
             .await?;
+
     let checked = check_engines(spec, &mut engines);
     if matches!(checked, Err(TargetError::MetaMissing { .. })) {
         check_meta_privileges(&mut control.link, spec, names).await?;
@@ -231,9 +236,11 @@ async fn inspect_meta(
         .map_err(meta_rows::map_missing_table)?;
     let previous = meta_rows::parse_lane_rows(&mut results)?;
     check_owner(spec, &previous)?;
+
     if !has_definitions {
         create_definition_table(&mut control.link, spec, names).await?;
     }
+
     let mode = meta_rows::parse_checkpoint(&mut results, spec.mode)?
         .map_or(spec.mode, |started| started.executed.mode());
     Ok((control, previous, mode))
@@ -252,6 +259,33 @@ async fn keep_alive_during<T>(
         }
         try_join_all(Vec::from_iter(idle.iter_mut().map(|link| link.ping(spec.limits.statement)))).await?;
     }
+}
+
+/// Adds the transactions that the main stream's lane rows record to `executed`. Returns the marks of the transactions
+/// that are still only partly applied.
+fn merge_lane_progress(
+    executed: &mut ExecutedSet,
+    found: &[LaneRow],
+    spec: &TargetSpec,
+    generation: u64,
+) -> Result<Vec<PartMark>, TargetError> {
+    let mut parts = Vec::new();
+    for row in found.iter().filter(|row| row.stream == MAIN_STREAM) {
+        if row.generation != generation {
+            return Err(TargetError::Corrupt {
+                what: format!("row {} of the `_lane` table", row.lane),
+                message: format!("generation {} instead of {generation}", row.generation),
+            });
+        }
+
+        executed.merge(&row.parse_low(spec.mode)?)?;
+        let done = row.parse_done(spec.mode)?;
+        executed.merge(&done.set)?;
+        parts.extend(done.part);
+    }
+
+    parts.retain(|part| !executed.contains(&part.txn));
+    Ok(parts)
 }
 
 /// Returns whether `row` belongs to lane `index` of the stream in `spec`.
@@ -274,7 +308,8 @@ fn check_owner(spec: &TargetSpec, found: &[LaneRow]) -> Result<(), TargetError> 
 /// Returns the minimum number of lanes needed to keep every lane with a partly applied transaction, plus a
 /// free one.
 fn min_lanes_for_parts(spec: &TargetSpec, found: &[LaneRow]) -> Result<u32, TargetError> {
-    let (mut lanes, mut marks) = (0, 0);
+    let mut lanes = 0;
+    let mut marks = 0;
     for row in found.iter().filter(|r| r.stream == spec.stream && r.lane >= 0) {
         if row.parse_done(spec.mode)?.part.is_some() {
             lanes = lanes.max(u32::try_from(row.lane).unwrap_or(0) + 1);
@@ -325,6 +360,7 @@ async fn try_claim_lane_rows(
     let locked = link.query_many(&locking, timeout).await.map_err(meta_rows::map_missing_table)?;
     let rows = meta_rows::parse_lane_rows(&mut locked.skip(locking.len() - 1))?;
     check_owner(spec, &rows)?;
+
     let update = format!(
         "UPDATE {} SET `epoch` = {}, `attempt` = {attempt}, `cluster_id` = {} WHERE `source_id` = {}",
         names.lane,
@@ -339,6 +375,7 @@ async fn try_claim_lane_rows(
             message: format!("{} of {} rows were taken over", result.affected, rows.len()),
         });
     }
+
     hold(Failpoint::BeforeTakeOver);
     link.execute(b"COMMIT", timeout).await?;
     Ok(rows)
@@ -367,6 +404,7 @@ async fn insert_missing_lane_rows(shared: &Shared, found: &[LaneRow]) -> Result<
     if missing.is_empty() {
         return Ok(());
     }
+
     let generation = shared.state().generation;
     let values: Vec<String> = missing
         .iter()
@@ -387,6 +425,7 @@ async fn insert_missing_lane_rows(shared: &Shared, found: &[LaneRow]) -> Result<
         shared.names.lane,
         values.join(", ")
     );
+
     shared.set_roster(spec.stream, spec.lanes);
     hold(Failpoint::BeforeLaneRows);
     shared

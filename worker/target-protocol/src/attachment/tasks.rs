@@ -25,6 +25,7 @@ impl Attachment {
             senders.push(sender);
             tasks.spawn(lane.run(Arc::clone(&shared), queue).in_current_span());
         }
+
         tasks.spawn(read_ahead::run(Arc::clone(&shared)).in_current_span());
         tasks.spawn(keep_control_alive(Arc::clone(&shared)).in_current_span());
         Self { shared, lanes: Mutex::new(Some(senders)), tasks: tokio::sync::Mutex::new(tasks) }
@@ -40,6 +41,7 @@ async fn keep_control_alive(shared: Arc<Shared>) {
             () = shared.dead.cancelled() => break,
             () = tokio::time::sleep(shared.spec.limits.ping) => {}
         }
+
         // A connection that is in use needs no ping.
         if let Ok(mut control) = shared.control.try_lock()
             && !control.busy
@@ -54,6 +56,7 @@ async fn keep_control_alive(shared: Arc<Shared>) {
             shared.fail(error);
         }
     }
+
     // A running operation is cancelled too, and releases its lock.
     shared.ddl.lock().await.link.disconnect().await;
     shared.control.lock().await.link.disconnect().await;

@@ -54,7 +54,8 @@ impl DiffWriter {
     /// Claims a separate owner row for the task's own repairs, so that they do not end a user's diff.
     pub async fn claim_for_healing(spec: TargetSpec) -> Result<Self, TargetError> {
         let key = text_literal(&format!("{}#healing", spec.source_id));
-        Ok(Self::claim_rows(spec, key, 0).await?.0)
+        let (writer, _) = Self::claim_rows(spec, key, 0).await?;
+        Ok(writer)
     }
 
     async fn claim_rows(
@@ -64,8 +65,11 @@ impl DiffWriter {
     ) -> Result<(Self, Vec<Vec<u8>>), TargetError> {
         // A repair must change only the rows that it names.
         spec.foreign_key_checks = false;
-        let (names, owner) = (MetaNames::new(&spec), rand::random::<u64>());
-        let (table, source) = (&names.diff, &key);
+
+        let names = MetaNames::new(&spec);
+        let owner = rand::random::<u64>();
+        let table = &names.diff;
+        let source = &key;
         let claim = [
             format!(
                 "CREATE TABLE IF NOT EXISTS {table} (`source_id` VARCHAR(191) {KEY_COLUMN_OPTIONS}, \
@@ -83,6 +87,7 @@ impl DiffWriter {
             format!("SELECT `record` FROM {table} WHERE `source_id` = {source} AND `item` <> ''"),
             "SELECT @@max_allowed_packet".to_owned(),
         ];
+
         let mut link = Link::open(&spec, ConnectionRole::Meta).await?.tolerating_errors();
         let mut results = match link.query_many(&[&claim[..], &queries].concat(), spec.limits.statement).await
         {
@@ -91,6 +96,7 @@ impl DiffWriter {
             }
             results => results?.skip(claim.len()),
         };
+
         let records = results.rows()?;
         let max_allowed_packet = results.first()?.unwrap_or(MAX_REQUEST_BYTES);
         let last_used = Instant::now();
@@ -114,8 +120,10 @@ impl DiffWriter {
     pub async fn store(&mut self, records: &[(String, Option<Vec<u8>>)]) -> Result<(), TargetError> {
         let mut remaining = records;
         while !remaining.is_empty() {
-            let (table, source) = (&self.names.diff, &self.key);
-            let (mut request, mut values) = (self.begin(None), Vec::new());
+            let table = &self.names.diff;
+            let source = &self.key;
+            let mut request = self.begin(None);
+            let mut values = Vec::new();
             while let [(item, record), rest @ ..] = remaining
                 && request.text.len() + values.len() < MAX_REQUEST_BYTES
             {
@@ -132,6 +140,7 @@ impl DiffWriter {
                 literal::blob(&mut values, record);
                 values.push(b')');
             }
+
             if let Some(values) = values.strip_prefix(b",") {
                 let insert = format!("INSERT INTO {table} VALUES ");
                 request.record(
@@ -160,6 +169,7 @@ impl DiffWriter {
     /// overtake the repair.
     pub async fn repair(&mut self, applied: &AppliedState, batch: &Batch) -> Result<bool, TargetError> {
         let mut request = self.begin(Some(applied));
+
         // The masters may have forgotten the switch. Sealing changes the lane rows, so it cannot overtake this check.
         let seal = format!(
             "UPDATE {} SET `generation` = `generation` WHERE {}",
@@ -167,8 +177,11 @@ impl DiffWriter {
             self.seal_condition()
         );
         request.add_fence(&seal, 0);
-        let lane = (CONTROL_LANE, rand::random());
-        if let Some(marker) = meta_rows::origins_marker_sql(&self.spec, &self.names, lane, &batch.origins) {
+
+        let seq = rand::random();
+        if let Some(marker) =
+            meta_rows::origins_marker_sql(&self.spec, &self.names, CONTROL_LANE, seq, &batch.origins)
+        {
             request.record(&marker);
         }
         request.add_batch(batch, &self.spec);
@@ -186,7 +199,10 @@ impl DiffWriter {
             let unchanged = format!("(`lane`, `seq`) IN ({})", pairs.join(","));
             request.add_fence(&match_lanes_sql(&self.spec, &self.names, &unchanged), lanes.len() as u64);
         }
-        let (table, source, owner) = (&self.names.diff, &self.key, self.owner);
+
+        let table = &self.names.diff;
+        let source = &self.key;
+        let owner = self.owner;
         let claimed = format!(
             "UPDATE {table} SET `run` = `run` WHERE `source_id` = {source} AND `item` = '' AND `run` = {owner}"
         );
@@ -196,9 +212,11 @@ impl DiffWriter {
 
     /// Sends a request. If the server rejects it, rolls it back, which releases the lane rows.
     async fn commit(&mut self, request: Request) -> Result<(), TargetError> {
-        let (request, timeout) = (request.commit(), self.spec.limits.statement);
+        let request = request.commit();
+        let timeout = self.spec.limits.statement;
         let sent = self.connection().await?.send_request(&request.text, &request.infile_data, timeout).await;
         let Err(failed) = sent else { return Ok(()) };
+
         if matches!(failed.error, TargetError::Sql { .. }) {
             // The request may have stopped with another `sql_mode` or time zone in effect.
             let reset = format!("ROLLBACK;{}", crate::session::writer_settings(&self.spec).join(";"));

@@ -13,6 +13,9 @@ use crate::{
 /// the task has applied no rows since the diff, and that no cutover has put the target in charge.
 pub const SCRIPT_IS_CURRENT: &str = "@script_is_current";
 
+/// A page's number has its section above these bits, so that the pages sort by section.
+const PAGE_COUNTER_BITS: u32 = 40;
+
 /// The parts of a script, in order. Deletions come first, because they free the values of unique keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
@@ -43,7 +46,8 @@ impl DiffWriter {
     }
 
     async fn delete_pages(&mut self, condition: &str) -> Result<(), TargetError> {
-        let (mut request, source) = (self.begin(None), text_literal(&self.spec.source_id));
+        let mut request = self.begin(None);
+        let source = text_literal(&self.spec.source_id);
         request.record(
             format!("DELETE FROM {} WHERE `source_id` = {source} AND {condition}", self.names.diff_sql)
                 .as_bytes(),
@@ -62,8 +66,9 @@ impl DiffWriter {
             let end = (MAX_REQUEST_BYTES..text.len()).find(|at| text.is_char_boundary(*at));
             let (page, rest) = text.split_at(end.unwrap_or(text.len()));
             text = rest;
+
             self.script_pages += 1;
-            let number = (section as u64) << 40 | self.script_pages;
+            let number = (section as u64) << PAGE_COUNTER_BITS | self.script_pages;
             let [source, item, page] = [&self.spec.source_id, item, page].map(text_literal);
             let mut request = self.begin(None);
             request.record(
@@ -85,11 +90,13 @@ impl DiffWriter {
     /// [`SCRIPT_IS_CURRENT`] requires that [`crate::AppliedState::row_requests`] is still `row_requests`, and that the
     /// SQL condition `unchanged` holds. Otherwise the script ends with an error.
     pub async fn finish_script(&mut self, row_requests: u64, unchanged: &str) -> Result<(), TargetError> {
-        let (MetaNames { lane, checkpoint, diff_sql, .. }, source) =
-            (&self.names, text_literal(&self.spec.source_id));
-        let (settings, begin) = (session::writer_settings(&self.spec).join(";\n"), self.spec.profile.begin);
+        let MetaNames { lane, checkpoint, diff_sql, .. } = &self.names;
+        let source = text_literal(&self.spec.source_id);
+        let settings = session::writer_settings(&self.spec).join(";\n");
+        let begin = self.spec.profile.begin;
         let item = self.run.to_string();
         let seal = self.seal_condition();
+
         let header = format!(
             "-- Written by dmctl diff. Run this script once on the target, with the mysql client.\n\
              {settings};\n{begin};\n\
@@ -101,11 +108,13 @@ impl DiffWriter {
              -- Nor is anything changed after a cutover has put this side in charge.\n\
              SET {SCRIPT_IS_CURRENT} = {SCRIPT_IS_CURRENT} AND (SELECT COUNT(*) FROM {checkpoint} WHERE {seal}) = 0;\n"
         );
+
         // An invalid value is the only way to raise an error with a message conditionally, outside a stored program.
         let footer = format!(
             "COMMIT;\nSET SESSION sql_mode = IF({SCRIPT_IS_CURRENT}, @@sql_mode, 'The rows of a source were not \
              changed because this script is out of date. Use dmctl diff with --repair or pause the task and write a new script.');\n"
         );
+
         self.append_script(ScriptSection::Header, &item, &header).await?;
         self.append_script(ScriptSection::Footer, &item, &footer).await
     }
@@ -120,9 +129,11 @@ pub async fn read_script_page(spec: &TargetSpec, page: u64) -> Result<(String, u
         MetaNames::new(spec).diff_sql,
         text_literal(&spec.source_id)
     );
+
     let mut link = Link::open(spec, ConnectionRole::Meta).await?;
     let pages: Vec<(u64, String)> = link.rows(&query, spec.limits.statement).await?;
     link.close().await;
+
     let next = pages.get(PAGES_PER_CALL - 1).map_or(0, |(last, _)| last + 1);
     Ok((pages.into_iter().map(|(_, text)| text).collect(), next))
 }

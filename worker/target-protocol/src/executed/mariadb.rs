@@ -64,36 +64,42 @@ impl MariaDbExecuted {
             .is_some_and(|(_, run)| seq <= run.last && run.server == server)
     }
 
+    /// Returns the sequence number at the domain's watermark, or 0 if the domain has none.
+    fn low_sequence(&self, domain: u32) -> u64 {
+        self.low.last_in_domain(domain).map_or(0, sequence_number)
+    }
+
     pub(super) fn insert(&mut self, domain: u32, server: u32, seq: u64) {
         self.insert_run(domain, server, seq, seq);
     }
 
     /// Adds the sequence numbers `first..=last`, except those that the domain's watermark covers.
-    fn insert_run(&mut self, domain: u32, server: u32, first: u64, last: u64) {
-        let low = self.low.last_in_domain(domain).map_or(0, sequence_number);
-        let (mut first, mut last) = (first.max(low.saturating_add(1)), last);
+    fn insert_run(&mut self, domain: u32, server: u32, first: u64, mut last: u64) {
+        let mut first = first.max(self.low_sequence(domain).saturating_add(1));
         if first > last {
             return;
         }
+
         let runs = self.done.entry(domain).or_default();
         // Merge adjacent or overlapping runs of the same server.
-        if let Some((&f, run)) = runs.range(..=first).next_back()
+        if let Some((&run_first, run)) = runs.range(..=first).next_back()
             && run.server == server
             && run.last.saturating_add(1) >= first
         {
-            first = f;
+            first = run_first;
             last = last.max(run.last);
         }
         let touching: Vec<u64> = runs
             .range(first..=last.saturating_add(1))
-            .filter(|(_, r)| r.server == server)
-            .map(|(&f, _)| f)
+            .filter(|(_, run)| run.server == server)
+            .map(|(&run_first, _)| run_first)
             .collect();
-        for f in touching {
-            if let Some(run) = runs.remove(&f) {
+        for run_first in touching {
+            if let Some(run) = runs.remove(&run_first) {
                 last = last.max(run.last);
             }
         }
+
         runs.insert(first, Run { last, server });
     }
 
@@ -108,6 +114,7 @@ impl MariaDbExecuted {
         if self.low.contains(domain, seq) {
             return;
         }
+
         self.holes.remove(&(domain, seq));
         if self.holes.range((domain, 0)..(domain, seq)).next().is_some() {
             self.insert(domain, server, seq);
@@ -115,8 +122,9 @@ impl MariaDbExecuted {
             self.low.add(domain, server, seq);
             self.drop_below_low(domain);
         }
+
         // Absorb the run that followed a filled hole.
-        let next = self.low.last_in_domain(domain).map_or(0, sequence_number).saturating_add(1);
+        let next = self.low_sequence(domain).saturating_add(1);
         if let Some(run) = self.done.get(&domain).and_then(|runs| runs.get(&next)).copied() {
             self.low.add(domain, run.server, run.last);
             self.drop_below_low(domain);
@@ -125,11 +133,12 @@ impl MariaDbExecuted {
 
     /// Drops the explicit members that the domain's watermark covers.
     fn drop_below_low(&mut self, domain: u32) {
-        let low = self.low.last_in_domain(domain).map_or(0, sequence_number);
+        let low = self.low_sequence(domain);
         let Some(runs) = self.done.get_mut(&domain) else { return };
         let above = runs.split_off(&low.saturating_add(1));
         // A run that begins below and ends above the low keeps its end.
         let tail = runs.iter().next_back().filter(|(_, r)| r.last > low).map(|(_, r)| *r);
+
         *runs = above;
         if let Some(run) = tail {
             runs.insert(low + 1, run);
@@ -145,6 +154,7 @@ impl MariaDbExecuted {
         for domain in domains {
             self.drop_below_low(domain);
         }
+
         for (&domain, runs) in &other.done {
             for (&first, run) in runs {
                 self.insert_run(domain, run.server, first, run.last);
@@ -156,19 +166,21 @@ impl MariaDbExecuted {
     pub(super) fn prune(&mut self, covered: &Self) {
         let mut kept = Self::up_to(self.low.clone());
         for (&domain, runs) in &self.done {
-            let low = covered.low.last_in_domain(domain).map_or(0, sequence_number);
+            let low = covered.low_sequence(domain);
             for (&first, run) in runs {
                 let mut at = first.max(low.saturating_add(1));
                 // Remove the ranges that are explicit members of `covered`.
                 if let Some(theirs) = covered.done.get(&domain) {
-                    for (&f, r) in theirs.iter().filter(|(_, r)| r.server == run.server) {
-                        if r.last < at || f > run.last {
+                    for (&their_first, their_run) in
+                        theirs.iter().filter(|(_, other)| other.server == run.server)
+                    {
+                        if their_run.last < at || their_first > run.last {
                             continue;
                         }
-                        if f > at {
-                            kept.insert_run(domain, run.server, at, f - 1);
+                        if their_first > at {
+                            kept.insert_run(domain, run.server, at, their_first - 1);
                         }
-                        at = r.last.saturating_add(1);
+                        at = their_run.last.saturating_add(1);
                     }
                 }
                 if at <= run.last {
@@ -176,6 +188,7 @@ impl MariaDbExecuted {
                 }
             }
         }
+
         self.done = kept.done;
     }
 
@@ -190,7 +203,9 @@ impl MariaDbExecuted {
             let server = fields.next().and_then(|x| x.parse().ok()).ok_or_else(bad)?;
             let run = fields.next().ok_or_else(bad)?;
             let (first, last) = run.split_once(':').unwrap_or((run, run));
-            let (first, last) = (first.parse().map_err(|_| bad())?, last.parse().map_err(|_| bad())?);
+
+            let first = first.parse().map_err(|_| bad())?;
+            let last = last.parse().map_err(|_| bad())?;
             if first > last {
                 return Err(bad());
             }

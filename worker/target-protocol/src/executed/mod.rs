@@ -192,6 +192,14 @@ impl ExecutedSet {
         }
     }
 
+    /// Returns a copy in `generation`. Only position sets have a generation.
+    pub(crate) fn with_generation(&self, generation: u64) -> Self {
+        match self {
+            Self::Position(set) => Self::Position(set.with_generation(generation)),
+            other => other.clone(),
+        }
+    }
+
     /// Returns where to resume reading so that no missing transaction is skipped.
     pub fn resume_point(&self) -> ResumePoint {
         match self {
@@ -208,6 +216,7 @@ impl ExecutedSet {
             message: reason.to_owned(),
         };
         check_format(text)?;
+
         let (kind, rest) = text.split_once('=').ok_or_else(|| bad("the type prefix is missing"))?;
         match kind {
             "mysql" => GtidSet::parse(Flavor::MySql, rest).map(Self::MySql).map_err(|e| bad(&format!("{e}"))),

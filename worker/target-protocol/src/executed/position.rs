@@ -118,6 +118,7 @@ impl PositionExecuted {
                 holes.retain(|end, _| !self.contains(end));
                 self.holes.retain(|end, _| !other.contains(end));
                 self.holes.append(&mut holes);
+
                 if other.low > self.low {
                     self.low.clone_from(&other.low);
                 }
@@ -141,18 +142,21 @@ impl PositionExecuted {
         let mut parts = text.split(';');
         let generation = parts.next().and_then(|x| x.parse().ok()).ok_or("invalid generation")?;
         let mut set = Self::new(generation);
+
         let low = parts.next().unwrap_or_default();
         if !low.is_empty() {
             set.low = Some(BinlogPosition::parse(low).ok_or("invalid low watermark")?);
         }
+
         for part in parts {
             if let Some(hole) = part.strip_prefix('!') {
                 let (end, start) = hole.split_once('=').ok_or("invalid hole")?;
-                let hole = BinlogPosition::parse(end).zip(BinlogPosition::parse(start));
-                let (end, start) = hole.ok_or("invalid hole")?;
+                let end = BinlogPosition::parse(end).ok_or("invalid hole")?;
+                let start = BinlogPosition::parse(start).ok_or("invalid hole")?;
                 set.mark_hole(end, start);
                 continue;
             }
+
             let (file, positions) = part.rsplit_once(':').ok_or("invalid file")?;
             for pos in positions.split(',') {
                 set.insert(&BinlogPosition::new(file, pos.parse().map_err(|_| "invalid position")?));
@@ -168,6 +172,7 @@ impl fmt::Display for PositionExecuted {
         if let Some(low) = &self.low {
             write!(f, "{low}")?;
         }
+
         let mut file = None;
         for end in &self.done {
             if file == Some(&end.file) {
@@ -177,6 +182,7 @@ impl fmt::Display for PositionExecuted {
                 file = Some(&end.file);
             }
         }
+
         for (end, start) in &self.holes {
             write!(f, ";!{end}={start}")?;
         }

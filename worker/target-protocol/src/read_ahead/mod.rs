@@ -3,7 +3,7 @@
 //! A lane reads one page at a time, and conflicts often leave only one lane at work. These queries are autocommitted,
 //! lock no row, and their results are discarded. They belong to batches in flight, so they end wherever the stream
 //! drains: before DDL on their tables, and at a switch.
-mod queue;
+pub(crate) mod queue;
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,8 +11,7 @@ use futures::future::try_join_all;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use self::queue::DiskState;
-pub(crate) use self::queue::ReadQueue;
+use self::queue::{DiskState, ReadQueue};
 use crate::{ConnectionRole, TargetError, link::Link, shared::Shared};
 
 const MAX_READERS: u64 = 16;
@@ -70,6 +69,7 @@ async fn serve_backlog(shared: &Shared) -> Result<(), TargetError> {
     let (server_limit, account_limit, finds_neighbours): (u64, i64, bool) =
         results.first()?.unwrap_or_default();
     let (_, connected): (String, u64) = results.first()?.unwrap_or_default();
+
     let readers = reader_count(
         shared.spec.lanes.into(),
         server_limit.saturating_sub(connected),
@@ -82,6 +82,7 @@ async fn serve_backlog(shared: &Shared) -> Result<(), TargetError> {
             "too few connections are free",
         ));
     }
+
     while wait_until_cold(shared, &mut link).await? {
         tracing::debug!(readers, "reading ahead, because the target waits for its disk");
         let warm = CancellationToken::new();
@@ -128,6 +129,7 @@ async fn wait_until_cold(shared: &Shared, link: &mut Link) -> Result<bool, Targe
         let is_cold = has_pending_read(shared, link).await?;
         cold_samples = if is_cold { cold_samples + 1 } else { 0 };
         warm_samples = if is_cold { 0 } else { warm_samples.saturating_add(1) };
+
         let is_warm = warm_samples >= WARM_SAMPLES;
         queue.set_disk_state(if is_warm { DiskState::Warm } else { DiskState::Cold });
         if cold_samples >= COLD_SAMPLES {
@@ -154,6 +156,7 @@ async fn sample_until_warm(
             splits.add_sample(created_pages, shared.state().stats.rows);
             queue.set_disk_state(if splits.is_high() { DiskState::Splitting } else { DiskState::Cold });
         }
+
         sleep(COLD_SAMPLE_INTERVAL).await;
         let is_cold = has_pending_read(shared, link).await? && queue.oldest_batch().is_some();
         warm_samples = if is_cold { 0 } else { warm_samples + 1 };
@@ -202,13 +205,14 @@ async fn repeat_late_batches(shared: &Shared) {
 
 async fn read_pages(shared: &Shared, warm: &CancellationToken) -> Result<(), TargetError> {
     let limits = &shared.spec.limits;
-    let opened =
+    let (link, _) =
         Link::open_with_queries(&shared.spec, ConnectionRole::ReadAhead, &[TIME_LIMIT_SQL.to_owned()])
             .await?;
-    let mut link = opened.0.tolerating_errors();
+    let mut link = link.tolerating_errors();
     if shared.spec.breaks_read_autocommit() {
         link.execute(b"BEGIN", limits.statement).await?;
     }
+
     let mut timeouts = 0;
     while let Some(next) = warm
         .run_until_cancelled(timeout(limits.ping, shared.read_ahead.wait_for(ReadQueue::take_query)))
@@ -218,6 +222,7 @@ async fn read_pages(shared: &Shared, warm: &CancellationToken) -> Result<(), Tar
             link.ping(limits.statement).await?;
             continue;
         };
+
         match link.execute(&sql, limits.statement).await {
             // The index may be invisible, or the account may not read a child table. The message could quote a value.
             Err(TargetError::Sql { code, .. }) if !dm_dial::is_statement_timeout(code) => {
@@ -227,7 +232,8 @@ async fn read_pages(shared: &Shared, warm: &CancellationToken) -> Result<(), Tar
                 timeouts += 1;
                 tracing::debug!(code, "a query for pages has timed out")
             }
-            executed => _ = executed?,
+            Err(error) => return Err(error),
+            Ok(_) => {}
         }
     }
     link.close().await;

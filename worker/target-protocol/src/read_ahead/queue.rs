@@ -66,7 +66,8 @@ impl ReadQueue {
     /// Returns the largest batch that leaves room in the window for the next one, unless no queries are wanted.
     pub(crate) fn max_batch_rows(&self) -> Option<u64> {
         let window_rows = self.window_rows?;
-        (self.state.lock().disk != DiskState::Warm).then_some(window_rows / 2)
+        let is_warm = self.state.lock().disk == DiskState::Warm;
+        if is_warm { None } else { Some(window_rows / 2) }
     }
 
     pub(crate) fn wants_reads(&self, rows: u64) -> bool {
@@ -77,6 +78,7 @@ impl ReadQueue {
         if self.window_rows.is_none() {
             return;
         }
+
         let mut state = self.state.lock();
         // A batch without queries keeps the sampling alive, so that a target which becomes cold is noticed.
         if !reads.pages.is_empty() || (rows >= MIN_BATCH_ROWS && state.disk == DiskState::Warm) {
@@ -92,7 +94,8 @@ impl ReadQueue {
     }
 
     pub(super) fn set_disk_state(&self, disk: DiskState) {
-        if std::mem::replace(&mut self.state.lock().disk, disk) != disk {
+        let previous = std::mem::replace(&mut self.state.lock().disk, disk);
+        if previous != disk {
             self.changed.notify_waiters();
         }
     }
@@ -109,6 +112,7 @@ impl ReadQueue {
             if rows_ahead >= self.window_rows? {
                 break;
             }
+
             if let Some(sql) = batch.next_query(*disk).cloned() {
                 batch.taken += 1;
                 if batch.next_query(*disk).is_none() {

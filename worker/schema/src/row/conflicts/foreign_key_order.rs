@@ -5,16 +5,13 @@
 use dm_binlog::Value;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{key_column::KeyColumn, merge_order::OrderRule};
+use super::{key_column::KeyColumn, order_rule::OrderRule};
 use crate::{
     model::{Column, TableModel},
     quote::quote_identifier,
     row::{
         change::{RowChange, RowImage},
-        writer::{
-            cascades::{ForeignKeyLink, ReferentialAction},
-            row_writer::RowWriter,
-        },
+        writer::cascades::{ForeignKeyLink, ReferentialAction},
     },
 };
 
@@ -110,6 +107,17 @@ pub(crate) struct ForeignKeyOrder {
 }
 
 impl ForeignKeyOrder {
+    /// `descendants` are all target tables that a deletion can reach, if they are known.
+    pub fn new(source: &TableModel, target: &TableModel, descendants: Option<&[TableModel]>) -> Self {
+        let links =
+            target.foreign_keys.iter().filter_map(|key| ForeignKeyLink::from_foreign_key(target, key));
+        Self {
+            table: table_mark(&target.name.quoted()),
+            parents: links.map(|link| Reference::new(&link, &link.columns, source, target)).collect(),
+            descendants: descendants.and_then(|tables| Descendants::new(source, target, tables)),
+        }
+    }
+
     /// Marks the table of a change, and the parent rows that its images refer to.
     pub fn mark_references(&self, change: RowChange<'_, '_>, rules: &mut Vec<OrderRule>) {
         let (before, after) = change.images();
@@ -129,26 +137,6 @@ impl ForeignKeyOrder {
             rules.extend([child.unknown, child.mark(before)?].map(OrderRule::After));
         }
         Some(())
-    }
-}
-
-impl RowWriter {
-    /// Describes the foreign keys of a table to [`Self::order_within_batch`]. Every writer of a group of connected
-    /// tables needs this call. `descendants` are all target tables that a deletion can reach, if they are known.
-    pub fn order_by_foreign_keys(
-        &mut self,
-        source: &TableModel,
-        target: &TableModel,
-        descendants: Option<&[TableModel]>,
-    ) {
-        let links =
-            target.foreign_keys.iter().filter_map(|key| ForeignKeyLink::from_foreign_key(target, key));
-        self.page_reads.add_children(target, descendants.unwrap_or_default());
-        self.foreign_key_order = ForeignKeyOrder {
-            table: table_mark(&target.name.quoted()),
-            parents: links.map(|link| Reference::new(&link, &link.columns, source, target)).collect(),
-            descendants: descendants.and_then(|tables| Descendants::new(source, target, tables)),
-        };
     }
 }
 

@@ -6,7 +6,8 @@
 use dm_binlog::Value;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::tokens::TokenMode;
+use super::{foreign_key_order::ForeignKeyOrder, order_rule::OrderRule, tokens::TokenMode};
+use crate::model::TableModel;
 use crate::row::{
     change::{RowChange, RowImage},
     writer::{
@@ -15,18 +16,19 @@ use crate::row::{
     },
 };
 
-/// A constraint on the statement that a change joins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OrderRule {
-    /// The statement must follow all statements that have this mark.
-    After(u64),
-    /// The statement must not precede a statement that has this mark.
-    NotBefore(u64),
-    /// The statement gets this mark.
-    Mark(u64),
-}
-
 impl RowWriter {
+    /// Describes the foreign keys of a table to [`Self::order_within_batch`]. Every writer of a group of connected
+    /// tables needs this call. `descendants` are all target tables that a deletion can reach, if they are known.
+    pub fn order_by_foreign_keys(
+        &mut self,
+        source: &TableModel,
+        target: &TableModel,
+        descendants: Option<&[TableModel]>,
+    ) {
+        self.page_reads.add_children(target, descendants.unwrap_or_default());
+        self.foreign_key_order = ForeignKeyOrder::new(source, target, descendants);
+    }
+
     /// Makes every change a barrier, and gives each UPDATE and DELETE its own statement.
     pub fn keep_source_order(&mut self) {
         self.keeps_source_order = true;

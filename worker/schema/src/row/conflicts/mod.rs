@@ -7,4 +7,5 @@ pub(super) mod change_tokens;
 pub(super) mod foreign_key_order;
 pub(super) mod key_column;
 pub(super) mod merge_order;
+pub(super) mod order_rule;
 pub(super) mod tokens;

@@ -2,4 +2,5 @@
 
 pub(super) mod coarse_keys;
 pub(super) mod finder;
+pub(super) mod key_conflicts;
 pub(super) mod unique_keys;

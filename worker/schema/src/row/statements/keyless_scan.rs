@@ -4,27 +4,17 @@
 //! rows have adjacent slots, and a user variable counts how many of them are free. A target row matches only if it can
 //! take a slot. So if the statement matches as many rows as there are slots, each change has found a row of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use dm_binlog::{DecodeError, Value};
-
 use super::{
-    key_list::max_listed_values,
     row_hash::{DIGEST_LENGTH, HashInput, RowHash, is_listable},
+    scan_lookup::KeylessScan,
     set_clause::Selector,
     sorted_rows::{SortedRows, push_all, push_integer, push_list},
 };
 use crate::{
     model::{TableModel, TypeKind, same_name},
-    row::{
-        change::RowImage,
-        columns::plan::ColumnPlan,
-        values::literal::push_value,
-        writer::{
-            fragments::{EncodedChange, RowKind, SqlFragments},
-            predicate::push_exact_condition,
-            row_writer::{ExpectedResult, RowWriter},
-        },
+    row::writer::{
+        fragments::{EncodedChange, RowKind, SqlFragments},
+        row_writer::{ExpectedResult, RowWriter},
     },
 };
 
@@ -33,8 +23,6 @@ const MIN_ROWS: usize = 4;
 
 /// Different rows with the same digest are compared one by one, so many of them could make a statement time out.
 const MAX_ROWS_PER_DIGEST: usize = 100;
-/// An UPDATE repeats the conditions, which could push a row that fits beyond `max_allowed_packet`.
-const MAX_LOOKUP_BYTES: usize = 64 << 10;
 const SLOT: &[u8] = b"@dm_slot";
 /// The assignments to user variables in [`Slots::take_sql`].
 const ASSIGNMENTS: u64 = 4;
@@ -50,107 +38,6 @@ pub struct ScanStatement {
     pub expected: ExpectedResult,
     /// The number of warnings that its assignments to user variables cause.
     pub deprecation_warnings: u64,
-}
-
-/// How the rows of a table without a key are identified in a scan.
-#[derive(Debug, Clone)]
-pub(crate) struct KeylessScan {
-    hash: RowHash,
-    /// The columns that the digest does not determine.
-    compared: Vec<usize>,
-    /// The leading columns of each index.
-    indexes: Vec<Vec<usize>>,
-    warns_of_assignments: bool,
-}
-
-impl KeylessScan {
-    /// Returns the row limit of one statement.
-    pub fn max_rows(&self) -> usize {
-        let limit = self.indexes.iter().map(|index| max_listed_values(index.len())).min();
-        limit.map_or(usize::MAX, |limit| limit.div_ceil(self.indexes.len().isqrt()))
-    }
-
-    pub fn is_indexed(&self, column: usize) -> bool {
-        self.indexes.iter().any(|index| index.contains(&column))
-    }
-
-    /// Appends the fragments of a before image: its digest, the condition on the other columns, and the literal of each
-    /// index column. Returns its checksum, or appends nothing if the row is too large for a scan.
-    pub fn encode(
-        &self,
-        out: &mut SqlFragments,
-        plans: &[ColumnPlan],
-        before: RowImage<'_, '_>,
-    ) -> Result<Option<u32>, DecodeError> {
-        let start = out.len();
-        let first = out.next_index();
-        let value = |i: usize| before[i].unwrap_or(Value::Null);
-
-        self.hash.push_digest(&mut out.text, plans, before)?;
-        out.end_fragment();
-
-        for (n, &i) in self.compared.iter().enumerate() {
-            if n > 0 {
-                out.text.extend_from_slice(b" AND ");
-            }
-            push_exact_condition(&mut out.text, &plans[i], &value(i))?;
-        }
-        out.end_fragment();
-
-        for &i in self.indexes.iter().flatten() {
-            push_value(&mut out.text, &plans[i], &value(i))?;
-            out.end_fragment();
-        }
-
-        if out.len() - start > MAX_LOOKUP_BYTES {
-            out.truncate(start, first);
-            return Ok(None);
-        }
-        self.hash.checksum(plans, before).map(Some)
-    }
-
-    /// Appends a condition and ` AND ` for each index, so that the server need not read the entire table.
-    fn push_index_conditions(
-        &self,
-        out: &mut Vec<u8>,
-        plans: &[ColumnPlan],
-        fragments: &SqlFragments,
-        changes: &[EncodedChange],
-    ) {
-        // The literals follow the two fragments of the digest and the condition.
-        let mut offset = 2;
-        for index in &self.indexes {
-            // IN never matches NULL, so each combination of NULL columns has its own list.
-            let mut lists: BTreeMap<Vec<bool>, BTreeSet<Vec<u8>>> = BTreeMap::new();
-            for change in changes {
-                let literals = (0..index.len()).map(|n| fragments.get(change.lookup + offset + n));
-                let nulls = literals.clone().map(|literal| literal == b"NULL").collect();
-                let values: Vec<_> = literals.filter(|literal| *literal != b"NULL").collect();
-                lists.entry(nulls).or_default().insert(values.join(&b','));
-            }
-            offset += index.len();
-
-            out.push(b'(');
-            push_list(out, b" OR ", &lists, |out, (nulls, tuples)| {
-                let columns = |is_null: bool| {
-                    let wanted = index.iter().zip(nulls).filter(move |(_, null)| **null == is_null);
-                    wanted.map(|(&i, _)| plans[i].quoted.as_slice())
-                };
-                for column in columns(true) {
-                    push_all(out, &[column, b" IS NULL AND "]);
-                }
-                if columns(false).next().is_none() {
-                    // The constant completes the last AND.
-                    out.push(b'1');
-                    return;
-                }
-                push_all(out, &[b"(", &columns(false).collect::<Vec<_>>().join(&b','), b") IN (("]);
-                push_list(out, b"),(", tuples, |out, tuple| out.extend_from_slice(tuple));
-                out.extend_from_slice(b"))");
-            });
-            out.extend_from_slice(b") AND ");
-        }
-    }
 }
 
 /// The before image of one change.

@@ -5,7 +5,9 @@
 pub(super) mod assemble;
 pub(super) mod key_list;
 pub(super) mod keyless_scan;
+pub(super) mod page_read_plan;
 pub(super) mod page_reads;
 pub(super) mod row_hash;
+pub(super) mod scan_lookup;
 pub(super) mod set_clause;
 pub(super) mod sorted_rows;

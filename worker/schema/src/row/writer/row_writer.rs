@@ -10,11 +10,10 @@ use crate::{
     name::TableName,
     quote::quote_identifier,
     row::{
-        ExtractedColumn,
         change::{RowChange, RowImage},
         columns::{
             auto_datetimes::AutoDatetimes,
-            extracted::{ExtractedValue, append_extracted_columns},
+            extracted::{ExtractedColumn, ExtractedValue, append_extracted_columns},
             plan::{ColumnPlan, plan_columns},
             strict_mode::{ExecutionMode, StrictModePolicy},
         },
@@ -25,7 +24,7 @@ use crate::{
         error::WriteError,
         generated_columns::{check::GeneratedCheck, zone_search::ZoneSearch},
         lookup::{coarse_keys::CoarseKeys, unique_keys::UniqueKey},
-        statements::{key_list::KeyList, keyless_scan::KeylessScan, page_reads::PageReads},
+        statements::{key_list::KeyList, page_read_plan::PageReads, scan_lookup::KeylessScan},
     },
 };
 
