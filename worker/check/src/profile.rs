@@ -5,7 +5,7 @@ use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
-use dm_schema::{SqlMode, TableModel, TableName, Transcoder, TypeKind, lex::tokenize};
+use dm_schema::{SqlMode, TableModel, TableName, Transcoder, TypeKind, lex::tokenize_or_empty};
 use dm_target::{Feature, Profile, probe};
 use dm_worker_core::{context::target_address, target_server::errors::classify_target_error};
 use dm_worker_db::{
@@ -106,7 +106,7 @@ pub struct UnsupportedFeatures {
 
 /// Describes the features of a table definition that the target lacks.
 pub fn unsupported_features(profile: &Profile, model: &TableModel, create: &str) -> UnsupportedFeatures {
-    let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(create, SqlMode::default());
     let has_keyword = |word: &str| tokens.iter().any(|token| token.is_word(word));
 
     let mut rejected = Vec::new();

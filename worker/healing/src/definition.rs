@@ -6,7 +6,7 @@ use dm_proto::error::Code;
 use dm_schema::{
     ColumnAttribute, Difference, SqlMode, TableModel, TableName, TableOption,
     diff::{DefinitionPair, compare_definitions},
-    lex::tokenize,
+    lex::tokenize_or_empty,
     quote_identifier,
 };
 use dm_table_state::PrintedDefinition;
@@ -119,7 +119,7 @@ impl ExpectedTable {
 
 /// Removes the foreign keys from a printed definition, which has their indexes separately.
 fn without_foreign_keys(sql: &str) -> String {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     let mut kept = sql.to_owned();
 
     // Removing the last key first keeps the positions of the earlier tokens valid.

@@ -40,7 +40,7 @@ pub(crate) fn is_charset(name: &str) -> bool {
 /// Returns whether values that are equal under the collation have equal bytes once trailing spaces are
 /// removed. Under NO PAD the spaces count, but removing them only makes unequal values look equal, which is
 /// safe.
-pub fn compares_bytewise(charset: &str, collation: &str) -> bool {
+pub(crate) fn compares_bytewise(charset: &str, collation: &str) -> bool {
     collation.ends_with("_bin") && BYTE_ORDERED_CHARSETS.contains(&charset)
 }
 

@@ -1,15 +1,4 @@
-//! DDL handling, table models, filters, routes and the conversion of values to SQL text.
-//!
-//! The crate is pure: it uses no socket, clock, task or file.
-//!
-//! - [`ddl::parse`] classifies a binlog statement and finds its table names, which can be replaced in the
-//!   original text.
-//! - [`TableModel`] is the table definition needed to decode row events. It is parsed from `SHOW CREATE
-//!   TABLE` or from DDL, and verified against every TABLE_MAP event.
-//! - [`BlockAllowList`] and [`Router`] decide which tables are copied and under which name.
-//! - [`ShardMerge`] decides which parts of a shard's DDL run on the merged target table, and when.
-//! - [`RowWriter`] turns row images into INSERT, UPDATE and DELETE statements and conflict tokens.
-//!   [`LoadWriter`] writes rows that were read with SELECT.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 // The corpus module is shared by unit and integration tests, and refers to this crate by name.
 #[cfg(test)]

@@ -3,7 +3,7 @@ use std::collections::HashMap;
 
 use dm_schema::{
     SqlMode,
-    lex::{Token, TokenKind, tokenize},
+    lex::{Token, TokenKind, tokenize_or_empty},
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -31,7 +31,7 @@ impl DefinitionGroups {
     /// Adds a table to the group of tables with an equivalent definition. `create` is the output of SHOW
     /// CREATE TABLE.
     pub fn add(&mut self, route: Route, create: String) {
-        let tokens = tokenize(&create, SqlMode::default()).unwrap_or_default();
+        let tokens = tokenize_or_empty(&create, SqlMode::default());
         let index = *self.by_shape.entry(hash_shape(&tokens)).or_insert(self.groups.len());
         if let Some(group) = self.groups.get_mut(index) {
             return group.tables.push(route);

@@ -3,7 +3,7 @@ use std::collections::HashSet;
 
 use dm_dial::error_number::ER_EVENTS_DB_ERROR;
 use dm_proto::{config::SubtaskConfig, error::Scope};
-use dm_schema::{SqlMode, TableName, is_system_schema, lex::tokenize};
+use dm_schema::{SqlMode, TableName, is_system_schema, lex::tokenize_or_empty};
 use dm_target::{GUARDED_TASK_COMMENT, MetaTable};
 use dm_worker_db::{
     catalog,
@@ -173,7 +173,7 @@ impl TriggersAndEvents {
 
         for event in &self.events {
             // An event of another database reaches a migrated one through a qualified name.
-            let tokens = tokenize(&event.body, SqlMode::default()).unwrap_or_default();
+            let tokens = tokenize_or_empty(&event.body, SqlMode::default());
             let qualifiers = tokens
                 .windows(2)
                 .filter(|pair| pair[1].is_punct('.'))

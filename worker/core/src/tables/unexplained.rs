@@ -4,7 +4,7 @@
 //! user's work, which a rebuild would destroy.
 use dm_schema::{
     Column, ColumnAttribute, Difference, Key, SqlMode, TableModel, TableOption, TypeKind,
-    charset::default_collation, lex::tokenize, normalise_charset, quote_identifier,
+    charset::default_collation, lex::tokenize_or_empty, normalise_charset, quote_identifier,
 };
 use dm_table_state::storage_options;
 use dm_target::{Feature, Profile};
@@ -82,7 +82,7 @@ pub(super) struct UnmodelledPart {
 }
 
 pub(super) fn unmodelled_parts(sql: &str) -> Vec<UnmodelledPart> {
-    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, SqlMode::default());
     let explicit =
         EXPLICIT_OPTIONS.into_iter().filter(|option| tokens.iter().any(|token| token.is_word(option)));
     let options = storage_options(sql).into_iter().chain(explicit);

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use dm_proto::error::{Code, Scope};
-use dm_schema::{SqlMode, TableName, ddl::called_functions, is_system_schema, lex::tokenize};
+use dm_schema::{SqlMode, TableName, ddl::called_functions, is_system_schema, lex::tokenize_or_empty};
 use dm_worker_db::{failure::Failure, privileges::Grants, source::SourceCatalog};
 
 use super::text::abbreviate_sql;
@@ -73,7 +73,7 @@ impl StatementDml {
 /// Returns the databases, other than system schemas, whose stored functions a statement may call. Any name
 /// before a parenthesis counts as a call, except for `tables`. An unqualified name belongs to `default`.
 fn function_schemas(tables: &[TableName], default: &str, sql: &str, mode: SqlMode) -> Vec<String> {
-    let tokens = tokenize(sql, mode).unwrap_or_default();
+    let tokens = tokenize_or_empty(sql, mode);
     let mut schemas = Vec::new();
     for at in 1..tokens.len() {
         if !tokens[at].is_punct('(') || tokens[at - 1].is_word("VALUES") {

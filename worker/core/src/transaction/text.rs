@@ -5,7 +5,7 @@ use dm_binlog::{QueryEvent, StatusVars};
 use dm_schema::{
     DefaultCollations, SqlMode,
     charset::default_collation,
-    lex::{TokenKind, tokenize},
+    lex::{TokenKind, tokenize_or_empty},
     repair_show_create,
 };
 use encoding_rs::Encoding;
@@ -92,7 +92,7 @@ pub(crate) fn introduced_strings_as_hex(sql: String, mode: SqlMode, client_colla
 
     // The literals are replaced from the end, so that the offsets of the earlier ones stay valid.
     let mut out = sql.clone();
-    for pair in tokenize(&sql, mode).unwrap_or_default().windows(2).rev() {
+    for pair in tokenize_or_empty(&sql, mode).windows(2).rev() {
         let [previous, literal] = pair else { continue };
         let Some(value) = literal.string_value().filter(|value| !value.is_ascii()) else { continue };
         let introducer = match previous.kind {

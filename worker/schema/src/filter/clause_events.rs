@@ -1,4 +1,4 @@
-//! Finds the event types of the clauses that alter a table.
+//! Finds the event types of a statement, and of each clause that alters a table.
 //!
 //! What happens to columns and keys follows from the definitions before and after the statement. Table options,
 //! partitions and CHECK constraints count as written, so that a rule can also skip a rebuild with `ENGINE=InnoDB`.
@@ -41,12 +41,35 @@ const CONSTRAINT_EVENTS: &Keywords = &[
     (&["CHECK"], "modify constraint"),
 ];
 
+impl EventTypes {
+    /// Returns the event types of a statement, with one entry per clause of an ALTER TABLE. The result is
+    /// empty unless the statement is table or database DDL. `models` are the table definitions before and
+    /// after the statement.
+    pub fn for_statement(part: &DdlStatement, models: Option<(&TableModel, &TableModel)>) -> Vec<EventTypes> {
+        let one = |names: &[&'static str]| vec![EventTypes::ddl(names)];
+        match part.kind {
+            DdlKind::CreateDatabase => one(&["create database"]),
+            DdlKind::AlterDatabase => one(&["alter database", "modify schema charset and collation"]),
+            DdlKind::DropDatabase => one(&["drop database"]),
+            DdlKind::CreateTable | DdlKind::CreateTableLike | DdlKind::CreateTableSelect => {
+                one(if part.is_create_or_replace() {
+                    &["create table", "drop table"]
+                } else {
+                    &["create table"]
+                })
+            }
+            DdlKind::DropTable => one(&["drop table"]),
+            DdlKind::TruncateTable => one(&["truncate table"]),
+            DdlKind::RenameTable => one(&["rename table"]),
+            DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => clause_events(part, models),
+            _ => Vec::new(),
+        }
+    }
+}
+
 /// Returns the event types of each clause of an ALTER TABLE, CREATE INDEX or DROP INDEX. `models` are the table's
 /// definitions before and after the statement.
-pub(super) fn clause_events(
-    part: &DdlStatement,
-    models: Option<(&TableModel, &TableModel)>,
-) -> Vec<EventTypes> {
+fn clause_events(part: &DdlStatement, models: Option<(&TableModel, &TableModel)>) -> Vec<EventTypes> {
     let common = EventTypes::ddl(if part.kind == DdlKind::AlterTable { &["alter table"] } else { &[] });
     let mut clauses = AlterStatement::parse(part.canonical()).map(|alter| alter.clauses).unwrap_or_default();
     clauses.retain(|clause| clause.kind != ClauseKind::AlgorithmOrLock);

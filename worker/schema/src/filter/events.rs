@@ -1,9 +1,5 @@
 //! Types of binlog events, as event filters name them.
 
-use super::clause_events::clause_events;
-use crate::ddl::{DdlKind, DdlStatement};
-use crate::model::TableModel;
-
 /// Every name that `events` may hold.
 pub const EVENT_NAMES: &[&str] = &[
     "all",
@@ -194,30 +190,6 @@ impl EventTypes {
             }
             "all" | "all ddl" | "all dml" => self.names.clone(),
             name => vec![name],
-        }
-    }
-
-    /// Returns the event types of a statement, with one entry per clause of an ALTER TABLE. The result is
-    /// empty unless the statement is table or database DDL. `models` are the table definitions before and
-    /// after the statement.
-    pub fn for_statement(part: &DdlStatement, models: Option<(&TableModel, &TableModel)>) -> Vec<EventTypes> {
-        let one = |names: &[&'static str]| vec![EventTypes::ddl(names)];
-        match part.kind {
-            DdlKind::CreateDatabase => one(&["create database"]),
-            DdlKind::AlterDatabase => one(&["alter database", "modify schema charset and collation"]),
-            DdlKind::DropDatabase => one(&["drop database"]),
-            DdlKind::CreateTable | DdlKind::CreateTableLike | DdlKind::CreateTableSelect => {
-                one(if part.is_create_or_replace() {
-                    &["create table", "drop table"]
-                } else {
-                    &["create table"]
-                })
-            }
-            DdlKind::DropTable => one(&["drop table"]),
-            DdlKind::TruncateTable => one(&["truncate table"]),
-            DdlKind::RenameTable => one(&["rename table"]),
-            DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => clause_events(part, models),
-            _ => Vec::new(),
         }
     }
 }

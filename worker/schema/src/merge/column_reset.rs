@@ -7,7 +7,7 @@
 use super::{
     alter_statement::AlterStatement,
     compatibility::has_same_type,
-    shard_merge::{OtherShard, ShardMerge},
+    shard_merge::{OtherShard, PlannedReset, ShardMerge},
 };
 use crate::{
     model::{Column, TableModel, TypeKind, initial_value::InitialValue},
@@ -18,16 +18,6 @@ use crate::{
 /// Marks the drop count of a shard that has reset the column. The counts then no longer show which shard is ahead, so
 /// the mark makes every shard, including this one, prefer a reset from then on.
 const HAS_RESET: u32 = 1 << 30;
-
-/// A column that must get its default in the shard's rows before the merged statements run.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlannedReset {
-    /// The column's name.
-    pub column: String,
-    /// Whether the other shards may be about to add the column again too. A staging column is then an alternative,
-    /// whose cost does not depend on the number of rows.
-    pub may_be_first_shard: bool,
-}
 
 impl OtherShard {
     /// Returns whether the shard has a column again after it has dropped the column at least `drops` times.

@@ -33,12 +33,12 @@ pub use already_applied::{DefinitionConflict, RemainingDdl, describe_table_misma
 pub use alter_statement::column_name_after;
 pub(crate) use alter_statement::{AlterStatement, Clause, ClauseKind, classify_clause, without_position};
 pub use clauses::AlterClauses;
-pub use column_reset::{ColumnReset, PlannedReset};
+pub use column_reset::ColumnReset;
 pub use compatibility::{lost_values, shard_load_problems};
 pub use lossless_change::{LosslessChange, add_for_one_shard, lossless_change};
 pub use numbered_keys::resolve_numbered_foreign_keys;
 pub use remedy::ConflictRemedy;
-pub use shard_merge::{OtherShard, ShardMerge, ShardSourceState};
+pub use shard_merge::{OtherShard, PlannedReset, ShardMerge, ShardSourceState};
 pub use shard_state::{MergeTurn, ShardMergeState, added_columns};
 pub use split::split_alter;
 pub use staging::{is_staging_column, recreated_column};

@@ -6,19 +6,12 @@ use super::{
     already_applied::is_conditional,
     alter_statement::{AlterStatement, ClauseKind, column_name_after},
     compatibility::has_same_type,
-    shard_merge::ShardMerge,
+    shard_merge::{OwnChange, ShardMerge},
 };
 use crate::{
     model::{Column, TableModel, keeps_values},
     sql_mode::SqlMode,
 };
-
-/// A shard's definitions before and after one statement, with the target's column names.
-#[derive(Debug, Clone)]
-pub(super) struct OwnChange {
-    pub before: TableModel,
-    pub after: TableModel,
-}
 
 impl ShardMerge {
     /// Returns the columns whose values may differ between the shard and the target after the merged statements.

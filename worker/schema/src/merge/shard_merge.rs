@@ -4,12 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     alter_statement::{AlterStatement, Clause, ClauseKind},
-    column_reset::PlannedReset,
     compatibility::{Incompatibility, can_be_omitted, incompatibilities, lost_values, writer_conflict},
-    result::OwnChange,
     shard_state::{MergeTurn, ShardMergeState, clause_kinds},
     split::extract_unique_key,
-    staging::generation_of,
 };
 use crate::{
     model::{Column, TableModel, initial_value::InitialValue},
@@ -66,6 +63,23 @@ pub enum ShardSourceState {
     Same,
 }
 
+/// A shard's definitions before and after one statement, with the target's column names.
+#[derive(Debug, Clone)]
+pub(super) struct OwnChange {
+    pub before: TableModel,
+    pub after: TableModel,
+}
+
+/// A column that must get its default in the shard's rows before the merged statements run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlannedReset {
+    /// The column's name.
+    pub column: String,
+    /// Whether the other shards may be about to add the column again too. A staging column is then an alternative,
+    /// whose cost does not depend on the number of rows.
+    pub may_be_first_shard: bool,
+}
+
 /// Merges the DDL of one shard into a target table that must keep accepting the rows of the other shards.
 #[derive(Debug, Clone)]
 pub struct ShardMerge {
@@ -119,18 +133,6 @@ impl ShardMerge {
             resets: None,
             kept_rows: None,
         }
-    }
-
-    /// Sets the sequence numbers that order this shard's DDL among that of the other shards. Forgets the
-    /// dropped columns that were since recreated on the target, because their old values are gone.
-    #[must_use]
-    pub fn with_turn(mut self, turn: MergeTurn) -> Self {
-        self.state.dropped_columns.retain(|dropped, seen| {
-            let mut newer = turn.created_columns.iter().filter(|(_, made)| **made > *seen);
-            !newer.any(|(column, _)| column == dropped || generation_of(dropped, column).is_some())
-        });
-        self.turn = turn;
-        self
     }
 
     /// Sets whether the merge may create a staging column for a column that the shard adds again.

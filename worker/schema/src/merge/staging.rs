@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     alter_statement::{AlterStatement, ClauseKind, added_definition, without_position},
     shard_merge::{OtherShard, ShardMerge, ShardSourceState},
-    shard_state::{ShardMergeState, added_columns},
+    shard_state::{MergeTurn, ShardMergeState, added_columns},
 };
 use crate::{model::TableModel, quote::quote_identifier};
 
@@ -103,6 +103,18 @@ impl OtherShard {
 }
 
 impl ShardMerge {
+    /// Sets the sequence numbers that order this shard's DDL among that of the other shards. Forgets the
+    /// dropped columns that were since recreated on the target, because their old values are gone.
+    #[must_use]
+    pub fn with_turn(mut self, turn: MergeTurn) -> Self {
+        self.state.dropped_columns.retain(|dropped, seen| {
+            let mut newer = turn.created_columns.iter().filter(|(_, made)| **made > *seen);
+            !newer.any(|(column, _)| column == dropped || generation_of(dropped, column).is_some())
+        });
+        self.turn = turn;
+        self
+    }
+
     /// Returns the highest generation among the target's staging columns for `column`.
     fn latest_generation(&self, column: &str) -> Option<u32> {
         self.target.columns.iter().filter_map(|c| generation_of(&c.name, column)).max()

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use dm_proto::{advice::Advice, cutover::APPLICATION_CHECK as NAME, pb::LoggedStatement};
 use dm_schema::{
     SqlMode, TableName,
-    lex::{Token, tokenize},
+    lex::{Token, tokenize_or_empty},
     quote_string,
 };
 use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
@@ -46,7 +46,7 @@ pub struct Statement {
 impl Statement {
     pub fn tokens(&self) -> Vec<Token<'_>> {
         // Only statements that can be tokenised are collected.
-        tokenize(&self.old.sql, self.lexer_mode).unwrap_or_default()
+        tokenize_or_empty(&self.old.sql, self.lexer_mode)
     }
 }
 
@@ -167,7 +167,7 @@ impl Workload {
     ) -> Result<(), Failure> {
         let has_escapes = !sides.old.info.variable("sql_mode").contains("NO_BACKSLASH_ESCAPES");
         let lexer_mode = SqlMode::from_bits(if has_escapes { 0 } else { SqlMode::NO_BACKSLASH_ESCAPES });
-        let tokens = tokenize(&sql, lexer_mode).unwrap_or_default();
+        let tokens = tokenize_or_empty(&sql, lexer_mode);
 
         // DDL and transaction control do not count as workload, but a statement whose text is lost does.
         if tokens.is_empty() || is_tried(&tokens) {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     Column, ExtractedColumn, Generated, Incomparable, Key, SqlMode, TableModel,
-    lex::{Token, TokenKind, tokenize},
+    lex::{Token, TokenKind, tokenize_or_empty},
     model::same_name,
     row::{
         columns::extracted::{ExtractedValue, append_extracted_columns},
@@ -392,7 +392,7 @@ fn is_non_deterministic(table: &TableModel, position: usize) -> bool {
     let Column { generated: Generated::Virtual, expression, .. } = &table.columns[position] else {
         return false;
     };
-    let tokens = tokenize(&expression.0, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(&expression.0, SqlMode::default());
     let varies = |token: &Token<'_>| match token.kind {
         // A generated column can only refer to earlier generated columns.
         TokenKind::QuotedIdent => {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{DefinitionPair, DefinitionReport};
 use crate::{
     ForeignKey, Key, KeyPart, SqlMode, TableModel,
-    lex::{Cursor, Token, TokenKind, tokenize},
+    lex::{Cursor, Token, TokenKind, tokenize, tokenize_or_empty},
     model::{format_foreign_key, format_key, same_name},
 };
 
@@ -98,7 +98,7 @@ pub(super) fn unmatched_foreign_keys<'a>(
 
 /// Returns the columns, the parent and the actions of a foreign key.
 fn foreign_key_words(table: &TableModel, key: &ForeignKey) -> Vec<String> {
-    let tokens = tokenize(&key.reference_tail.0, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(&key.reference_tail.0, SqlMode::default());
     let parent = [key.parent_schema.as_ref().unwrap_or(&table.name.schema), &key.parent_table];
 
     let mut words: Vec<_> = key.columns.iter().chain(parent).map(|name| name.to_lowercase()).collect();
@@ -110,7 +110,7 @@ fn foreign_key_words(table: &TableModel, key: &ForeignKey) -> Vec<String> {
 
 /// Returns the actions of a foreign key that change child rows. InnoDB treats all other actions as RESTRICT.
 fn cascading_actions(key: &ForeignKey) -> Vec<String> {
-    let tokens = tokenize(&key.reference_tail.0, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(&key.reference_tail.0, SqlMode::default());
     let actions: [&[&str]; 4] = [
         &["DELETE", "CASCADE"],
         &["DELETE", "SET", "NULL"],

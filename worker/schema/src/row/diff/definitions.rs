@@ -7,7 +7,7 @@ use super::{column::effective_collation, constraints::compare_constraints};
 use crate::{
     Column, ColumnFit, Difference, ExtractedColumn, Generated, SqlMode, TableModel, TableOption, TypeKind,
     charset::is_wide_charset,
-    lex::{TokenKind, tokenize},
+    lex::{TokenKind, tokenize_or_empty},
     model::{format_data_type, initial_value::InitialValue},
     quote_identifier,
 };
@@ -213,7 +213,7 @@ fn default_value(column: &Column) -> InitialValue {
     }
 
     let kind = column.ty.kind;
-    let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(text, SqlMode::default());
     let is_encoded = tokens.iter().any(|token| matches!(token.kind, TokenKind::Hex | TokenKind::Bit));
     let is_string = kind.has_charset() || kind.is_binary();
     // The default of a large object is an expression, whose strings are printed in their own character set.

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     Column, Key, KeyPart, SqlMode,
-    lex::{Token, TokenKind, tokenize},
+    lex::{Token, TokenKind, tokenize_or_empty},
     model::{format_foreign_key, format_key, same_name},
     quote_identifier,
     row::lookup::coarse_keys::SourceComparison,
@@ -30,8 +30,8 @@ pub fn find_restrictions(pair: &DefinitionPair<'_>, same_product: bool) -> Vec<S
     }
 
     // Both definitions have been parsed, so they can also be tokenised.
-    let expected = tokenize(pair.expected_sql, SqlMode::default()).unwrap_or_default();
-    let actual = tokenize(pair.actual_sql, SqlMode::default()).unwrap_or_default();
+    let expected = tokenize_or_empty(pair.expected_sql, SqlMode::default());
+    let actual = tokenize_or_empty(pair.actual_sql, SqlMode::default());
     let checks = pair_checks(find_checks(&expected), find_checks(&actual));
     for check in checks.extra {
         restrictions.push(format!("Only the target has CHECK {}.", check.expression));
@@ -122,7 +122,7 @@ fn includes_part(part: &KeyPart, wanted: &KeyPart) -> bool {
 
 /// Returns the parts of an expression that all versions of a product print alike.
 fn constants_and_comparisons(check: &Check) -> Vec<String> {
-    let tokens = tokenize(&check.expression, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(&check.expression, SqlMode::default());
     let is_stable = |token: &&Token<'_>| match token.kind {
         TokenKind::Number | TokenKind::Str { .. } | TokenKind::Punct('<' | '=' | '>') => true,
         TokenKind::Word => ["AND", "OR", "NOT"].iter().any(|word| token.is_word(word)),
