@@ -14,7 +14,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     compare::Comparison,
-    definition::{ObjectKey, ObjectKind},
+    definition::ObjectKey,
+    kind::ObjectKind,
     lost_clauses::compare_headers,
     need::{Need, PendingWrite},
     pipeline::run_scripts,

@@ -12,7 +12,8 @@ use mysql_async::Conn;
 
 use super::{
     definers::{TargetAccounts, map_definer},
-    definition::{Definition, ObjectKey, ObjectKind},
+    definition::{Definition, ObjectKey},
+    kind::ObjectKind,
     need::{ComparedObject, MigratedObject, Need, PendingWrite},
     privileges::{check_creation, hidden_on_source, unreadable},
     problem::{Rejection, occupied, untranslatable},

@@ -1,7 +1,6 @@
 //! The definition of a view or stored program, split so that it can be created under another name.
 use std::{collections::BTreeSet, fmt};
 
-use dm_proto::config::ObjectGroup;
 use dm_schema::{
     TableName,
     charset::{normalise_charset, normalise_collation},
@@ -14,53 +13,12 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
+    kind::ObjectKind,
     pipeline::{DdlScript, run_scripts},
     printed::PrintedParts,
     settings::{RAW_BYTES, Settings},
 };
 use crate::account::Account;
-
-/// The kinds of objects, in the order of their creation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ObjectKind {
-    Function,
-    Procedure,
-    Package,
-    PackageBody,
-    View,
-    Event,
-    Trigger,
-}
-
-impl ObjectKind {
-    pub fn from_keyword(keyword: &str) -> Option<Self> {
-        use ObjectKind::{Event, Function, Package, PackageBody, Procedure, Trigger, View};
-        [Function, Procedure, Package, PackageBody, View, Event, Trigger]
-            .into_iter()
-            .find(|kind| kind.keyword() == keyword)
-    }
-
-    pub const fn keyword(self) -> &'static str {
-        match self {
-            Self::Function => "FUNCTION",
-            Self::Procedure => "PROCEDURE",
-            Self::Package => "PACKAGE",
-            Self::PackageBody => "PACKAGE BODY",
-            Self::View => "VIEW",
-            Self::Event => "EVENT",
-            Self::Trigger => "TRIGGER",
-        }
-    }
-
-    pub const fn group(self) -> ObjectGroup {
-        match self {
-            Self::Function | Self::Procedure | Self::Package | Self::PackageBody => ObjectGroup::Routines,
-            Self::View => ObjectGroup::Views,
-            Self::Event => ObjectGroup::Events,
-            Self::Trigger => ObjectGroup::Triggers,
-        }
-    }
-}
 
 /// The serialised form of a [`TableName`].
 #[derive(Serialize, Deserialize)]

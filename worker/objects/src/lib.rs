@@ -9,6 +9,7 @@ mod definers;
 mod definition;
 mod diff;
 mod events;
+mod kind;
 mod lost_clauses;
 mod need;
 mod pipeline;
@@ -34,9 +35,10 @@ mod view_trial;
 mod watch;
 
 pub use self::{
-    definition::{Definition, ObjectKind},
+    definition::Definition,
     diff::diff_objects,
     events::{EventState, read_event_states},
+    kind::ObjectKind,
     need::MigratedObject,
     pipeline::{DdlScript, LEAVE_DATABASE_SQL, run_scripts},
     preview::{ObjectTrial, preview_accounts, preview_objects},

@@ -2,7 +2,7 @@
 //! status. All other clauses are kept without being understood, because newer servers add some.
 use dm_schema::lex::{Cursor, Token};
 
-use super::definition::ObjectKind;
+use super::kind::ObjectKind;
 
 const TIMINGS: [&str; 2] = ["BEFORE", "AFTER"];
 const EVENTS: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];

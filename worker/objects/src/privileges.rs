@@ -17,7 +17,8 @@ use dm_worker_db::{
 
 use super::{
     definers::TargetAccounts,
-    definition::{Definition, ObjectKey, ObjectKind},
+    definition::{Definition, ObjectKey},
+    kind::ObjectKind,
     problem::{PRIVILEGES, lacking, untranslatable},
     routes::Routes,
 };

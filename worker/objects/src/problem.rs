@@ -18,7 +18,7 @@ use dm_worker_db::{
 };
 use mysql_async::{Error, Result, ServerError};
 
-use super::definition::{ObjectKey, ObjectKind};
+use super::{definition::ObjectKey, kind::ObjectKind};
 
 /// The name in `ignore-checking-items`.
 pub const ITEM: &str = "other_objects";

@@ -18,7 +18,8 @@ use dm_worker_db::{
 use mysql_async::{Conn, Error, Result, Row};
 
 use super::{
-    definition::{Definition, Firing, ObjectKey, ObjectKind},
+    definition::{Definition, Firing, ObjectKey},
+    kind::ObjectKind,
     settings::Settings,
 };
 use crate::account::Account;

@@ -8,10 +8,7 @@ use dm_target::MetaTable;
 use dm_worker_db::connection::BatchQuery;
 use mysql_async::{Conn, Result};
 
-use super::{
-    definition::{ObjectKey, ObjectKind},
-    problem::Rejection,
-};
+use super::{definition::ObjectKey, kind::ObjectKind, problem::Rejection};
 
 const COLUMNS: &str = "`source_id`, `kind`, `schema_name`, `object_name`, `source_hash`, `wanted_hash`, \
     `target_hash`, `error_code`, `error`";

@@ -17,7 +17,8 @@ use mysql_async::{Conn, Result, ServerError, prelude::Queryable};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    definition::{Definition, ObjectKey, ObjectKind},
+    definition::{Definition, ObjectKey},
+    kind::ObjectKind,
     lost_clauses::find_lost_clauses,
     pipeline::{DdlScript, run_scripts},
     problem::Rejection,

@@ -11,7 +11,8 @@ use mysql_async::{Conn, Error, Result};
 use tracing::{info, warn};
 
 use super::{
-    definition::{Definition, ObjectKey, ObjectKind},
+    definition::{Definition, ObjectKey},
+    kind::ObjectKind,
     pipeline::{DdlScript, LEAVE_DATABASE_SQL, run_scripts},
     privileges::ACCESS_DENIED,
 };

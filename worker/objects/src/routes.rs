@@ -9,10 +9,7 @@ use dm_schema::{
 use dm_worker_core::rules::Rules;
 use dm_worker_db::failure::Failure;
 
-use super::{
-    definition::{Definition, ObjectKind},
-    read::ListedObject,
-};
+use super::{definition::Definition, kind::ObjectKind, read::ListedObject};
 
 /// A name of one or more parts that are separated by dots.
 pub struct DottedName {

@@ -10,7 +10,8 @@ use mysql_async::Conn;
 use super::{
     account::Account,
     definers::map_definer,
-    definition::{ObjectKey, ObjectKind},
+    definition::ObjectKey,
+    kind::ObjectKind,
     read::{ListedObject, list_objects},
     routes::{RoutedName, Routes, names_object},
     server::{SOURCE_ERROR, SOURCE_TIMEOUT},

@@ -9,7 +9,8 @@ use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 use mysql_async::prelude::Queryable;
 
 use super::{
-    definition::{ObjectKey, ObjectKind},
+    definition::ObjectKey,
+    kind::ObjectKind,
     need::{ComparedObject, Need},
     problem::{OBJECTS, Rejection},
     records::Record,

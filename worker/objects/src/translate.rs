@@ -10,7 +10,8 @@ use mysql_async::Conn;
 
 use super::{
     collations::LostDefaults,
-    definition::{Definition, ObjectKey, ObjectKind},
+    definition::{Definition, ObjectKey},
+    kind::ObjectKind,
     problem::OBJECTS,
     read::{ListedObject, ShownDefinition},
     routes::Routes,

@@ -31,7 +31,8 @@ use tokio::{
 
 use super::{
     apply::{ObjectWriter, WRITE_ERROR},
-    definition::{ObjectKey, ObjectKind},
+    definition::ObjectKey,
+    kind::ObjectKind,
     problem::{ITEM, OBJECTS, abbreviate, from_failure, to_failure},
     records::{Record, delete_record, read_records},
     replace::drop_object,

@@ -17,7 +17,7 @@ use super::{
     selection::supported_right,
     snapshot::AccountSnapshot,
 };
-use crate::{definers::advise_mapping, definition::ObjectKind, need::MigratedObject};
+use crate::{definers::advise_mapping, kind::ObjectKind, need::MigratedObject};
 
 const NAME: &str = "accounts";
 /// Without one of these, ordinary requests fail.
