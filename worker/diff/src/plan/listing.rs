@@ -1,7 +1,7 @@
 //! Lists the target tables of a subtask, each with the source tables whose rows it receives.
 use std::collections::BTreeMap;
 
-use dm_proto::error::shell_word;
+use dm_proto::{diff::selects_table, error::shell_word};
 use dm_schema::TableName;
 use dm_worker_core::{
     checkpoint::lookalikes::read_lookalikes,
@@ -54,9 +54,7 @@ impl TableGroup {
 
     /// Returns whether `--tables` selects the table by its name on the target or on any source.
     pub fn is_selected(&self, selection: &[String]) -> bool {
-        let is_named = |name: &TableName| {
-            selection.contains(&plain_name(name)) || selection.contains(&format!("{}.*", name.schema))
-        };
+        let is_named = |name: &TableName| selects_table(selection, &name.schema, &name.table);
         selection.is_empty()
             || is_named(&self.target)
             || self.shards.iter().any(|shard| is_named(&shard.name))
