@@ -12,6 +12,7 @@ use dm_dial::{
     is_unclassified_error,
 };
 use dm_proto::{
+    advice::{Advice, Mark},
     error::{Code, Error, Scope, Verdict},
     pb::MissingGrant,
     worker::StopPoint,
@@ -68,8 +69,8 @@ pub struct Failure {
     pub grants: Vec<MissingGrant>,
     /// Whether skipping the transaction would only lose its changes, because the next one would fail in the same way.
     pub forbids_skip: bool,
-    /// The cause that a statement can repair, and the part of the workaround that this statement replaces.
-    pub repair: Option<Box<(Repair, String)>>,
+    /// The cause that a statement can repair. That statement replaces the passage of the workaround with [`Mark::General`].
+    pub repair: Option<Box<Repair>>,
     /// The source tables without which the task could continue, if they are known.
     pub tables: Option<Box<(TableFault, Vec<TableName>)>>,
 }
@@ -154,7 +155,7 @@ impl Failure {
 
     /// Replaces the workaround with one that does not involve copying all tables again.
     #[must_use]
-    pub fn workaround(mut self, text: impl Into<String>) -> Self {
+    pub fn workaround(mut self, text: impl Into<Advice>) -> Self {
         self.advises_reload = false;
         self.repair = None;
         self.edit_workaround(|_| text.into())
@@ -162,16 +163,16 @@ impl Failure {
 
     /// Replaces the workaround with one that tells the operator to copy the tables again.
     #[must_use]
-    pub fn reload_workaround(mut self, text: impl Into<String>) -> Self {
+    pub fn reload_workaround(mut self, text: impl Into<Advice>) -> Self {
         self.advises_reload = true;
         self.edit_workaround(|_| text.into())
     }
 
-    /// Builds a new workaround from the current text, and keeps [`Self::advises_reload`] unchanged.
+    /// Builds a new workaround from the current advice, and keeps [`Self::advises_reload`] unchanged.
     #[must_use]
-    pub fn edit_workaround(mut self, edit: impl FnOnce(&str) -> String) -> Self {
-        let text = edit(&self.error.workaround);
-        self.error = self.error.with_workaround(text);
+    pub fn edit_workaround(mut self, edit: impl FnOnce(Advice) -> Advice) -> Self {
+        let advice = std::mem::take(&mut self.error.workaround);
+        self.error.workaround = edit(advice);
         self
     }
 
@@ -190,7 +191,7 @@ impl Failure {
     }
 
     pub fn lacks_privilege(&self) -> bool {
-        matches!(self.repair.as_deref(), Some((Repair::Privileges, _)))
+        matches!(self.repair.as_deref(), Some(Repair::Privileges))
     }
 
     /// Marks the failure as caused by the definition of the target table with the quoted name `target`.
@@ -204,7 +205,7 @@ impl Failure {
     /// Adds the source's definition to a [`Self::table_defect`]. The source may have altered the table since.
     #[must_use]
     pub fn with_source_definition(mut self, model: &TableModel) -> Self {
-        if let Some((Repair::Table { tracked, .. }, _)) = self.repair.as_deref_mut() {
+        if let Some(Repair::Table { tracked, .. }) = self.repair.as_deref_mut() {
             *tracked = Some(Box::new(model.clone()));
         }
         self
@@ -213,7 +214,7 @@ impl Failure {
     /// Lets the exact statement for `repair` replace the current workaround, if the servers confirm that cause.
     #[must_use]
     pub fn with_repair(self, repair: Repair) -> Self {
-        Self { repair: Some(Box::new((repair, self.error.workaround.to_string()))), ..self }
+        Self { repair: Some(Box::new(repair)), ..self }.edit_workaround(|advice| advice.marked(Mark::General))
     }
 
     /// Records the source tables that have caused the failure.
@@ -259,15 +260,12 @@ impl Failure {
 
     /// Appends to the workaround that the task retries automatically and need not be resumed.
     #[must_use]
-    pub fn with_auto_retry_note(mut self) -> Self {
-        let advice = self.error.workaround.trim_end();
-        let separator = if advice.is_empty() { "" } else { " " };
-        let text = format!(
-            "{advice}{separator}The task retries every few seconds, and resumes automatically when the \
-             problem is resolved."
-        );
-        self.error = self.error.with_workaround(text);
-        self
+    pub fn with_auto_retry_note(self) -> Self {
+        let note =
+            "The task retries every few seconds, and resumes automatically when the problem is resolved.";
+        self.edit_workaround(
+            |advice| if advice.ends_with(' ') { advice + note } else { advice.followed_by(note) },
+        )
     }
 
     /// Prefixes the message with `context` and a colon.

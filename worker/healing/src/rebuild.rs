@@ -1,7 +1,7 @@
 //! Checks that target tables may be dropped, and passes them to the load, which creates and copies them again.
 use std::time::Duration;
 
-use dm_proto::error::Code;
+use dm_proto::{advice::Advice, error::Code};
 use dm_schema::{Key, TableName, quote_identifier};
 use dm_table_state::{Consent, Obstacle, TableFacts, TableRecord, action::DropTable};
 use dm_target::{Attachment, ResumeState};
@@ -140,8 +140,9 @@ async fn leave_tables(
         } else {
             String::new()
         };
-        return Err(failure
-            .edit_workaround(|advice| format!("Healing is not possible: {reason}.{precondition} {advice}")));
+        return Err(failure.edit_workaround(|advice| {
+            Advice::from(format!("Healing is not possible: {reason}.{precondition} ")) + advice
+        }));
     }
 
     // The verification continues with what it can do without a rebuild.

@@ -6,7 +6,10 @@ mod table;
 
 use std::{sync::Arc, time::Duration};
 
-use dm_proto::config::{SourceConfig, SubtaskConfig};
+use dm_proto::{
+    advice::{Advice, Mark},
+    config::{SourceConfig, SubtaskConfig},
+};
 use dm_schema::TableName;
 use dm_worker_core::{context::SubtaskContext, rules::Rules};
 use dm_worker_db::{
@@ -41,19 +44,20 @@ pub async fn with_grant_statements(
 }
 
 fn manual_repair(failure: &Failure) -> Option<&Repair> {
-    if failure.retry_policy != RetryPolicy::Manual {
-        return None;
-    }
-    failure.repair.as_deref().map(|(repair, _)| repair)
+    if failure.retry_policy == RetryPolicy::Manual { failure.repair.as_deref() } else { None }
 }
 
 fn replace_general_advice(mut failure: Failure, exact: Result<Option<String>, Failure>) -> Failure {
-    let exact = exact.inspect_err(|error| warn!(%error, "{ADVICE_ERROR}"));
-    match (failure.repair.take().as_deref(), exact) {
-        (Some((_, general)), Ok(Some(exact))) => {
-            failure.edit_workaround(|text| text.replacen(general, &exact, 1))
+    failure.repair = None;
+    match exact {
+        Ok(Some(exact)) => {
+            failure.edit_workaround(|advice| advice.replace_marked(Mark::General, |_| Advice::from(&exact)))
         }
-        _ => failure,
+        Ok(None) => failure,
+        Err(error) => {
+            warn!(%error, "{ADVICE_ERROR}");
+            failure
+        }
     }
 }
 

@@ -315,7 +315,7 @@ impl SubtaskActor {
         match (request.op(), desired) {
             (DefinitionOp::DefinitionPreviewReload | DefinitionOp::DefinitionReload, Some(desired)) => {
                 let complete = |failure: Failure| {
-                    failure.edit_workaround(|advice| with_subtask(advice, &request.task, &request.source_id))
+                    failure.edit_workaround(|advice| advice.for_subtask(&request.task, &request.source_id))
                 };
                 call.respond_with(Box::pin(async {
                     self.reload(&request, &desired).await.map_err(complete)

@@ -1,6 +1,7 @@
 //! Adds the `dmctl binlog` commands to an error about one transaction.
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::{
+    advice::Mark,
     error::{Code, Verdict, shell_word},
     pb::FailedTransaction,
     worker::StopPoint,
@@ -34,9 +35,7 @@ pub fn with_stop_point(
     if must_not_skip(&failure) {
         return failure.at(stop);
     }
-    failure
-        .edit_workaround(|advice| stop.append_commands(advice, &context.task, &context.source_id).into())
-        .at(stop)
+    failure.edit_workaround(|advice| stop.append_commands(advice, &context.task, &context.source_id)).at(stop)
 }
 
 /// Stores the transaction in the failure's stop point, and adds to the workaround what a skip would discard.
@@ -47,9 +46,11 @@ pub fn with_failed_transaction(
 ) -> Failure {
     let Some(mut stop) = failure.stop_point.take() else { return failure };
     if !stop.commands.is_empty() {
-        let commands = format!("{} {}", stop.commands, skip_warning(&context.task, &failed));
-        failure = failure.edit_workaround(|advice| advice.replace(&stop.commands, &commands));
-        stop.commands = commands;
+        let warning = format!(" {}", skip_warning(&context.task, &failed));
+        failure = failure.edit_workaround(|advice| {
+            advice.replace_marked(Mark::SkipCommands, |commands| commands + &warning)
+        });
+        stop.commands.push_str(&warning);
     }
     failure.at(StopPoint { transaction: Some(failed), ..*stop })
 }

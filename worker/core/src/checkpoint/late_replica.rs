@@ -1,4 +1,5 @@
 //! Waits for a promoted replica that has not applied all of its previous primary's transactions yet.
+use dm_proto::advice::Advice;
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
     server::{Role, ServerInfo},
@@ -11,17 +12,17 @@ pub fn wait_for_late_replica(failure: Failure, source: &ServerInfo) -> Failure {
         source.role() == Role::Primary && source.cluster().is_none() && !source.may_hide_upstream();
     if follows_nobody {
         return failure.edit_workaround(|otherwise| {
-            format!(
-                "If you can still apply these transactions on this server, do so, then run `resume-task`. If they are \
-                 lost: {otherwise}"
-            )
+            Advice::from(
+"If you can still apply these transactions on this server, do so, then run `resume-task`. If they are \
+                 lost: "
+) + otherwise
         });
     }
 
     failure.retry_policy(RetryPolicy::Unreachable).edit_workaround(|otherwise| {
-        format!(
-            "If this server is a replica that is still catching up, no action is needed: the task continues once the \
-             server has these transactions. If they are lost: {otherwise}"
-        )
+        Advice::from(
+"If this server is a replica that is still catching up, no action is needed: the task continues once the \
+             server has these transactions. If they are lost: "
+) + otherwise
     })
 }

@@ -5,6 +5,7 @@ use std::{
 };
 
 use dm_proto::{
+    advice::{Advice, Mark, REPAIR_ALTERNATIVE},
     config::TaskMode,
     error::{Code, shell_word},
 };
@@ -26,12 +27,11 @@ const LIST_TABLES_TIMEOUT: Duration = Duration::from_secs(5);
 const LOST_BINLOG_CODES: [Code; 4] =
     [Code::SourceLacksTransactions, Code::SourceIdentityChanged, Code::BinlogCorrupt, Code::EventUnsupported];
 
-/// Returns the instructions for starting at the present and repairing the rows. `dmctl migrate` recognises this sentence
-/// by its first words, and omits it.
+/// Returns the instructions for starting at the present and repairing the rows. `dmctl migrate` omits this sentence.
 fn repair_instructions() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     format!(
-        "A repair is cheaper than that reload, unless table definitions have changed since the checkpoint: run \
+        "{REPAIR_ALTERNATIVE}, unless table definitions have changed since the checkpoint: run \
          `dmctl stop-task`, set `task-mode: incremental` in the task file, run \
          `dmctl start-task --remove-meta --start-time={}`, then run `dmctl diff --repair`.",
         format_start_time(now.as_secs())
@@ -63,7 +63,7 @@ pub async fn complete_reload_advice(failure: Failure, context: &SubtaskContext, 
     let lacks_binlog = LOST_BINLOG_CODES.iter().any(|code| failure.error.is(*code));
     let failure =
         if lacks_binlog && is_loaded && context.subtask.task_mode.syncs() && copies_rows_unchanged(context) {
-            failure.edit_workaround(|advice| format!("{advice} {}", repair_instructions()))
+            failure.edit_workaround(|advice| advice + " " + repair_instructions())
         } else {
             failure
         };
@@ -81,11 +81,12 @@ pub async fn complete_reload_advice(failure: Failure, context: &SubtaskContext, 
         }
     };
     failure.edit_workaround(|advice| {
-        let advice = match reload_restores_all_rows(context) && names.len() <= MAX_LISTED_TABLES {
-            true => with_truncate_statements(advice, &names),
-            false => advice.to_owned(),
+        let advice = if reload_restores_all_rows(context) && names.len() <= MAX_LISTED_TABLES {
+            with_truncate_statements(&advice, &names)
+        } else {
+            advice
         };
-        format!("{advice} The copied tables on the target are {}.", format_table_list(&names))
+        advice + format!(" The copied tables on the target are {}.", format_table_list(&names))
     })
 }
 
@@ -106,14 +107,10 @@ fn copies_rows_unchanged(context: &SubtaskContext) -> bool {
 }
 
 /// Inserts the statements that empty `tables` into the instructions for a reload.
-fn with_truncate_statements(advice: &str, tables: &[String]) -> String {
-    const STEP: &str = "empty the copied tables on the target";
+fn with_truncate_statements(advice: &Advice, tables: &[String]) -> Advice {
     let sql = tables.iter().map(|table| format!("TRUNCATE TABLE {table};")).collect::<Vec<_>>().join(" ");
-    advice.replacen(
-        STEP,
-        &format!("{STEP} with \"SET foreign_key_checks = 0; {sql} SET foreign_key_checks = 1;\""),
-        1,
-    )
+    let statements = format!(" with \"SET foreign_key_checks = 0; {sql} SET foreign_key_checks = 1;\"");
+    advice.replace_marked(Mark::TruncateStatements, |_| Advice::from(&statements))
 }
 
 /// Returns the sorted, distinct target names of the source's migrated tables.
@@ -155,6 +152,7 @@ mod tests {
     fn reload_errors_are_marked_and_long_table_lists_are_truncated() {
         for code in [Code::LoadNotRestartable, Code::SourceLacksTransactions, Code::MetaMissingAtTarget] {
             assert!(Failure::new(code, "").advises_reload, "{code:?}");
+            assert!(code.error("").workaround.has_mark(Mark::TruncateStatements), "{code:?}");
         }
         let name = |i| format!("`a`.`t{i}`");
         assert_eq!(format_table_list(&[name(1), name(2)]), "`a`.`t1`, `a`.`t2`");

@@ -1,6 +1,9 @@
 //! Checks that the executed set is still valid for the server at the source's address.
 use dm_binlog::{BinlogPosition, Flavor, Gtid, GtidSet};
-use dm_proto::error::Code;
+use dm_proto::{
+    advice::{Advice, SAME_SERVER_ALTERNATIVE},
+    error::Code,
+};
 use dm_target::{CheckpointRow, ExecutedSet, ResumePoint};
 use dm_worker_db::{
     failure::Failure,
@@ -88,11 +91,11 @@ fn other_server_error(
         return Ok(failure);
     }
     Ok(failure.edit_workaround(|reload| {
-        format!(
-            "If the same server has only started with a new identity on its own binlog files, run `dmctl stop-task`, set \
+        Advice::from(format!(
+"{SAME_SERVER_ALTERNATIVE} with a new identity on its own binlog files, run `dmctl stop-task`, set \
              `task-mode: incremental` and `meta: {{binlog-name: {file}, binlog-pos: {pos}}}` in the task file, then run \
-             `dmctl start-task --remove-meta`. {reload}"
-        )
+             `dmctl start-task --remove-meta`. "
+)) + reload
     }))
 }
 

@@ -462,7 +462,7 @@ impl<'a> GuardWatch<'a> {
         let Some(failure) = hazard.failure(&new) else { return Ok(()) };
         if !may_have_harmed {
             return Err(GuardError::Hazard(
-                failure.edit_workaround(|advice| format!("{advice} Then run `resume-task`.")),
+                failure.edit_workaround(|advice| advice + " Then run `resume-task`."),
             ));
         }
         Err(GuardError::Hazard(Box::pin(damage::record_damage(self.context, failure)).await))

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_binlog::{BinlogLocation, BinlogPosition, GtidSet};
 use dm_proto::{
     UnitKind,
-    error::{Error, Scope, with_subtask},
+    error::{Error, Scope},
     pb::LockWait,
     worker::{LoadProgress, MetaStage, ProcessError, ShardReport, Stage, StopPoint, ValidationReport},
 };
@@ -224,14 +224,13 @@ impl SubtaskStatus {
 
     /// Converts an error for a report, and inserts the subtask's names into the commands of its workaround.
     fn to_process_error(&self, error: &Error) -> ProcessError {
-        let mut shown = ProcessError {
-            workaround: with_subtask(&error.workaround, &self.task, &self.source_id),
-            ..error.into()
-        };
+        let mut shown = ProcessError::from(error);
+        let mut advice = error.workaround.for_subtask(&self.task, &self.source_id);
         if let Some(names) = &*self.host_names.lock() {
             shown.message = names.apply(&shown.message);
-            shown.workaround = names.apply(&shown.workaround);
+            advice = names.apply_to_advice(&advice);
         }
+        shown.workaround = advice.into();
         shown
     }
 

@@ -1,7 +1,10 @@
 //! Checks that the rows of a source table can be written to its target table, and builds the errors if they
 //! cannot.
 use dm_binlog::TableMap;
-use dm_proto::error::{Code, Scope, shell_word};
+use dm_proto::{
+    advice::Advice,
+    error::{Code, Scope, shell_word},
+};
 use dm_schema::{ALLOW_ZERO_DATES_SQL, MisfitKind, TableModel, TableName, WriteError, is_transactional};
 use dm_worker_db::failure::{Failure, TableDefect};
 
@@ -121,7 +124,7 @@ pub fn unwritable_value_error(
     let failure = unwritable_table_error(name, target, error);
     match advice {
         Some(advice) if is_charset_mismatch => {
-            failure.edit_workaround(|usual| format!("{advice} Otherwise: {usual}"))
+            failure.edit_workaround(|usual| Advice::from(advice) + " Otherwise: " + usual)
         }
         _ => failure,
     }

@@ -105,7 +105,7 @@ async fn copy_objects(steps: &mut Steps) -> Result<String, Failure> {
                 .await
                 .map_err(|mut failure| {
                     failure.error.message = channel.name_hosts(&failure.error.message);
-                    failure.edit_workaround(|advice| channel.name_hosts(advice))
+                    failure.edit_workaround(|advice| channel.name_hosts_in_advice(advice))
                 })?;
         left_behind.extend(prepared.left_behind);
         replaced.extend(prepared.replaced);

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use dm_binlog::BinlogPosition;
-use dm_proto::error::{Code, shell_word};
+use dm_proto::{
+    advice::Advice,
+    error::{Code, shell_word},
+};
 use dm_replication::StartAt;
 use dm_worker_core::{
     context::SubtaskContext,
@@ -65,7 +68,7 @@ impl InsertComparison {
         let task = shell_word(&context.task);
         let source = shell_word(&context.source_id);
         let rows = |n: usize| if n == 1 { "1 row".to_owned() } else { format!("{n} rows") };
-        let given = failure.error.workaround.to_string();
+        let given = failure.error.workaround.clone();
 
         let (finding, advice) = if let Some(first) = differing.first() {
             let and = if differing.len() > 1 {
@@ -84,7 +87,7 @@ impl InsertComparison {
                  source's",
                 rows(*same)
             );
-            (finding, format!("Run `{skip}`: nothing will be missing. {given}"))
+            (finding, Advice::from(format!("Run `{skip}`: nothing will be missing. ")) + given)
         } else {
             let finding = format!(
                 "the target has {} of this transaction, identical to the source's, and lacks the rest, \
