@@ -13,16 +13,16 @@ pub fn wait_for_late_replica(failure: Failure, source: &ServerInfo) -> Failure {
     if follows_nobody {
         return failure.edit_workaround(|otherwise| {
             Advice::from(
-"If you can still apply these transactions on this server, do so, then run `resume-task`. If they are \
+                "If you can still apply these transactions on this server, do so, then run `resume-task`. If they are \
                  lost: "
-) + otherwise
+            ) + otherwise
         });
     }
 
     failure.retry_policy(RetryPolicy::Unreachable).edit_workaround(|otherwise| {
         Advice::from(
-"If this server is a replica that is still catching up, no action is needed: the task continues once the \
+            "If this server is a replica that is still catching up, no action is needed: the task continues once the \
              server has these transactions. If they are lost: "
-) + otherwise
+        ) + otherwise
     })
 }

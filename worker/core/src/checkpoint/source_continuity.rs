@@ -92,10 +92,10 @@ fn other_server_error(
     }
     Ok(failure.edit_workaround(|reload| {
         Advice::from(format!(
-"{SAME_SERVER_ALTERNATIVE} with a new identity on its own binlog files, run `dmctl stop-task`, set \
+            "{SAME_SERVER_ALTERNATIVE} with a new identity on its own binlog files, run `dmctl stop-task`, set \
              `task-mode: incremental` and `meta: {{binlog-name: {file}, binlog-pos: {pos}}}` in the task file, then run \
              `dmctl start-task --remove-meta`. "
-)) + reload
+        )) + reload
     }))
 }
 
