@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt};
 use dm_schema::{
     TableName,
     charset::{normalise_charset, normalise_collation},
-    lex::{Token, tokenize},
+    lex::{Token, tokenize, tokenize_or_empty},
     quote_identifier,
 };
 use dm_worker_db::server::ServerInfo;
@@ -107,7 +107,7 @@ impl Definition {
     /// Returns the tokens of the body.
     pub fn tokens(&self) -> Vec<Token<'_>> {
         // The text was tokenised when it was read.
-        tokenize(&self.body, self.settings.lexer_mode()).unwrap_or_default()
+        tokenize_or_empty(&self.body, self.settings.lexer_mode())
     }
 
     /// Returns whether the object fails at run time if its definer does not exist.

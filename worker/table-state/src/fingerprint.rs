@@ -5,7 +5,7 @@
 //! so they are compared only within one version.
 use dm_schema::{
     Column, Key, SqlMode, TableModel, TypeKind,
-    lex::{Cursor, tokenize},
+    lex::{Cursor, tokenize_or_empty},
     quote_identifier,
 };
 use serde::{Deserialize, Serialize};
@@ -139,7 +139,7 @@ fn key_text(key: &Key) -> String {
 /// Hashes a definition's text without the parts that change although nobody has altered the table. The order of its
 /// lines does not count, because a server sorts the indexes again whenever it rebuilds a table.
 fn hash_details(create: &str) -> u64 {
-    let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(create, SqlMode::default());
     let body = tokens.iter().position(|token| token.is_punct('(')).unwrap_or(0);
     let mut cursor = Cursor::new(&tokens[body..]);
 
@@ -178,7 +178,7 @@ fn hash_details(create: &str) -> u64 {
 pub fn storage_options(sql: &str) -> Vec<&'static str> {
     // TiDB prints its own options in comments, and MariaDB quotes those of an engine.
     let sql = sql.replace("`ENCRYPTED`", "ENCRYPTED");
-    let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
+    let tokens = tokenize_or_empty(&sql, SqlMode::default());
 
     let is_tidb_option = |option: &str| sql.contains("/*T!") && sql.contains(option);
     STORAGE_OPTIONS

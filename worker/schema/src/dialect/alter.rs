@@ -101,8 +101,7 @@ pub(super) fn adapt_alter_table(
                     rename_as_change(edits, outline, table, range);
                 }
             }
-            // An unknown clause stays as it is written, and the target accepts or rejects it.
-            Some(Operation::Unknown) => {}
+            // Any other clause, even an unknown one, stays as it is written.
             _ => {}
         }
     }

@@ -38,8 +38,7 @@ fn columns_of_clause(clause: &AlterClause<'_>) -> Vec<ColumnTokens> {
             c.take();
             vec![ColumnTokens { name: skip_to_column_name(c), previous: Some(previous) }]
         }
-        // The position of a definition in an unknown clause cannot be guessed.
-        Operation::Unknown => Vec::new(),
+        // The other known clauses define no column, and a definition in an unknown one cannot be located.
         _ => Vec::new(),
     }
 }
