@@ -90,8 +90,8 @@ pub(crate) fn parse_origins(given: Option<Vec<String>>, code: Code) -> Result<Ve
             host.is_some_and(|host| !host.is_empty() && !host.contains(['/', '*', '@', ' ', '?', '#']));
         if !is_origin {
             return Err(code.error(format!(
-"`allowed-origins`: `{text}` is not an origin such as `https://dm.example` or `http://10.0.0.1:8080`"
-)));
+                "`allowed-origins`: `{text}` is not an origin such as `https://dm.example` or `http://10.0.0.1:8080`"
+            )));
         }
         origins.push(origin);
     }
