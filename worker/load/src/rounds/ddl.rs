@@ -33,11 +33,13 @@ impl Rounds<'_> {
             .any(|name| matches!(self.load.rules.online_ddl_role(name), OnlineDdlRole::Shadow(_)));
         let drops_shadow =
             names_shadow && statement.statements.iter().any(|part| part.kind == DdlKind::DropTable);
+
         let names_table = |name: &TableName| {
             let state = self.load.ledger.lock();
             state.tables.contains_key(name)
                 || (name.is_schema() && state.tables.keys().any(|table| table.schema == name.schema))
         };
+
         let awaits_tables = self.load.ledger.lock().header.creates_late;
         awaits_tables
             || drops_shadow
@@ -50,6 +52,7 @@ impl Rounds<'_> {
         let may_add_key =
             statement.statements.iter().any(|part| part.new_name.is_some() || part.tables.len() > 1)
                 || statement.sql.to_ascii_uppercase().contains("REFERENCES");
+
         let order = self.order.lock();
         let named = NamedObjects::of(&statement.statements);
         let mut targets = named.iter().filter_map(|name| self.load.rules.target_of(name).ok()?);
@@ -70,6 +73,7 @@ impl Rounds<'_> {
         );
         self.announced.lock().clear();
         self.end_late_creation().await?;
+
         let keeps_indexes = |part: &&DdlStatement| {
             matches!(part.kind, DdlKind::TruncateTable | DdlKind::CreateDatabase | DdlKind::AlterDatabase)
         };
@@ -78,12 +82,14 @@ impl Rounds<'_> {
         ));
         // The statement may refer to a deferred index, or change the columns by which the manifest defines it.
         self.load.indexes.build(|table| named.contains(&table.entry.source())).await?;
+
         for part in statement.statements.iter().filter(|part| needs_all_rows(part)) {
             let tables = &part.tables;
             if ledger.lock().incomplete().any(|(name, _)| tables.contains(name)) {
                 self.reset_for_statement(tables, definitions).await?;
             }
         }
+
         let online = definitions.online_ddls();
         for change in online.iter().filter(|change| swap_adds_unique_key(change, &statement.statements)) {
             let real = change.real_table();
@@ -92,27 +98,34 @@ impl Rounds<'_> {
                     .await?;
             }
         }
+
         self.carry_ranges(statement, definitions).await?;
         self.settle(definitions).await?;
+
         let has_changed = {
             let mut state = ledger.lock();
             let mut has_changed = false;
-            for (_, table) in state
-                .tables
-                .iter_mut()
-                .filter(|(name, table)| table.entry.defers_indexes && named.contains(name))
-            {
-                table.entry.defers_indexes = false;
-                table.lacks_indexes = false;
-                ledger.progress.mark_indexes_built(table.progress_index);
-                has_changed = true;
+            for (name, table) in &mut state.tables {
+                if table.entry.defers_indexes && named.contains(name) {
+                    table.entry.defers_indexes = false;
+                    table.lacks_indexes = false;
+                    ledger.progress.mark_indexes_built(table.progress_index);
+                    has_changed = true;
+                }
             }
+
             let names = moved_tables(state.tables.keys(), &statement.statements, rules, online);
-            state.header.pending =
-                (!names.is_empty()).then(|| PendingMoves { transaction: txn.to_string(), names });
+            state.header.pending = if names.is_empty() {
+                None
+            } else {
+                Some(PendingMoves { transaction: txn.to_string(), names })
+            };
             has_changed || state.header.pending.is_some()
         };
-        if has_changed { ledger.store().await } else { Ok(()) }
+        if has_changed {
+            ledger.store().await?;
+        }
+        Ok(())
     }
 
     /// Resets the tables of a statement that needs all their rows. Fails if one of them may not be emptied.
@@ -128,6 +141,7 @@ impl Rounds<'_> {
                 kept.push(name.clone());
             }
         }
+
         let Some(first) = kept.first() else { return Ok(()) };
         let message = format!(
             "a DDL statement exchanges rows between {first} and a table that is not completely copied"
@@ -166,17 +180,22 @@ impl Rounds<'_> {
             .pending
             .take_if(|pending| attachment.executed().contains_text(&pending.transaction));
         let Some(pending) = pending else { return Ok(()) };
+
+        // All old names are removed before a new name is inserted, because two tables may swap their names.
         let mut renamed = Vec::new();
-        for (old, new) in pending.names {
-            let old = TableName::new(old.0, old.1);
-            let new = new.map(|(schema, table)| TableName::new(schema, table));
-            let target = new.as_ref().map(|new| rules.target_of(new)).transpose()?.flatten();
-            match new.zip(target) {
-                Some(names) => renamed.extend(ledger.lock().tables.remove(&old).map(|table| (table, names))),
-                None => ledger.remove(&old),
+        for ((old_schema, old_table), new) in pending.names {
+            let old = TableName::new(old_schema, old_table);
+            if let Some(new) = new.map(|(schema, table)| TableName::new(schema, table))
+                && let Some(target) = rules.target_of(&new)?
+            {
+                let table = ledger.lock().tables.remove(&old);
+                renamed.extend(table.map(|table| (table, new, target)));
+            } else {
+                ledger.remove(&old);
             }
         }
-        for (mut table, (source, target)) in renamed {
+
+        for (mut table, source, target) in renamed {
             table.entry.set_names(&source, &target);
             ledger.progress.rename_table(table.progress_index, &source);
             ledger.remove(&source);
@@ -215,20 +234,10 @@ fn moved_tables<'t>(
         // The target keeps the table, unless a later statement abandons the swap.
         return moved;
     }
+
     for table in tables {
-        let after = parts.iter().try_fold(table, |name, part| match (part.subject(), &part.new_name) {
-            (Some(database), _) if part.kind == DdlKind::DropDatabase && database.schema == name.schema => {
-                None
-            }
-            _ if online.iter().any(|change| change.is_abandoned_by(part) && change.real_table() == *name) => {
-                None
-            }
-            (subject, _) if subject != Some(name) => Some(name),
-            _ if part.kind == DdlKind::DropTable => None,
-            // An online schema change replaces the source's table, but only alters the target's.
-            (_, Some(new)) if rules.online_ddl_role(&new.name) == OnlineDdlRole::Ordinary => Some(&new.name),
-            _ => Some(name),
-        });
+        let after = parts.iter().try_fold(table, |name, part| name_after(name, part, rules, online));
+
         // Such a statement can only be skipped. The load then owes the target the table that has taken the name.
         let is_replaced = after.is_some_and(|after| !rules.migrates(after))
             && parts.iter().any(|part| part.new_name.as_ref().is_some_and(|new| new.name == *table));
@@ -237,4 +246,32 @@ fn moved_tables<'t>(
         }
     }
     moved
+}
+
+/// Returns the name that a table has after one statement, or `None` if the statement drops the table.
+fn name_after<'n>(
+    name: &'n TableName,
+    part: &'n DdlStatement,
+    rules: &Rules,
+    online: &[StoredOnlineDdl],
+) -> Option<&'n TableName> {
+    let drops_database = part.kind == DdlKind::DropDatabase
+        && part.subject().is_some_and(|database| database.schema == name.schema);
+    let abandons_swap =
+        online.iter().any(|change| change.is_abandoned_by(part) && change.real_table() == *name);
+    if drops_database || abandons_swap {
+        return None;
+    }
+    if part.subject() != Some(name) {
+        return Some(name);
+    }
+    if part.kind == DdlKind::DropTable {
+        return None;
+    }
+
+    match &part.new_name {
+        // An online schema change replaces the source's table, but only alters the target's.
+        Some(new) if rules.online_ddl_role(&new.name) == OnlineDdlRole::Ordinary => Some(&new.name),
+        _ => Some(name),
+    }
 }

@@ -202,12 +202,13 @@ fn add_expression_dependences(
 
 /// Returns the column of the `ALTER COLUMN name SET DEFAULT` whose DEFAULT is the token at `index`.
 fn column_with_new_default(alter: &AlterTable<'_>, index: usize) -> Option<String> {
-    let sets_default_there =
-        |mut c: Cursor<'_, '_>| c.take().is_some() && c.eat_word("SET") && c.index() == index;
-    alter
-        .clauses_with(Operation::Alter(Altered::Column))
-        .find(|clause| sets_default_there(clause.operands()))?
-        .name()
+    let clause =
+        alter.clauses_with(Operation::Alter(Altered::Column)).find(|clause| clause.range.contains(&index))?;
+    // MySQL 5.7 accepts a qualified name, whose last part is the column.
+    match &alter.tokens()[clause.range.start..index] {
+        [.., name, set] if set.is_word("SET") => Some(name.identifier()?.into_owned()),
+        _ => None,
+    }
 }
 
 /// Returns the time zone dependence of converting a column's existing values.
