@@ -144,7 +144,11 @@ async fn check_server(
         Some(mut watch) if extent == Extent::OnePeriod => {
             watch.detector.take().map(|detector| (watch, detector))
         }
-        _ => None,
+        previous => {
+            // The server may limit the account's connections, so the previous stream closes before a new one opens.
+            drop(previous);
+            None
+        }
     };
     let mut end = None;
     let (mut watch, mut detector) = match open_stream {
