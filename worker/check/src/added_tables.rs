@@ -10,8 +10,8 @@ use dm_schema::quote_string;
 use dm_target::{ExecutedSet, MetaTable};
 use dm_worker_core::{
     added::{ADDED_TABLES, RuleChangeCheck, RuleChangeDecision},
-    checkpoint::rule_history::PreviousRules,
-    rules::stored::rules_text,
+    checkpoint::PreviousRules,
+    rules::rules_text,
 };
 use dm_worker_db::{
     connection::is_missing_object,

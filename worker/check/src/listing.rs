@@ -5,7 +5,7 @@ use dm_proto::{
     worker::{TableTarget, TablesRequest, TablesResponse},
 };
 use dm_schema::TableName;
-use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, rules::Rules};
+use dm_worker_core::{checkpoint::read_lookalikes, rules::Rules};
 use dm_worker_db::{
     catalog,
     failure::{Failure, from_mysql},

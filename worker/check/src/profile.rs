@@ -7,7 +7,7 @@ use dm_proto::{
 };
 use dm_schema::{SqlMode, TableModel, TableName, Transcoder, TypeKind, lex::tokenize_or_empty};
 use dm_target::{Feature, Profile, probe};
-use dm_worker_core::{context::target_address, target_server::errors::classify_target_error};
+use dm_worker_core::{context::target_address, target_server::classify_target_error};
 use dm_worker_db::{
     catalog,
     failure::{Failure, RetryPolicy, from_mysql},

@@ -5,7 +5,7 @@ use dm_proto::{
 };
 use dm_schema::TableName;
 use dm_worker_core::{
-    checkpoint::lookalikes::read_lookalikes,
+    checkpoint::read_lookalikes,
     rules::{OnlineDdlRole, Rules},
 };
 use dm_worker_db::{

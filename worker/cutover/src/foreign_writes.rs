@@ -9,11 +9,7 @@ use dm_target::{ExecutedSet, MetaTable};
 use dm_worker_core::{
     context::Process,
     rules::Rules,
-    transaction::{
-        Transaction,
-        observer::{Observed, TransactionObserver},
-        spool::SpooledEvent,
-    },
+    transaction::{Observed, SpooledEvent, Transaction, TransactionObserver},
 };
 use dm_worker_db::{
     failure::Failure,

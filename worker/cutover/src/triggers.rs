@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_dial::error_number::{ER_BAD_DB_ERROR, ER_BAD_FIELD_ERROR};
 use dm_schema::{TableName, quote_identifier, quote_string};
 use dm_target::MetaTable;
-use dm_worker_core::checkpoint::lookalikes::read_lookalikes;
+use dm_worker_core::checkpoint::read_lookalikes;
 use dm_worker_db::{
     catalog,
     connection::{BatchQuery, is_missing_object_code},

@@ -3,7 +3,7 @@ use dm_proto::{
     error::Code,
     worker::{DiffDetailsRequest, DiffDetailsResponse},
 };
-use dm_worker_core::{context::Process, target_server::errors::classify_target_error};
+use dm_worker_core::{context::Process, target_server::classify_target_error};
 use dm_worker_db::failure::Failure;
 use futures::future::BoxFuture;
 

@@ -1,7 +1,7 @@
 //! Why the comparison of a table stops early.
 use dm_proto::error::Code;
 use dm_target::DiffWriter;
-use dm_worker_core::target_server::errors::classify_target_error;
+use dm_worker_core::target_server::classify_target_error;
 use dm_worker_db::failure::Failure;
 
 /// An event that ends the current comparison of a table.

@@ -13,7 +13,7 @@ use dm_schema::TableName;
 use dm_target::DiffWriter;
 use dm_worker_core::{
     context::{SubtaskContext, target_spec},
-    target_server::errors::classify_target_error,
+    target_server::classify_target_error,
     verification::{self, Outcome},
 };
 use dm_worker_db::failure::Failure;

@@ -3,8 +3,8 @@ use std::{sync::Arc, time::Duration};
 
 use dm_proto::pb::DiffMode;
 use dm_table_state::Obstacle;
-use dm_worker_core::tables::provenance::{find_other_owners, read_history};
-use dm_worker_core::{target_server::errors::classify_target_error, verification};
+use dm_worker_core::tables::{find_other_owners, read_history};
+use dm_worker_core::{target_server::classify_target_error, verification};
 use dm_worker_db::failure::Failure;
 use dm_worker_scan::KeyBound;
 use futures::{StreamExt, stream::FuturesOrdered};

@@ -11,7 +11,7 @@ use dm_table_state::{Permit, action::Repair};
 use dm_target::DiffWriter;
 use dm_worker_core::{
     context::{SubtaskContext, target_spec},
-    target_server::errors::classify_target_error,
+    target_server::classify_target_error,
     verification::Outcome,
 };
 use dm_worker_db::failure::Failure;

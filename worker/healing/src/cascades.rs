@@ -9,9 +9,7 @@ use std::{
 
 use dm_binlog::{RowsEvent, RowsKind, Value};
 use dm_schema::{TableModel, TableName, TypeKind, quote_identifier};
-use dm_worker_core::{
-    context::SubtaskContext, tables::registry::TableRegistry, target_server::TargetCatalog,
-};
+use dm_worker_core::{context::SubtaskContext, tables::TableRegistry, target_server::TargetCatalog};
 use dm_worker_db::failure::Failure;
 
 /// The limits of the keys that are kept in memory and sent in one query, and of the foreign keys that it follows.

@@ -14,10 +14,7 @@ use dm_worker_check::print_on_target;
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
-    tables::{
-        parse_definition,
-        target_definitions::{parse_printed, printed_definition},
-    },
+    tables::{parse_definition, parse_printed, printed_definition},
     translation::{definition_dialect, preview_target_definition, unsupported_table_reason},
 };
 use dm_worker_db::failure::Failure;

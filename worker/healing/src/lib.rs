@@ -8,7 +8,7 @@ mod surplus;
 mod verify;
 
 use dm_table_state::Ledger;
-use dm_worker_core::{context::SubtaskContext, tables::provenance::read_provenance, verification};
+use dm_worker_core::{context::SubtaskContext, tables::read_provenance, verification};
 use dm_worker_db::failure::Failure;
 
 pub use self::{

@@ -10,10 +10,10 @@ use dm_worker_core::{
     metrics::HealingAction,
     rules::Rules,
     tables::{
-        PersistedDefinitions, parse_definition, provenance::read_provenance, registry::TableRegistry,
-        target_definitions::check_definitions, unexplained::foreign_column,
+        PersistedDefinitions, TableRegistry, check_definitions, foreign_column, parse_definition,
+        read_provenance,
     },
-    target_server::errors::classify_target_error,
+    target_server::classify_target_error,
     verification::{self, Ownership, RowEffect, Suspicion},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy, TableFault};

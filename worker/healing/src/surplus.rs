@@ -14,9 +14,9 @@ use dm_target::{ExecutedSet, ResumePoint};
 use dm_worker_core::{
     added::objects_changed_by,
     context::SubtaskContext,
-    tables::registry::TableRegistry,
+    tables::TableRegistry,
     target_server::TargetCatalog,
-    transaction::{binlog_range::BinlogRange, spool::SpooledEvent},
+    transaction::{BinlogRange, SpooledEvent},
 };
 use dm_worker_db::{
     catalog::count_rows, connection::QueryTimeout, failure::Failure, source::corrupt_event_failure,

@@ -8,16 +8,13 @@ use dm_table_state::{
     action::{DropTable, Repair},
 };
 use dm_worker_core::{
-    checkpoint::stored::{StoredTable, StoredTables},
+    checkpoint::{StoredTable, StoredTables},
     context::{Backoff, SubtaskContext},
     guards::idle_side::has_no_foreign_write,
     metrics::HealingAction,
     tables::{
-        parse_definition,
-        provenance::read_provenance,
-        registry::TableRegistry,
-        target_definitions::{compare_definition, printed_definition},
-        unexplained::foreign_column,
+        TableRegistry, compare_definition, foreign_column, parse_definition, printed_definition,
+        read_provenance,
     },
     target_server::TargetCatalog,
     verification::{self, Outcome, RowEffect, Suspicion, TableResult},

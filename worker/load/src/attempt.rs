@@ -6,8 +6,7 @@ use dm_proto::config::OnDuplicate;
 use dm_schema::TableName;
 use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
-    checkpoint::rule_history::BaseStream, context::SubtaskContext, rules::Rules,
-    tables::suspect_unchecked_tables,
+    checkpoint::BaseStream, context::SubtaskContext, rules::Rules, tables::suspect_unchecked_tables,
 };
 use dm_worker_db::{connection::SharedConnection, failure::Failure};
 use dm_worker_objects::{copy_objects, refresh_statistics};

@@ -7,10 +7,10 @@ use dm_proto::error::Scope;
 use dm_schema::{Dialect, Key, TableName};
 use dm_target::{Attachment, DdlTracking, Feature, MAX_INDEX_BUILDS, TargetError};
 use dm_worker_core::{
-    checkpoint::stored::StoredTable,
+    checkpoint::StoredTable,
     context::{IndexMethod, SubtaskContext},
     rules::Rules,
-    tables::{names::table_number, parse_definition, target_definitions::Alteration},
+    tables::{Alteration, parse_definition, table_number},
     target_server::{OnlineLog, TargetCatalog},
     translation::{self, rename_definition},
 };

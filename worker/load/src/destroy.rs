@@ -6,12 +6,9 @@ use dm_table_state::{
 };
 use dm_target::{Attachment, DdlClass, DdlStep};
 use dm_worker_core::{
-    checkpoint::stored::StoredTable,
+    checkpoint::StoredTable,
     context::SubtaskContext,
-    tables::{
-        provenance::read_history,
-        target_definitions::{check_definitions, record_replaced_tables},
-    },
+    tables::{check_definitions, read_history, record_replaced_tables},
 };
 use dm_worker_db::{catalog::Occupancy, failure::Failure};
 

@@ -4,8 +4,7 @@ use dm_schema::TableName;
 use dm_table_state::Obstacle;
 use dm_target::TargetError;
 use dm_worker_core::{
-    checkpoint::reload_advice::reload_instructions, context::SubtaskContext,
-    target_server::errors::target_failure,
+    checkpoint::reload_instructions, context::SubtaskContext, target_server::target_failure,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use dm_worker_scan::CONCURRENT_DDL_WORKAROUND;

@@ -5,11 +5,11 @@ use dm_schema::{TableName, quote_string};
 use dm_table_state::{Obstacle, OtherOrigins, TargetHistory};
 use dm_target::{MetaTable, RULES_ROW};
 use dm_worker_core::{
-    checkpoint::{rule_history::StoredRules, stored_format::checkpoint_tables_sql},
+    checkpoint::{StoredRules, checkpoint_tables_sql},
     context::SubtaskContext,
     guards::switched_tables::SwitchedTables,
-    rules::{Rules, stored::parse_rules_text},
-    tables::other_sources::OtherSources,
+    rules::{Rules, parse_rules_text},
+    tables::OtherSources,
 };
 use dm_worker_db::{connection::BatchQuery, failure::Failure};
 use futures::future::BoxFuture;

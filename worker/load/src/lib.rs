@@ -34,10 +34,10 @@ use std::{convert::Infallible, time::Duration};
 
 use dm_target::{Attachment, ResumeState, TargetError};
 use dm_worker_core::{
-    checkpoint::rule_history::BaseStream,
+    checkpoint::BaseStream,
     context::SubtaskContext,
     online_load::StreamRunner,
-    rules::{Rules, stored::parse_rules_text},
+    rules::{Rules, parse_rules_text},
     unit::{Unit, UnitEnd},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};

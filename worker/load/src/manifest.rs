@@ -11,10 +11,8 @@ use dm_schema::TableName;
 use dm_target::ChunkState;
 use dm_worker_core::{
     checkpoint::{
-        applied_before::{AddedRules, AppliedBefore, LoadOverlap, LoadedTable},
-        compression::{compress_if_large, decompress_if_needed},
-        reload_advice::reload_instructions,
-        rule_history::BaseStream,
+        AddedRules, AppliedBefore, BaseStream, LoadOverlap, LoadedTable, compress_if_large,
+        decompress_if_needed, reload_instructions,
     },
     context::SubtaskContext,
 };
@@ -33,7 +31,7 @@ pub struct LoadManifest {
     /// The position at which the tables had their definitions, followed by those of later snapshots.
     pub snapshots: Vec<SnapshotPoint>,
     pub tables: Vec<ManifestTable>,
-    /// The rules that selected and routed the tables, see [`dm_worker_core::rules::stored::load_rules_text`]. Earlier
+    /// The rules that selected and routed the tables, see [`dm_worker_core::rules::load_rules_text`]. Earlier
     /// releases did not store them.
     #[serde(default)]
     pub rules: Option<String>,

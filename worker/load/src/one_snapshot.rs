@@ -8,10 +8,10 @@ use dm_proto::error::Code;
 use dm_schema::{TableName, becomes_innodb};
 use dm_target::Feature;
 use dm_worker_core::{
-    checkpoint::{lookalikes::source_lookalikes, stored::StoredTable},
+    checkpoint::{StoredTable, source_lookalikes},
     context::SubtaskContext,
     guards::{loops::LoopGuard, replica::unlogged_changes},
-    rules::stored::{load_rules_text, load_selection},
+    rules::{load_rules_text, load_selection},
     tables::parse_definition,
 };
 use dm_worker_db::{

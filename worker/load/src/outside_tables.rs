@@ -8,8 +8,8 @@ use dm_schema::TableName;
 use dm_table_state::{Consent, action::DropTable};
 use dm_target::TargetError;
 use dm_worker_core::{
-    checkpoint::stored::StoredTables,
-    tables::{provenance::read_provenance, registry::TableRegistry},
+    checkpoint::StoredTables,
+    tables::{TableRegistry, read_provenance},
     verification,
 };
 use dm_worker_db::{

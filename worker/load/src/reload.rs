@@ -8,7 +8,7 @@ use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
     context::{SubtaskContext, foreign_key_checks},
     rules::Rules,
-    tables::provenance::{Provenance, read_history},
+    tables::{Provenance, read_history},
     target_server::TargetCatalog,
     verification,
 };

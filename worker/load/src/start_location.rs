@@ -7,7 +7,7 @@ use dm_proto::{
     worker::{LoadProgress, TableProgress},
 };
 use dm_target::ResumeState;
-use dm_worker_core::{checkpoint::stored::StoredTable, context::SubtaskContext};
+use dm_worker_core::{checkpoint::StoredTable, context::SubtaskContext};
 use dm_worker_db::failure::Failure;
 
 use super::manifest::{LoadManifest, ManifestTable};

@@ -1,6 +1,6 @@
 //! The session settings that a server stores with an object.
 use dm_schema::{SqlMode, charset::normalise_charset, quote_string};
-use dm_worker_core::transaction::text::encoding_of;
+use dm_worker_core::transaction::encoding_of;
 use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::config::{ObjectGroup, SubtaskConfig};
 use dm_schema::TableName;
-use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, rules::Rules};
+use dm_worker_core::{checkpoint::read_lookalikes, rules::Rules};
 use dm_worker_db::{catalog, failure::Failure, server::ServerInfo};
 use mysql_async::Conn;
 

@@ -15,7 +15,7 @@ use dm_worker_core::{
     context::{SubtaskContext, target_spec},
     guards::is_ignored,
     rules::Rules,
-    transaction::assembler::Statement,
+    transaction::Statement,
 };
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},

@@ -11,7 +11,7 @@ use dm_schema::{
     lossless_change, narrower_columns, quote_identifier,
 };
 use dm_worker_core::{
-    checkpoint::stored::StoredTable,
+    checkpoint::StoredTable,
     context::SubtaskContext,
     rules::Rules,
     target_server::{self, TargetCatalog},

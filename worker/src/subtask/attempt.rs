@@ -11,12 +11,12 @@ use dm_proto::{
 };
 use dm_target::{Attachment, Profile, ResumeState, TargetAddress, TargetError, probe};
 use dm_worker_core::{
-    checkpoint::{reload_advice::complete_reload_advice, rule_history::BaseStream},
+    checkpoint::{BaseStream, complete_reload_advice},
     context::{ApplyGate, Process, RetryHints, SubtaskContext, target_address},
     desired::DesiredSubtask,
     guards::roles::ensure_target_not_demoted,
     status::{HostNames, SubtaskStatus},
-    target_server::errors::target_failure,
+    target_server::target_failure,
     unit::{Unit, UnitEnd},
     verification,
 };

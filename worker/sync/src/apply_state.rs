@@ -7,10 +7,10 @@ use dm_proto::worker::ShardDdl;
 use dm_schema::TableName;
 use dm_target::DdlStep;
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, StoredTable},
+    checkpoint::{PendingDdl, StoredTable},
     context::SubtaskContext,
     status::StreamWait,
-    tables::{registry::TableRegistry, schema_tracker::SchemaTracker, target_definitions::Alteration},
+    tables::{Alteration, SchemaTracker, TableRegistry},
     target_server::OnlineLog,
     verification::{self, PendingEvents, TableEvent},
 };

@@ -5,7 +5,7 @@ use dm_schema::{
     ddl::{DdlKind, UnsupportedFeature, parse},
     format_on_one_line,
 };
-use dm_worker_core::checkpoint::stored::StoredTables;
+use dm_worker_core::checkpoint::StoredTables;
 use dm_worker_db::failure::Failure;
 
 /// Returns a table's stored definition as a CREATE TABLE statement on one line. The original text is used

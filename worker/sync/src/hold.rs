@@ -8,7 +8,7 @@ use std::{
 use dm_binlog::BinlogPosition;
 use dm_worker_core::{
     context::{HeldAt, HoldRequest, SubtaskContext},
-    transaction::{Transaction, prepared_xa::PreparedXa, xid::XaStep},
+    transaction::{PreparedXa, Transaction, XaStep},
 };
 use dm_worker_db::failure::Failure;
 use tokio::sync::watch;

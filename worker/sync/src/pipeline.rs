@@ -32,15 +32,10 @@ use dm_worker_core::{
     online_load::{OnlineLoad, Until},
     rules::Rules,
     stream::{BinlogReader, LastEvent},
-    tables::registry::TableRegistry,
+    tables::TableRegistry,
     transaction::{
-        assembler::{Assembler, Transaction},
-        excluded::ExcludedTables,
-        gtid_order::GtidOrder,
-        operators::is_caused_by_event,
-        prepared_xa::PreparedXa,
-        recent::RecentTransactions,
-        spool_space::SpoolSpace,
+        Assembler, ExcludedTables, GtidOrder, PreparedXa, RecentTransactions, SpoolSpace, Transaction,
+        is_caused_by_event,
     },
 };
 use dm_worker_db::{failure::Failure, source::SourceGtids};

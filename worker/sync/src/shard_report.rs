@@ -8,9 +8,7 @@ use dm_proto::{
 };
 use dm_schema::{ALLOW_ZERO_DATES_SQL, is_staging_column, quote_identifier};
 use dm_target::ExecutedSet;
-use dm_worker_core::{
-    checkpoint::stored::StoredTable, context::SubtaskContext, tables::schema_tracker::SchemaTracker,
-};
+use dm_worker_core::{checkpoint::StoredTable, context::SubtaskContext, tables::SchemaTracker};
 use dm_worker_db::failure::Failure;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,6 +1,6 @@
 //! Converts between a shard's merge state and the form in which the checkpoint stores it.
 use dm_schema::ShardMergeState;
-use dm_worker_core::checkpoint::stored::StoredTable;
+use dm_worker_core::checkpoint::StoredTable;
 use dm_worker_db::failure::Failure;
 
 /// Returns the merge state that is stored with a shard's definition, or an empty state.

@@ -6,7 +6,7 @@ use dm_proto::{
     pb::FailedTransaction,
     worker::StopPoint,
 };
-use dm_worker_core::{context::SubtaskContext, transaction::operators::is_caused_by_event};
+use dm_worker_core::{context::SubtaskContext, transaction::is_caused_by_event};
 use dm_worker_db::failure::{Failure, RetryPolicy};
 
 /// Returns whether skipping the event would be harmful advice. With a full disk, skipping loses the event's

@@ -5,8 +5,7 @@ use dm_target::{
     TxnId,
 };
 use dm_worker_core::{
-    context::SubtaskContext, status::StreamWait, target_server::errors::target_failure,
-    transaction::text::abbreviate_sql,
+    context::SubtaskContext, status::StreamWait, target_server::target_failure, transaction::abbreviate_sql,
 };
 use dm_worker_db::failure::Failure;
 

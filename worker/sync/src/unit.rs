@@ -10,17 +10,14 @@ use std::{
 use dm_replication::StartAt;
 use dm_target::{Attachment, ExecutedSet, ResumePoint, ResumeState, TargetError, TxnId};
 use dm_worker_core::{
-    checkpoint::{
-        resume_location::ResumeLocation,
-        verify_source::{SourceVerification, verify_source_fingerprint},
-    },
+    checkpoint::{ResumeLocation, SourceVerification, verify_source_fingerprint},
     context::SubtaskContext,
     metrics::SubtaskSyncMetrics,
     online_load::OnlineLoad,
     status::NeededBinlog,
     stream::{BinlogFeed, BinlogReader},
-    target_server::errors::target_failure,
-    transaction::recent::RecentTransactions,
+    target_server::target_failure,
+    transaction::RecentTransactions,
     unit::{Unit, UnitEnd},
     verification,
 };

@@ -14,7 +14,7 @@ use dm_target::{
 };
 use dm_worker_core::{
     context::SubtaskContext,
-    target_server::errors::target_failure,
+    target_server::target_failure,
     unit::{Unit, UnitEnd},
 };
 use dm_worker_db::{

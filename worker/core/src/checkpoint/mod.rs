@@ -1,24 +1,24 @@
 //! The checkpoint records that several units share, and the checks that a checkpoint still matches its
 //! source.
-pub mod applied_before;
+mod applied_before;
 mod applied_state;
-pub mod compression;
-pub mod dm_checkpoint;
+mod compression;
+mod dm_checkpoint;
 mod earlier_gtids;
 mod galera;
 mod late_replica;
-pub mod lookalikes;
+mod lookalikes;
 mod previous_identities;
-pub mod reload_advice;
-pub mod resume_location;
-pub mod rule_history;
-pub mod source_continuity;
-pub mod start;
-pub mod stored;
-pub mod stored_format;
-pub mod switch_start;
-pub mod unapplied_ddl;
-pub mod verify_source;
+mod reload_advice;
+mod resume_location;
+mod rule_history;
+mod source_continuity;
+mod start;
+mod stored;
+mod stored_format;
+mod switch_start;
+mod unapplied_ddl;
+mod verify_source;
 
 pub use self::{
     applied_before::{AddedRules, AppliedBefore, LoadOverlap, LoadedTable, SafeModeWindow},

@@ -1,10 +1,10 @@
 //! Decides which tables and rows a subtask migrates, and what the tables are called on the target.
-pub mod expressions;
+mod expressions;
 pub(crate) mod hashes;
 mod lookalikes;
 mod online_names;
 pub(crate) mod row_filter;
-pub mod stored;
+mod stored;
 
 pub use self::{
     expressions::RowImageKind,

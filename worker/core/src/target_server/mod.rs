@@ -1,6 +1,6 @@
 //! Reads definitions and settings from the target database. All writes go through `dm-target`.
 mod contents;
-pub mod errors;
+mod errors;
 mod online_log;
 mod target_catalog;
 mod time_zone;

@@ -1,21 +1,21 @@
 //! Source transactions: how they are assembled from binlog events and buffered until they commit.
-pub mod assembler;
-pub mod binlog_range;
-pub mod excluded;
-pub mod gtid_order;
-pub mod location;
+mod assembler;
+mod binlog_range;
+mod excluded;
+mod gtid_order;
+mod location;
 mod memory_tables;
-pub mod observer;
-pub mod operators;
-pub mod prepared_xa;
-pub mod recent;
+mod observer;
+mod operators;
+mod prepared_xa;
+mod recent;
 pub(crate) mod savepoint;
-pub mod spool;
-pub mod spool_space;
-pub mod statement;
-pub mod statement_dml;
-pub mod text;
-pub mod xid;
+mod spool;
+mod spool_space;
+mod statement;
+mod statement_dml;
+mod text;
+mod xid;
 
 pub use self::{
     assembler::Assembler,

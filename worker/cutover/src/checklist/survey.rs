@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
 use dm_schema::{TableName, is_system_schema, quote_string};
-use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, guards::visibility::named_schemas};
+use dm_worker_core::{checkpoint::read_lookalikes, guards::visibility::named_schemas};
 use dm_worker_db::{
     catalog,
     failure::Failure,

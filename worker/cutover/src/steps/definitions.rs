@@ -1,5 +1,5 @@
 //! Stores the new side's table definitions for the task that will read its binlog.
-use dm_worker_core::checkpoint::switch_start::StartDefinitions;
+use dm_worker_core::checkpoint::StartDefinitions;
 use dm_worker_db::{catalog, failure::Failure};
 
 use super::state::Steps;

@@ -9,7 +9,7 @@ use std::{
 use dm_table_state::Ledger;
 use dm_worker_core::{
     context::SubtaskContext,
-    tables::provenance::{find_other_owners, read_history},
+    tables::{find_other_owners, read_history},
     verification::{self, Outcome, TableResult},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};

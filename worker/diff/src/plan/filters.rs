@@ -8,7 +8,7 @@ use dm_schema::{
     FilterDecision,
     diff::{ShardDefinition, Side},
 };
-use dm_worker_core::rules::expressions::RowImageKind;
+use dm_worker_core::rules::RowImageKind;
 use dm_worker_db::failure::Failure;
 use dm_worker_scan::hide_from_optimiser;
 

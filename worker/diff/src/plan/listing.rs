@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use dm_proto::{diff::selects_table, error::shell_word};
 use dm_schema::TableName;
 use dm_worker_core::{
-    checkpoint::lookalikes::read_lookalikes,
+    checkpoint::read_lookalikes,
     guards::{is_ignored, visibility},
     rules::Rules,
 };

@@ -2,7 +2,7 @@
 use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_replication::StartAt;
-use dm_worker_core::{context::Process, rules::Rules, transaction::binlog_range::BinlogRange};
+use dm_worker_core::{context::Process, rules::Rules, transaction::BinlogRange};
 use dm_worker_db::{failure::Failure, source::read_binlog_status};
 
 use crate::servers::Source;

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use dm_binlog::{DecodeError, RowsEvent, RowsKind};
 use dm_schema::{TableModel, TableName, ddl::DdlKind, diff::ChangeKeys};
-use dm_worker_core::{rules::Rules, transaction::statement::Statement};
+use dm_worker_core::{rules::Rules, transaction::Statement};
 use dm_worker_db::failure::Failure;
 
 use crate::plan::listing::target_of;

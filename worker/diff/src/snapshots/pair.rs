@@ -14,7 +14,7 @@ use dm_schema::{TableModel, TableName};
 use dm_target::{AppliedState, ExecutedSet, TxnIdMode};
 use dm_worker_core::{
     context::{HeldAt, Hold},
-    target_server::errors::classify_target_error,
+    target_server::classify_target_error,
 };
 use dm_worker_db::failure::RetryPolicy;
 use futures::future::try_join_all;

@@ -10,11 +10,7 @@ use dm_schema::{TableName, diff::ChangeKeys};
 use dm_target::{AppliedState, ExecutedSet, ResumePoint};
 use dm_worker_core::{
     context::Process,
-    transaction::{
-        Transaction,
-        spool::SpooledEvent,
-        xid::{XaStep, Xid},
-    },
+    transaction::{SpooledEvent, Transaction, XaStep, Xid},
 };
 use dm_worker_db::{
     failure::Failure,

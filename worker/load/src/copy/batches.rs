@@ -5,7 +5,7 @@ use bytes::Bytes;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{CheckedRow, LoadDataWriter, LoadWriter, StrictModeNeeds, WriteError};
 use dm_target::{Batch, ChunkMark};
-use dm_worker_core::tables::names::table_number;
+use dm_worker_core::tables::table_number;
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use dm_worker_scan::{CHUNK_BYTES, KeyBound};
 

@@ -11,7 +11,7 @@ use dm_target::{Attachment, DdlClass, DdlObject, DdlPool, DdlStep, DdlTracking, 
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
-    tables::target_definitions::record_replaced_tables,
+    tables::record_replaced_tables,
     translation::{self, DEFINITION_SESSION, target_definition},
 };
 use dm_worker_db::{catalog, failure::Failure};

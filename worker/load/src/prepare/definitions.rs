@@ -3,10 +3,7 @@ use std::collections::BTreeMap;
 
 use dm_binlog::BinlogLocation;
 use dm_schema::TableName;
-use dm_worker_core::{
-    context::SubtaskContext, rules::Rules, tables::named_objects::NamedObjects,
-    transaction::binlog_range::BinlogRange,
-};
+use dm_worker_core::{context::SubtaskContext, rules::Rules, tables::NamedObjects, transaction::BinlogRange};
 use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, RetryPolicy},

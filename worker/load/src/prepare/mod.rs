@@ -7,7 +7,7 @@ mod upgrade;
 
 use dm_schema::TableName;
 use dm_target::{LoadState, ResumeState};
-use dm_worker_core::rules::{Rules, stored::load_rules_text};
+use dm_worker_core::rules::{Rules, load_rules_text};
 use dm_worker_db::{failure::Failure, source::connect_for_scan};
 use dm_worker_scan::{TableDefinition, list_tables};
 use mysql_async::Conn;

@@ -3,10 +3,10 @@ use dm_binlog::BinlogLocation;
 use dm_schema::{TableName, extracted_column_errors};
 use dm_table_state::{Consent, Obstacle, action::Empty};
 use dm_worker_core::{
-    checkpoint::start::read_fingerprint_text,
+    checkpoint::read_fingerprint_text,
     context::SubtaskContext,
     guards::loops::LoopGuard,
-    rules::{Rules, stored::load_rules_text},
+    rules::{Rules, load_rules_text},
     target_server::TargetCatalog,
     translation::{self, missing_extract_table_error},
 };

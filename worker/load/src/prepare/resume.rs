@@ -7,11 +7,9 @@ use dm_table_state::{
 };
 use dm_target::ResumeState;
 use dm_worker_core::{
-    checkpoint::{
-        reload_advice::reload_instructions, verify_source::check_binlog_retained, wait_for_late_replica,
-    },
+    checkpoint::{check_binlog_retained, reload_instructions, wait_for_late_replica},
     context::SubtaskContext,
-    rules::stored::{load_rules_text, load_selection},
+    rules::{load_rules_text, load_selection},
 };
 use dm_worker_db::{
     catalog::Occupancy,

@@ -4,16 +4,11 @@ use dm_target::{AddedTables, Attachment, CheckpointRow, ResumeState, StartPoint}
 use dm_worker_core::{
     added::RuleChange,
     checkpoint::{
-        build_start_point,
-        compression::compress_if_large,
-        lookalikes::lookalike_entries,
-        resume_location::set_first_resume_location,
-        rule_history::{BaseStream, StoredRules},
-        stored::StoredOnlineDdl,
-        verify_source::check_binlog_retained,
+        BaseStream, StoredOnlineDdl, StoredRules, build_start_point, check_binlog_retained,
+        compress_if_large, lookalike_entries, set_first_resume_location,
     },
     context::SubtaskContext,
-    rules::stored::rules_text,
+    rules::rules_text,
     tables::PersistedDefinitions,
     verification::{self, TableEvent},
 };

@@ -8,7 +8,7 @@ use std::{
 use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_proto::error::Code;
 use dm_schema::TableName;
-use dm_worker_core::{checkpoint::reload_advice::reload_instructions, context::SubtaskContext};
+use dm_worker_core::{checkpoint::reload_instructions, context::SubtaskContext};
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use serde_json::json;
 use tokio::{fs, io::AsyncReadExt};

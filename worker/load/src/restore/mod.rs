@@ -10,7 +10,7 @@ mod statements;
 
 use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
-    checkpoint::{build_start_point, verify_source::check_binlog_retained},
+    checkpoint::{build_start_point, check_binlog_retained},
     context::SubtaskContext,
     rules::Rules,
 };

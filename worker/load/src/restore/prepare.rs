@@ -6,9 +6,9 @@ use dm_proto::error::Code;
 use dm_schema::TableName;
 use dm_target::{Attachment, ChunkState, LoadState};
 use dm_worker_core::{
-    checkpoint::verify_source::check_binlog_retained,
+    checkpoint::check_binlog_retained,
     context::SubtaskContext,
-    rules::{Rules, stored::rules_text},
+    rules::{Rules, rules_text},
     target_server::TargetCatalog,
     translation::{self, unsupported_table_reason},
 };

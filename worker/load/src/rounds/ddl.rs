@@ -8,10 +8,10 @@ use dm_schema::{
 use dm_target::TxnId;
 use dm_worker_core::{
     added::moves_partition,
-    checkpoint::stored::StoredOnlineDdl,
+    checkpoint::StoredOnlineDdl,
     rules::{OnlineDdlRole, Rules},
-    tables::{named_objects::NamedObjects, schema_tracker::SchemaTracker},
-    transaction::assembler::Statement,
+    tables::{NamedObjects, SchemaTracker},
+    transaction::Statement,
 };
 use dm_worker_db::failure::Failure;
 

@@ -8,11 +8,8 @@ use dm_schema::TableName;
 use dm_worker_core::{
     context::foreign_key_checks,
     online_load::{LoadHalt, LoadStream},
-    tables::registry::TableRegistry,
-    transaction::{
-        Transaction,
-        spool::{SpooledEvent, SpooledRows},
-    },
+    tables::TableRegistry,
+    transaction::{SpooledEvent, SpooledRows, Transaction},
 };
 use dm_worker_db::failure::Failure;
 

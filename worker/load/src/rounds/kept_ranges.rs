@@ -10,9 +10,9 @@ use dm_schema::{
     keeps_values,
 };
 use dm_worker_core::{
-    checkpoint::stored::StoredTable,
-    tables::{provenance::read_provenance, schema_tracker::SchemaTracker},
-    transaction::assembler::Statement,
+    checkpoint::StoredTable,
+    tables::{SchemaTracker, read_provenance},
+    transaction::Statement,
     verification,
 };
 use dm_worker_db::failure::Failure;

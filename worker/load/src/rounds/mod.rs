@@ -24,8 +24,8 @@ use dm_schema::TableName;
 use dm_target::TxnId;
 use dm_worker_core::{
     online_load::{EventRouting, LoadHalt, LoadStream, OnlineLoad, Until, WindowRow},
-    tables::{registry::TableRegistry, schema_tracker::SchemaTracker, table::ReplicatedTable},
-    transaction::assembler::{Statement, Transaction},
+    tables::{ReplicatedTable, SchemaTracker, TableRegistry},
+    transaction::{Statement, Transaction},
 };
 use dm_worker_db::failure::Failure;
 use dm_worker_scan::{connect_to_same_server, read_binlog_end};

@@ -4,11 +4,11 @@ use std::{collections::BTreeSet, time::Duration};
 use dm_binlog::{BinlogPosition, Flavor};
 use dm_target::strip_auto_increment;
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, StoredTable},
+    checkpoint::{PendingDdl, StoredTable},
     context::SnapshotBounds,
-    tables::{named_objects::NamedObjects, registry::TableRegistry, schema_tracker::SchemaTracker},
+    tables::{NamedObjects, SchemaTracker, TableRegistry},
     target_server::TargetCatalog,
-    transaction::binlog_range::BinlogRange,
+    transaction::BinlogRange,
 };
 use dm_worker_db::failure::Failure;
 use dm_worker_scan::{

@@ -6,9 +6,9 @@ use dm_binlog::BinlogPosition;
 use dm_schema::TableName;
 use dm_target::strip_auto_increment;
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, StoredTable},
+    checkpoint::{PendingDdl, StoredTable},
     online_load::LoadStream,
-    tables::named_objects::NamedObjects,
+    tables::NamedObjects,
 };
 use dm_worker_db::failure::Failure;
 use dm_worker_scan::read_binlog_end;

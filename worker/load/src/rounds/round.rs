@@ -11,7 +11,7 @@ use dm_schema::TableName;
 use dm_worker_core::{
     guards::format_name_list,
     online_load::{LoadHalt, LoadStream, Until},
-    tables::schema_tracker::SchemaTracker,
+    tables::SchemaTracker,
 };
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},

@@ -5,8 +5,8 @@ use dm_binlog::{RowsEvent, RowsKind};
 use dm_schema::{RowChange, TableName};
 use dm_worker_core::{
     online_load::{EventRouting, RowRouting},
-    tables::table::ReplicatedTable,
-    transaction::{assembler::Transaction, xid::XaStep},
+    tables::ReplicatedTable,
+    transaction::{Transaction, XaStep},
 };
 use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
 use dm_worker_scan::{KeyBound, SplitKey};

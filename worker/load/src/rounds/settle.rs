@@ -8,9 +8,9 @@ use dm_schema::TableName;
 use dm_table_state::{Consent, Obstacle, Permit, action::Empty};
 use dm_target::CheckpointUpdate;
 use dm_worker_core::{
-    checkpoint::{rule_history::StoredRules, stored::StoredTable},
+    checkpoint::{StoredRules, StoredTable},
     context::foreign_key_checks,
-    tables::{provenance::read_provenance, schema_tracker::SchemaTracker},
+    tables::{SchemaTracker, read_provenance},
     target_server::TargetCatalog,
     verification,
 };

@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
-use dm_worker_core::{context::SnapshotBounds, online_load::WindowRow, tables::table::ReplicatedTable};
+use dm_worker_core::{context::SnapshotBounds, online_load::WindowRow, tables::ReplicatedTable};
 use dm_worker_scan::KeyBound;
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};

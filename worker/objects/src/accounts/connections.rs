@@ -8,7 +8,7 @@ use dm_proto::{
 };
 use dm_schema::{TableName, quote_identifier};
 use dm_worker_core::{
-    checkpoint::{lookalikes::read_lookalikes, switch_start::StartDefinitions},
+    checkpoint::{StartDefinitions, read_lookalikes},
     rules::Rules,
 };
 use dm_worker_db::{

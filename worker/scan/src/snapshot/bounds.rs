@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
 use dm_replication::StartAt;
-use dm_worker_core::{context::SnapshotBounds, transaction::binlog_range::BinlogRange};
+use dm_worker_core::{context::SnapshotBounds, transaction::BinlogRange};
 use dm_worker_db::{
     connection::BatchQuery,
     failure::Failure,

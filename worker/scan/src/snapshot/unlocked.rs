@@ -7,7 +7,7 @@
 use dm_binlog::{BinlogLocation, Flavor, GtidSet};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
-use dm_worker_core::{context::SubtaskContext, transaction::binlog_range::BinlogRange};
+use dm_worker_core::{context::SubtaskContext, transaction::BinlogRange};
 use dm_worker_db::failure::{Failure, UNPARSEABLE_GTIDS_WORKAROUND};
 
 use super::{Snapshot, begin_snapshot, mysql_position};

@@ -3,7 +3,7 @@ use dm_proto::UnitKind;
 use dm_table_state::Ledger;
 use dm_target::{Attachment, LOAD_STREAM, ResumeState, TargetSpec};
 use dm_worker_core::{
-    checkpoint::lookalikes::restore_lookalikes,
+    checkpoint::restore_lookalikes,
     context::{SubtaskContext, lane_count, target_spec},
     guards::damage,
     status::NeededBinlog,

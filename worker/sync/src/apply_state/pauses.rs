@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use dm_proto::worker::{ShardDdl, ShardPause};
 use dm_schema::{TableName, is_staging_column};
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, StoredTable},
-    tables::names::table_number,
+    checkpoint::{PendingDdl, StoredTable},
+    tables::table_number,
     transaction::Transaction,
     verification::{self, TableEvent},
 };

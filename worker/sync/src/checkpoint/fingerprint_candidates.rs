@@ -1,10 +1,7 @@
 //! Selects the transactions that can later show that the source still has the same binlog.
 use dm_binlog::{Event, EventHeader, Flavor, LAST_32_BIT_POSITION};
 use dm_target::{ExecutedSet, TxnId};
-use dm_worker_core::transaction::{
-    assembler::{Assembler, Transaction},
-    xid::XaStep,
-};
+use dm_worker_core::transaction::{Assembler, Transaction, XaStep};
 use dm_worker_db::{
     failure::Failure,
     server::ServerInfo,

@@ -2,7 +2,7 @@
 
 use dm_binlog::{BinlogLocation, BinlogPosition, Gtid};
 use dm_target::{ExecutedSet, TxnId};
-use dm_worker_core::checkpoint::resume_location::ResumeLocation;
+use dm_worker_core::checkpoint::ResumeLocation;
 use dm_worker_db::source::{AppliedEvent, ReachedFile, SourceFingerprint};
 use parking_lot::{Mutex, MutexGuard};
 

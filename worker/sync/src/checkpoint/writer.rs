@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 use dm_schema::TableName;
 use dm_target::CheckpointUpdate;
 use dm_worker_core::{
-    checkpoint::stored::StoredTables,
-    tables::{other_sources::encode_listed_tables, persisted::PersistedDefinitions},
+    checkpoint::StoredTables,
+    tables::{PersistedDefinitions, encode_listed_tables},
 };
 use dm_worker_db::{failure::Failure, server::ServerInfo, source::SourceFingerprint};
 use prometheus::Histogram;

@@ -6,11 +6,11 @@ use dm_schema::{
     lex::tokenize_or_empty,
 };
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, StoredTable},
+    checkpoint::{PendingDdl, StoredTable},
     context::SubtaskContext,
     rules::{OnlineDdlRole, Rules},
-    tables::{registry::TableRegistry, schema_tracker::SchemaTracker},
-    transaction::{Transaction, assembler::Statement},
+    tables::{SchemaTracker, TableRegistry},
+    transaction::{Statement, Transaction},
 };
 use dm_worker_db::failure::Failure;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use dm_proto::error::Code;
 use dm_schema::TableName;
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, StoredTable},
+    checkpoint::{PendingDdl, StoredTable},
     context::SubtaskContext,
-    tables::schema_tracker::SchemaTracker,
+    tables::SchemaTracker,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 

@@ -7,10 +7,10 @@ mod swap_preparation;
 
 use dm_target::{DdlRecord, DdlStep, TxnId};
 use dm_worker_core::{
-    checkpoint::stored::PendingDdl,
+    checkpoint::PendingDdl,
     context::SubtaskContext,
     metrics::SubtaskSyncMetrics,
-    transaction::{assembler::Transaction, recent::RecentTransactions},
+    transaction::{RecentTransactions, Transaction},
     verification,
 };
 use dm_worker_db::failure::Failure;

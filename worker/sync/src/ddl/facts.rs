@@ -9,7 +9,7 @@ use dm_schema::{Dialect, TableModel, TableName, ddl::DdlStatement};
 use dm_table_state::TableFacts;
 use dm_target::{DdlTracking, Profile};
 use dm_worker_core::{
-    tables::{other_sources::OtherSourcesSnapshot, schema_tracker::SchemaTracker},
+    tables::{OtherSourcesSnapshot, SchemaTracker},
     target_server::DatabaseContents,
 };
 use dm_worker_db::{failure::Failure, server::ServerInfo};

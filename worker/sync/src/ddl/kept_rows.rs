@@ -6,7 +6,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 use dm_target::DdlStep;
-use dm_worker_core::{tables::schema_tracker::SchemaTracker, verification::TableEvent};
+use dm_worker_core::{tables::SchemaTracker, verification::TableEvent};
 use dm_worker_db::failure::Failure;
 
 /// A part of a DDL event that should remove rows from a target table.

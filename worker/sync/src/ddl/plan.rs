@@ -6,9 +6,9 @@ use dm_schema::{
 };
 use dm_target::{DdlObject, DdlStep, TxnId};
 use dm_worker_core::{
-    checkpoint::stored::PendingDdl,
-    tables::schema_tracker::SchemaTracker,
-    transaction::assembler::{Statement, Transaction, abbreviate_sql},
+    checkpoint::PendingDdl,
+    tables::SchemaTracker,
+    transaction::{Statement, Transaction, abbreviate_sql},
     verification::TableEvent,
 };
 use dm_worker_db::failure::Failure;

@@ -4,9 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_dial::Query as _;
 use dm_proto::error::Code;
 use dm_schema::{Dialect, TableName, quote_string};
-use dm_worker_core::{
-    context::SubtaskContext, tables::provenance::read_facts_for_ddl, target_server, translation,
-};
+use dm_worker_core::{context::SubtaskContext, tables::read_facts_for_ddl, target_server, translation};
 use dm_worker_db::{
     catalog::{Occupancy, table_occupancy},
     connection::QueryTimeout,

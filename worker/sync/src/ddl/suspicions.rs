@@ -8,7 +8,7 @@ use dm_table_state::Obstacle;
 use dm_worker_core::{
     added::{changed_tables, moves_partition},
     status::SubtaskStatus,
-    tables::schema_tracker::SchemaTracker,
+    tables::SchemaTracker,
     verification::{RowEffect, Suspicion, TableEvent},
 };
 use dm_worker_db::failure::Failure;

@@ -15,7 +15,7 @@ use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
     target_server::TargetCatalog,
-    transaction::{Transaction, spool::SpooledEvent},
+    transaction::{SpooledEvent, Transaction},
 };
 use dm_worker_db::{connection::QueryTimeout, failure::Failure, source::corrupt_event_failure};
 

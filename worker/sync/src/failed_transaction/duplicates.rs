@@ -14,8 +14,8 @@ use dm_schema::{RowImage, TableModel, WriteError};
 use dm_target::AppliedState;
 use dm_worker_core::{
     context::{SubtaskContext, target_spec},
-    tables::{live_catalogs::LiveCatalogs, registry::TableRegistry, table::ReplicatedTable},
-    transaction::{Transaction, spool::SpooledEvent},
+    tables::{LiveCatalogs, ReplicatedTable, TableRegistry},
+    transaction::{SpooledEvent, Transaction},
 };
 use dm_worker_db::{
     connection::{BatchQuery as _, QueryTimeout},

@@ -13,7 +13,7 @@ use dm_proto::{error::Code, pb::FailedTransaction, worker::StopPoint};
 use dm_schema::TableName;
 use dm_target::{Attachment, TargetError};
 use dm_worker_core::{
-    added::changed_tables, context::SubtaskContext, rules::Rules, tables::registry::TableRegistry,
+    added::changed_tables, context::SubtaskContext, rules::Rules, tables::TableRegistry,
     transaction::Transaction,
 };
 use dm_worker_db::failure::{Failure, TableFault};

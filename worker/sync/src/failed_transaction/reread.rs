@@ -9,11 +9,7 @@ use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
     stream::BinlogFeed,
-    transaction::{
-        Transaction,
-        observer::{Observed, TransactionObserver},
-        xid::{XaStep, Xid},
-    },
+    transaction::{Observed, Transaction, TransactionObserver, XaStep, Xid},
 };
 use dm_worker_db::{failure::Failure, source::binlog_failure};
 use tokio::time::{Instant, timeout_at};

@@ -8,11 +8,11 @@ use dm_proto::{
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
 use dm_target::{Attachment, CheckpointUpdate, ExecutedSet, ResumeState};
 use dm_worker_core::{
-    checkpoint::stored::{StoredMerge, StoredTable, StoredTables},
+    checkpoint::{StoredMerge, StoredTable, StoredTables},
     context::SubtaskContext,
     rules::Rules,
-    tables::persisted::PersistedDefinitions,
-    target_server::{TargetCatalog, errors::target_failure},
+    tables::PersistedDefinitions,
+    target_server::{TargetCatalog, target_failure},
 };
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
 use futures::future::BoxFuture;

@@ -11,10 +11,7 @@ use dm_schema::{
 use dm_target::{DdlStep, TxnId};
 use dm_worker_core::{
     context::SubtaskContext,
-    transaction::{
-        assembler::{Statement, Transaction, abbreviate_sql},
-        statement::SessionVariables,
-    },
+    transaction::{SessionVariables, Statement, Transaction, abbreviate_sql},
     verification,
 };
 use dm_worker_db::failure::Failure;

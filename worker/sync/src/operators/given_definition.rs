@@ -12,7 +12,7 @@ use dm_schema::{
 use dm_target::ExecutedSet;
 use dm_worker_core::{
     added::objects_changed_by,
-    checkpoint::{scan_unapplied_ddl, stored::StoredTable},
+    checkpoint::{StoredTable, scan_unapplied_ddl},
     context::SubtaskContext,
     rules::Rules,
     target_server::TargetCatalog,

@@ -6,7 +6,7 @@ use dm_schema::{TableName, ddl::DdlKind};
 use dm_target::{DdlStep, TxnId};
 use dm_worker_core::{
     rules::{OnlineDdlRole, Rules},
-    tables::registry::TableRegistry,
+    tables::TableRegistry,
     transaction::Transaction,
     verification::{ALL_TABLES, TableEvent},
 };

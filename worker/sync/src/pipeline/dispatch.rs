@@ -1,12 +1,7 @@
 //! Passes each complete transaction to the component that applies it.
 use dm_proto::{error::Code, worker::OperatorKind};
 use dm_target::TxnId;
-use dm_worker_core::transaction::{
-    assembler::Transaction,
-    location::TransactionLocation,
-    operators::replaces_event,
-    xid::{XaStep, Xid},
-};
+use dm_worker_core::transaction::{Transaction, TransactionLocation, XaStep, Xid, replaces_event};
 use dm_worker_db::failure::Failure;
 
 use super::Pipeline;

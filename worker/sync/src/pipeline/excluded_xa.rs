@@ -3,7 +3,7 @@
 //! A prepared transaction is a gap in the executed set, so a restarted stream needs its file. If it is still prepared when
 //! the source begins another file, the checkpoint records its XID and its tables instead, and the gap is closed.
 use dm_schema::TableName;
-use dm_worker_core::transaction::xid::Xid;
+use dm_worker_core::transaction::Xid;
 use dm_worker_db::failure::Failure;
 use tracing::info;
 

@@ -5,7 +5,7 @@ use dm_binlog::{Decoder, Event, EventHeader, PayloadEvent};
 use dm_worker_core::{
     online_load::OnlineLoad,
     stream::BinlogReader,
-    transaction::{Transaction, spool::SpooledEvent},
+    transaction::{SpooledEvent, Transaction},
 };
 use dm_worker_db::failure::Failure;
 

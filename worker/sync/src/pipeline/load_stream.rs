@@ -5,8 +5,8 @@ use dm_worker_core::{
     added::changed_tables,
     online_load::{LoadHalt, LoadStream, OnlineLoad, Until},
     stream::BinlogReader,
-    tables::registry::TableRegistry,
-    transaction::assembler::Transaction,
+    tables::TableRegistry,
+    transaction::Transaction,
 };
 use dm_worker_db::failure::Failure;
 

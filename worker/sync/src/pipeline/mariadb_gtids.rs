@@ -6,8 +6,8 @@ use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::error::Code;
 use dm_target::{ExecutedSet, TxnId};
 use dm_worker_core::{
-    checkpoint::resume_location::ResumeLocation,
-    transaction::{assembler::Transaction, gtid_order::GtidOrder},
+    checkpoint::ResumeLocation,
+    transaction::{GtidOrder, Transaction},
 };
 use dm_worker_db::failure::Failure;
 use tracing::warn;

@@ -5,7 +5,7 @@
 use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_proto::error::Code;
 use dm_target::ExecutedSet;
-use dm_worker_core::transaction::gtid_order::GtidOrder;
+use dm_worker_core::transaction::GtidOrder;
 use dm_worker_db::failure::Failure;
 use tracing::warn;
 

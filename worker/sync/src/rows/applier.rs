@@ -9,12 +9,9 @@ use dm_worker_core::{
     guards::loops::LoopGuard,
     metrics::SubtaskSyncMetrics,
     online_load::{EventRouting, OnlineLoad, RowRouting},
-    tables::table::ReplicatedTable,
+    tables::ReplicatedTable,
     target_server::TargetCatalog,
-    transaction::{
-        assembler::Transaction,
-        spool::{SpooledEvent, SpooledRows},
-    },
+    transaction::{SpooledEvent, SpooledRows, Transaction},
     verification,
 };
 use dm_worker_db::{

@@ -156,7 +156,7 @@ impl<'a> Batcher<'a> {
                 self.max_allowed_packet
             ),
         )
-        .workaround(dm_worker_core::target_server::errors::RAISE_PACKET_LIMIT_WORKAROUND))
+        .workaround(dm_worker_core::target_server::RAISE_PACKET_LIMIT_WORKAROUND))
     }
 
     /// Submits `changes` as one part of a large transaction. The transaction's commit event must have been

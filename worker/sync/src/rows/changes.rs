@@ -6,11 +6,11 @@ use dm_proto::error::Code;
 use dm_schema::{EncodedChange, OrderRule, RowChange, RowImage, RowKind, SqlFragments, WriteError};
 use dm_target::Batch;
 use dm_worker_core::{
-    checkpoint::reload_advice::reload_table_steps,
+    checkpoint::reload_table_steps,
     guards::loops::Origin,
     online_load::{RowRouting, WindowRow},
-    tables::{table::ReplicatedTable, tracked_definition_advice, unwritable_value_error},
-    transaction::spool::ExcludedRows,
+    tables::{ReplicatedTable, tracked_definition_advice, unwritable_value_error},
+    transaction::ExcludedRows,
 };
 use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -4,11 +4,7 @@ use std::sync::Arc;
 use dm_target::TxnId;
 use dm_worker_core::{
     context::SubtaskContext,
-    transaction::{
-        Transaction,
-        spool::{SpooledEvent, SpooledRows},
-        spool_space::SpoolSpace,
-    },
+    transaction::{SpoolSpace, SpooledEvent, SpooledRows, Transaction},
 };
 use dm_worker_db::failure::Failure;
 

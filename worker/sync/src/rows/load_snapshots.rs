@@ -13,13 +13,10 @@ use dm_schema::{
 };
 use dm_worker_core::{
     added::{AffectedTables, RuleChange, objects_changed_by},
-    checkpoint::{
-        applied_before::{LoadOverlap, LoadedTable},
-        reload_advice::reload_instructions,
-    },
+    checkpoint::{LoadOverlap, LoadedTable, reload_instructions},
     context::SubtaskContext,
     rules::{OnlineDdlRole, Rules},
-    transaction::assembler::{Statement, Transaction},
+    transaction::{Statement, Transaction},
 };
 use dm_worker_db::{failure::Failure, source::ServerLocation};
 

@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use dm_schema::{EncodedChange, OrderRule, RowKind, SqlFragments};
 use dm_target::{Batch, PageReads};
-use dm_worker_core::tables::table::ReplicatedTable;
+use dm_worker_core::tables::ReplicatedTable;
 use nohash_hasher::{IntMap, IntSet};
 
 use super::{

@@ -6,7 +6,7 @@ use dm_schema::{
     RowChange, RowWriter, RowWriterOptions, SqlMode, TableDefaults, TableModel, TableTokenReason,
 };
 use dm_target::Batch;
-use dm_worker_core::tables::table::ReplicatedTable;
+use dm_worker_core::tables::ReplicatedTable;
 use proptest::prelude::*;
 
 use super::{changes::TransactionChanges, merge::Merger};

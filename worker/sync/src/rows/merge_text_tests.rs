@@ -4,7 +4,7 @@ use std::sync::Arc;
 use dm_binlog::Value;
 use dm_schema::{RowChange, RowWriter, RowWriterOptions, SqlMode, TableDefaults, TableModel};
 use dm_target::Batch;
-use dm_worker_core::tables::table::ReplicatedTable;
+use dm_worker_core::tables::ReplicatedTable;
 use proptest::{prelude::*, test_runner::TestCaseError};
 
 use super::{

@@ -1,7 +1,7 @@
 //! Decides in which tables `dmctl binlog overwrite` may delete conflicting rows.
 use std::collections::HashMap;
 
-use dm_worker_core::tables::{names::table_number, schema_tracker::SchemaTracker, table::ReplicatedTable};
+use dm_worker_core::tables::{ReplicatedTable, SchemaTracker, table_number};
 
 /// Caches the decision for each target table of one transaction.
 #[derive(Default)]

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use dm_proto::error::Code;
 use dm_schema::RowChange;
 use dm_worker_core::{
-    checkpoint::reload_advice::{reload_instructions, reload_table_steps},
-    tables::table::ReplicatedTable,
+    checkpoint::{reload_instructions, reload_table_steps},
+    tables::ReplicatedTable,
 };
 use dm_worker_db::failure::Failure;
 use tracing::warn;

@@ -8,11 +8,11 @@ use dm_binlog::{GtidSet, TableMap};
 use dm_proto::error::Code;
 use dm_table_state::OtherOrigins;
 use dm_worker_core::{
-    checkpoint::applied_before::{AppliedBefore, SafeModeWindow},
+    checkpoint::{AppliedBefore, SafeModeWindow},
     context::SubtaskContext,
     rules::Rules,
-    tables::{schema_tracker::SchemaTracker, table::ReplicatedTable},
-    transaction::assembler::{Statement, Transaction},
+    tables::{ReplicatedTable, SchemaTracker},
+    transaction::{Statement, Transaction},
 };
 use dm_worker_db::failure::Failure;
 use tracing::{info, warn};

@@ -5,8 +5,8 @@ use dm_schema::TableName;
 use dm_worker_core::{
     context::SubtaskContext,
     guards::{Hazard, cascades::ParentChange, is_ignored, visibility, with_guard_timeout},
-    tables::registry::TableRegistry,
-    transaction::{assembler::Transaction, spool::SpooledEvent, statement_dml::SideEffectChecker},
+    tables::TableRegistry,
+    transaction::{SideEffectChecker, SpooledEvent, Transaction},
 };
 use dm_worker_db::{
     failure::Failure,

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use dm_schema::{EncodedChange, RowKind, TokenMode};
-use dm_worker_core::tables::table::ReplicatedTable;
+use dm_worker_core::tables::ReplicatedTable;
 
 /// The approximate maximum size of a statement, unless it scans a table without a key.
 const MAX_STATEMENT_BYTES: usize = 256 << 10;

@@ -10,16 +10,12 @@ use dm_replication::StartAt;
 use dm_target::{Attachment, ExecutedSet, ResumePoint};
 use dm_worker_core::{
     checkpoint::{
-        applied_before::{AppliedBefore, SafeModeWindow},
-        build_start_point,
-        dm_checkpoint::{DmCheckpoint, DmTables},
-        lookalikes::find_initial_lookalikes,
-        resume_location::set_first_resume_location,
-        switch_start::{StartDefinitions, start_on_current_server},
+        AppliedBefore, DmCheckpoint, DmTables, SafeModeWindow, StartDefinitions, build_start_point,
+        find_initial_lookalikes, set_first_resume_location, start_on_current_server,
     },
     context::SubtaskContext,
-    tables::{persisted::PersistedDefinitions, registry::TableRegistry},
-    target_server::errors::target_failure,
+    tables::{PersistedDefinitions, TableRegistry},
+    target_server::target_failure,
 };
 use dm_worker_db::{
     failure::Failure,

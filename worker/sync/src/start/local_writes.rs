@@ -11,9 +11,7 @@ use dm_worker_core::{
     context::SubtaskContext,
     guards::is_ignored,
     rules::Rules,
-    transaction::{
-        assembler::Transaction, binlog_range::BinlogRange, operators::find_operator, spool::SpooledEvent,
-    },
+    transaction::{BinlogRange, SpooledEvent, Transaction, find_operator},
 };
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},

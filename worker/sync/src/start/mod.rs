@@ -8,7 +8,7 @@ pub(super) mod unfinished_ddl;
 use dm_binlog::{BinlogPosition, MariaDbGtidPos};
 use dm_replication::StartAt;
 use dm_target::{DdlRecord, ExecutedSet};
-use dm_worker_core::tables::{persisted::PersistedDefinitions, registry::TableRegistry};
+use dm_worker_core::tables::{PersistedDefinitions, TableRegistry};
 use dm_worker_db::source::{SourceFingerprint, SourceGtids};
 
 use super::rows::safe_mode::SafeMode;

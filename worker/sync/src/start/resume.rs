@@ -7,13 +7,10 @@ use dm_replication::StartAt;
 use dm_target::{Attachment, DdlRecord, ExecutedSet, ResumePoint, ResumeState};
 use dm_worker_core::{
     added::store_rules,
-    checkpoint::{
-        applied_before::AppliedBefore, dm_checkpoint::DmTables, source_continuity::check_source_continuity,
-        stored::PendingDdl,
-    },
+    checkpoint::{AppliedBefore, DmTables, PendingDdl, check_source_continuity},
     context::SubtaskContext,
-    tables::{persisted::PersistedDefinitions, registry::TableRegistry},
-    target_server::errors::target_failure,
+    tables::{PersistedDefinitions, TableRegistry},
+    target_server::target_failure,
 };
 use dm_worker_db::{failure::Failure, source::SourceFingerprint};
 use tracing::warn;

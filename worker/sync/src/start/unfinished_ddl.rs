@@ -11,11 +11,11 @@ use dm_schema::{
 use dm_target::{Attachment, DdlClass, DdlDecision, DdlRecord, ExecutedSet, TargetError, TxnId};
 use dm_worker_core::{
     added::{moves_partition, objects_changed_by},
-    checkpoint::stored::{PendingDdl, StoredTable, StoredTables},
+    checkpoint::{PendingDdl, StoredTable, StoredTables},
     context::SubtaskContext,
-    tables::registry::TableRegistry,
-    target_server::errors::target_failure,
-    transaction::operators::find_operator,
+    tables::TableRegistry,
+    target_server::target_failure,
+    transaction::find_operator,
     verification::{self, TableEvent},
 };
 use dm_worker_db::failure::Failure;

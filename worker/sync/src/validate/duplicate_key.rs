@@ -11,11 +11,7 @@ use dm_replication::StartAt;
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
-    transaction::{
-        Transaction,
-        observer::{Observed, TransactionObserver},
-        spool::SpooledEvent,
-    },
+    transaction::{Observed, SpooledEvent, Transaction, TransactionObserver},
 };
 use dm_worker_db::{
     failure::Failure,

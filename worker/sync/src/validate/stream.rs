@@ -11,12 +11,7 @@ use dm_schema::{RowFinder, TableName, ddl::DdlKind};
 use dm_worker_core::{
     rules::Rules,
     stream::{BinlogFeed, BinlogReader},
-    transaction::{
-        Transaction,
-        observer::{Observed, TransactionObserver},
-        spool::SpooledEvent,
-        xid::{XaStep, Xid},
-    },
+    transaction::{Observed, SpooledEvent, Transaction, TransactionObserver, XaStep, Xid},
 };
 use dm_worker_db::{
     failure::Failure,

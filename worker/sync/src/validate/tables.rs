@@ -12,8 +12,8 @@ use dm_schema::{
     create_table_from_map, ddl::DdlStatement,
 };
 use dm_worker_core::{
-    context::SubtaskContext, rules::Rules, tables::removed::removed_names, target_server::TargetCatalog,
-    transaction::text::charset_of_collation,
+    context::SubtaskContext, rules::Rules, tables::removed_names, target_server::TargetCatalog,
+    transaction::charset_of_collation,
 };
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
 

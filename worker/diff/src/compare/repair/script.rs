@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use dm_schema::diff::RepairStatement;
 use dm_target::{DiffWriter, SCRIPT_IS_CURRENT, ScriptSection};
-use dm_worker_core::{target_server::errors::classify_target_error, verification};
+use dm_worker_core::{target_server::classify_target_error, verification};
 use dm_worker_db::failure::Failure;
 
 use super::{

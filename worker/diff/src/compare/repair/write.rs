@@ -5,9 +5,11 @@ use dm_dial::error_number::ER_DUP_ENTRY;
 use dm_proto::error::Code;
 use dm_target::{AppliedState, Batch, Recovery, ScriptSection, TargetError};
 use dm_worker_core::{
-    guards::idle_side::has_no_foreign_write,
-    guards::loops::{Origin, OriginMarker},
-    target_server::errors::classify_target_error,
+    guards::{
+        idle_side::has_no_foreign_write,
+        loops::{Origin, OriginMarker},
+    },
+    target_server::classify_target_error,
 };
 use dm_worker_db::failure::Failure;
 

@@ -8,7 +8,7 @@ use dm_schema::{
     describe_table_mismatch, remaining_ddl, resolve_numbered_foreign_keys,
 };
 use dm_target::{DdlObject, DdlStep, strip_auto_increment};
-use dm_worker_core::checkpoint::stored::PendingDdl;
+use dm_worker_core::checkpoint::PendingDdl;
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{

@@ -7,7 +7,7 @@ use dm_schema::{
     lex::tokenize_or_empty, quote_identifier,
 };
 use dm_target::DdlStep;
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::transaction::Statement;
 
 use crate::ddl::{
     facts::{Facts, RuleError},

@@ -11,7 +11,7 @@ use dm_schema::{
 };
 use dm_target::{DdlClass, DdlObject, DdlStep};
 use dm_worker_core::{
-    transaction::assembler::{Statement, abbreviate_sql},
+    transaction::{Statement, abbreviate_sql},
     translation::log_omission,
 };
 use dm_worker_db::failure::Failure;

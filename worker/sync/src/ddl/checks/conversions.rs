@@ -3,7 +3,7 @@ use dm_binlog::Flavor;
 use dm_proto::error::Code;
 use dm_schema::{Column, TableName, TypeKind, ddl::defined_columns, quote_identifier};
 use dm_target::DdlStep;
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::transaction::Statement;
 use dm_worker_db::failure::Failure;
 
 use super::casts::{Cast, ConversionHazard, ServerDifferences, has_date, is_number};

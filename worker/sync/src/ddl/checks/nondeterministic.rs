@@ -6,7 +6,7 @@ use dm_schema::{
     lex::tokenize,
 };
 use dm_target::DdlStep;
-use dm_worker_core::checkpoint::reload_advice::reload_table_steps;
+use dm_worker_core::checkpoint::reload_table_steps;
 
 use crate::ddl::{
     facts::{Facts, RuleError},

@@ -13,7 +13,7 @@ use dm_schema::{
     quote_identifier,
 };
 use dm_target::DdlStep;
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::transaction::Statement;
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{

@@ -8,7 +8,7 @@ use dm_schema::{
     quote_identifier,
 };
 use dm_target::DdlStep;
-use dm_worker_core::{checkpoint::reload_advice::reload_table_steps, transaction::assembler::Statement};
+use dm_worker_core::{checkpoint::reload_table_steps, transaction::Statement};
 use dm_worker_db::failure::Failure;
 
 use super::partitions::sorts_alike;

@@ -3,9 +3,9 @@ use dm_schema::ddl::DdlStatement;
 use dm_target::DdlStep;
 use dm_worker_core::{
     added::changed_tables,
-    checkpoint::stored::PendingDdl,
-    tables::schema_tracker::SchemaTracker,
-    transaction::assembler::{Statement, abbreviate_sql},
+    checkpoint::PendingDdl,
+    tables::SchemaTracker,
+    transaction::{Statement, abbreviate_sql},
 };
 use dm_worker_db::failure::Failure;
 use tracing::info;

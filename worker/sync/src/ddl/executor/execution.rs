@@ -2,10 +2,10 @@
 use dm_schema::TableName;
 use dm_target::{ConcurrentDdl, DdlStep, TxnId};
 use dm_worker_core::{
-    checkpoint::stored::PendingDdl,
-    tables::{names::table_number, schema_tracker::SchemaTracker},
+    checkpoint::PendingDdl,
+    tables::{SchemaTracker, table_number},
     target_server::OnlineLog,
-    transaction::{assembler::Transaction, recent::OpenDdl},
+    transaction::{OpenDdl, Transaction},
     verification::TableEvent,
 };
 use dm_worker_db::failure::Failure;

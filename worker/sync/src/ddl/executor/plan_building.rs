@@ -7,8 +7,8 @@ use dm_schema::{
 use dm_target::{DdlRecord, DdlStep, TxnId};
 use dm_worker_core::{
     added::objects_changed_by,
-    tables::{provenance::read_provenance, schema_tracker::SchemaTracker},
-    transaction::assembler::Statement,
+    tables::{SchemaTracker, read_provenance},
+    transaction::Statement,
     verification,
 };
 use dm_worker_db::failure::Failure;

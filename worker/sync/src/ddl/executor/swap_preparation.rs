@@ -1,6 +1,6 @@
 //! Executes the preparations of an online schema change on the target, one at a time.
 use dm_table_state::Consent;
-use dm_worker_core::{checkpoint::stored::PendingDdl, tables::provenance::read_provenance, verification};
+use dm_worker_core::{checkpoint::PendingDdl, tables::read_provenance, verification};
 use dm_worker_db::failure::Failure;
 use tracing::info;
 

@@ -7,7 +7,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
     lex::{Cursor, tokenize_or_empty},
 };
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::transaction::Statement;
 
 use crate::ddl::facts::{Facts, RuleError};
 

@@ -3,7 +3,7 @@ use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName,
     ddl::{DdlKind, DdlStatement},
 };
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::transaction::Statement;
 
 use crate::ddl::facts::{Facts, RuleError};
 

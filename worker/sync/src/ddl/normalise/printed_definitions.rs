@@ -9,7 +9,7 @@ use dm_schema::{
     ddl::{DdlStatement, defined_columns},
     lex::{Cursor, Token, TokenKind, tokenize_or_empty},
 };
-use dm_worker_core::transaction::{assembler::Statement, statement::PrintedDefinition};
+use dm_worker_core::transaction::{PrintedDefinition, Statement};
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{

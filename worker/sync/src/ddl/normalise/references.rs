@@ -7,7 +7,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement, ReferencesClause, references_clauses},
     quote_identifier,
 };
-use dm_worker_core::{rules::OnlineDdlRole, transaction::assembler::Statement};
+use dm_worker_core::{rules::OnlineDdlRole, transaction::Statement};
 
 use crate::ddl::facts::{Facts, RuleError};
 

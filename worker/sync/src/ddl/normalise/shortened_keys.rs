@@ -5,7 +5,7 @@ use dm_schema::{
     ddl::DdlKind,
     quote_identifier,
 };
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::transaction::Statement;
 
 use crate::ddl::facts::{Facts, RuleError};
 

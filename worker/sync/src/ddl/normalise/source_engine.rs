@@ -5,7 +5,7 @@ use dm_schema::{
     lex::{Cursor, tokenize, tokenize_or_empty},
     quote_identifier,
 };
-use dm_worker_core::{checkpoint::stored::StoredTable, transaction::assembler::Statement};
+use dm_worker_core::{checkpoint::StoredTable, transaction::Statement};
 
 use crate::ddl::facts::{Facts, RuleError};
 

@@ -2,7 +2,7 @@
 //! `explicit_defaults_for_timestamp`, which only a privileged user can set on the target, so they are written
 //! into the statement instead.
 use dm_schema::{TableName, ddl::DdlKind, implicit_timestamp_attributes};
-use dm_worker_core::{checkpoint::stored::StoredTable, transaction::assembler::Statement};
+use dm_worker_core::{checkpoint::StoredTable, transaction::Statement};
 
 use crate::ddl::facts::{Facts, RuleError};
 

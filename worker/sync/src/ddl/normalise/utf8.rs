@@ -6,7 +6,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement, defined_columns},
     normalise_charset, utf8_alias_offsets,
 };
-use dm_worker_core::{checkpoint::stored::StoredTable, transaction::assembler::Statement};
+use dm_worker_core::{checkpoint::StoredTable, transaction::Statement};
 
 use crate::ddl::facts::{Facts, RuleError};
 

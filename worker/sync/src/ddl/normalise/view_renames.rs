@@ -3,7 +3,7 @@ use dm_schema::{
     TableName,
     ddl::{DdlKind, SkipReason, StoredObject},
 };
-use dm_worker_core::{rules::OnlineDdlRole, transaction::assembler::Statement};
+use dm_worker_core::{rules::OnlineDdlRole, transaction::Statement};
 
 use crate::ddl::facts::{Facts, RuleError};
 

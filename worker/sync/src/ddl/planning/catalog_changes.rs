@@ -9,10 +9,10 @@ use dm_schema::{
 };
 use dm_target::TxnId;
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, ShadowState, StoredDdl, StoredOnlineDdl, StoredStatement, StoredTable},
+    checkpoint::{PendingDdl, ShadowState, StoredDdl, StoredOnlineDdl, StoredStatement, StoredTable},
     rules::OnlineDdlRole,
-    tables::schema_tracker::SchemaTracker,
-    transaction::assembler::abbreviate_sql,
+    tables::SchemaTracker,
+    transaction::abbreviate_sql,
 };
 use dm_worker_db::failure::Failure;
 

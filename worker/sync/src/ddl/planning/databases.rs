@@ -11,9 +11,9 @@ use dm_schema::{
 use dm_target::{DdlClass, DdlObject, DdlStep, TxnId};
 use dm_worker_core::{
     rules::Rules,
-    tables::schema_tracker::SchemaTracker,
+    tables::SchemaTracker,
     target_server::DatabaseContents,
-    transaction::assembler::{Statement, abbreviate_sql},
+    transaction::{Statement, abbreviate_sql},
     translation::translate,
 };
 use dm_worker_db::failure::Failure;

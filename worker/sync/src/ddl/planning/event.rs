@@ -7,8 +7,8 @@ use dm_schema::{
 };
 use dm_target::TxnId;
 use dm_worker_core::{
-    checkpoint::stored::StoredTable,
-    transaction::assembler::{Statement, Transaction},
+    checkpoint::StoredTable,
+    transaction::{Statement, Transaction},
 };
 use dm_worker_db::failure::Failure;
 

@@ -7,9 +7,9 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 use dm_worker_core::{
-    checkpoint::stored::StoredTable,
+    checkpoint::StoredTable,
     rules::Rules,
-    transaction::assembler::{Statement, abbreviate_sql},
+    transaction::{Statement, abbreviate_sql},
 };
 use dm_worker_db::failure::Failure;
 

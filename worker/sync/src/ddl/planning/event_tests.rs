@@ -5,15 +5,11 @@ use dm_schema::{
 };
 use dm_target::{Profile, TxnId};
 use dm_worker_core::{
-    checkpoint::stored::StoredTables,
+    checkpoint::StoredTables,
     rules::Rules,
-    tables::schema_tracker::SchemaTracker,
+    tables::SchemaTracker,
     target_server::DatabaseContents,
-    transaction::{
-        assembler::{Statement, Transaction},
-        location::TransactionLocation,
-        statement::SessionVariables,
-    },
+    transaction::{SessionVariables, Statement, Transaction, TransactionLocation},
 };
 use dm_worker_db::server::ServerInfo;
 

@@ -4,8 +4,7 @@
 //! A task that heals copies the migrated tables again. Otherwise the advice depends on what enters and leaves the task.
 use dm_schema::{TableName, alter_table::PartitionOperation, ddl::DdlStatement};
 use dm_worker_core::{
-    added::moves_partition, checkpoint::reload_advice::reload_command, rules::Rules,
-    transaction::assembler::abbreviate_sql,
+    added::moves_partition, checkpoint::reload_command, rules::Rules, transaction::abbreviate_sql,
 };
 use dm_worker_db::failure::Failure;
 

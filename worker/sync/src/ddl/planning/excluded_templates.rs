@@ -9,7 +9,7 @@ use dm_schema::{
 };
 use dm_target::strip_auto_increment;
 use dm_worker_core::{
-    checkpoint::stored::StoredTable,
+    checkpoint::StoredTable,
     translation::{DEFINITION_SESSION, definition_dialect, target_definition},
 };
 use dm_worker_db::failure::Failure;

@@ -4,7 +4,7 @@ use dm_schema::{
     ExtractedColumn,
     ddl::{DdlKind, DdlStatement},
 };
-use dm_worker_core::{tables::schema_tracker::SchemaTracker, translation::missing_extract_table_error};
+use dm_worker_core::{tables::SchemaTracker, translation::missing_extract_table_error};
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{

@@ -21,7 +21,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 use dm_worker_core::{
-    checkpoint::stored::StoredOnlineDdl,
+    checkpoint::StoredOnlineDdl,
     rules::{OnlineDdlRole, Rules},
 };
 use dm_worker_db::failure::Failure;

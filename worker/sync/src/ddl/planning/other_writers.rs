@@ -4,9 +4,7 @@ use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement},
 };
-use dm_worker_core::{
-    rules::Rules, tables::schema_tracker::SchemaTracker, transaction::assembler::abbreviate_sql,
-};
+use dm_worker_core::{rules::Rules, tables::SchemaTracker, transaction::abbreviate_sql};
 use dm_worker_db::failure::{Failure, RetryPolicy};
 
 use crate::ddl::{

@@ -6,9 +6,9 @@ use dm_schema::{
 };
 use dm_target::{DdlStep, TxnId};
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, StoredTable},
-    tables::schema_tracker::SchemaTracker,
-    transaction::assembler::{Statement, Transaction},
+    checkpoint::{PendingDdl, StoredTable},
+    tables::SchemaTracker,
+    transaction::{Statement, Transaction},
     translation::translate,
 };
 use dm_worker_db::failure::Failure;

@@ -4,13 +4,10 @@ use dm_proto::config::TaskConfig;
 use dm_schema::{ServerVersion, SqlMode, ddl::parse};
 use dm_target::TxnId;
 use dm_worker_core::{
-    checkpoint::stored::StoredTables,
+    checkpoint::StoredTables,
     rules::Rules,
-    tables::schema_tracker::SchemaTracker,
-    transaction::{
-        assembler::{Statement, Transaction},
-        statement::SessionVariables,
-    },
+    tables::SchemaTracker,
+    transaction::{SessionVariables, Statement, Transaction},
     translation::definition_dialect,
 };
 use dm_worker_db::failure::Failure;

@@ -12,7 +12,7 @@ use dm_schema::{
     lex::{TokenKind, tokenize_or_empty},
     quote_string,
 };
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::transaction::Statement;
 
 use crate::ddl::tokens::is_any_keyword;
 

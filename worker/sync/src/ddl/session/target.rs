@@ -6,7 +6,7 @@ use dm_schema::{
     lex::{Token, tokenize_or_empty},
 };
 use dm_target::DdlStep;
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::transaction::Statement;
 
 use super::source::{SessionVariable, unknown_modes};
 use crate::ddl::{

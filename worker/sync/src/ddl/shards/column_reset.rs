@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 use dm_dial::Query as _;
 use dm_schema::{ColumnReset, PlannedReset, TableName, quote_string};
 use dm_target::{DdlClass, DdlStep, MetaTable};
-use dm_worker_core::{context::SubtaskContext, target_server, transaction::assembler::Transaction};
+use dm_worker_core::{context::SubtaskContext, target_server, transaction::Transaction};
 use dm_worker_db::{
     connection::QueryTimeout,
     failure::{Failure, RetryPolicy},

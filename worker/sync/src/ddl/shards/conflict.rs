@@ -7,9 +7,9 @@ use dm_proto::{
 };
 use dm_schema::{ConflictRemedy, TableName};
 use dm_worker_core::{
-    checkpoint::stored::StoredTables,
+    checkpoint::StoredTables,
     context::SubtaskContext,
-    transaction::assembler::{Transaction, abbreviate_sql},
+    transaction::{Transaction, abbreviate_sql},
 };
 use dm_worker_db::failure::Failure;
 

@@ -11,8 +11,8 @@ use dm_schema::{TableName, ddl::DdlStatement};
 use dm_target::{DdlStep, TxnId, strip_auto_increment};
 use dm_worker_core::{
     context::SubtaskContext,
-    tables::names::table_number,
-    transaction::{assembler::Transaction, operators::find_operator},
+    tables::table_number,
+    transaction::{Transaction, find_operator},
     verification::{self, TableEvent},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};

@@ -7,7 +7,7 @@ use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName, added_columns, is_staging_column, recreated_column,
 };
 use dm_target::{DdlStep, strip_auto_increment};
-use dm_worker_core::{checkpoint::stored::StoredTable, tables::schema_tracker::SchemaTracker};
+use dm_worker_core::{checkpoint::StoredTable, tables::SchemaTracker};
 use dm_worker_db::failure::Failure;
 
 use super::request::{ShardDdlRequest, creates_table};

@@ -5,9 +5,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement, parse},
 };
 use dm_target::{DdlStep, TxnId};
-use dm_worker_core::{
-    checkpoint::stored::StoredTable, context::SubtaskContext, tables::schema_tracker::SchemaTracker,
-};
+use dm_worker_core::{checkpoint::StoredTable, context::SubtaskContext, tables::SchemaTracker};
 use dm_worker_db::failure::Failure;
 
 use crate::{

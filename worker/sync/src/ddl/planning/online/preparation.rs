@@ -4,7 +4,7 @@
 //! [`Preparation`] is planned from the target's current table and executed before the next, so the replayed statements
 //! are adapted to a table that resembles the shadow table.
 use dm_target::{DdlClass, DdlStep};
-use dm_worker_core::checkpoint::stored::PendingDdl;
+use dm_worker_core::checkpoint::PendingDdl;
 
 use super::{
     checks, copied_rows, differences, foreign_keys,

@@ -6,8 +6,8 @@ use dm_schema::{
 };
 use dm_target::{DdlStep, TxnId};
 use dm_worker_core::{
-    checkpoint::stored::{StoredOnlineDdl, StoredTable},
-    tables::schema_tracker::SchemaTracker,
+    checkpoint::{StoredOnlineDdl, StoredTable},
+    tables::SchemaTracker,
     translation::translate,
 };
 use dm_worker_db::failure::Failure;

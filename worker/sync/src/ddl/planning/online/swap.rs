@@ -3,8 +3,8 @@ use dm_schema::{SqlMode, TableModel, TableName, ddl::parse};
 use dm_table_state::{Obstacle, Permit, action::Repair};
 use dm_target::DdlStep;
 use dm_worker_core::{
-    checkpoint::stored::{ShadowState, StoredTable},
-    tables::schema_tracker::SchemaTracker,
+    checkpoint::{ShadowState, StoredTable},
+    tables::SchemaTracker,
     translation::translate,
 };
 use dm_worker_db::failure::Failure;

@@ -1,6 +1,6 @@
 use dm_proto::config::TaskConfig;
 use dm_schema::{SqlMode, ddl::parse};
-use dm_worker_core::checkpoint::stored::StoredStatement;
+use dm_worker_core::checkpoint::StoredStatement;
 
 use super::{replay::statements_for_original, *};
 

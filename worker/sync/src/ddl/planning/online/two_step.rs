@@ -3,7 +3,7 @@
 //! The first statement drops or renames the original table, and the target keeps that table. The statement alone does
 //! not show whether the shadow table takes the name next or has been abandoned.
 use dm_schema::{TableName, ddl::DdlStatement};
-use dm_worker_core::checkpoint::stored::StoredOnlineDdl;
+use dm_worker_core::checkpoint::StoredOnlineDdl;
 use dm_worker_db::failure::{Failure, RetryPolicy};
 
 use super::{OnlineAction, describe_recorded_statements};
