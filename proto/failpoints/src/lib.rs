@@ -1,23 +1,17 @@
-//! Failpoints, at which a test can block a process and then kill it.
-//!
-//! Every durable step has a failpoint before it, after it and between its parts. `tests/used.rs` checks that
-//! the code uses each one, and `chaos/tests/chaos/failpoints*.rs` kill a process at each.
-//!
-//! Shard DDL has no failpoints of its own: its order is recorded in the Raft log, and after a crash the
-//! worker determines again what remains to be done.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 #[cfg(feature = "failpoints")]
 mod armed;
 mod safeguard;
 
 #[cfg(feature = "failpoints")]
-pub use armed::arm_from_directory;
+pub use armed::{arm_from_directory, is_armed, take_fault};
 pub use safeguard::Safeguard;
 
 /// Generates the enum and its names from one list.
 macro_rules! failpoints {
     ($( $(#[$doc:meta])* $variant:ident = $name:literal, )*) => {
-        /// A point in the code at which a test can block the process.
+        /// A point in the code at which a test can hold the process.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Failpoint { $( $(#[$doc])* $variant, )* }
 
@@ -189,10 +183,58 @@ failpoints! {
     AfterMemberFile = "master::after_member_file",
     /// A new data directory is complete but not marked as ready.
     HalfMade = "master::half_made",
+
+    // The load.
+    /// A lock that blocks writes on the source has been granted.
+    WriteLock = "task::write_lock",
+    /// The last `CREATE TABLE` statements of a load are queued, but not sent.
+    LoadCreation = "task::load_creation",
+    /// A round's snapshots are open, and its window is not closed yet.
+    LoadWindow = "task::load_window",
+    /// A round's snapshots are open, but hold no metadata locks yet.
+    LoadSnapshots = "task::load_snapshots",
+    /// A round has copied its tables, and their deferred changes are about to be applied.
+    LoadDeferred = "task::load_deferred",
+
+    // The diff and healing.
+    /// One of a diff's two snapshots is open.
+    DiffBetweenSnapshots = "task::diff_between_snapshots",
+    /// Rows are about to be repaired.
+    HealingRepair = "task::healing_repair",
+    /// The source's definitions of the tables to rebuild are about to be read.
+    RebuildDefinitions = "task::rebuild_definitions",
+    /// The tables are created again, but the ledger does not record that yet.
+    RebuildCreated = "task::rebuild_created",
+
+    // A cutover, in the order of its steps.
+    /// The way back is prepared.
+    CutoverReversePrepared = "task::cutover_reverse_prepared",
+    /// The switch is prepared, and has closed neither side.
+    CutoverPrepared = "task::cutover_prepared",
+    /// The new side is closed for writes.
+    CutoverNewSideClosed = "task::cutover_new_side_closed",
+    /// The old side is about to be closed.
+    CutoverBeforeClose = "task::cutover_before_close",
+    /// The old side is closed.
+    CutoverClosed = "task::cutover_closed",
+    /// The stream has applied the last write.
+    CutoverDrained = "task::cutover_drained",
+    /// The stream is sealed.
+    CutoverSealed = "task::cutover_sealed",
+    /// An aborted switch is about to reopen the old side.
+    CutoverBeforeReopen = "task::cutover_before_reopen",
+    /// The old side is open again.
+    CutoverReopened = "task::cutover_reopened",
+    /// The new side is about to be opened.
+    CutoverBeforeOpen = "task::cutover_before_open",
+    /// The new side is open.
+    CutoverOpened = "task::cutover_opened",
+    /// The switch has cleaned up.
+    CutoverCleanedUp = "task::cutover_cleaned_up",
 }
 
 impl Failpoint {
-    /// Returns the component: `worker` or `target`, which are both in a worker process, or `master`.
+    /// Returns the component: `master`, or one of `worker`, `target` and `task`, which are in a worker process.
     pub fn component(self) -> &'static str {
         self.name().split_once("::").map_or("", |(component, _)| component)
     }
@@ -203,9 +245,17 @@ impl Failpoint {
     }
 }
 
-/// Blocks if a test has armed the failpoint. Does nothing without the `failpoints` feature.
+/// Blocks the thread if a test has armed the failpoint. Does nothing without the `failpoints` feature.
 #[inline]
 pub fn hold(at: Failpoint) {
     fail::fail_point!(at.name());
+    let _ = at;
+}
+
+/// Suspends the calling task while a test has armed the failpoint, whose component must be `task`. Does nothing without the
+/// `failpoints` feature.
+pub async fn hold_task(at: Failpoint) {
+    #[cfg(feature = "failpoints")]
+    armed::suspend_if_armed(at).await;
     let _ = at;
 }

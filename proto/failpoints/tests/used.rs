@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use dm_failpoints::Failpoint;
 
-/// Counts the calls of `hold(Failpoint::NAME)` under `directory` by name, skipping test directories.
+/// Counts the calls of `hold` and `hold_task` under `directory` by name, skipping test directories.
 fn count_uses(directory: &Path, found: &mut BTreeMap<String, usize>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
@@ -14,7 +14,7 @@ fn count_uses(directory: &Path, found: &mut BTreeMap<String, usize>) {
             }
         } else if path.extension().is_some_and(|e| e == "rs") {
             let text = fs::read_to_string(&path).unwrap();
-            for call in text.split("hold(Failpoint::").skip(1) {
+            for call in text.replace("hold_task(", "hold(").split("hold(Failpoint::").skip(1) {
                 let name = call.split(')').next().unwrap().to_owned();
                 *found.entry(name).or_default() += 1;
             }
@@ -39,7 +39,7 @@ fn every_failpoint_of_the_list_is_in_the_code() {
 fn names_are_unique_per_process_and_match_their_variants() {
     let mut places = BTreeMap::new();
     for failpoint in Failpoint::ALL {
-        assert!(["worker", "target", "master"].contains(&failpoint.component()), "{failpoint:?}");
+        assert!(["worker", "target", "task", "master"].contains(&failpoint.component()), "{failpoint:?}");
         let process = if failpoint.component() == "master" { "master" } else { "worker" };
         let before = places.insert((process, failpoint.short_name()), failpoint);
         assert_eq!(before, None, "two failpoints of one name");

@@ -47,7 +47,7 @@ impl Hold {
     /// Lets the worker continue, and disarms the hold point.
     pub fn release(&self) -> Result<()> {
         fs::remove_file(self.file.with_extension("held"))?;
-        // A failpoint renames its file, while a cutover's hold point keeps it.
+        // A held thread has renamed the arming file, whereas a held task keeps it.
         if self.file.exists() {
             fs::remove_file(&self.file)?;
         }

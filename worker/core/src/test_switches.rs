@@ -12,13 +12,13 @@ use std::{
 };
 
 use anyhow::{anyhow, bail};
+use dm_failpoints::{Failpoint, hold_task, take_fault};
 use dm_schema::{BrokenTokens, RowWriter};
 use dm_target::Broken;
 
 use crate::transaction::SpooledRows;
 
 static BROKEN: OnceLock<Broken> = OnceLock::new();
-static HOLD_DIR: OnceLock<PathBuf> = OnceLock::new();
 static TOKENS: OnceLock<BrokenTokens> = OnceLock::new();
 static RESET_UNSEEN: AtomicBool = AtomicBool::new(false);
 static WINDOWS_IGNORED: AtomicBool = AtomicBool::new(false);
@@ -34,27 +34,7 @@ pub fn install(worker: &str) -> anyhow::Result<()> {
     tracing::warn!(?broken, hold_dir = ?dir, "this build has test switches and must not be used for data");
     let _ = BROKEN.set(broken);
     let Some(dir) = dir else { return Ok(()) };
-    dm_failpoints::arm_from_directory(HOLD_DIR.get_or_init(|| dir)).map_err(|error| anyhow!(error))
-}
-
-/// Holds the calling task while the file `DIR/WORKER/POINT` exists, and announces that in a file with the extension
-/// `held`. Removing only that file lets the task pass once. Unlike at a failpoint, no thread is blocked, and the
-/// caller's timeouts keep running.
-pub async fn hold(point: &str) {
-    let Some(file) = HOLD_DIR.get().map(|dir| dir.join(point)) else { return };
-    if file.exists()
-        && let Err(error) = std::fs::write(file.with_extension("held"), "")
-    {
-        tracing::warn!(%error, point, "cannot announce that the worker is held");
-    }
-    while file.exists() && file.with_extension("held").exists() {
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
-}
-
-/// Returns whether the file `DIR/WORKER/FAULT` asks for a fault, and removes the file, so that the fault occurs once.
-pub fn takes_fault(fault: &str) -> bool {
-    HOLD_DIR.get().is_some_and(|dir| std::fs::remove_file(dir.join(fault)).is_ok())
+    dm_failpoints::arm_from_directory(&dir).map_err(|error| anyhow!(error))
 }
 
 /// Returns whether a binlog event is lost on its way. The fault `drop_events` loses those of one transaction.
@@ -62,9 +42,9 @@ pub(crate) fn drops_event(event: &[u8]) -> bool {
     use dm_binlog::{EventHeader, type_code};
     static IS_DROPPING: AtomicBool = AtomicBool::new(false);
 
-    let Some(header) = HOLD_DIR.get().and_then(|_| EventHeader::parse(event).ok()) else { return false };
+    let Ok(header) = EventHeader::parse(event) else { return false };
     match header.type_code {
-        type_code::GTID | type_code::ANONYMOUS_GTID | type_code::MARIA_GTID if takes_fault("drop_events") => {
+        type_code::GTID | type_code::ANONYMOUS_GTID | type_code::MARIA_GTID if take_fault("drop_events") => {
             IS_DROPPING.store(true, Ordering::Relaxed);
             true
         }
@@ -76,14 +56,14 @@ pub(crate) fn drops_event(event: &[u8]) -> bool {
 /// Returns the row events that the stream applies for one event. The faults `lose_rows`, `repeat_rows` and `change_value`
 /// imitate bugs that no other check notices. The last one turns the text "right" into "wrong".
 pub fn sabotage_rows(mut rows: SpooledRows) -> Vec<SpooledRows> {
-    if takes_fault("lose_rows") {
+    if take_fault("lose_rows") {
         return Vec::new();
     }
-    if takes_fault("repeat_rows") {
+    if take_fault("repeat_rows") {
         let copy = SpooledRows { table: rows.table.clone(), event: rows.event.clone(), ..rows };
         return vec![copy, rows];
     }
-    if takes_fault("change_value")
+    if take_fault("change_value")
         && let Some(at) = rows.event.windows(5).position(|bytes| bytes == b"right")
     {
         rows.event = [&rows.event[..at], b"wrong", &rows.event[at + 5..]].concat().into();
@@ -108,10 +88,9 @@ pub(crate) fn ignores_source_reset() -> bool {
 
 /// Lets rows change after a round has opened its snapshots, if a test asks for that. Returns whether it has waited.
 pub async fn widen_window(readers: usize) -> bool {
-    let widens = (uses_tiny_rounds() && readers > 1)
-        || HOLD_DIR.get().is_some_and(|dir| dir.join("load_window").exists());
+    let widens = (uses_tiny_rounds() && readers > 1) || dm_failpoints::is_armed(Failpoint::LoadWindow);
     if widens {
-        hold("load_window").await;
+        hold_task(Failpoint::LoadWindow).await;
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     widens

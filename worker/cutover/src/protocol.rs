@@ -11,6 +11,7 @@
 //! `--back --force` gives up the second rule for a server that does not respond, and closes that server if it returns.
 use std::time::Duration;
 
+use dm_failpoints::{Failpoint, hold_task};
 use dm_proto::{
     error::Code,
     pb::{CutoverStage, CutoverStage::*},
@@ -154,7 +155,7 @@ impl<D: Databases> Coordinator<D> {
             CutoverReversing => {
                 self.take_gates(&[Side::Old], stage).await?;
                 let step = self.databases.prepare_reverse().await?;
-                hold("reverse_prepared").await;
+                hold_task(Failpoint::CutoverReversePrepared).await;
                 self.journal.commit(stage, CutoverSwitched, step).await?;
             }
             CutoverUndoing => self.undo().await?,
@@ -215,10 +216,10 @@ impl<D: Databases> Coordinator<D> {
     async fn prepare(&mut self) -> Result<(), Failure> {
         self.take_gates(&[Side::Old, Side::New], CutoverPreparing).await?;
         let plan = self.databases.prepare().await?;
-        hold("prepared").await;
+        hold_task(Failpoint::CutoverPrepared).await;
         self.journal.commit(CutoverPreparing, CutoverClosing, plan).await?;
         self.databases.close_new_side().await?;
-        hold("new_side_closed").await;
+        hold_task(Failpoint::CutoverNewSideClosed).await;
         Ok(())
     }
 
@@ -244,9 +245,9 @@ impl<D: Databases> Coordinator<D> {
         self.journal.commit(CutoverClosing, CutoverClosing, intent).await?;
         self.may_reopen_alone = true;
 
-        hold("before_close").await;
+        hold_task(Failpoint::CutoverBeforeClose).await;
         let ends = self.databases.close_old_side().await?;
-        hold("closed").await;
+        hold_task(Failpoint::CutoverClosed).await;
 
         let drain = async {
             self.journal.commit(CutoverClosing, CutoverDraining, ends).await?;
@@ -254,10 +255,10 @@ impl<D: Databases> Coordinator<D> {
             Ok(())
         };
         tokio::try_join!(drain, self.databases.read_counters())?;
-        hold("drained").await;
+        hold_task(Failpoint::CutoverDrained).await;
 
         let sealed = self.databases.seal().await?;
-        hold("sealed").await;
+        hold_task(Failpoint::CutoverSealed).await;
         Ok(sealed)
     }
 
@@ -291,10 +292,10 @@ impl<D: Databases> Coordinator<D> {
         let stage = CutoverUndoing;
         if self.databases.may_have_closed(Side::Old) {
             self.take_gates(&[Side::Old], stage).await?;
-            hold("before_reopen").await;
+            hold_task(Failpoint::CutoverBeforeReopen).await;
             let reopened = self.databases.reopen_old_side().await?;
             self.journal.commit(stage, stage, reopened).await?;
-            hold("reopened").await;
+            hold_task(Failpoint::CutoverReopened).await;
         }
 
         let mut restored = CutoverStep::default();
@@ -311,10 +312,10 @@ impl<D: Databases> Coordinator<D> {
     async fn open(&mut self) -> Result<(), Failure> {
         let stage = CutoverOpening;
         self.take_gates(&[Side::New], stage).await?;
-        hold("before_open").await;
+        hold_task(Failpoint::CutoverBeforeOpen).await;
         if self.databases.may_have_closed(Side::New) {
             let opened = self.databases.open_new_side().await?;
-            hold("opened").await;
+            hold_task(Failpoint::CutoverOpened).await;
             self.journal.commit(stage, stage, opened).await?;
         }
 
@@ -366,7 +367,7 @@ impl<D: Databases> Coordinator<D> {
 
         self.take_gates(&[Side::Old, Side::New], stage).await?;
         let cleaned = self.databases.clean_up().await?;
-        hold("cleaned_up").await;
+        hold_task(Failpoint::CutoverCleanedUp).await;
         self.journal.commit(stage, CutoverFinished, cleaned).await
     }
 
@@ -392,10 +393,4 @@ fn retryable(message: String) -> Failure {
     Failure::new(Code::CutoverFailed, message).workaround(
         "Check the task with `dmctl query-status`, and both servers for long transactions. Then start the switch again.",
     )
-}
-
-/// Lets a test hold the coordinator between two actions.
-async fn hold(_point: &str) {
-    #[cfg(feature = "test-switches")]
-    dm_worker_core::test_switches::hold(&format!("cutover_{_point}")).await;
 }

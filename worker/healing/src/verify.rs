@@ -1,6 +1,7 @@
 //! Works through the ledger's suspicions while the sync unit runs.
 use std::{collections::BTreeMap, time::Duration};
 
+use dm_failpoints::{Failpoint, hold_task};
 use dm_proto::{error::Code, pb::DiffTable};
 use dm_schema::{TableName, quote_identifier};
 use dm_table_state::{
@@ -397,7 +398,7 @@ impl Healer<'_> {
         })
         .await?;
 
-        hold("healing_repair").await;
+        hold_task(Failpoint::HealingRepair).await;
         let repaired = verifier.repair(table, permit).await?;
         self.count(HealingAction::Repair);
         self.suspect_children().await?;
@@ -550,10 +551,4 @@ fn describe_rows(report: &DiffTable) -> String {
         .unwrap_or_default();
     let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
     format!("the rows differ ({missing} missing, {extra} extra, {different} different){column}{reason}")
-}
-
-/// A point at which a test can pause the healing.
-async fn hold(_point: &str) {
-    #[cfg(feature = "test-switches")]
-    dm_worker_core::test_switches::hold(_point).await;
 }

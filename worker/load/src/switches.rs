@@ -1,11 +1,6 @@
 //! The test switches that affect a load. A release has none.
 #[cfg(feature = "test-switches")]
-pub use dm_worker_core::test_switches::{hold, ignores_windows, uses_tiny_rounds, widen_window};
-
-#[cfg(not(feature = "test-switches"))]
-pub fn hold(_point: &str) -> std::future::Ready<()> {
-    std::future::ready(())
-}
+pub use dm_worker_core::test_switches::{ignores_windows, uses_tiny_rounds, widen_window};
 
 #[cfg(not(feature = "test-switches"))]
 pub const fn ignores_windows() -> bool {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use dm_binlog::{BinlogPosition, Flavor};
+use dm_failpoints::{Failpoint, hold_task};
 use dm_proto::error::Code;
 use dm_schema::{TableModel, TableName};
 use dm_target::{AppliedState, ExecutedSet, TxnIdMode};
@@ -135,8 +136,7 @@ impl<'a> Pair<'a> {
                 held_at = Some(held);
             }
 
-            #[cfg(feature = "test-switches")]
-            dm_worker_core::test_switches::hold("diff_between_snapshots").await;
+            hold_task(Failpoint::DiffBetweenSnapshots).await;
             let queries: Vec<String> = snapshots
                 .keys()
                 .flat_map(|index| AppliedState::queries(&servers.sources[*index].meta))

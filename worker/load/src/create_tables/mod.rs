@@ -5,6 +5,7 @@ use std::collections::HashSet;
 
 use dm_binlog::Flavor;
 use dm_dial::error_number::{ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR};
+use dm_failpoints::{Failpoint, hold_task};
 use dm_proto::error::{Code, Scope};
 use dm_schema::{Dialect, TableName, quote_identifier};
 use dm_target::{Attachment, DdlClass, DdlObject, DdlPool, DdlStep, DdlTracking, Recovery, TargetError};
@@ -21,7 +22,6 @@ use super::{
     deferrable_indexes::without_deferred_indexes,
     errors::{ddl_error, target_error},
     plan::{LoadPlan, LoadTable},
-    switches::hold,
     target_queries::TARGET_SCAN_TIMEOUT,
 };
 
@@ -96,7 +96,7 @@ pub async fn create_tables(
         }
     }
 
-    hold("load_creation").await;
+    hold_task(Failpoint::LoadCreation).await;
     // The sequences are left if the plan has no table to create.
     batcher.execute_steps(sequences).await?;
     batcher.flush().await?;

@@ -4,6 +4,7 @@
 //! survive a crash. The tables therefore stay incomplete on the target until it is applied, and a new attempt resets them.
 use std::collections::BTreeSet;
 
+use dm_failpoints::{Failpoint, hold_task};
 use dm_schema::TableName;
 use dm_worker_core::{
     context::foreign_key_checks,
@@ -17,10 +18,7 @@ use super::{
     row_filter::triggers_cascade,
     state::{Phase, Rounds},
 };
-use crate::{
-    plan::{LoadPlan, LoadTable},
-    switches::hold,
-};
+use crate::plan::{LoadPlan, LoadTable};
 
 impl Rounds<'_> {
     /// Returns whether users rely on the stream, and any interruption would reset all tables of the plan.
@@ -45,7 +43,7 @@ impl Rounds<'_> {
     ) -> Result<(), LoadHalt> {
         // The changes of an interrupted table are discarded once it is reset.
         self.settle(&stream.tables().tracker).await?;
-        hold("load_deferred").await;
+        hold_task(Failpoint::LoadDeferred).await;
 
         let _wait = self.load.context.status.stall.begin_stream_wait(
             "the changes that arrived during the copy of a table are being applied".to_owned(),

@@ -2,6 +2,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_binlog::{BinlogPosition, Flavor};
+use dm_failpoints::{Failpoint, hold_task};
 use dm_target::strip_auto_increment;
 use dm_worker_core::{
     checkpoint::{PendingDdl, StoredTable},
@@ -33,7 +34,7 @@ use crate::{
     },
     ledger::table::ReadMethod,
     plan::LoadPlan,
-    switches::{hold, widen_window},
+    switches::widen_window,
 };
 
 /// Servers report an XA COMMIT or a concurrent insert just before its rows are visible. Snapshots wait this long for them.
@@ -134,7 +135,7 @@ impl Rounds<'_> {
         {
             lock.release().await?;
         }
-        hold("load_snapshots").await;
+        hold_task(Failpoint::LoadSnapshots).await;
 
         let guard =
             guard.guard(conns.iter().map(Conn::id).collect(), tables.iter().map(|table| &table.source));

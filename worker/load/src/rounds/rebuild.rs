@@ -3,6 +3,7 @@
 //! The stream skips the rows and the DDL of these *detached* tables. Once it has reached a position at which the source's
 //! current definitions apply, the tables are created from those, and are copied like any other table.
 use dm_binlog::BinlogPosition;
+use dm_failpoints::{Failpoint, hold_task};
 use dm_schema::TableName;
 use dm_target::strip_auto_increment;
 use dm_worker_core::{
@@ -24,7 +25,6 @@ use crate::{
     manifest::ManifestTable,
     plan::LoadPlan,
     prepare::plan_current_tables,
-    switches::hold,
 };
 
 impl Rounds<'_> {
@@ -42,7 +42,7 @@ impl Rounds<'_> {
             return Ok(true);
         }
 
-        hold("rebuild_definitions").await;
+        hold_task(Failpoint::RebuildDefinitions).await;
         let names: Vec<TableName> = entries.iter().map(ManifestTable::source).collect();
         for name in &names {
             // A listing omits a table that the account may not read, or whose DDL is logged but has not ended. This
@@ -60,7 +60,7 @@ impl Rounds<'_> {
         let plan = planned?;
         self.end_late_creation().await?;
         self.replace_target_tables(&entries, &plan).await?;
-        hold("rebuild_created").await;
+        hold_task(Failpoint::RebuildCreated).await;
 
         let after = plan
             .tables

@@ -9,6 +9,7 @@ use dm_dial::error_number::{
     ER_ACCESS_DENIED_ERROR, ER_DBACCESS_DENIED_ERROR, ER_LOCK_DEADLOCK, ER_LOCK_WAIT_TIMEOUT,
     ER_SPECIFIC_ACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR, ER_UNKNOWN_ERROR,
 };
+use dm_failpoints::{Failpoint, hold_task};
 use dm_proto::{
     config::Consistency,
     error::{Code, Scope},
@@ -92,8 +93,7 @@ impl WriteLock {
                 }
                 match method.request(context, &mut observer, tables).await? {
                     LockReply::Granted(conn) => {
-                        #[cfg(feature = "test-switches")]
-                        dm_worker_core::test_switches::hold("write_lock").await;
+                        hold_task(Failpoint::WriteLock).await;
                         return Ok(Self { method, conn });
                     }
                     LockReply::Busy => {

@@ -89,7 +89,7 @@ impl<'a> DdlExecutor<'a> {
         }
 
         #[cfg(feature = "test-switches")]
-        if dm_worker_core::test_switches::takes_fault("skip_ddl") {
+        if dm_failpoints::take_fault("skip_ddl") {
             plan.steps.clear();
         }
         plan.log_notes();
