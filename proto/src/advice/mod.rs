@@ -364,6 +364,17 @@ mod tests {
     }
 
     #[test]
+    fn a_quoted_value_before_a_statement_hides_no_setting() {
+        let advice = Advice::from(
+            "near ENUM(\"NEW\"), Workaround: Change `objects`, or run \"DROP TABLE `objects`;\".",
+        );
+        assert_eq!(
+            advice.for_flags(),
+            "near ENUM(\"NEW\"), Workaround: Change --objects, or run \"DROP TABLE `objects`;\"."
+        );
+    }
+
+    #[test]
     fn a_stray_backtick_in_a_quoted_error_hides_no_setting() {
         let advice = Advice::from("near '`a', Workaround: Change `objects`, or run `dmctl doctor`.");
         assert_eq!(

@@ -105,12 +105,15 @@ impl<'a> Parser<'a> {
     /// Finds `"STATEMENT;"`. A statement can contain backticks and double quotes.
     fn sql(&self) -> Option<Part> {
         let body = self.rest().strip_prefix('"')?;
-        let starts_with_keyword = body.bytes().take(3).all(|byte| byte.is_ascii_uppercase());
-        if self.is_in_backticks() || !starts_with_keyword {
+        if self.is_in_backticks() || !starts_with_keyword(body) {
             return None;
         }
 
         let (statements, _) = body.split_once(";\"")?;
+        // If a later quote opens the statement, this quote belongs to something else, such as a value in a server's error.
+        if statements.split(" \"").skip(1).any(starts_with_keyword) {
+            return None;
+        }
         Some(Part::Sql(format!("\"{statements};\"")))
     }
 
@@ -152,6 +155,10 @@ impl<'a> Parser<'a> {
     fn is_in_table_name(&self, found: &str) -> bool {
         self.text[..self.position].ends_with("`.") || self.rest()[found.len()..].starts_with(".`")
     }
+}
+
+fn starts_with_keyword(text: &str) -> bool {
+    text.bytes().take(3).all(|byte| byte.is_ascii_uppercase())
 }
 
 /// Returns the quotation with which `text` begins, including both quotes.
