@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use dm_schema::{
     Column, ColumnAttribute, Difference, Key, SqlMode, TableModel, TableOption, TypeKind,
-    alter_table::AlterTable,
+    alter_table::{AlterTable, Operation, PartitionOperation},
     lex::{Token, tokenize_or_empty},
     quote_identifier,
 };
@@ -163,10 +163,11 @@ fn sets_default_collation(tokens: &[Token<'_>]) -> bool {
     const KEYWORDS: [&str; 4] = ["CHARSET", "CHARACTER", "CHAR", "COLLATE"];
 
     match AlterTable::from_tokens(tokens) {
-        Ok(alter) => alter
-            .clauses
-            .iter()
-            .any(|clause| !clause.operation.has_definitions() && clause.mentions_any(&KEYWORDS)),
+        Ok(alter) => alter.clauses.iter().any(|clause| {
+            // The values of a new partition may call CHAR().
+            let adds_partition = clause.operation == Operation::Partition(PartitionOperation::Add);
+            !clause.operation.has_definitions() && !adds_partition && clause.mentions_any(&KEYWORDS)
+        }),
         Err(_) => tokens.iter().any(|token| KEYWORDS.iter().any(|keyword| token.is_word(keyword))),
     }
 }
