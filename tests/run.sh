@@ -225,6 +225,9 @@ if [ -n "$lint" ]; then
     # Tests enable the test switches and the simulation. This pass checks the programs as they are released.
     cargo clippy --profile "$build_profile" --locked -p dm-master -p dm-worker -p dmctl -- -D warnings
     end
+    begin 'rustdoc'
+    RUSTDOCFLAGS='-D warnings' cargo doc --profile "$build_profile" --locked --workspace --lib --no-deps --document-private-items
+    end
 fi
 if [ -n "$test" ]; then
     begin 'build'

@@ -1,5 +1,5 @@
-//! Injects faults into a real cluster and checks that no data is lost or duplicated. The demo and the
-//! benchmarks share the same servers, processes and checks.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
+
 pub mod attack;
 pub mod bench;
 pub mod cutover;

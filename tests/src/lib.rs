@@ -1,9 +1,4 @@
-//! Starts real databases and real clusters for tests, and compares databases.
-//!
-//! Cluster-level tests start from a [`Fixture`], or from a [`Migration`] if they have one task.
-//! All processes listen on free ports of 127.0.0.1, or in the
-//! namespaces of a [`Network`]. They run in scratch directories, which are kept when a test fails. The
-//! harness waits by polling with a timeout, never by sleeping for a guessed time.
+#![cfg_attr(doc, doc = include_str!("../README.md"))]
 
 mod api;
 mod background;

@@ -56,7 +56,7 @@ fn other_files_name_pages_that_exist() {
 fn the_test_to_copy_is_one_that_runs() {
     let read = |path: &str| fs::read_to_string(workspace().join(path)).expect("a file");
     let readme = read("tests/README.md");
-    let (_, rest) = readme.split_once("```rust\n").expect("a block of Rust");
+    let (_, rest) = readme.split_once("```rust,ignore\n").expect("a block of Rust");
     let (shown, _) = rest.split_once("```").expect("the end of the block");
     assert!(read("tests/tests/e2e/example.rs").ends_with(shown), "tests/README.md differs from example.rs");
 }
