@@ -4,7 +4,7 @@ use clap::Command;
 const NAMES_PER_LINE: usize = 5;
 
 /// Moves the benchmarks from the list of commands into a section that has only their names.
-pub fn group_benchmarks(program: Command) -> Command {
+pub(crate) fn group_benchmarks(program: Command) -> Command {
     let names = program.get_subcommands().map(Command::get_name).filter(|name| name.starts_with("bench"));
     let mut names = Vec::from_iter(names.map(str::to_owned));
     names.sort();

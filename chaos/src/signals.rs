@@ -5,14 +5,14 @@ use anyhow::{Context, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Handlers for SIGINT, SIGTERM and SIGHUP.
-pub struct Signals {
+pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Option<Signal>,
 }
 
 impl Signals {
-    pub fn listen() -> Result<Self> {
+    pub(crate) fn listen() -> Result<Self> {
         let interrupt = signal(SignalKind::interrupt()).context("cannot install a handler for SIGINT")?;
         let terminate = signal(SignalKind::terminate()).context("cannot install a handler for SIGTERM")?;
         // `nohup` redirects standard error from the terminal, and a handler would cancel its effect.
@@ -22,7 +22,7 @@ impl Signals {
     }
 
     /// Waits for the next signal and returns its name.
-    pub async fn next(&mut self) -> &'static str {
+    pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => "SIGINT",
             _ = self.terminate.recv() => "SIGTERM",

@@ -18,7 +18,7 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// Options that are sent as gRPC metadata.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct CallOptions {
+pub(crate) struct CallOptions {
     /// The timeout that is sent to the server.
     pub timeout: Option<Duration>,
     /// `start-task --adopt-meta`.
@@ -29,7 +29,7 @@ pub struct CallOptions {
 
 /// A client that knows the addresses of a cluster's masters and is connected to one of them.
 #[derive(Clone, Debug)]
-pub struct ClusterClient {
+pub(crate) struct ClusterClient {
     security: Security,
     addresses: Vec<String>,
     /// The id of the chosen cluster, once a master has reported it. A retry never goes to another cluster.
@@ -41,33 +41,33 @@ pub struct ClusterClient {
 
 impl ClusterClient {
     /// Connects to the first listed master that responds. Fails if the addresses belong to several clusters in service.
-    pub async fn connect(security: Security, addresses: Vec<String>) -> Result<Self, Failure> {
+    pub(crate) async fn connect(security: Security, addresses: Vec<String>) -> Result<Self, Failure> {
         let mut cluster = None;
         let (address, client) = connect_to_any(&security, &addresses, &mut cluster).await?;
         Ok(Self { security, addresses, cluster, address, client })
     }
 
     /// Returns the addresses of all known masters.
-    pub fn addresses(&self) -> &[String] {
+    pub(crate) fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
     /// Returns the credentials with which this client connects.
-    pub fn security(&self) -> &Security {
+    pub(crate) fn security(&self) -> &Security {
         &self.security
     }
 
     /// Returns the base URL of the connected master.
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("{}://{}", self.security.scheme(), self.address)
     }
 
-    pub fn has_multiple_addresses(&self) -> bool {
+    pub(crate) fn has_multiple_addresses(&self) -> bool {
         self.addresses.len() > 1
     }
 
     /// Appends new master addresses, which are dialled after the known ones.
-    pub fn add_addresses(&mut self, addresses: impl IntoIterator<Item = String>) {
+    pub(crate) fn add_addresses(&mut self, addresses: impl IntoIterator<Item = String>) {
         for address in addresses {
             if !self.addresses.contains(&address) {
                 self.addresses.push(address);
@@ -80,7 +80,7 @@ impl ClusterClient {
     /// If the master is unavailable, reconnects and retries once, as DM's dmctl does. If the master cannot
     /// reach a leader, tries the other addresses. All attempts carry the same request ID, so the masters
     /// execute the command only once.
-    pub async fn call<Q: Clone, R>(
+    pub(crate) async fn call<Q: Clone, R>(
         &mut self,
         message: Q,
         options: CallOptions,
@@ -114,7 +114,9 @@ impl ClusterClient {
 }
 
 /// Maps the status `Unimplemented`, which masters of earlier releases return for a newer RPC, to `None`.
-pub fn none_if_unimplemented<R>(result: Result<Response<R>, Status>) -> Result<Response<Option<R>>, Status> {
+pub(crate) fn none_if_unimplemented<R>(
+    result: Result<Response<R>, Status>,
+) -> Result<Response<Option<R>>, Status> {
     match result {
         Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
         result => result.map(|response| response.map(Some)),
@@ -191,7 +193,7 @@ fn connect_to_any<'a>(
 }
 
 /// Splits a comma-separated list of addresses. Fails if the list is empty or an address has no port.
-pub fn parse_addresses(text: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn parse_addresses(text: &str) -> Result<Vec<String>, Failure> {
     let items = text.split(',').map(str::trim).filter(|a| !a.is_empty()).map(|address| {
         let bare = address.trim_start_matches("http://").trim_start_matches("https://");
         let port = bare.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());

@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The cluster that a command is meant for.
-pub enum ClusterChoice {
+pub(crate) enum ClusterChoice {
     /// `--master-addr` or `DM_MASTER_ADDR` names the masters.
     Masters,
     /// The private cluster of a migration has this data directory.
@@ -36,7 +36,7 @@ pub enum ClusterChoice {
 
 impl ClusterChoice {
     /// Prefers a flag to the environment, and `DM_DATA_DIR` to `DM_MASTER_ADDR`.
-    pub fn new(flags: &ConnectionArgs) -> Result<Self, Error> {
+    pub(crate) fn new(flags: &ConnectionArgs) -> Result<Self, Error> {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         Ok(match (&flags.master_addr, &flags.data_dir, variable("DM_DATA_DIR")) {
             (Some(_), Some(_), _) => {
@@ -55,7 +55,7 @@ impl ClusterChoice {
 
 /// Keeps a private cluster available while a command runs.
 #[derive(Default)]
-pub struct ClusterGuard {
+pub(crate) struct ClusterGuard {
     client_lock: Option<File>,
     started: Option<PrivateCluster>,
     /// The cutover that the command runs on the started cluster.
@@ -64,7 +64,11 @@ pub struct ClusterGuard {
 
 impl ClusterGuard {
     /// Lets a task that was resumed for `command` catch up, or reach its error again.
-    pub async fn prepare(&mut self, context: &mut Context, command: Option<&Command>) -> Result<(), Failure> {
+    pub(crate) async fn prepare(
+        &mut self,
+        context: &mut Context,
+        command: Option<&Command>,
+    ) -> Result<(), Failure> {
         use SubtaskState::{NoWorker, Replicating, Starting, StateUnknown};
         if self.started.is_none() {
             return Ok(());
@@ -107,7 +111,7 @@ impl ClusterGuard {
 
     /// Stops the private cluster if it was started for this command. The switch of a command that `was_interrupted` is
     /// settled first, because nothing would reopen a server afterwards.
-    pub async fn release(self, was_interrupted: bool) {
+    pub(crate) async fn release(self, was_interrupted: bool) {
         if was_interrupted && let Some(mut client) = self.cutover {
             write_stderr("Waiting until one side accepts writes.\n");
             let interrupts = Interrupts::default();
@@ -152,7 +156,10 @@ fn not_running_error(path: &Path) -> Failure {
 }
 
 /// Fails if [`connect`] would reject the command because its migration is not running. Starts nothing.
-pub async fn check_reachable(flags: &ConnectionArgs, command: Option<&Command>) -> Result<(), Failure> {
+pub(crate) async fn check_reachable(
+    flags: &ConnectionArgs,
+    command: Option<&Command>,
+) -> Result<(), Failure> {
     if let ClusterChoice::Private(path) = ClusterChoice::new(flags)?
         && needed_servers(command).is_none()
     {
@@ -163,7 +170,7 @@ pub async fn check_reachable(flags: &ConnectionArgs, command: Option<&Command>) 
 
 /// Connects to the cluster, after starting a stopped private cluster for `command`. Waits for other masters until
 /// `deadline`.
-pub async fn connect(
+pub(crate) async fn connect(
     flags: &ConnectionArgs,
     command: Option<&Command>,
     deadline: Option<Instant>,
@@ -185,7 +192,7 @@ pub async fn connect(
 }
 
 /// Connects to a master with the addresses, certificates and join token that [`Profile`] resolves.
-pub async fn connect_to_masters(
+pub(crate) async fn connect_to_masters(
     flags: &ConnectionArgs,
     deadline: Option<Instant>,
 ) -> Result<ClusterClient, Failure> {
@@ -224,7 +231,7 @@ fn rpc_timeout(flags: &ConnectionArgs) -> Result<Duration, Failure> {
 }
 
 /// Creates the state that the commands share.
-pub fn new_context(
+pub(crate) fn new_context(
     masters: ClusterClient,
     flags: &ConnectionArgs,
     output: Option<OutputFormat>,

@@ -19,7 +19,7 @@ const MAX_LINE_BYTES: u64 = 16 << 20;
 
 /// The connection to the cluster and the global flags.
 #[derive(Debug)]
-pub struct Context {
+pub(crate) struct Context {
     /// The client for requests to the masters.
     pub masters: ClusterClient,
     /// The value of `--rpc-timeout`.
@@ -55,7 +55,7 @@ fn reports_failure(response: &Value) -> bool {
 
 impl Context {
     /// Returns true if standard output must be valid JSON, which DM's default output is not always.
-    pub fn prints_strict_json(&self) -> bool {
+    pub(crate) fn prints_strict_json(&self) -> bool {
         self.output == Some(OutputFormat::Json)
     }
 
@@ -78,12 +78,12 @@ impl Context {
     }
 
     /// Returns true if responses are printed as tables rather than JSON.
-    pub fn prints_tables(&self) -> bool {
+    pub(crate) fn prints_tables(&self) -> bool {
         self.output.is_some_and(OutputFormat::is_table)
     }
 
     /// Returns the output format of a command that prints tables on a terminal by default.
-    pub fn output_or_auto(&self) -> OutputFormat {
+    pub(crate) fn output_or_auto(&self) -> OutputFormat {
         self.output.unwrap_or(OutputFormat::Auto)
     }
 
@@ -110,7 +110,7 @@ impl Context {
     }
 
     /// Stops, pauses or resumes one task.
-    pub async fn operate_task(
+    pub(crate) async fn operate_task(
         &mut self,
         op: TaskOp,
         name: String,

@@ -4,7 +4,7 @@ use dm_proto::error_text::{code_numbers, strip_locations};
 
 /// The parts of `[code=N:...], Message: ..., RawCause: ..., Workaround: ...`. A missing part is empty.
 #[derive(Debug, Default)]
-pub struct ErrorParts<'a> {
+pub(crate) struct ErrorParts<'a> {
     /// The text before the error.
     prefix: &'a str,
     pub code: i32,
@@ -15,7 +15,7 @@ pub struct ErrorParts<'a> {
 
 impl<'a> ErrorParts<'a> {
     /// Returns `None` if `text` contains no error in DM's format.
-    pub fn parse(text: &'a str) -> Option<Self> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let code = code_numbers(text).next()?;
         let (prefix, rest) = text.split_once("[code=")?;
         let rest = rest.split_once(']')?.1.strip_prefix(", Message: ")?;
@@ -26,7 +26,7 @@ impl<'a> ErrorParts<'a> {
 }
 
 /// Puts the message, the cause and the workaround of an error on separate lines. Other text is unchanged.
-pub fn split_error_lines(text: &str) -> String {
+pub(crate) fn split_error_lines(text: &str) -> String {
     let Some(error) = ErrorParts::parse(text) else { return text.to_owned() };
     let prefix = error.prefix.trim_end_matches("rpc error: code = Unknown desc = ");
     let mut lines = format!("{prefix}{} (error {})", strip_locations(error.message), error.code);

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 /// The outcome of a command that did not produce a regular response.
 #[derive(Debug)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// An error message, which is printed after `Error: `.
     Message(String),
     /// The arguments are invalid. The command's help goes to standard output.
@@ -28,7 +28,7 @@ pub enum Failure {
 
 /// The texts that a failure prints.
 #[derive(Debug)]
-pub struct FailureOutput {
+pub(crate) struct FailureOutput {
     pub stdout: String,
     pub stderr: String,
 }
@@ -38,7 +38,7 @@ const USAGE_ERROR: &str = "please check output to see error";
 
 impl Failure {
     /// Creates a failure from a message or any displayable error.
-    pub fn message(text: impl ToString) -> Self {
+    pub(crate) fn message(text: impl ToString) -> Self {
         Self::Message(text.to_string())
     }
 
@@ -54,7 +54,7 @@ impl Failure {
     }
 
     /// Returns the error message, for use within other output.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         match self {
             Self::Message(text) | Self::UnknownCommand(text) | Self::Usage { reason: text, .. } => {
                 text.clone()
@@ -64,7 +64,7 @@ impl Failure {
     }
 
     /// Returns the texts to print, in DM's format.
-    pub fn output(&self) -> FailureOutput {
+    pub(crate) fn output(&self) -> FailureOutput {
         let (stdout, stderr) = match self {
             Self::Message(text) => (String::new(), format!("Error: {}\n", escape_controls(text))),
             Self::Usage { help, reason } => {
@@ -85,7 +85,7 @@ impl Failure {
 
     /// Returns the exit code of dmctl outside the interactive mode. `error_code` is the command's code for
     /// errors.
-    pub fn exit_code(&self, error_code: u8) -> u8 {
+    pub(crate) fn exit_code(&self, error_code: u8) -> u8 {
         match self {
             Self::Help(_) => 0,
             Self::Report { code, .. } => *code,
@@ -94,7 +94,7 @@ impl Failure {
     }
 
     /// Returns the texts to print in the format `output`, without the passwords in the arguments `words`.
-    pub fn format(&self, output: Option<OutputFormat>, words: &[String]) -> FailureOutput {
+    pub(crate) fn format(&self, output: Option<OutputFormat>, words: &[String]) -> FailureOutput {
         let FailureOutput { mut stdout, stderr } = self.output();
         let mut stderr = mask_quoted_arguments(&stderr, words);
         let screen = Screen::detect();

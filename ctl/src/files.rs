@@ -5,7 +5,7 @@ use dm_proto::config::{TaskConfig, with_tls_files};
 
 /// Returns the task name from the file if the argument `word` ends in `.yaml` or `.yml` and is the path of a
 /// valid task file. Otherwise returns `word` itself.
-pub fn resolve_task_name(word: String) -> String {
+pub(crate) fn resolve_task_name(word: String) -> String {
     if !word.ends_with(".yaml") && !word.ends_with(".yml") {
         return word;
     }
@@ -15,24 +15,24 @@ pub fn resolve_task_name(word: String) -> String {
 
 /// Reads a source or task file and embeds the certificate files that it names, because they may exist only on
 /// this machine. If one of them is unreadable, returns the file unchanged, and the master tries to read them.
-pub fn read_config(path: &str) -> Result<String, Failure> {
+pub(crate) fn read_config(path: &str) -> Result<String, Failure> {
     let text = read_file(path)?;
     Ok(with_tls_files(&text).unwrap_or(text))
 }
 
 /// Returns whether a file is known not to exist. If access is denied, reading the file reports that.
-pub fn is_absent(path: &std::path::Path) -> bool {
+pub(crate) fn is_absent(path: &std::path::Path) -> bool {
     matches!(path.try_exists(), Ok(false))
 }
 
 /// Reads a text file in UTF-8 or UTF-16.
-pub fn read_file(path: &str) -> Result<String, Failure> {
+pub(crate) fn read_file(path: &str) -> Result<String, Failure> {
     let bytes = std::fs::read(path).map_err(|error| Failure::message(format!("open {path}: {error}")))?;
     decode_text(bytes).map_err(|reason| Failure::message(format!("cannot read {path}: {reason}")))
 }
 
 /// Decodes a file whose comments may have another encoding. Invalid bytes become U+FFFD.
-pub fn decode_lossily(bytes: &[u8]) -> String {
+pub(crate) fn decode_lossily(bytes: &[u8]) -> String {
     decode_text(bytes.to_vec())
         .unwrap_or_else(|_| String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned())
 }

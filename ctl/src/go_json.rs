@@ -3,10 +3,10 @@
 use crate::terminal::escape_controls_in_json;
 use std::fmt::Write;
 
-pub const INDENT: &str = "    ";
+pub(crate) const INDENT: &str = "    ";
 
 /// Formats `value`. An empty list is printed as `[]`.
-pub fn to_string(value: &impl serde::Serialize) -> Result<String, String> {
+pub(crate) fn to_string(value: &impl serde::Serialize) -> Result<String, String> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(INDENT.as_bytes());
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
@@ -26,12 +26,12 @@ pub fn to_string(value: &impl serde::Serialize) -> Result<String, String> {
 }
 
 /// Formats a JSON value like [`to_string`], and escapes terminal control characters.
-pub fn format_value(value: &serde_json::Value) -> String {
+pub(crate) fn format_value(value: &serde_json::Value) -> String {
     escape_controls_in_json(&to_string(value).unwrap_or_else(|_| value.to_string()))
 }
 
 /// Returns true for the characters that Go escapes to make JSON safe in HTML and JavaScript, and for DEL and
 /// the C1 controls.
-pub fn needs_unicode_escape(c: char) -> bool {
+pub(crate) fn needs_unicode_escape(c: char) -> bool {
     matches!(c, '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\u{7f}'..='\u{9f}')
 }

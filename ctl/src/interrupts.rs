@@ -7,18 +7,18 @@ use tokio::sync::oneshot;
 
 /// Passes Ctrl-C from the signal handler to the running command; clones share the command.
 #[derive(Clone, Debug, Default)]
-pub struct Interrupts(Arc<Mutex<Option<oneshot::Sender<()>>>>);
+pub(crate) struct Interrupts(Arc<Mutex<Option<oneshot::Sender<()>>>>);
 
 impl Interrupts {
     /// Redirects the next Ctrl-C to the returned receiver, for as long as the receiver exists.
-    pub fn catch_next(&self) -> oneshot::Receiver<()> {
+    pub(crate) fn catch_next(&self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
         receiver
     }
 
     /// Waits for a termination signal that no command catches.
-    pub async fn wait_for_exit_signal(&self) -> SignalKind {
+    pub(crate) async fn wait_for_exit_signal(&self) -> SignalKind {
         let mut kinds = vec![SignalKind::terminate(), SignalKind::interrupt(), SignalKind::quit()];
         if !ignores_hangup() {
             kinds.push(SignalKind::hangup());
@@ -34,7 +34,7 @@ impl Interrupts {
     }
 
     /// Delivers a Ctrl-C. Returns false if no command catches it.
-    pub fn deliver(&self) -> bool {
+    pub(crate) fn deliver(&self) -> bool {
         let sender = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         sender.is_some_and(|sender| sender.send(()).is_ok())
     }

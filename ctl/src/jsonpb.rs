@@ -17,7 +17,7 @@ const ADDED_FIELDS: [&str; 4] = [
 ];
 
 /// Returns `message`, whose protobuf type is `pb.<name>`, as JSON in DM's format.
-pub fn format_message(message: &impl Message, name: &str) -> Result<String, Failure> {
+pub(crate) fn format_message(message: &impl Message, name: &str) -> Result<String, Failure> {
     static POOL: OnceLock<Result<DescriptorPool, String>> = OnceLock::new();
     let pool = POOL
         .get_or_init(|| DescriptorPool::decode(dm_proto::DESCRIPTORS).map_err(|e| e.to_string()))
@@ -156,7 +156,7 @@ fn format_double(value: f64) -> String {
 }
 
 /// Appends `text` to `out` as a JSON string with Go's HTML escapes.
-pub fn write_string(out: &mut String, text: &str) {
+pub(crate) fn write_string(out: &mut String, text: &str) {
     out.push('"');
     for c in text.chars() {
         match c {
@@ -178,7 +178,7 @@ pub fn write_string(out: &mut String, text: &str) {
 
 /// Formats a value that is not a protobuf message like Go's encoding/json, which prints an empty list as
 /// `[]`.
-pub fn format_struct(value: &impl serde::Serialize) -> Result<String, Failure> {
+pub(crate) fn format_struct(value: &impl serde::Serialize) -> Result<String, Failure> {
     go_json::to_string(value).map_err(Failure::Message)
 }
 

@@ -10,7 +10,7 @@ use dm_proto::config::did_you_mean;
 
 impl Failure {
     /// Converts the `error` that `root` has returned for the arguments `words`.
-    pub fn from_clap(error: &clap::Error, root: Command, words: &[String]) -> Self {
+    pub(crate) fn from_clap(error: &clap::Error, root: Command, words: &[String]) -> Self {
         let masked: Vec<String> = words.iter().map(|word| mask_password(word)).collect();
         if masked == words {
             return convert(error, root, words);

@@ -5,7 +5,7 @@ use std::ops::Range;
 const MASK: &str = "******";
 
 /// Masks the password in an argument such as `mysql://user:password@host`, even if the URL is malformed.
-pub fn mask_password(word: &str) -> String {
+pub(crate) fn mask_password(word: &str) -> String {
     const PARAMETER: &str = "password=";
     let masked = match password_range(word) {
         Some(range) => format!("{}{MASK}{}", &word[..range.start], &word[range.end..]),
@@ -33,7 +33,7 @@ fn password_range(word: &str) -> Option<Range<usize>> {
 }
 
 /// Masks the passwords of those `words` that `text` quotes.
-pub fn mask_quoted_arguments(text: &str, words: &[String]) -> String {
+pub(crate) fn mask_quoted_arguments(text: &str, words: &[String]) -> String {
     let values = words.iter().map(|word| match word.split_once('=') {
         Some((flag, value)) if flag.starts_with('-') => value,
         _ => word.as_str(),

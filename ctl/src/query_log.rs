@@ -27,7 +27,7 @@ struct GeneralLine<'a> {
 
 /// The contents of a log.
 #[derive(Default)]
-pub struct QueryLog {
+pub(crate) struct QueryLog {
     /// One example of each statement, by its database and its text without literals.
     pub statements: HashMap<(String, String), LoggedStatement>,
     /// The executions of the statements that exceed a limit.
@@ -41,7 +41,7 @@ pub struct QueryLog {
 }
 
 impl QueryLog {
-    pub fn read(mut input: impl BufRead) -> io::Result<Self> {
+    pub(crate) fn read(mut input: impl BufRead) -> io::Result<Self> {
         if let [0x1f, 0x8b, ..] | [0xff, 0xfe, ..] | [0xfe, ..] = input.fill_buf()? {
             return Err(io::Error::other("the file is compressed, binary or UTF-16, instead of UTF-8 text"));
         }

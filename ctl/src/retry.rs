@@ -4,10 +4,10 @@ use crate::failure::Failure;
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub const RETRY_DELAY: Duration = Duration::from_millis(250);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Repeats `attempt` until it succeeds or the deadline has passed. Without a deadline, there is one attempt.
-pub async fn retry_until<T>(
+pub(crate) async fn retry_until<T>(
     deadline: Option<Instant>,
     mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
 ) -> Result<T, Failure> {

@@ -4,7 +4,7 @@
 //! quotes, and does not treat the carriage return of a CRLF line as whitespace.
 
 /// Splits `line` into arguments, honouring quotes, backslashes and `#` comments. Nothing is expanded.
-pub fn split_arguments(line: &str) -> Result<Vec<String>, &'static str> {
+pub(crate) fn split_arguments(line: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut chars = line.chars();

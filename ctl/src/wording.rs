@@ -4,7 +4,7 @@ use dm_proto::advice::Advice;
 
 /// The means by which the user can follow advice.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Wording {
+pub(crate) enum Wording {
     #[default]
     TaskFile,
     Flags,
@@ -14,7 +14,7 @@ pub enum Wording {
 
 impl Wording {
     /// Renders the advice in a text from the cluster.
-    pub fn apply(self, text: &str) -> String {
+    pub(crate) fn apply(self, text: &str) -> String {
         match self {
             Self::TaskFile => text.to_owned(),
             Self::Flags => Advice::from(text).for_flags().into(),

@@ -9,18 +9,18 @@ mod generated {
     pub mod etcdserverpb {
         tonic::include_proto!("etcdserverpb");
     }
-    pub mod raftdm {
-        pub mod worker {
+    pub(crate) mod raftdm {
+        pub(crate) mod worker {
             pub mod v1 {
                 tonic::include_proto!("raftdm.worker.v1");
             }
         }
-        pub mod raft {
+        pub(crate) mod raft {
             pub mod v1 {
                 tonic::include_proto!("raftdm.raft.v1");
             }
         }
-        pub mod peer {
+        pub(crate) mod peer {
             pub mod v1 {
                 tonic::include_proto!("raftdm.peer.v1");
             }

@@ -55,7 +55,7 @@ impl<'a> LoggedCommand<'a> {
 
 /// Builds the audit entry for a command from caller `who`. Returns `None` for commands that only the leader
 /// issues.
-pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
+pub(crate) fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
     let on = |sources: &[String]| match sources {
         [] => String::new(),
         sources => format!(" on {}", sources.join(", ")),
@@ -190,7 +190,7 @@ fn option(flag: &str, value: &str) -> String {
 }
 
 /// Formats a switch as the arguments of dmctl, with every option that differs from its default.
-pub fn switch_command(task: &str, options: &CutoverOptions) -> String {
+pub(crate) fn switch_command(task: &str, options: &CutoverOptions) -> String {
     let command = format!("cutover {}{}", shell_word(task), options.flags());
     match options.timeout() {
         timeout if timeout == DEFAULT_TIMEOUT => command,
@@ -201,7 +201,7 @@ pub fn switch_command(task: &str, options: &CutoverOptions) -> String {
 
 /// Returns the Unix time in milliseconds of the last successful manual `transfer-source`. Automatic moves
 /// have no caller and do not count.
-pub fn last_manual_transfer_ms(state: &State) -> Option<u64> {
+pub(crate) fn last_manual_transfer_ms(state: &State) -> Option<u64> {
     let is_manual = |action: &AuditedAction| {
         !action.who.is_empty() && matches!(LoggedCommand::decode(action), LoggedCommand::TransferSource)
     };
@@ -210,7 +210,7 @@ pub fn last_manual_transfer_ms(state: &State) -> Option<u64> {
 }
 
 /// Returns who last paused a subtask and when, or `None` if the audit log no longer has the entry.
-pub fn paused_by(state: &State, task: &str, source: &str) -> Option<(String, u64)> {
+pub(crate) fn paused_by(state: &State, task: &str, source: &str) -> Option<(String, u64)> {
     state.audit.iter().rev().filter(|entry| entry.code == 0).find_map(|entry| {
         let action = entry.action.as_ref()?;
         LoggedCommand::decode(action)
@@ -220,12 +220,12 @@ pub fn paused_by(state: &State, task: &str, source: &str) -> Option<(String, u64
 }
 
 /// Formats a caller for display. For a caller that is identified by its address, drops the ephemeral port.
-pub fn caller_display_name(who: &str) -> String {
+pub(crate) fn caller_display_name(who: &str) -> String {
     who.parse::<SocketAddr>().map_or_else(|_| who.to_owned(), |address| address.ip().to_string())
 }
 
 /// Builds an audit entry with the text `what`, truncated if necessary.
-pub fn entry_with_text(who: &str, what: &str) -> AuditedAction {
+pub(crate) fn entry_with_text(who: &str, what: &str) -> AuditedAction {
     AuditedAction { who: who.to_owned(), what: truncate(what, MAX_CHARS) }
 }
 
@@ -234,7 +234,7 @@ fn entry_with_sql(who: &str, what: &str, statements: &[String]) -> AuditedAction
 }
 
 /// Formats the statements of a command, without their passwords, for the end of its entry.
-pub fn sql_suffix(statements: &[String]) -> String {
+pub(crate) fn sql_suffix(statements: &[String]) -> String {
     let masked =
         statements.iter().map(|sql| mask_passwords(sql).unwrap_or_else(|_| "(invalid SQL)".to_owned()));
     match masked.collect::<Vec<_>>().join("; ") {

@@ -9,7 +9,7 @@ use dm_state::{Channel, Cutover, State, cutover_conflict};
 const MIGRATE_AGAIN: &str = "`dmctl start-task --remove-meta`, which overwrites rows on the target.";
 
 /// Returns the rejection of a command that a cutover excludes.
-pub fn conflict_error(state: &State, body: &Body) -> Option<Error> {
+pub(crate) fn conflict_error(state: &State, body: &Body) -> Option<Error> {
     let (cutover, reason) = cutover_conflict(state, body)?;
     let task = &cutover.status.task;
     let mut advice = possible_commands(state, cutover);
@@ -23,7 +23,7 @@ pub fn conflict_error(state: &State, body: &Body) -> Option<Error> {
 }
 
 /// Replaces the general advice of the state machine's rejection of `body` if a cutover caused that rejection.
-pub fn with_stage_advice(state: &State, body: &Body, error: Error) -> Error {
+pub(crate) fn with_stage_advice(state: &State, body: &Body, error: Error) -> Error {
     let task = match body {
         Body::StartSwitch(command) => &command.task,
         Body::UndoSwitch(command) => &command.task,
@@ -35,7 +35,7 @@ pub fn with_stage_advice(state: &State, body: &Body, error: Error) -> Error {
 }
 
 /// Describes the cutover commands that are possible for `task`, which may be a reverse task.
-pub fn advice_for_task(state: &State, task: &str) -> String {
+pub(crate) fn advice_for_task(state: &State, task: &str) -> String {
     match state.cutover_of(task) {
         Some(cutover) => possible_commands(state, cutover),
         None => with_task("`dmctl cutover --dry-run` checks whether the task can be switched.", task),
@@ -43,7 +43,7 @@ pub fn advice_for_task(state: &State, task: &str) -> String {
 }
 
 /// Describes the commands that are possible in the cutover's stage.
-pub fn possible_commands(state: &State, cutover: &Cutover) -> String {
+pub(crate) fn possible_commands(state: &State, cutover: &Cutover) -> String {
     let task = &cutover.status.task;
     let can_run = |c: &Channel| state.subtask(&c.task, &c.source_id).is_some() && !cutover.has_ended(&c.task);
     let channels = cutover.running_channels();

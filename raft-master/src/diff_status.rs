@@ -5,7 +5,7 @@ use dm_state::State;
 use crate::{context::LeaderContext, status::ObservedSource};
 
 /// Returns the progress of diff `id` on each of `sources`.
-pub fn observe_diff(
+pub(crate) fn observe_diff(
     ctx: &LeaderContext,
     state: &State,
     task: &str,
@@ -19,7 +19,7 @@ pub fn observe_diff(
 }
 
 /// Returns what the live worker of a source has reported on diff `id`.
-pub fn reported_progress<'a>(
+pub(crate) fn reported_progress<'a>(
     observed: &'a ObservedSource<'_>,
     task: &str,
     id: u64,
@@ -30,7 +30,7 @@ pub fn reported_progress<'a>(
 
 /// Returns the progress of diff `id` on one source. Without a report, the diff counts as running, because
 /// nothing is known about the source's rows.
-pub fn source_progress(
+pub(crate) fn source_progress(
     observed: Option<&ObservedSource<'_>>,
     task: &str,
     id: u64,
@@ -52,7 +52,7 @@ pub fn source_progress(
 }
 
 /// Returns the stage of a diff as a whole. It is finished only if it has finished on every source.
-pub fn overall_stage(sources: &[DiffProgress]) -> DiffStage {
+pub(crate) fn overall_stage(sources: &[DiffProgress]) -> DiffStage {
     let any = |stage| sources.iter().any(|source| source.stage() == stage);
     // A stage that this version does not know reads as `DiffNone`.
     if any(DiffStage::DiffRunning) || any(DiffStage::DiffNone) {
@@ -63,7 +63,7 @@ pub fn overall_stage(sources: &[DiffProgress]) -> DiffStage {
 }
 
 /// Returns the id of the task's diff if every source has reported its end, and that end is not recorded yet.
-pub fn unrecorded_end(ctx: &LeaderContext, state: &State, task: &str) -> Option<u64> {
+pub(crate) fn unrecorded_end(ctx: &LeaderContext, state: &State, task: &str) -> Option<u64> {
     let diff = &state.diff(task).filter(|diff| diff.ended_at_ms.is_none())?.desired;
     let stage = overall_stage(&observe_diff(ctx, state, task, diff.id, &diff.sources));
     (stage != DiffStage::DiffRunning).then_some(diff.id)

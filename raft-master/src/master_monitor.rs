@@ -19,7 +19,7 @@ use crate::{alarms::active_alarm, leader::query_master, node::Node};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps [`Node::masters`] and this master's eligibility up to date. Never returns.
-pub async fn monitor_masters(node: &Node) -> Infallible {
+pub(crate) async fn monitor_masters(node: &Node) -> Infallible {
     let mut health = MasterHealth {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         key_fingerprints: node.settings.vault.key_fingerprints(),
@@ -82,7 +82,7 @@ fn publish(node: &Node, health: &MasterHealth) {
 }
 
 /// Probes the other masters, each for at most `timeout`, and updates [`Node::masters`].
-pub async fn probe_masters(node: &Node, timeout: Duration) {
+pub(crate) async fn probe_masters(node: &Node, timeout: Duration) {
     let consensus = &node.consensus;
     let leader_index = match node.known_leader() {
         Some(leader) if leader.id == consensus.node_id() => *consensus.applied().borrow(),

@@ -54,7 +54,7 @@ const GAUGES: [GaugeDefinition; 12] = [
     ),
 ];
 
-pub struct RaftMetrics {
+pub(crate) struct RaftMetrics {
     gauges: Vec<(IntGauge, ReadValue)>,
     peer_up: GaugeVec,
     peer_lag: GaugeVec,
@@ -62,7 +62,7 @@ pub struct RaftMetrics {
 }
 
 impl RaftMetrics {
-    pub fn new(registry: &mut Metrics) -> prometheus::Result<Self> {
+    pub(crate) fn new(registry: &mut Metrics) -> prometheus::Result<Self> {
         let mut gauges = Vec::new();
         for (name, help, read) in GAUGES {
             gauges.push((registry.add(IntGauge::new(name, help)?)?, read));
@@ -85,7 +85,7 @@ impl RaftMetrics {
         })
     }
 
-    pub fn refresh(&self, node: &Node) {
+    pub(crate) fn refresh(&self, node: &Node) {
         for (gauge, read) in &self.gauges {
             gauge.set(read(node));
         }

@@ -11,7 +11,7 @@ const LISTED_COMMANDS: usize = 5;
 
 /// Why the recovery failed.
 #[derive(Debug, thiserror::Error)]
-pub enum RecoverError {
+pub(crate) enum RecoverError {
     /// The old data directory cannot be read, or the new one cannot be created.
     #[error(transparent)]
     Data(#[from] StartError),
@@ -28,7 +28,7 @@ pub enum RecoverError {
 
 /// Returns a description of the state in the data directory or snapshot file `from`. If the configuration of
 /// a `new` master is given, also creates its data directory from that state.
-pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, RecoverError> {
+pub(crate) fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, RecoverError> {
     let surviving = if from.is_file() {
         SurvivingState::read_file(from, ClusterMachine::default())?
     } else {

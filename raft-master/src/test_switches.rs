@@ -19,7 +19,7 @@ const NEXT_VERSION_COMMAND: [u8; 5] = [0x08, 0x07, 0xfa, 0x7f, 0x00];
 
 /// Applies the test switches from the environment. An invalid value is an error, because the test would
 /// otherwise prove nothing.
-pub fn install(mut settings: Settings) -> anyhow::Result<Settings> {
+pub(crate) fn install(mut settings: Settings) -> anyhow::Result<Settings> {
     let dir = std::env::var_os("RAFT_DM_HOLD_DIR").map(|dir| PathBuf::from(dir).join(&settings.name));
     let every = std::env::var("RAFT_DM_SNAPSHOT_EVERY").ok();
     tracing::warn!(hold_dir = ?dir, snapshot_every = ?every, "this build has test switches and must not be used for data");
@@ -38,7 +38,7 @@ pub fn install(mut settings: Settings) -> anyhow::Result<Settings> {
 }
 
 /// Commits the additional command of the simulated next version, if the cluster version allows it.
-pub async fn propose_next_version_command(node: &Node) {
+pub(crate) async fn propose_next_version_command(node: &Node) {
     if node.state(|state, _| state.cluster_version) <= dm_state::CLUSTER_VERSION {
         return;
     }
@@ -49,7 +49,7 @@ pub async fn propose_next_version_command(node: &Node) {
 }
 
 /// Replaces a command that this master must skip by one without an effect.
-pub fn skip_if_requested(command: Command) -> Command {
+pub(crate) fn skip_if_requested(command: Command) -> Command {
     match command.body {
         Some(Body::PutDocument(_)) if std::env::var_os("RAFT_DM_SKIP_DOCUMENTS").is_some() => {
             Command { body: Some(Body::Note(Note {})), ..command }

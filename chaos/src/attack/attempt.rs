@@ -8,7 +8,7 @@ use crate::run::{
 };
 
 /// One injection of a fault.
-pub struct Attempt {
+pub(super) struct Attempt {
     pub injected: Injected,
     pub outcome: Outcome,
     /// The failovers that have succeeded or failed. An unconfirmed one has checked nothing.
@@ -18,7 +18,7 @@ pub struct Attempt {
 
 impl Attempt {
     /// Judges a fault by its worst failover. `is_outage` says that the user expects none.
-    pub fn new(injected: Injected, observed: Observed, is_outage: bool) -> Self {
+    pub(super) fn new(injected: Injected, observed: Observed, is_outage: bool) -> Self {
         let is_decided =
             |failover: &Failover| matches!(failover, Failover::Succeeded(_) | Failover::Failed(_));
         let leader_failovers = u64::from(is_decided(&observed.leader));
@@ -58,7 +58,7 @@ impl Attempt {
     }
 
     /// Records that a command has failed, or that the cluster has not recovered.
-    pub fn fail(&mut self, error: &anyhow::Error) {
+    pub(super) fn fail(&mut self, error: &anyhow::Error) {
         let text = match self.outcome.verdict {
             Verdict::Failed => format!("{}. Afterwards: {error:#}", self.outcome.text),
             Verdict::Ok | Verdict::Unconfirmed => format!("{error:#}"),
@@ -67,7 +67,7 @@ impl Attempt {
     }
 
     /// Returns the outcome as an event of the timeline.
-    pub fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let word = match self.outcome.verdict {
             Verdict::Ok => "confirmed",
             Verdict::Unconfirmed => "unconfirmed",
@@ -88,7 +88,7 @@ fn judge(failover: Failover) -> Option<(Verdict, String)> {
 }
 
 /// Returns the properties that only an attack checks.
-pub fn failover_properties(attempts: &[Attempt]) -> [Property; 2] {
+pub(super) fn failover_properties(attempts: &[Attempt]) -> [Property; 2] {
     [
         Property {
             name: "a successor leads while the leader is down",
@@ -104,13 +104,13 @@ pub fn failover_properties(attempts: &[Attempt]) -> [Property; 2] {
 }
 
 /// Returns the faults of `plan` that were never injected.
-pub fn never_run(plan: &Plan, attempts: &[Attempt]) -> Vec<String> {
+pub(super) fn never_run(plan: &Plan, attempts: &[Attempt]) -> Vec<String> {
     let has_run = |name: &String| attempts.iter().any(|attempt| attempt.injected.fault == *name);
     plan.faults.keys().filter(|name| !has_run(name)).cloned().collect()
 }
 
 /// Returns a line for each fault with an unconfirmed attempt.
-pub fn describe_unconfirmed(plan: &Plan, attempts: &[Attempt]) -> Vec<String> {
+pub(super) fn describe_unconfirmed(plan: &Plan, attempts: &[Attempt]) -> Vec<String> {
     let mut lines = Vec::new();
     for name in plan.faults.keys() {
         let own = Vec::from_iter(attempts.iter().filter(|attempt| attempt.injected.fault == *name));

@@ -14,7 +14,7 @@ use dm_proto::{
 };
 
 /// A member that is silent for this long does not respond. Workers report every second.
-pub const SILENCE: Duration = Duration::from_secs(3);
+pub(super) const SILENCE: Duration = Duration::from_secs(3);
 /// A worker's start time is derived from its uptime, so it varies slightly.
 const START_TIME_TOLERANCE_MS: u64 = 1000;
 /// A single probe may fail by chance, so a lost majority must show in this many.
@@ -22,7 +22,7 @@ const PROBES_FOR_LOST_MAJORITY: u32 = 2;
 
 /// The result of the failover of one role during a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Failover {
+pub(super) enum Failover {
     /// The member has kept responding.
     NotNeeded,
     /// The fault has taken the majority of the masters, or all workers, so no successor was expected.
@@ -34,7 +34,7 @@ pub enum Failover {
 }
 
 /// The result of one request for the overview.
-pub struct OverviewPoll {
+pub(super) struct OverviewPoll {
     pub requested: Instant,
     pub finished: Instant,
     /// `None` if no master has a leader, or none responds.
@@ -42,7 +42,7 @@ pub struct OverviewPoll {
 }
 
 /// The result of one direct request to each master.
-pub struct MasterProbe {
+pub(super) struct MasterProbe {
     pub requested: Instant,
     pub finished: Instant,
     pub responding: BTreeSet<String>,
@@ -50,7 +50,7 @@ pub struct MasterProbe {
 
 /// How many probe rows of a source were written, and how many have reached the target.
 #[derive(Debug, Clone, Copy)]
-pub struct RowCounts {
+pub(super) struct RowCounts {
     pub written: u64,
     pub arrived: u64,
 }
@@ -66,7 +66,7 @@ enum LeaderState {
 }
 
 /// Follows the leader through one fault.
-pub struct LeaderWatch {
+pub(super) struct LeaderWatch {
     leader: String,
     term: u64,
     voters: usize,
@@ -80,7 +80,7 @@ pub struct LeaderWatch {
 }
 
 impl LeaderWatch {
-    pub fn new(before: &GetOverviewResponse, begun: Instant) -> Self {
+    pub(super) fn new(before: &GetOverviewResponse, begun: Instant) -> Self {
         Self {
             leader: before.leader.clone(),
             term: highest_term(before),
@@ -93,7 +93,7 @@ impl LeaderWatch {
         }
     }
 
-    pub fn observe_probe(&mut self, probe: &MasterProbe) {
+    pub(super) fn observe_probe(&mut self, probe: &MasterProbe) {
         if self.result.is_some() {
             return;
         }
@@ -117,7 +117,7 @@ impl LeaderWatch {
         self.responding = Some(responding);
     }
 
-    pub fn observe_overview(&mut self, poll: &OverviewPoll) {
+    pub(super) fn observe_overview(&mut self, poll: &OverviewPoll) {
         if self.result.is_some() {
             return;
         }
@@ -160,12 +160,12 @@ impl LeaderWatch {
     }
 
     /// Returns whether the result is known, or the leader has still responded after `since`.
-    pub fn is_settled(&self, since: Instant) -> bool {
+    pub(super) fn is_settled(&self, since: Instant) -> bool {
         self.result.is_some() || matches!(self.state, LeaderState::Leading(seen) if seen >= since)
     }
 
     /// Returns whether the leader has stayed, or has a successor.
-    pub fn has_survived(&self) -> bool {
+    pub(super) fn has_survived(&self) -> bool {
         match &self.result {
             Some(result) => matches!(result, Failover::Succeeded(_)),
             None => matches!(self.state, LeaderState::Leading(_)),
@@ -173,7 +173,7 @@ impl LeaderWatch {
     }
 
     /// Returns the result at the end of the fault. `timeout` is the wait for a successor, if it has expired.
-    pub fn finish(self, timeout: Option<Duration>) -> Failover {
+    pub(super) fn finish(self, timeout: Option<Duration>) -> Failover {
         let quorum = self.quorum();
         let leader = self.leader;
         if let Some(result) = self.result {
@@ -225,7 +225,7 @@ impl LeaderWatch {
 }
 
 /// Follows the owner of one source through one fault.
-pub struct OwnerWatch {
+pub(super) struct OwnerWatch {
     source: String,
     owner: WorkerView,
     /// The workers that were online before the fault.
@@ -240,7 +240,7 @@ pub struct OwnerWatch {
 
 impl OwnerWatch {
     /// Returns `None` if the source has no owner.
-    pub fn new(source: &str, before: &GetOverviewResponse, begun: Instant) -> Option<Self> {
+    pub(super) fn new(source: &str, before: &GetOverviewResponse, begun: Instant) -> Option<Self> {
         let owner = before.workers.iter().find(|worker| worker.sources.iter().any(|id| id == source))?;
         Some(Self {
             source: source.to_owned(),
@@ -254,7 +254,7 @@ impl OwnerWatch {
     }
 
     /// `rows` are the counts when the response arrived.
-    pub fn observe_overview(&mut self, poll: &OverviewPoll, rows: RowCounts) {
+    pub(super) fn observe_overview(&mut self, poll: &OverviewPoll, rows: RowCounts) {
         let (None, Some(now)) = (&self.result, &poll.overview) else { return };
         let Some(subtask) = now.subtasks.iter().find(|subtask| subtask.source == self.source) else { return };
         let worker = now.workers.iter().find(|worker| worker.name == self.owner.name && worker.online);
@@ -303,13 +303,13 @@ impl OwnerWatch {
     }
 
     /// Returns whether the result is known, or the owner has still responded after `since`.
-    pub fn is_settled(&self, since: Instant) -> bool {
+    pub(super) fn is_settled(&self, since: Instant) -> bool {
         self.result.is_some() || (self.rows_before_successor.is_none() && self.responded >= since)
     }
 
     /// Returns the result at the end of the fault. `timeout` is the wait for a successor, if it has expired under a
     /// leader.
-    pub fn finish(self, timeout: Option<Duration>) -> Failover {
+    pub(super) fn finish(self, timeout: Option<Duration>) -> Failover {
         if let Some(result) = self.result {
             return result;
         }
@@ -336,12 +336,12 @@ impl OwnerWatch {
 }
 
 /// Returns whether `now` is a later process of the worker than `before`.
-pub fn has_restarted(before: &WorkerView, now: &WorkerView) -> bool {
+pub(super) fn has_restarted(before: &WorkerView, now: &WorkerView) -> bool {
     before.started_ms > 0 && now.started_ms > before.started_ms + START_TIME_TOLERANCE_MS
 }
 
 /// Returns the masters that count for the majority.
-pub fn voters(overview: &GetOverviewResponse) -> impl Iterator<Item = &MasterView> {
+pub(super) fn voters(overview: &GetOverviewResponse) -> impl Iterator<Item = &MasterView> {
     overview.masters.iter().filter(|master| master.role != MasterRole::Learner.as_str())
 }
 

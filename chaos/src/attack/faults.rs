@@ -25,7 +25,7 @@ use crate::run::{checks::HealthChecks, nemesis::Injected, report::Verdict, timel
 const FAULT_DURATION_MS: std::ops::Range<u64> = 200..7000;
 const FAULT_INTERVAL_MS: std::ops::Range<u64> = 500..3000;
 
-pub struct Attacker<'a> {
+pub(super) struct Attacker<'a> {
     pub plan: &'a Plan,
     pub options: &'a Options,
     pub ledgers: &'a [Ledger<'a>],
@@ -37,7 +37,7 @@ pub struct Attacker<'a> {
 impl Attacker<'_> {
     /// Injects and heals faults until the time is up, `stop` is cancelled, or a fault has failed. Each fault runs once
     /// before any is repeated.
-    pub async fn run(
+    pub(super) async fn run(
         &self,
         random: &mut StdRng,
         attempts: &mut Vec<Attempt>,
@@ -166,7 +166,7 @@ impl Attacker<'_> {
 }
 
 /// Waits until the cluster is as healthy as `before`, and returns its overview.
-pub async fn wait_healthy(
+pub(super) async fn wait_healthy(
     observer: &Observer<'_>,
     before: &GetOverviewResponse,
     timeout: Duration,

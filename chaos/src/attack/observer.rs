@@ -27,22 +27,22 @@ use crate::run::masters;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads the overview of the attacked task.
-pub struct Observer<'a> {
+pub(super) struct Observer<'a> {
     plan: &'a Plan,
     security: Security,
     masters: Vec<MasterClient<Channel>>,
 }
 
 /// A client for each online master, by name. Empty if this host cannot reach them all, as behind a load balancer.
-pub struct DirectMasters(BTreeMap<String, MasterClient<Channel>>);
+pub(super) struct DirectMasters(BTreeMap<String, MasterClient<Channel>>);
 
 impl DirectMasters {
-    pub fn is_complete(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         !self.0.is_empty()
     }
 
     /// Finds the masters that respond, with or without a leader.
-    pub async fn probe(&self) -> MasterProbe {
+    pub(super) async fn probe(&self) -> MasterProbe {
         let requested = Instant::now();
         let names = join_all(self.0.values().cloned().map(query_name)).await;
         MasterProbe { requested, finished: Instant::now(), responding: names.into_iter().flatten().collect() }
@@ -57,19 +57,19 @@ async fn query_name(mut master: MasterClient<Channel>) -> Option<String> {
 }
 
 impl<'a> Observer<'a> {
-    pub fn new(plan: &'a Plan) -> Result<Self> {
+    pub(super) fn new(plan: &'a Plan) -> Result<Self> {
         let security = plan.security()?;
         let masters = masters::clients(&security, &plan.masters, REQUEST_TIMEOUT)?;
         Ok(Self { plan, security, masters })
     }
 
     /// Returns the overview from the first master that responds.
-    pub async fn overview(&self) -> Result<GetOverviewResponse> {
+    pub(super) async fn overview(&self) -> Result<GetOverviewResponse> {
         self.first_overview(self.masters.iter()).await
     }
 
     /// Requests the overview during a fault, which may have taken all masters that the file names.
-    pub async fn poll_overview(&self, direct: &DirectMasters) -> OverviewPoll {
+    pub(super) async fn poll_overview(&self, direct: &DirectMasters) -> OverviewPoll {
         let requested = Instant::now();
         let overview = if direct.is_complete() {
             self.first_overview(direct.0.values()).await
@@ -94,7 +94,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Connects to each online master, at its advertised address or else at one that the file names.
-    pub async fn find_direct_masters(&self, overview: &GetOverviewResponse) -> Result<DirectMasters> {
+    pub(super) async fn find_direct_masters(&self, overview: &GetOverviewResponse) -> Result<DirectMasters> {
         let online = Vec::from_iter(voters(overview).filter(|master| master.online));
         let mut addresses = Vec::from_iter(online.iter().map(|master| master.address.as_str()));
         addresses.push(&self.plan.masters);
@@ -115,7 +115,11 @@ impl<'a> Observer<'a> {
 
     /// Fails unless the task runs on every source, every member that was online `before` is online, and no alarm is
     /// raised.
-    pub fn check_healthy(&self, before: &GetOverviewResponse, now: &GetOverviewResponse) -> Result<()> {
+    pub(super) fn check_healthy(
+        &self,
+        before: &GetOverviewResponse,
+        now: &GetOverviewResponse,
+    ) -> Result<()> {
         for master in before.masters.iter().filter(|master| master.online) {
             let is_back = now
                 .masters
@@ -153,7 +157,11 @@ impl<'a> Observer<'a> {
     }
 
     /// Describes how the cluster differs from its healthy state `before`, if it does.
-    pub fn find_effect(&self, before: &GetOverviewResponse, now: &GetOverviewResponse) -> Option<String> {
+    pub(super) fn find_effect(
+        &self,
+        before: &GetOverviewResponse,
+        now: &GetOverviewResponse,
+    ) -> Option<String> {
         if now.leader != before.leader {
             return Some(format!("{} has replaced the leader {}", now.leader, before.leader));
         }
@@ -171,7 +179,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Returns a warning for each role in which the cluster has no spare member.
-    pub fn spare_warnings(overview: &GetOverviewResponse) -> Vec<String> {
+    pub(super) fn spare_warnings(overview: &GetOverviewResponse) -> Vec<String> {
         let mut warnings = Vec::new();
         let masters = voters(overview).count();
         let online = voters(overview).filter(|master| master.online).count();
@@ -192,7 +200,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Returns the variables that name the current leader, a follower and an owner for the user's commands.
-    pub fn role_variables(
+    pub(super) fn role_variables(
         &self,
         overview: &GetOverviewResponse,
         random: &mut StdRng,

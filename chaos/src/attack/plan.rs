@@ -14,7 +14,7 @@ use serde::Deserialize;
 /// The user's cluster, and the commands that inject and heal faults in it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct Plan {
+pub(super) struct Plan {
     /// Client addresses of the masters, comma-separated. Without them, the connection is that of `dmctl`.
     #[serde(default)]
     pub masters: String,
@@ -42,7 +42,7 @@ pub struct Plan {
 /// A source on which a ledger is written.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct Source {
+pub(super) struct Source {
     /// `source-id`.
     pub id: String,
     /// `mysql://user:password@host:port` of the source.
@@ -54,7 +54,7 @@ pub struct Source {
 
 impl Plan {
     /// Reads and validates the file.
-    pub fn read(file: &Path) -> Result<Self> {
+    pub(super) fn read(file: &Path) -> Result<Self> {
         let text =
             std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
         let mut plan = Self::parse(&text).with_context(|| file.display().to_string())?;
@@ -115,7 +115,7 @@ impl Plan {
     }
 
     /// Returns the credentials for connections to the masters.
-    pub fn security(&self) -> Result<Security> {
+    pub(super) fn security(&self) -> Result<Security> {
         let (ca, cert, key) = (self.ssl_ca.clone(), self.ssl_cert.clone(), self.ssl_key.clone());
         let config = TlsConfig::from_keys(TlsKeys { ca, cert, key, ..TlsKeys::default() })?;
         let token =
@@ -123,13 +123,13 @@ impl Plan {
         Ok(Security::for_client(config.as_ref())?.with_join_token(token.as_ref())?)
     }
 
-    pub fn target(&self) -> Result<Opts> {
+    pub(super) fn target(&self) -> Result<Opts> {
         parse_url(&self.target, "target")
     }
 }
 
 impl Source {
-    pub fn opts(&self) -> Result<Opts> {
+    pub(super) fn opts(&self) -> Result<Opts> {
         parse_url(&self.url, &self.id)
     }
 }

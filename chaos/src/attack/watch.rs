@@ -29,14 +29,14 @@ enum Observation {
 
 /// How long a fault lasts, from the end of its command.
 #[derive(Debug, Clone, Copy)]
-pub struct Hold {
+pub(super) struct Hold {
     pub at_least: Duration,
     /// The wait for a successor. `None` if the fault is a declared outage.
     pub failover_timeout: Option<Duration>,
 }
 
 /// The observations during one fault.
-pub struct Observed {
+pub(super) struct Observed {
     /// The first visible effect.
     pub effect: Option<String>,
     /// The time from the start of the command until another master responded as the leader.
@@ -46,7 +46,7 @@ pub struct Observed {
 }
 
 /// The state of the observation of one fault.
-pub struct FaultWatch<'a> {
+pub(super) struct FaultWatch<'a> {
     observer: &'a Observer<'a>,
     ledgers: &'a [Ledger<'a>],
     timeline: &'a Timeline,
@@ -64,7 +64,7 @@ pub struct FaultWatch<'a> {
 }
 
 impl<'a> FaultWatch<'a> {
-    pub fn new(
+    pub(super) fn new(
         observer: &'a Observer<'a>,
         ledgers: &'a [Ledger<'a>],
         timeline: &'a Timeline,
@@ -90,7 +90,7 @@ impl<'a> FaultWatch<'a> {
     }
 
     /// Observes the cluster until the fault can be healed. `command_ended` returns when its command has exited.
-    pub async fn run(
+    pub(super) async fn run(
         &mut self,
         direct: &DirectMasters,
         hold: Hold,
@@ -121,7 +121,7 @@ impl<'a> FaultWatch<'a> {
         }
     }
 
-    pub fn finish(self) -> Observed {
+    pub(super) fn finish(self) -> Observed {
         let owner_timeout = if self.can_move_sources() { self.expired } else { None };
         Observed {
             effect: self.effect.map(|(effect, _)| effect),
@@ -196,6 +196,6 @@ impl<'a> FaultWatch<'a> {
 }
 
 /// Returns the longest time since `from` in which no new row of some source has reached the target.
-pub fn longest_pause(ledgers: &[Ledger<'_>], from: Instant) -> Duration {
+pub(super) fn longest_pause(ledgers: &[Ledger<'_>], from: Instant) -> Duration {
     ledgers.iter().map(|ledger| ledger.probe.longest_gap(from, Instant::now())).max().unwrap_or_default()
 }

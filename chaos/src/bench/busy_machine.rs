@@ -8,13 +8,13 @@ use std::{
 };
 
 /// The fsync latency of a shared hard disk.
-pub const SLOW_SYNC: Duration = Duration::from_millis(25);
+pub(super) const SLOW_SYNC: Duration = Duration::from_millis(25);
 
 /// Four threads per core that spin until this value is dropped.
-pub struct BusyThreads(Arc<AtomicBool>);
+pub(super) struct BusyThreads(Arc<AtomicBool>);
 
 impl BusyThreads {
-    pub fn start() -> Self {
+    pub(super) fn start() -> Self {
         let running = Arc::new(AtomicBool::new(true));
         for _ in 0..4 * std::thread::available_parallelism().map_or(1, usize::from) {
             let running = running.clone();

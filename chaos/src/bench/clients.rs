@@ -15,14 +15,14 @@ use tonic::transport::{Channel, Endpoint};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Connects to the master at `address`.
-pub async fn connect(address: &str) -> Result<MasterClient<Channel>> {
+pub(super) async fn connect(address: &str) -> Result<MasterClient<Channel>> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     let channel = endpoint.connect_timeout(Duration::from_secs(1)).timeout(REQUEST_TIMEOUT).connect().await?;
     Ok(MasterClient::new(channel).max_decoding_message_size(usize::MAX))
 }
 
 /// Creates a source from each configuration text in `files`.
-pub async fn create_sources(master: &mut MasterClient<Channel>, files: Vec<String>) -> Result<()> {
+pub(super) async fn create_sources(master: &mut MasterClient<Channel>, files: Vec<String>) -> Result<()> {
     let request =
         OperateSourceRequest { op: SourceOp::StartSource.into(), config: files, ..Default::default() };
     let response = master.operate_source(request).await?.into_inner();
@@ -32,7 +32,7 @@ pub async fn create_sources(master: &mut MasterClient<Channel>, files: Vec<Strin
 }
 
 /// Starts a task from its configuration text.
-pub async fn start_task(master: &mut MasterClient<Channel>, file: String) -> Result<()> {
+pub(super) async fn start_task(master: &mut MasterClient<Channel>, file: String) -> Result<()> {
     let response =
         master.start_task(StartTaskRequest { task: file, ..Default::default() }).await?.into_inner();
     let rejected = response.sources.iter().find(|row| !row.result);
@@ -46,7 +46,7 @@ pub async fn start_task(master: &mut MasterClient<Channel>, file: String) -> Res
 }
 
 /// Commits a small state change through Raft by setting the task's load limit to `n + 1`.
-pub async fn commit_change(master: &mut MasterClient<Channel>, task: &str, n: u64) -> Result<()> {
+pub(super) async fn commit_change(master: &mut MasterClient<Channel>, task: &str, n: u64) -> Result<()> {
     let request = LimitLoadRequest { task: task.to_owned(), rows_per_second: n + 1, ..Default::default() };
     let response = master.limit_load(request).await?.into_inner();
     ensure!(response.result, "{}", response.msg);
@@ -54,7 +54,7 @@ pub async fn commit_change(master: &mut MasterClient<Channel>, task: &str, n: u6
 }
 
 /// Returns the number of subtasks that `query-status` reports for `sources`.
-pub async fn count_subtasks(master: &mut MasterClient<Channel>, sources: &[String]) -> Result<usize> {
+pub(super) async fn count_subtasks(master: &mut MasterClient<Channel>, sources: &[String]) -> Result<usize> {
     let request = QueryStatusListRequest { name: String::new(), sources: sources.to_vec() };
     let response = master.query_status(request).await?.into_inner();
     ensure!(response.result, "{}", response.msg);
@@ -63,7 +63,12 @@ pub async fn count_subtasks(master: &mut MasterClient<Channel>, sources: &[Strin
 
 /// Runs `call` `total` times from concurrent clients that are spread over the masters. Returns the calls per
 /// second.
-pub async fn measure_throughput<F>(masters: &[String], clients: usize, total: u64, call: F) -> Result<f64>
+pub(super) async fn measure_throughput<F>(
+    masters: &[String],
+    clients: usize,
+    total: u64,
+    call: F,
+) -> Result<f64>
 where
     F: AsyncFn(&mut MasterClient<Channel>, u64) -> Result<()>,
 {

@@ -14,18 +14,18 @@ use super::workload::{SCHEMA, WRITERS};
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Lag samples in ascending order.
-pub struct Lags(Vec<Duration>);
+pub(super) struct Lags(Vec<Duration>);
 
 impl Lags {
     /// Returns the lag at the given percentile, or zero without samples.
-    pub fn percentile(&self, percent: usize) -> Duration {
+    pub(super) fn percentile(&self, percent: usize) -> Duration {
         let last = self.0.len().saturating_sub(1);
         self.0.get((self.0.len() * percent / 100).min(last)).copied().unwrap_or_default()
     }
 }
 
 /// Writes `tps` single-row transactions per second for `time`, and returns the lag of each row.
-pub async fn measure(source: &Database, target: &Database, tps: u32, time: Duration) -> Result<Lags> {
+pub(super) async fn measure(source: &Database, target: &Database, tps: u32, time: Duration) -> Result<Lags> {
     let mut reader = target.conn().await?;
     let first: i64 = reader
         .query_first(format!("SELECT COALESCE(MAX(id), 0) FROM {SCHEMA}.lag"))

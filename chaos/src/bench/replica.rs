@@ -11,14 +11,14 @@ async fn is_mariadb(conn: &mut Conn) -> Result<bool> {
 }
 
 /// Returns the GTID position at the end of the server's binlog.
-pub async fn gtid_position(conn: &mut Conn, timeout: Duration) -> Result<String> {
+pub(super) async fn gtid_position(conn: &mut Conn, timeout: Duration) -> Result<String> {
     let variable = if is_mariadb(conn).await? { "gtid_binlog_pos" } else { "gtid_executed" };
     let query = conn.query_first(format!("SELECT @@GLOBAL.{variable}"));
     within(timeout, "read the GTID position", query).await?.context("no GTID position")
 }
 
 /// Starts replication from `source` to `replica` at the GTID position `at`.
-pub async fn start_replica(source: &Database, replica: &Database, at: &str) -> Result<()> {
+pub(super) async fn start_replica(source: &Database, replica: &Database, at: &str) -> Result<()> {
     let mut conn = replica.conn().await?;
     let (port, password) = (source.port(), source.password());
     let sql = match is_mariadb(&mut conn).await? {
@@ -42,7 +42,7 @@ pub async fn start_replica(source: &Database, replica: &Database, at: &str) -> R
 
 /// Starts a stopped replica with `threads` parallel threads, and returns how long it takes to reach the GTID
 /// position `end`.
-pub async fn time_catch_up(
+pub(super) async fn time_catch_up(
     replica: &mut Conn,
     threads: u32,
     end: &str,
@@ -61,7 +61,7 @@ pub async fn time_catch_up(
 }
 
 /// Waits until a running replica has applied everything up to `end`.
-pub async fn wait_for_position(replica: &mut Conn, end: &str, timeout: Duration) -> Result<()> {
+pub(super) async fn wait_for_position(replica: &mut Conn, end: &str, timeout: Duration) -> Result<()> {
     let seconds = timeout.as_secs();
     let function = if is_mariadb(replica).await? { "MASTER_GTID_WAIT" } else { "WAIT_FOR_EXECUTED_GTID_SET" };
     let waited: Option<i64> = replica.query_first(format!("SELECT {function}('{end}', {seconds})")).await?;

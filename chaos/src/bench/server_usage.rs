@@ -17,7 +17,7 @@ const IDLE_SAMPLE: Duration = Duration::from_secs(2);
 /// Waits until each server uses less than a twentieth of a core, and flushes their files to disk.
 ///
 /// After a burst of writes, InnoDB purges and flushes for seconds, which would slow down the tool that is measured next.
-pub async fn wait_until_idle(servers: &[&Database]) -> Result<()> {
+pub(super) async fn wait_until_idle(servers: &[&Database]) -> Result<()> {
     let cpu_times = || {
         servers.iter().map(|server| ProcessUsage::for_pid(server.pid()?).cpu()).collect::<Result<Vec<_>>>()
     };
@@ -33,7 +33,7 @@ pub async fn wait_until_idle(servers: &[&Database]) -> Result<()> {
 
 /// Resource counters since the servers started.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct ServerUsage {
+pub(super) struct ServerUsage {
     pub target: Duration,
     pub source: Duration,
     /// The idle, I/O wait and steal time of all cores.
@@ -45,7 +45,7 @@ pub struct ServerUsage {
 
 impl ServerUsage {
     /// Reads the current counters.
-    pub async fn now(source: &Database, target: &Database) -> Result<Self> {
+    pub(super) async fn now(source: &Database, target: &Database) -> Result<Self> {
         let mut conn = target.conn().await?;
         let mut waits = [0; 3];
         for (count, name) in waits.iter_mut().zip(WAITS) {
@@ -65,7 +65,7 @@ impl ServerUsage {
     }
 
     /// Returns the usage between `before` and this reading.
-    pub fn since(self, before: Self) -> Self {
+    pub(super) fn since(self, before: Self) -> Self {
         Self {
             target: self.target.saturating_sub(before.target),
             source: self.source.saturating_sub(before.source),

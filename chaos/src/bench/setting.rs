@@ -51,7 +51,7 @@ pub(super) struct ServerLink {
 
 impl ServerLink {
     /// Creates a link with a round-trip time of `distance` milliseconds, or a direct link for `None`.
-    pub async fn open(server: &Database, distance: Option<u64>) -> Result<Self> {
+    pub(super) async fn open(server: &Database, distance: Option<u64>) -> Result<Self> {
         let Some(distance) = distance else { return Ok(Self { port: server.port(), proxy: None }) };
         let proxy = Proxy::start(server.port()).await?;
         let link = Self { port: proxy.port(), proxy: Some(proxy) };
@@ -59,16 +59,16 @@ impl ServerLink {
         Ok(link)
     }
 
-    pub fn port(&self) -> u16 {
+    pub(super) fn port(&self) -> u16 {
         self.port
     }
 
-    pub fn set_distance(&self, milliseconds: u64) {
+    pub(super) fn set_distance(&self, milliseconds: u64) {
         self.proxy.iter().for_each(|proxy| proxy.set_round_trip(Duration::from_millis(milliseconds)));
     }
 
     /// See [`Proxy::round_trips`].
-    pub fn round_trips(&self) -> u64 {
+    pub(super) fn round_trips(&self) -> u64 {
         self.proxy.as_ref().map_or(0, Proxy::round_trips)
     }
 }

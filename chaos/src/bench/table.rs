@@ -3,7 +3,7 @@ use std::time::Duration;
 
 /// The bound that a result should meet.
 #[derive(Clone, Copy)]
-pub enum Goal {
+pub(super) enum Goal {
     None,
     AtLeast(f64),
     AtMost(f64),
@@ -11,16 +11,16 @@ pub enum Goal {
 
 /// The rows of a Markdown table.
 #[derive(Default)]
-pub struct Table(Vec<String>);
+pub(super) struct Table(Vec<String>);
 
 impl Table {
     /// Prints the table with its header.
-    pub fn print(&self) {
+    pub(super) fn print(&self) {
         println!("\n| | raft-dm | baseline | result | goal |\n|---|---|---|---|---|\n{}", self.0.join("\n"));
     }
 
     /// Adds a row. The figure is bold if it misses its goal.
-    pub fn add(&mut self, label: &str, [ours, baseline]: [String; 2], figure: f64, goal: Goal) {
+    pub(super) fn add(&mut self, label: &str, [ours, baseline]: [String; 2], figure: f64, goal: Goal) {
         let (missed, goal) = match goal {
             Goal::None => (false, String::new()),
             Goal::AtLeast(goal) => (figure < goal, goal.to_string()),
@@ -31,7 +31,7 @@ impl Table {
     }
 
     /// Adds a row with raft-dm's time, a baseline's time and the speed ratio.
-    pub fn add_speed_ratio(
+    pub(super) fn add_speed_ratio(
         &mut self,
         what: &str,
         ours: Duration,
@@ -47,7 +47,7 @@ impl Table {
     }
 }
 
-pub fn format_seconds(time: Duration) -> String {
+pub(super) fn format_seconds(time: Duration) -> String {
     let digits = if time.as_secs() < 10 { 2 } else { 1 };
     format!("{:.digits$} s", time.as_secs_f64())
 }

@@ -4,10 +4,10 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Context, Result};
 
 /// The /proc directory of a running process.
-pub struct ProcessUsage(PathBuf);
+pub(super) struct ProcessUsage(PathBuf);
 
 impl ProcessUsage {
-    pub fn for_pid(pid: u32) -> Self {
+    pub(super) fn for_pid(pid: u32) -> Self {
         Self(PathBuf::from(format!("/proc/{pid}")))
     }
 
@@ -17,7 +17,7 @@ impl ProcessUsage {
     }
 
     /// Returns the CPU time that all threads of the process have used.
-    pub fn cpu(&self) -> Result<Duration> {
+    pub(super) fn cpu(&self) -> Result<Duration> {
         let stat = self.read("stat")?;
         // The command name may contain spaces. It ends at the last parenthesis.
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
@@ -31,19 +31,19 @@ impl ProcessUsage {
     }
 
     /// Returns the bytes that the process has written to disk.
-    pub fn bytes_written(&self) -> Result<u64> {
+    pub(super) fn bytes_written(&self) -> Result<u64> {
         let io = self.read("io")?;
         Ok(io.lines().find_map(|l| l.strip_prefix("write_bytes: ")).context("no write_bytes")?.parse()?)
     }
 
     /// Resets the kernel's record of the peak resident memory.
-    pub fn reset_peak_memory(&self) -> Result<()> {
+    pub(super) fn reset_peak_memory(&self) -> Result<()> {
         let path = self.0.join("clear_refs");
         std::fs::write(&path, "5").with_context(|| path.display().to_string())
     }
 
     /// Returns the peak resident memory since the last reset, in MiB.
-    pub fn peak_mib(&self) -> Result<u64> {
+    pub(super) fn peak_mib(&self) -> Result<u64> {
         let status = self.read("status")?;
         let line = status.lines().find_map(|l| l.strip_prefix("VmHWM:")).context("no VmHWM")?;
         let kib: u64 = line.trim().trim_end_matches("kB").trim().parse().context("VmHWM")?;
@@ -52,7 +52,7 @@ impl ProcessUsage {
 }
 
 /// Returns the idle, I/O wait and steal time of all cores since boot.
-pub fn unused_cpu_times() -> Result<[Duration; 3]> {
+pub(super) fn unused_cpu_times() -> Result<[Duration; 3]> {
     let stat = std::fs::read_to_string("/proc/stat")?;
     let time = |n: usize| {
         anyhow::Ok(ticks_to_duration(

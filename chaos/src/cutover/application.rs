@@ -21,8 +21,8 @@ use tokio::{
 use super::Side;
 use crate::deployment::Deployment;
 
-pub const SCHEMA: &str = "shop";
-pub const BALLAST_ROWS: u32 = 100;
+pub(super) const SCHEMA: &str = "shop";
+pub(super) const BALLAST_ROWS: u32 = 100;
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a transaction stays open or prepared, so that switches meet such transactions.
 const THINK_TIME: Duration = Duration::from_millis(25);
@@ -31,7 +31,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(75);
 const ROW_CONFLICTS: [u16; 3] = [1062, 1205, 1213];
 
 /// Creates the schema and the accounts. The definer is root, so the procedure and the event ignore `read_only`.
-pub async fn install(server: &Database) -> Result<()> {
+pub(super) async fn install(server: &Database) -> Result<()> {
     let password = server.password();
     server
         .run(&[
@@ -55,7 +55,7 @@ pub async fn install(server: &Database) -> Result<()> {
 
 /// Adapts the application to servers that fail over and are shared. `read_only` must stop its programs, `app` also uses the
 /// bystander's database, and the load must take a while.
-pub async fn adapt_to_replicas(server: &Database) -> Result<()> {
+pub(super) async fn adapt_to_replicas(server: &Database) -> Result<()> {
     let fill = format!(
         "INSERT INTO ballast (text) SELECT REPEAT('x', 60000) FROM information_schema.COLLATIONS LIMIT {BALLAST_ROWS}"
     );
@@ -76,7 +76,7 @@ pub async fn adapt_to_replicas(server: &Database) -> Result<()> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum WriteKind {
+pub(super) enum WriteKind {
     Transaction,
     Procedure,
     /// Counts as acknowledged once it is prepared, because a transaction manager then commits its other branches.
@@ -85,7 +85,7 @@ pub enum WriteKind {
 
 /// An order that a server has acknowledged.
 #[derive(Clone, Copy)]
-pub struct Write {
+pub(super) struct Write {
     pub token: u64,
     pub kind: WriteKind,
     pub side: Side,
@@ -124,14 +124,14 @@ struct Shared {
 }
 
 /// One writer of each kind on each server. Dropping the application stops them.
-pub struct Application {
+pub(super) struct Application {
     shared: Arc<Shared>,
     kinds: Vec<WriteKind>,
     _writers: JoinSet<()>,
 }
 
 impl Application {
-    pub fn start(deployment: &Deployment, ports: [u16; 2], uses_xa: bool) -> Self {
+    pub(super) fn start(deployment: &Deployment, ports: [u16; 2], uses_xa: bool) -> Self {
         let mut kinds = vec![WriteKind::Transaction, WriteKind::Procedure];
         kinds.extend(uses_xa.then_some(WriteKind::Xa));
         let (shared, mut writers) = (Arc::<Shared>::default(), JoinSet::new());
@@ -150,22 +150,22 @@ impl Application {
     }
 
     /// Returns all acknowledged writes in the order of their acknowledgement.
-    pub fn writes(&self) -> Vec<Write> {
+    pub(super) fn writes(&self) -> Vec<Write> {
         self.shared.writes.lock().clone()
     }
 
-    pub fn set_paused(&self, is_paused: bool) {
+    pub(super) fn set_paused(&self, is_paused: bool) {
         self.shared.is_paused.store(is_paused, Ordering::Relaxed);
     }
 
     /// Holds the XA writers between two statements. If MariaDB or MySQL before 8.0.30 crashes during XA PREPARE or
     /// XA COMMIT, its own binlog can disagree with its tables.
-    pub async fn hold_xa_statements(&self) -> RwLockWriteGuard<'_, ()> {
+    pub(super) async fn hold_xa_statements(&self) -> RwLockWriteGuard<'_, ()> {
         self.shared.xa_statements.write().await
     }
 
     /// Returns whether `side` has accepted or refused an attempt of every writer that started after `since`.
-    pub fn has_tried(&self, side: Side, since: Instant) -> bool {
+    pub(super) fn has_tried(&self, side: Side, since: Instant) -> bool {
         let attempts = self.shared.attempts.lock();
         self.kinds.iter().all(|kind| {
             attempts.get(&(side, *kind)).is_some_and(|last| last.started > since && !last.has_conflict())
@@ -173,7 +173,7 @@ impl Application {
     }
 
     /// Fails unless the last attempt of every writer of `side` started after `since` and succeeded.
-    pub fn ensure_writing(&self, side: Side, since: Instant) -> Result<()> {
+    pub(super) fn ensure_writing(&self, side: Side, since: Instant) -> Result<()> {
         let attempts = self.shared.attempts.lock();
         for kind in &self.kinds {
             match attempts.get(&(side, *kind)).filter(|last| last.started > since) {

@@ -10,29 +10,29 @@ use dm_tests::{Scratch, wait_until_value};
 use super::{STEP_TIMEOUT, operator::RunningCommand};
 
 /// A stale worker stays frozen while another worker fails, and a third must then take over.
-pub const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
+pub(super) const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
 
-pub struct Holds(Scratch);
+pub(super) struct Holds(Scratch);
 
 impl Holds {
-    pub fn new() -> Result<Self> {
+    pub(super) fn new() -> Result<Self> {
         let scratch = Scratch::new("cutover-holds")?;
         WORKERS.iter().try_for_each(|worker| fs::create_dir(scratch.path().join(worker)))?;
         Ok(Self(scratch))
     }
 
     /// Returns the value of `RAFT_DM_HOLD_DIR`.
-    pub fn dir(&self) -> &Path {
+    pub(super) fn dir(&self) -> &Path {
         self.0.path()
     }
 
     /// Makes any worker stop at `point`.
-    pub fn arm(&self, point: &str) -> Result<()> {
+    pub(super) fn arm(&self, point: &str) -> Result<()> {
         Ok(WORKERS.iter().try_for_each(|worker| fs::write(self.file(worker, point), ""))?)
     }
 
     /// Returns the worker that has stopped at `point`, or `None` if `command` exits first.
-    pub async fn wait(&self, point: &str, command: &RunningCommand) -> Result<Option<String>> {
+    pub(super) async fn wait(&self, point: &str, command: &RunningCommand) -> Result<Option<String>> {
         wait_until_value(STEP_TIMEOUT, format!("the hold point {point}"), || async {
             let held =
                 WORKERS.into_iter().find(|worker| self.file(worker, point).with_extension("held").exists());
@@ -41,7 +41,7 @@ impl Holds {
         .await
     }
 
-    pub fn release_all(&self) -> Result<()> {
+    pub(super) fn release_all(&self) -> Result<()> {
         for worker in WORKERS {
             fs::read_dir(self.dir().join(worker))?.try_for_each(|entry| fs::remove_file(entry?.path()))?;
         }

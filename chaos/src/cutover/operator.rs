@@ -19,34 +19,34 @@ use crate::{
 };
 
 /// Limits the waits that do not measure the recovery from a fault.
-pub const STEP_TIMEOUT: Duration = Duration::from_secs(180);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 /// A follower may forward a request to a frozen leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const LONG_POLL_MS: u32 = 500;
 
 /// One of the task's two servers, whichever way replication runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Side {
+pub(crate) enum Side {
     Source,
     Target,
 }
 
 impl Side {
-    pub const BOTH: [Self; 2] = [Self::Source, Self::Target];
+    pub(crate) const BOTH: [Self; 2] = [Self::Source, Self::Target];
 
-    pub fn in_charge(cutover: &Cutover) -> Self {
+    pub(crate) fn in_charge(cutover: &Cutover) -> Self {
         if cutover.target_in_charge() { Self::Target } else { Self::Source }
     }
 
-    pub fn other(self) -> Self {
+    pub(crate) fn other(self) -> Self {
         if self == Self::Source { Self::Target } else { Self::Source }
     }
 
-    pub fn server(self, deployment: &Deployment) -> &Database {
+    pub(crate) fn server(self, deployment: &Deployment) -> &Database {
         if self == Self::Source { &deployment.source } else { &deployment.target }
     }
 
-    pub fn server_mut(self, deployment: &mut Deployment) -> &mut Database {
+    pub(crate) fn server_mut(self, deployment: &mut Deployment) -> &mut Database {
         if self == Self::Source { &mut deployment.source } else { &mut deployment.target }
     }
 }
@@ -58,14 +58,14 @@ impl std::fmt::Display for Side {
 }
 
 /// A `dmctl cutover` in the background. Dropping it kills the process.
-pub struct RunningCommand(JoinHandle<std::io::Result<std::process::Output>>);
+pub(crate) struct RunningCommand(JoinHandle<std::io::Result<std::process::Output>>);
 
 impl RunningCommand {
-    pub fn has_exited(&self) -> bool {
+    pub(crate) fn has_exited(&self) -> bool {
         self.0.is_finished()
     }
 
-    pub async fn output(mut self) -> Result<DmctlOutput> {
+    pub(crate) async fn output(mut self) -> Result<DmctlOutput> {
         let output = within(STEP_TIMEOUT, "dmctl cutover", &mut self.0).await??;
         Ok(DmctlOutput {
             code: output.status.code().unwrap_or(-1),
@@ -82,14 +82,14 @@ impl Drop for RunningCommand {
 }
 
 /// A client of the task's cutover. It does not borrow the cluster, so members can be killed while a command runs.
-pub struct Operator {
+pub(crate) struct Operator {
     addresses: String,
     masters: Vec<MasterClient<Channel>>,
 }
 
 impl Operator {
     /// Starts a task that migrates `schema` with all its objects, and waits until the task replicates.
-    pub async fn start_task(deployment: &Deployment, schema: &str) -> Result<Self> {
+    pub(crate) async fn start_task(deployment: &Deployment, schema: &str) -> Result<Self> {
         let operator =
             Self::start_load(deployment, schema, Side::BOTH.map(|side| side.server(deployment).port()))
                 .await?;
@@ -97,7 +97,7 @@ impl Operator {
     }
 
     /// Starts that task with the source and the target at these ports.
-    pub async fn start_load(
+    pub(crate) async fn start_load(
         deployment: &Deployment,
         schema: &str,
         [port, target_port]: [u16; 2],
@@ -122,7 +122,7 @@ impl Operator {
     }
 
     /// Starts a switch away from `old_side` that keeps the way back.
-    pub fn start_switch(&self, old_side: Side, timeout: Duration) -> Result<RunningCommand> {
+    pub(crate) fn start_switch(&self, old_side: Side, timeout: Duration) -> Result<RunningCommand> {
         // The checks write to the idle side on purpose, into the table `canary`.
         let direction: &[&str] =
             if old_side == Side::Source { &["--reverse"] } else { &["--back", "--allow=foreign-writes"] };
@@ -130,7 +130,7 @@ impl Operator {
         self.start_command(&[direction, &["--admin=root", &timeout]].concat())
     }
 
-    pub fn start_command(&self, args: &[&str]) -> Result<RunningCommand> {
+    pub(crate) fn start_command(&self, args: &[&str]) -> Result<RunningCommand> {
         let mut command = isolated_command(bin_dir()?.join("dmctl"));
         command.args(["--master-addr", &self.addresses, "cutover", TASK, "--yes", "--output=json"]);
         command.args(args).stdin(Stdio::null()).kill_on_drop(true);
@@ -138,17 +138,17 @@ impl Operator {
     }
 
     /// Returns the running or the last switch. Waits for a leader.
-    pub async fn status(&self) -> Result<Cutover> {
+    pub(crate) async fn status(&self) -> Result<Cutover> {
         self.poll(0, 0).await
     }
 
     /// Returns the switch as soon as its timeline differs in length from that of `known`, or after a short wait.
-    pub async fn next_status(&self, known: &Cutover) -> Result<Cutover> {
+    pub(crate) async fn next_status(&self, known: &Cutover) -> Result<Cutover> {
         self.poll(known.timeline.len().try_into()?, LONG_POLL_MS).await
     }
 
     /// Waits until the cutover needs the operator's next command.
-    pub async fn wait_settled(&self, timeout: Duration) -> Result<Cutover> {
+    pub(crate) async fn wait_settled(&self, timeout: Duration) -> Result<Cutover> {
         wait_until_value(timeout, "the cutover to complete or to be undone", || async {
             let GetCutoverResponse { cutover, error, .. } = self.request(0, 0).await?;
             let cutover = cutover.unwrap_or_default();

@@ -17,7 +17,7 @@ struct Bystander {
 }
 
 /// What surrounds one side's primary.
-pub struct ReplicaSet {
+pub(super) struct ReplicaSet {
     /// Leads new connections to the primary, as a DNS name does.
     pub address: Proxy,
     replica: Database,
@@ -30,7 +30,7 @@ pub struct ReplicaSet {
 }
 
 impl ReplicaSet {
-    pub async fn start(primary: &mut Database) -> Result<Self> {
+    pub(super) async fn start(primary: &mut Database) -> Result<Self> {
         let account = format!("CREATE USER crm IDENTIFIED BY '{}'", primary.password());
         let table = "CREATE TABLE crm.visits (id INT PRIMARY KEY, n BIGINT)";
         primary
@@ -57,7 +57,7 @@ impl ReplicaSet {
     }
 
     /// Does the slow part of the next failover.
-    pub async fn prepare_failover(&mut self, primary: &Database) -> Result<()> {
+    pub(super) async fn prepare_failover(&mut self, primary: &Database) -> Result<()> {
         if self.spare.is_none() {
             self.replica.run_on_replica("STOP REPLICA").await?;
             self.replica.run_on_replica("RESET REPLICA ALL").await?;
@@ -69,7 +69,7 @@ impl ReplicaSet {
     }
 
     /// Replaces `primary` with its replica. The failover itself loses none of the applications' writes.
-    pub async fn fail_over(&mut self, primary: &mut Database, kind: Failover) -> Result<()> {
+    pub(super) async fn fail_over(&mut self, primary: &mut Database, kind: Failover) -> Result<()> {
         self.prepare_failover(primary).await?;
         let mut bystander = self.bystander.lock().await;
         if kind == Failover::Crash {
@@ -97,7 +97,7 @@ impl ReplicaSet {
     }
 
     /// Fails if the bystander has had an error, or cannot log in or write now.
-    pub async fn check_bystander(&self, primary: &Database) -> Result<()> {
+    pub(super) async fn check_bystander(&self, primary: &Database) -> Result<()> {
         let error = self.bystander.lock().await.error.take();
         ensure!(error.is_none(), "{error:?}");
         Ok(write(&mut login(primary).await?).await?)

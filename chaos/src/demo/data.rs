@@ -4,7 +4,7 @@ use dm_tests::{Database, SOURCE_USER, TARGET_USER};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 
 /// Databases that the demo migrates.
-pub const SCHEMAS: [&str; 2] = ["shop", "audit"];
+pub(super) const SCHEMAS: [&str; 2] = ["shop", "audit"];
 
 const TABLES: [&str; 5] = [
     "CREATE TABLE shop.customer (
@@ -54,7 +54,7 @@ const NUMBERS: &str = "(SELECT a.n + 10*b.n + 100*c.n + 1000*d.n + 10000*e.n + 1
     (SELECT 0 n UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4 UNION ALL SELECT 5 UNION ALL SELECT 6 UNION ALL SELECT 7 UNION ALL SELECT 8 UNION ALL SELECT 9) e) numbers";
 
 /// Creates both databases and fills them with about `rows` rows, at most 200,000.
-pub async fn create(conn: &mut Conn, rows: u32) -> Result<()> {
+pub(super) async fn create(conn: &mut Conn, rows: u32) -> Result<()> {
     for schema in SCHEMAS {
         conn.query_drop(format!("CREATE DATABASE {schema} CHARACTER SET utf8mb4")).await?;
     }
@@ -87,7 +87,7 @@ pub async fn create(conn: &mut Conn, rows: u32) -> Result<()> {
 
 /// Creates the application's account, grants the task's account the privileges for a cutover, and returns the
 /// application's connection options. The cutover unlocks the account on the target.
-pub async fn create_accounts(server: &Database, is_target: bool) -> Result<Opts> {
+pub(super) async fn create_accounts(server: &Database, is_target: bool) -> Result<Opts> {
     let (password, lock) = (server.password(), if is_target { "LOCK" } else { "UNLOCK" });
     server.run(&[&format!("CREATE USER app IDENTIFIED BY '{password}' ACCOUNT {lock}")]).await?;
     for schema in SCHEMAS {

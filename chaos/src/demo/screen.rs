@@ -17,7 +17,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(2);
 const LOAD_LINE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A status display that redraws in place on a terminal, and otherwise prints the changed lines periodically.
-pub struct Screen {
+pub(super) struct Screen {
     terminal: bool,
     drawn: usize,
     last_line: Option<Instant>,
@@ -28,7 +28,7 @@ pub struct Screen {
 }
 
 impl Screen {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             terminal: std::io::stdout().is_terminal(),
             drawn: 0,
@@ -39,7 +39,7 @@ impl Screen {
     }
 
     /// Displays the output of `list-member` and `query-status`, and the number of transactions `written`.
-    pub fn show(&mut self, members: &Value, status: &Value, written: u64) {
+    pub(super) fn show(&mut self, members: &Value, status: &Value, written: u64) {
         let lines = compose(members, status, written);
         if self.terminal {
             // Disable line wrapping, which would break the count of lines to move the cursor up by.

@@ -8,7 +8,7 @@ use super::text::print_step;
 use crate::deployment::{Deployment, TASK};
 
 /// Prints how to connect to the running cluster and how to stop it.
-pub fn print_instructions(deployment: &Deployment) -> Result<()> {
+pub(super) fn print_instructions(deployment: &Deployment) -> Result<()> {
     let path = programs_dir()?.display().to_string();
     print_step(&format!(
         "the cluster keeps running until you press Ctrl-C here (or run: kill {}). The demo then stops all its \
@@ -39,7 +39,7 @@ pub fn print_instructions(deployment: &Deployment) -> Result<()> {
 
 /// Stops all processes. Keeps the configuration files and logs, and also the members' data directories if the
 /// demo `failed`.
-pub fn close(deployment: Deployment, failed: bool) -> Result<()> {
+pub(super) fn close(deployment: Deployment, failed: bool) -> Result<()> {
     let dir = deployment.cluster.dir().to_owned();
     let members = [deployment.cluster.names(true), deployment.cluster.names(false)].concat();
     deployment.cluster.keep();

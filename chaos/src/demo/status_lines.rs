@@ -7,7 +7,7 @@ const PROGRESS_BAR_WIDTH: usize = 12;
 
 /// Returns the lines of one screen: the members, the subtask's unit, and the load progress per table or the
 /// replication lag.
-pub fn compose(members: &Value, status: &Value, written: u64) -> Vec<String> {
+pub(super) fn compose(members: &Value, status: &Value, written: u64) -> Vec<String> {
     let mut lines = vec![members_line(members)];
     let source = &status["sources"][0];
     let subtask = &source["subTaskStatus"][0];
@@ -38,7 +38,7 @@ pub fn compose(members: &Value, status: &Value, written: u64) -> Vec<String> {
 }
 
 /// Returns whether the `query-status` output shows a load with a non-zero rate.
-pub fn load_is_progressing(status: &Value) -> bool {
+pub(super) fn load_is_progressing(status: &Value) -> bool {
     let subtask = &status["sources"][0]["subTaskStatus"][0];
     subtask["unit"] == "Load" && number(&subtask["load"]["rowsPerSecond"]) > 0
 }

@@ -6,12 +6,12 @@ const MAX_INDENT: usize = 36;
 const INDENT: &str = "    ";
 
 /// Prints the title of a step after an empty line.
-pub fn print_step(text: &str) {
+pub(super) fn print_step(text: &str) {
     println!("\n{}", wrap(&format!("==> {text}")));
 }
 
 /// Prints indented lines.
-pub fn print_detail(text: &str) {
+pub(super) fn print_detail(text: &str) {
     for line in text.lines() {
         println!("{}", wrap(format!("{INDENT}{line}").trim_end()));
     }

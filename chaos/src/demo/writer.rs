@@ -10,7 +10,7 @@ const WRITERS: u32 = 4;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts the writers, which together commit at most `per_second` transactions per second.
-pub async fn start_writers(servers: &[Opts; 2], per_second: u32) -> Result<Writers> {
+pub(super) async fn start_writers(servers: &[Opts; 2], per_second: u32) -> Result<Writers> {
     let mut writers = Vec::new();
     for number in 1..=WRITERS {
         let rng = StdRng::seed_from_u64(number.into());

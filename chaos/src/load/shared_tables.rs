@@ -39,13 +39,13 @@ const CHANGES: [&str; 7] = [
     "ALTER TABLE orders ADD note INT",
 ];
 
-pub async fn create(source: &Database, schema: &str) -> Result<()> {
+pub(super) async fn create(source: &Database, schema: &str) -> Result<()> {
     let orders = Vec::from_iter((1..=ORDERS).map(|k| format!("({k}, 0)"))).join(",");
     let create = format!("CREATE DATABASE {schema}; USE {schema}");
     source.run(&[&create, TABLES, &format!("INSERT INTO orders VALUES {orders}"), ROWS]).await
 }
 
-pub fn add_filter(task: &mut TaskFile, schema: &str) {
+pub(super) fn add_filter(task: &mut TaskFile, schema: &str) {
     task.instance.push("filter-rules: [log]".to_owned());
     task.extra.push(format!(
         "filters: {{log: {{schema-pattern: {schema}, table-pattern: log, events: [truncate table], action: Ignore}}}}"
@@ -53,7 +53,7 @@ pub fn add_filter(task: &mut TaskFile, schema: &str) {
 }
 
 /// Reloads `orders` while the source changes. Fails if another table loses anything, or differs without being named.
-pub async fn reload_and_check(
+pub(super) async fn reload_and_check(
     deployment: &mut Deployment,
     task: &str,
     schema: &str,

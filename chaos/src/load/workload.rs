@@ -60,18 +60,18 @@ const DDL: [&str; 14] = [
 
 /// The statements of one client.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Client {
+pub(super) enum Client {
     Rows,
     MinimalImages,
     Xa,
     Ddl,
 }
 
-pub fn random_table(random: &mut StdRng) -> &'static str {
+pub(super) fn random_table(random: &mut StdRng) -> &'static str {
     TABLES[random.random_range(0..TABLES.len())].0
 }
 
-pub async fn create_tables(source: &Database, schema: &str) -> Result<()> {
+pub(super) async fn create_tables(source: &Database, schema: &str) -> Result<()> {
     let mut sql =
         format!("CREATE DATABASE {schema} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci; USE {schema}");
     for (name, columns, key) in TABLES {
@@ -98,7 +98,7 @@ fn random_change(random: &mut StdRng, tables: usize) -> String {
 }
 
 /// Runs statements until `stop` is cancelled, and returns how many have succeeded.
-pub async fn run_client(
+pub(super) async fn run_client(
     source: &Database,
     schema: &str,
     client: Client,

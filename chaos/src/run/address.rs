@@ -6,25 +6,25 @@ use dm_tests::{Database, Scratch};
 use mysql_async::{Opts, OptsBuilder};
 
 /// A symbolic link to the Unix socket of a server. A proxy would cost more processor time than the writers do.
-pub struct ClientAddress {
+pub(crate) struct ClientAddress {
     scratch: Scratch,
     login: Opts,
 }
 
 impl ClientAddress {
-    pub fn new(server: &Database) -> Result<Self> {
+    pub(crate) fn new(server: &Database) -> Result<Self> {
         let address = Self { scratch: Scratch::new("address")?, login: server.opts() };
         address.move_to(server)?;
         Ok(address)
     }
 
     /// Returns the options for connecting as root.
-    pub fn opts(&self) -> Opts {
+    pub(crate) fn opts(&self) -> Opts {
         OptsBuilder::from_opts(self.login.clone()).socket(Some(self.link().display().to_string())).into()
     }
 
     /// Leads new connections to `server`.
-    pub fn move_to(&self, server: &Database) -> Result<()> {
+    pub(crate) fn move_to(&self, server: &Database) -> Result<()> {
         let next = self.scratch.path().join("next");
         symlink(server.socket(), &next)?;
         Ok(fs::rename(next, self.link())?)

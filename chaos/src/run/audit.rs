@@ -22,7 +22,7 @@ const SEQ: usize = 7;
 
 /// The result of an audit.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Audit {
+pub(super) struct Audit {
     /// The number of lane row changes, from batches and takeovers.
     pub writes: u64,
     pub findings: Vec<String>,
@@ -30,7 +30,7 @@ pub struct Audit {
 
 /// Audits all binlog files of the target. They are decoded by the server's `mysqlbinlog`, which shares no
 /// code with raft-dm.
-pub async fn audit_binlog(target: &Database) -> Result<Audit> {
+pub(super) async fn audit_binlog(target: &Database) -> Result<Audit> {
     let words = target.mysqlbinlog_command()?;
     let (program, args) = words.split_first().context("no program")?;
     let mut command = tokio::process::Command::new(program);

@@ -14,7 +14,7 @@ use super::{
 const PASS_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Waits until the verification of each source has ended its first pass. Its alarms remain in the workers' logs.
-pub async fn wait_for_first_passes(system: &System, timeline: &Timeline) -> Result<()> {
+pub(super) async fn wait_for_first_passes(system: &System, timeline: &Timeline) -> Result<()> {
     for source in &system.sources {
         let outcome =
             wait_until_value(PASS_TIMEOUT, format!("a background pass of {}", source.id), async || {

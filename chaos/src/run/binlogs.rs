@@ -10,19 +10,19 @@ use super::{
 };
 
 /// Returns the file of a position that the status prints as `(file, offset)`.
-pub fn file_of(position: &Json) -> Option<&str> {
+pub(super) fn file_of(position: &Json) -> Option<&str> {
     let (file, _) = position.as_str()?.trim_start_matches('(').split_once(',')?;
     Some(file)
 }
 
 /// Returns the tasks that read a source.
-pub fn tasks_of(source: usize) -> &'static [&'static str] {
+pub(super) fn tasks_of(source: usize) -> &'static [&'static str] {
     if source == 0 { &[TASK, SIDE_TASK] } else { &[TASK] }
 }
 
 /// Returns the source's files from the oldest one in which a task has its applied position, according to `query-status`.
 /// Their names do not show their order, because the base name may have changed.
-pub async fn needed_files(system: &System, source: usize) -> Result<Vec<String>> {
+pub(super) async fn needed_files(system: &System, source: usize) -> Result<Vec<String>> {
     let server = &system.sources[source];
 
     wait_until_value(HEALTHY_TIMEOUT, format!("the applied position of {}", server.id), async || {
@@ -42,13 +42,13 @@ pub async fn needed_files(system: &System, source: usize) -> Result<Vec<String>>
 }
 
 /// Starts a new binlog file, and returns the name of the newest file.
-pub async fn rotate(server: &Database) -> Result<String> {
+pub(super) async fn rotate(server: &Database) -> Result<String> {
     server.run(&["FLUSH NO_WRITE_TO_BINLOG BINARY LOGS"]).await?;
     server.binlog_files().await?.pop().context("the server has no binlog file")
 }
 
 /// Purges all files before `first_kept`. A server keeps a file while a client reads it, so this may take several tries.
-pub async fn purge_before(server: &Database, first_kept: &str) -> Result<()> {
+pub(super) async fn purge_before(server: &Database, first_kept: &str) -> Result<()> {
     wait_until(HEALTHY_TIMEOUT, &format!("the files before {first_kept} to be purged"), async || {
         server.run(&[&format!("PURGE BINARY LOGS TO '{first_kept}'")]).await?;
         let files = server.binlog_files().await?;

@@ -20,7 +20,7 @@ use super::{
 
 /// How often each check of the cluster's health has passed, during or after a fault.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub struct HealthChecks {
+pub(crate) struct HealthChecks {
     pub members_returned: u64,
     pub states_equal: u64,
     pub no_false_alarm: u64,
@@ -34,7 +34,7 @@ pub struct HealthChecks {
 
 /// The result of the final comparison of the sources with the target.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     /// The sources whose comparison was completed.
     pub sources: usize,
     pub rows_only_on_source: u64,
@@ -45,7 +45,7 @@ pub struct Comparison {
 
 /// What the checks counted and found.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// Transactions that the sources acknowledged.
     pub transactions: u64,
     /// DDL statements that the sources acknowledged.
@@ -73,7 +73,7 @@ pub struct Summary {
     pub findings: Vec<String>,
 }
 
-pub struct Checks<'a> {
+pub(crate) struct Checks<'a> {
     /// The timeout for the cluster to recover, and again for the tables to match.
     pub timeout: Duration,
     pub system: &'a mut System,
@@ -84,7 +84,7 @@ pub struct Checks<'a> {
 impl Checks<'_> {
     /// Stops the writers and runs all checks. Findings go into `summary`; an error means that a check could
     /// not run.
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         load: WriteLoad,
         operators: Operators,
@@ -193,7 +193,7 @@ impl Checks<'_> {
 }
 
 /// Compares these schemas of a source with the target, and checks that the ledger in the first schema is complete.
-pub async fn check_ledger(
+pub(crate) async fn check_ledger(
     source: &str,
     servers: (Opts, Opts),
     schemas: &[&str],

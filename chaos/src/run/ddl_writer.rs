@@ -23,7 +23,7 @@ const STATEMENTS_PER_DDL: u32 = 20;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The handle of the DDL writer, which stops when it is dropped.
-pub struct DdlWriter {
+pub(crate) struct DdlWriter {
     stop: CancellationToken,
     task: AbortOnDropHandle<Result<u64>>,
 }
@@ -31,7 +31,7 @@ pub struct DdlWriter {
 impl DdlWriter {
     /// Starts creating, altering, truncating, dropping and writing to tables in `schema`. The writer waits
     /// while `paused` is set.
-    pub fn start(source: Opts, schema: &str, seed: u64, paused: Arc<AtomicBool>) -> Self {
+    pub(crate) fn start(source: Opts, schema: &str, seed: u64, paused: Arc<AtomicBool>) -> Self {
         let stop = CancellationToken::new();
         let task =
             run_ddl_writer(source, schema.to_owned(), StdRng::seed_from_u64(seed), paused, stop.clone());
@@ -39,7 +39,7 @@ impl DdlWriter {
     }
 
     /// Stops the writer and returns the number of DDL statements that the source acknowledged.
-    pub async fn stop(self) -> Result<u64> {
+    pub(crate) async fn stop(self) -> Result<u64> {
         self.stop.cancel();
         within(2 * QUERY_TIMEOUT, "stop the DDL writer", self.task).await?.context("the DDL writer failed")
     }

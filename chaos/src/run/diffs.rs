@@ -23,7 +23,7 @@ const BACKGROUND_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The counts and findings of the diffs of a run.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct DiffSummary {
+pub(crate) struct DiffSummary {
     /// Diffs that started under writes and finished.
     pub finished: usize,
     /// Diffs that started under writes and failed.
@@ -58,14 +58,14 @@ impl fmt::Display for DiffSummary {
 }
 
 /// Runs one diff after another in the background.
-pub struct DiffMonitor {
+pub(super) struct DiffMonitor {
     stop: CancellationToken,
     task: AbortOnDropHandle<DiffHistory>,
 }
 
 impl DiffMonitor {
     /// Starts the diffs. Returns `None` for the programs of a release that has no `dmctl diff`.
-    pub async fn start(system: &System, timeline: Timeline) -> Result<Option<Self>> {
+    pub(super) async fn start(system: &System, timeline: Timeline) -> Result<Option<Self>> {
         let command = DiffCommand::new(&system.cluster, HEALTHY_TIMEOUT)?;
         if !command.is_supported().await? {
             timeline.record("NOT TESTED: dmctl diff, because these programs do not have it".to_owned());
@@ -88,14 +88,14 @@ impl DiffMonitor {
     }
 
     /// Starts no further diff. A running diff continues in the cluster.
-    pub async fn stop(self) -> Result<DiffHistory> {
+    pub(super) async fn stop(self) -> Result<DiffHistory> {
         self.stop.cancel();
         within(HEALTHY_TIMEOUT, "stop the diff monitor", self.task).await
     }
 }
 
 /// The results of the diffs under writes, which can be judged only after the checker has run.
-pub struct DiffHistory {
+pub(crate) struct DiffHistory {
     command: DiffCommand,
     timeline: Timeline,
     summary: DiffSummary,
@@ -151,7 +151,7 @@ impl DiffHistory {
 
     /// Runs the final diffs and judges all results. `clean` means that the run has no finding so far, and
     /// `timeout` limits the wait for each task to become idle. The writers must be stopped.
-    pub async fn check(mut self, system: &System, clean: bool, timeout: Duration) -> DiffSummary {
+    pub(crate) async fn check(mut self, system: &System, clean: bool, timeout: Duration) -> DiffSummary {
         if clean && let Err(error) = wait_for_first_passes(system, &self.timeline).await {
             self.summary.disagreements.push(format!("{error:#}"));
         }

@@ -5,7 +5,7 @@ use super::system::System;
 
 /// Freezes a worker just before it sends a row, and thaws it when its successor has written that row. Fails unless the
 /// target then has the row twice. No writer may be running, so that the hold point catches this request.
-pub async fn force_duplicate(system: &System) -> Result<()> {
+pub(super) async fn force_duplicate(system: &System) -> Result<()> {
     let source = system.sources.last().context("no source")?;
     let table = format!("{}.duplicated", source.schema);
     let has_rows = |rows: u32| format!("SELECT COUNT(*) FROM {table} HAVING COUNT(*) = {rows}");

@@ -18,7 +18,7 @@ const CLOCK_JUMP_SECONDS: std::ops::Range<i64> = 1..200_000;
 const LOSS: std::ops::Range<f64> = 0.02..0.3;
 
 /// The action that heals a fault.
-pub enum HealAction {
+pub(super) enum HealAction {
     Restart(String),
     Thaw(String),
     /// Replaces a master that lost its disk with a new member.
@@ -42,7 +42,7 @@ pub enum HealAction {
 
 /// The process, server or link that a fault affects.
 #[derive(Debug)]
-pub enum Victim {
+pub(super) enum Victim {
     Member(String),
     /// The connection from the masters to a worker.
     Session(usize),
@@ -57,7 +57,7 @@ pub enum Victim {
 
 impl Victim {
     /// Returns the victim's name for the timeline and the report.
-    pub fn name(&self, system: &System) -> String {
+    pub(super) fn name(&self, system: &System) -> String {
         match self {
             Self::Member(name) => name.clone(),
             Self::Session(n) => system.sessions[*n].0.clone(),
@@ -70,7 +70,7 @@ impl Victim {
 }
 
 /// Injects a fault and returns the action that heals it.
-pub async fn inject(
+pub(super) async fn inject(
     system: &mut System,
     fault: Fault,
     victim: Victim,
@@ -245,7 +245,7 @@ async fn inject_into_member(system: &mut System, name: String, fault: Fault) -> 
 }
 
 /// Ends a fault.
-pub async fn heal(system: &mut System, action: HealAction) -> Result<()> {
+pub(super) async fn heal(system: &mut System, action: HealAction) -> Result<()> {
     match action {
         HealAction::Restart(name) => system.cluster.restart(&name),
         HealAction::Replace(name) => system.cluster.replace_master(&name).await,

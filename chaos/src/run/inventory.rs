@@ -18,7 +18,7 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A master, a worker or a database server.
 #[derive(Debug, Serialize)]
-pub struct Component {
+pub(crate) struct Component {
     pub role: &'static str,
     pub name: String,
     pub address: String,
@@ -28,14 +28,14 @@ pub struct Component {
 
 /// The tested cluster before the first fault.
 #[derive(Debug, Default, Serialize)]
-pub struct Inventory {
+pub(crate) struct Inventory {
     pub cluster_id: String,
     pub components: Vec<Component>,
 }
 
 impl Inventory {
     /// Lists the masters and workers of `overview`.
-    pub async fn of_cluster(security: &Security, overview: &GetOverviewResponse) -> Self {
+    pub(crate) async fn of_cluster(security: &Security, overview: &GetOverviewResponse) -> Self {
         let mut components = Vec::from_iter(overview.masters.iter().map(|master| Component {
             role: "master",
             name: master.name.clone(),
@@ -58,7 +58,7 @@ impl Inventory {
     }
 
     /// Connects to a database server, and adds it.
-    pub async fn add_server(&mut self, role: &'static str, name: &str, opts: Opts) -> Result<()> {
+    pub(crate) async fn add_server(&mut self, role: &'static str, name: &str, opts: Opts) -> Result<()> {
         let address = format!("{}:{}", opts.ip_or_hostname(), opts.tcp_port());
         let query = async {
             let mut conn = Conn::new(opts).await?;

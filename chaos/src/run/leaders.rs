@@ -24,14 +24,14 @@ struct Log {
 
 /// A master that became the leader.
 #[derive(Debug, Clone)]
-pub struct NewLeader {
+pub(crate) struct NewLeader {
     /// Seconds from the run's beginning.
     pub at: f64,
     pub master: String,
 }
 
 /// Records leader changes in the timeline until `stop` is cancelled, and returns the new leaders.
-pub fn watch(
+pub(super) fn watch(
     cluster: &Cluster,
     timeline: Timeline,
     stop: CancellationToken,

@@ -39,7 +39,7 @@ impl Held {
 
 /// Returns the leaks in the databases and the members. All tasks must be stopped. Restarts one master and one
 /// worker as a baseline.
-pub async fn find_after_stop_task(system: &mut System) -> Result<Vec<String>> {
+pub(super) async fn find_after_stop_task(system: &mut System) -> Result<Vec<String>> {
     let mut found = Vec::new();
     // A relay log follows its source with or without tasks.
     for origin in &system.sources {
@@ -117,7 +117,7 @@ async fn wait_no_connections(name: &str, database: &Database) -> Result<()> {
 }
 
 /// Returns a finding if child processes, or mounts below `dir`, remain after shutdown.
-pub async fn find_after_shutdown(dir: &Path) -> Vec<String> {
+pub(super) async fn find_after_shutdown(dir: &Path) -> Vec<String> {
     let none = wait_until(REAP_TIMEOUT, "every process and mount to be gone", async || {
         let left = [child_processes()?, mounts_below(dir)?].concat();
         ensure!(left.is_empty(), "still present: {}", left.join(", "));

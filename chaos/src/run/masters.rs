@@ -7,7 +7,7 @@ use dm_proto::pb::master_client::MasterClient;
 use tonic::transport::{Channel, Endpoint};
 
 /// Returns a client for each of the comma-separated master `addresses`. The clients connect on first use.
-pub fn clients(
+pub(crate) fn clients(
     security: &Security,
     addresses: &str,
     timeout: Duration,

@@ -23,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Records in the timeline when the leader changes, a worker goes offline or online, or a source is
 /// reassigned, until `stop` is cancelled.
-pub async fn watch(
+pub(crate) async fn watch(
     security: Security,
     addresses: String,
     timeline: Timeline,

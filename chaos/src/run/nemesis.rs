@@ -35,7 +35,7 @@ const FAULT_INTERVAL_MS: std::ops::Range<u64> = 100..2500;
 
 /// An injected fault and its recovery times.
 #[derive(Debug, Clone, Serialize)]
-pub struct Injected {
+pub(crate) struct Injected {
     pub fault: String,
     /// Whether a new leader is expected if the fault lasts.
     #[serde(skip)]
@@ -66,7 +66,7 @@ pub struct Injected {
 
 impl Injected {
     /// Creates the record of a fault that the user's commands or an incident injected and healed.
-    pub fn from_command(name: &str, injected: f64, healed: f64) -> Self {
+    pub(crate) fn from_command(name: &str, injected: f64, healed: f64) -> Self {
         Self {
             fault: name.to_owned(),
             meets_leader: false,
@@ -86,7 +86,7 @@ impl Injected {
 }
 
 /// Chooses and injects random faults, and records their effects.
-pub struct Nemesis {
+pub(crate) struct Nemesis {
     pub random: StdRng,
     pub timeline: Timeline,
     pub injected: Vec<Injected>,
@@ -98,13 +98,13 @@ pub struct Nemesis {
 
 impl Nemesis {
     /// Describes the most recent fault and its victim.
-    pub fn describe_last_fault(&self) -> String {
+    pub(crate) fn describe_last_fault(&self) -> String {
         self.injected.last().map_or_else(|| "no fault".to_owned(), |i| format!("{} of {}", i.fault, i.whom))
     }
 
     /// Records, for each fault of the leader, how soon another master became the leader, if one did before
     /// the next fault.
-    pub fn record_successors(&mut self, leaders: &[NewLeader]) {
+    pub(crate) fn record_successors(&mut self, leaders: &[NewLeader]) {
         let begun: Vec<f64> = self.injected.iter().map(|i| i.injected).collect();
         for entry in self.injected.iter_mut().filter(|i| i.meets_leader) {
             let end = begun.iter().copied().find(|at| *at > entry.healed).unwrap_or(f64::INFINITY);
@@ -115,7 +115,7 @@ impl Nemesis {
 
     /// Injects one random fault, or two in different components, heals them, and waits until the cluster has
     /// recovered.
-    pub async fn run_fault_cycle(
+    pub(crate) async fn run_fault_cycle(
         &mut self,
         system: &mut System,
         load: &WriteLoad,

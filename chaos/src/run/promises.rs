@@ -65,7 +65,7 @@ impl Sample {
 
 /// How a fault cycle tests the promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trial {
+pub(crate) enum Trial {
     /// The cycle's own fault takes a master out of service, which the status has promised to tolerate.
     MasterFault,
     /// The cycle's own fault takes a worker out of service, and the status has promised a standby worker.
@@ -75,7 +75,7 @@ pub enum Trial {
 }
 
 /// Samples the status throughout a run, and puts its promise to the test.
-pub struct Promises {
+pub(crate) struct Promises {
     samples: watch::Receiver<Sample>,
     _sampler: AbortOnDropHandle<()>,
     masters: Vec<MasterClient<Channel>>,
@@ -91,7 +91,7 @@ pub struct Promises {
 
 impl Promises {
     /// Starts to sample the status. `faults` are those of the scenario.
-    pub fn start(system: &System, faults: &[Fault], seed: u64, timeline: Timeline) -> Result<Self> {
+    pub(crate) fn start(system: &System, faults: &[Fault], seed: u64, timeline: Timeline) -> Result<Self> {
         let masters = clients(&Security::default(), &system.cluster.master_addrs(), REQUEST_TIMEOUT)?;
         let first = Sample {
             requested_at: Instant::now(),
@@ -113,7 +113,7 @@ impl Promises {
     }
 
     /// Decides whether the cycle that is about to inject `faults` includes a trial.
-    pub async fn plan_trial(&mut self, faults: &[Fault]) -> Result<Option<Trial>> {
+    pub(crate) async fn plan_trial(&mut self, faults: &[Fault]) -> Result<Option<Trial>> {
         // A trial prolongs the faults, and the short ones find other bugs. Even a short run should have one of each kind.
         let is_drawn = self.random.random_ratio(1, 3);
 
@@ -146,12 +146,17 @@ impl Promises {
     }
 
     /// Returns whether the status has promised for some seconds that every source has a worker that could take over.
-    pub async fn is_standby_promised(&mut self) -> Result<bool> {
+    pub(crate) async fn is_standby_promised(&mut self) -> Result<bool> {
         Ok(self.lasting_promise(Promise::StandbyWorker, Instant::now()).await?.is_some())
     }
 
     /// Waits until every source has left the `failed` worker and delivers rows. Fails if the promise is broken.
-    pub async fn require_takeover(&mut self, system: &System, load: &WriteLoad, failed: &str) -> Result<()> {
+    pub(crate) async fn require_takeover(
+        &mut self,
+        system: &System,
+        load: &WriteLoad,
+        failed: &str,
+    ) -> Result<()> {
         let taking_over = wait_for_other_workers(system, load, failed);
         within(SURVIVAL_TIMEOUT, "wait for the rows of a successor", taking_over).await.with_context(
             || format!("the status promised a standby worker, but none has taken over from {failed}"),
@@ -164,7 +169,7 @@ impl Promises {
     /// Kills or freezes a master on top of the active faults, if the status promises to tolerate that after `earliest`.
     /// `pair` has the masters that these faults separate, if any. Returns false if the status has promised nothing, and
     /// fails if the promise is broken.
-    pub async fn add_master_failure(
+    pub(crate) async fn add_master_failure(
         &mut self,
         system: &mut System,
         earliest: Instant,
@@ -213,7 +218,7 @@ impl Promises {
     }
 
     /// Waits until a leader has committed a change in spite of `failure`. Fails if the promise is broken.
-    pub async fn require_commit(&mut self, failure: &str) -> Result<()> {
+    pub(crate) async fn require_commit(&mut self, failure: &str) -> Result<()> {
         let request = OperateDocumentRequest {
             op: DocumentOp::PutDocument.into(),
             kind: CHAOS_DOCUMENT_KIND.to_owned(),

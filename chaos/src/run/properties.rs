@@ -6,14 +6,14 @@ use super::{checks::Summary, nemesis::Injected};
 
 /// A property, and on how many objects or occasions it was checked. The findings list its violations.
 #[derive(Debug, Serialize)]
-pub struct Property {
+pub(crate) struct Property {
     pub name: &'static str,
     pub count: u64,
     pub unit: &'static str,
 }
 
 /// Returns all properties. Those that were not checked have the count 0.
-pub fn count_properties(summary: &Summary, injected: &[Injected]) -> Vec<Property> {
+pub(crate) fn count_properties(summary: &Summary, injected: &[Injected]) -> Vec<Property> {
     let health = summary.health_checks;
     let faults = |holds: fn(&Injected) -> bool| injected.iter().filter(|fault| holds(fault)).count() as u64;
     let all = [

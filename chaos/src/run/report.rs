@@ -33,14 +33,14 @@ pub enum Verdict {
 
 /// The result of one fault of `dm-chaos attack`.
 #[derive(Debug, Serialize)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub verdict: Verdict,
     pub text: String,
 }
 
 /// The failover times in milliseconds for one kind of fault, excluding overlapping faults.
 #[derive(Debug, Clone, Serialize)]
-pub struct Figures {
+pub(crate) struct Figures {
     pub fault: String,
     pub counted_from: &'static str,
     pub count: usize,
@@ -51,7 +51,7 @@ pub struct Figures {
 
 /// The parameters that identify a run.
 #[derive(Debug)]
-pub struct RunIdentity {
+pub(crate) struct RunIdentity {
     /// The command line that repeats the run.
     pub command: String,
     pub scenario: String,
@@ -61,7 +61,7 @@ pub struct RunIdentity {
 
 /// The content of `report.json`, apart from its `verdict` and its `conclusion`.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     pub command: String,
     pub version: String,
     pub scenario: String,
@@ -92,7 +92,7 @@ pub struct Report {
 }
 
 impl Report {
-    pub fn new(
+    pub(crate) fn new(
         title: RunIdentity,
         timeline: &Timeline,
         injected: Vec<Injected>,
@@ -127,7 +127,7 @@ impl Report {
     }
 
     /// Lists each property as checked or as not checked, according to its count.
-    pub fn add_properties(&mut self, properties: impl IntoIterator<Item = Property>) {
+    pub(crate) fn add_properties(&mut self, properties: impl IntoIterator<Item = Property>) {
         for property in properties {
             if property.count > 0 {
                 self.properties.push(property);
@@ -138,7 +138,7 @@ impl Report {
     }
 
     /// Returns the verdict of the terminal, the exit code and both files.
-    pub fn verdict(&self) -> Verdict {
+    pub(crate) fn verdict(&self) -> Verdict {
         if !self.findings.is_empty() {
             Verdict::Failed
         } else if !self.unconfirmed.is_empty() {
@@ -149,7 +149,7 @@ impl Report {
     }
 
     /// Returns one sentence on what was lost and on the longest pause.
-    pub fn conclusion(&self) -> String {
+    pub(crate) fn conclusion(&self) -> String {
         let comparison = self.summary.comparison;
         let missing = comparison.rows_only_on_source;
         let surplus = comparison.rows_only_on_target;
@@ -182,7 +182,7 @@ impl Report {
     }
 
     /// Prints the totals, the failover times and the findings.
-    pub fn print(&self) {
+    pub(crate) fn print(&self) {
         println!(
             "\n{} DDLs, {} requests without a response, {} source transfers, {} faults; compared {:.1} s \
              after the last write",
@@ -227,7 +227,7 @@ impl Report {
 
     /// Writes `report.json` and `report.html` into the directory `out`, and returns the path of the HTML
     /// file.
-    pub fn write(&self, out: &Path) -> Result<PathBuf> {
+    pub(crate) fn write(&self, out: &Path) -> Result<PathBuf> {
         #[derive(Serialize)]
         struct JsonFile<'a> {
             verdict: Verdict,
@@ -247,7 +247,7 @@ impl Report {
     }
 
     /// Removes the report of an earlier run, which would pass for that of a run that fails before it writes one.
-    pub fn remove_previous(out: &Path) -> Result<()> {
+    pub(crate) fn remove_previous(out: &Path) -> Result<()> {
         for file in [JSON_FILE, HTML_FILE].map(|name| out.join(name)) {
             if file.exists() {
                 std::fs::remove_file(&file)
@@ -259,7 +259,7 @@ impl Report {
 }
 
 /// Formats a number with thousands separators.
-pub fn format_number(number: u64) -> String {
+pub(crate) fn format_number(number: u64) -> String {
     match number {
         ..1000 => number.to_string(),
         _ => format!("{},{:03}", format_number(number / 1000), number % 1000),
@@ -267,12 +267,12 @@ pub fn format_number(number: u64) -> String {
 }
 
 /// Formats a number with a noun, such as `1 row` or `1,200 rows`.
-pub fn format_count(count: u64, noun: &str) -> String {
+pub(crate) fn format_count(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", format_number(count), if count == 1 { "" } else { "s" })
 }
 
 /// Formats a time as milliseconds below one second, and otherwise as seconds.
-pub fn format_seconds(seconds: f64) -> String {
+pub(crate) fn format_seconds(seconds: f64) -> String {
     if seconds < 1.0 { format!("{:.0} ms", seconds * 1000.0) } else { format!("{seconds:.1} s") }
 }
 

@@ -11,7 +11,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Lag and throughput of one source at one moment.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub struct Sample {
+pub(crate) struct Sample {
     pub at: f64,
     /// Age of the oldest row of the probe that the target lacks, in seconds.
     pub lag: f64,
@@ -23,20 +23,27 @@ pub struct Sample {
 
 /// A time in which no new row of some source reached the target.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub struct Pause {
+pub(crate) struct Pause {
     /// Seconds from the run's beginning.
     pub at: f64,
     pub seconds: f64,
 }
 
 /// Returns the longest pause of any probe so far, or `None` if no row has arrived.
-pub fn longest_pause<'a>(probes: impl Iterator<Item = &'a Probe>, timeline: &Timeline) -> Option<Pause> {
+pub(crate) fn longest_pause<'a>(
+    probes: impl Iterator<Item = &'a Probe>,
+    timeline: &Timeline,
+) -> Option<Pause> {
     let (began, length) = probes.filter_map(Probe::longest_pause).max_by_key(|(_, length)| *length)?;
     Some(Pause { at: timeline.seconds(began), seconds: length.as_secs_f64() })
 }
 
 /// Samples the probes until `stop` is cancelled, and returns one series per probe.
-pub async fn samples(gauges: Vec<Gauge>, timeline: Timeline, stop: CancellationToken) -> Vec<Vec<Sample>> {
+pub(crate) async fn samples(
+    gauges: Vec<Gauge>,
+    timeline: Timeline,
+    stop: CancellationToken,
+) -> Vec<Vec<Sample>> {
     let mut samples = vec![Vec::new(); gauges.len()];
     let mut before: Vec<(u64, u64, Instant)> =
         gauges.iter().map(|g| (g.written(), g.seen(), Instant::now())).collect();

@@ -10,8 +10,8 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::source_failover::is_blocked_by_promotion;
 
 /// The schema of the shards on each source.
-pub const SCHEMA: &str = "shards";
-pub const MERGED: &str = "merged.orders";
+pub(super) const SCHEMA: &str = "shards";
+pub(super) const MERGED: &str = "merged.orders";
 /// Shards of each source.
 const SHARDS: u64 = 2;
 const IDS_PER_SHARD: u64 = 1_000_000;
@@ -20,11 +20,11 @@ const STATEMENT_INTERVAL_MS: std::ops::Range<u64> = 5..40;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The section of the task file that routes every source's shards to the merged table.
-pub const ROUTES: &str = "routes:\n  shards:\n    schema-pattern: \"shards\"\n    table-pattern: \"orders_*\"\n    \
+pub(super) const ROUTES: &str = "routes:\n  shards:\n    schema-pattern: \"shards\"\n    table-pattern: \"orders_*\"\n    \
                           target-schema: \"merged\"\n    target-table: \"orders\"\n";
 
 /// Creates the shard tables on a source.
-pub async fn create(conn: &mut Conn) -> Result<()> {
+pub(super) async fn create(conn: &mut Conn) -> Result<()> {
     conn.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
     for shard in 0..SHARDS {
         conn.query_drop(format!(
@@ -37,20 +37,20 @@ pub async fn create(conn: &mut Conn) -> Result<()> {
 }
 
 /// The writer of one source's shards, which stops when it is dropped.
-pub struct ShardWriter {
+pub(crate) struct ShardWriter {
     stop: CancellationToken,
     task: AbortOnDropHandle<Result<()>>,
 }
 
 impl ShardWriter {
     /// Starts the writer. `number` must be unique per source, so that ids and codes do not overlap.
-    pub fn start(source: Opts, number: u64) -> Self {
+    pub(crate) fn start(source: Opts, number: u64) -> Self {
         let stop = CancellationToken::new();
         let task = write(source, number, StdRng::seed_from_u64(number), stop.clone());
         Self { stop, task: AbortOnDropHandle::new(tokio::spawn(task)) }
     }
 
-    pub async fn stop(self) -> Result<()> {
+    pub(crate) async fn stop(self) -> Result<()> {
         self.stop.cancel();
         within(2 * QUERY_TIMEOUT, "stop the shard writer", self.task)
             .await?
@@ -131,7 +131,7 @@ async fn read_shards_and_merged(sources: Vec<Opts>, target: Opts) -> Result<(Ord
 }
 
 /// Counts the rows that differ between all shards and the merged table. The writers must be stopped.
-pub async fn compare(sources: Vec<Opts>, target: Opts) -> Result<Diff> {
+pub(super) async fn compare(sources: Vec<Opts>, target: Opts) -> Result<Diff> {
     let (wanted, found) = read_shards_and_merged(sources, target).await?;
     let rows = (wanted.len() as u64, found.len() as u64);
     let equal = wanted.iter().filter(|(id, order)| found.get(id) == Some(order)).count() as u64;
@@ -152,7 +152,7 @@ pub async fn compare(sources: Vec<Opts>, target: Opts) -> Result<Diff> {
 }
 
 /// Returns the rows that differ between all shards and the merged table. The writers must be stopped.
-pub async fn differences(sources: Vec<Opts>, target: Opts) -> Result<Vec<String>> {
+pub(super) async fn differences(sources: Vec<Opts>, target: Opts) -> Result<Vec<String>> {
     let (wanted, found) = read_shards_and_merged(sources, target).await?;
     let ids: std::collections::BTreeSet<u64> = wanted.keys().chain(found.keys()).copied().collect();
     let wrong = ids.into_iter().filter(|id| wanted.get(id) != found.get(id));

@@ -11,7 +11,7 @@ const SIZE_OFFSET: usize = 9;
 const MAX_FRAGMENT_BYTES: usize = 60;
 
 /// Kills the server, and may append the beginning of an event to its binlog. MySQL would remove that fragment itself.
-pub fn kill_source(source: &mut Database) -> Result<()> {
+pub(super) fn kill_source(source: &mut Database) -> Result<()> {
     source.kill9()?;
     if source.flavor() != Flavor::MariaDb {
         return Ok(());

@@ -15,12 +15,12 @@ static IS_PROMOTING: AtomicBool = AtomicBool::new(false);
 
 /// Returns whether a writer's statement has timed out while a replica was catching up, which can take minutes on a busy
 /// machine. At any other time, a lock wait timeout could mean that raft-dm has blocked the source.
-pub fn is_blocked_by_promotion(error: &ServerError) -> bool {
+pub(super) fn is_blocked_by_promotion(error: &ServerError) -> bool {
     error.code == LOCK_WAIT_TIMEOUT && IS_PROMOTING.load(Ordering::Relaxed)
 }
 
 /// Starts a replica of the source and lets it catch up, then kills the source and restarts the replica on its port.
-pub async fn promote_replica(source: &mut SourceServer) -> Result<()> {
+pub(super) async fn promote_replica(source: &mut SourceServer) -> Result<()> {
     let mut replica = start_replica(&mut source.database).await?;
     let promotion = Promotion::begin(&source.database).await?;
     promotion.promote(&replica, &mut source.database).await?;
@@ -32,7 +32,7 @@ pub async fn promote_replica(source: &mut SourceServer) -> Result<()> {
 }
 
 /// Starts a read-only replica from a copy of the source's data.
-pub async fn start_replica(source: &mut Database) -> Result<Database> {
+pub(super) async fn start_replica(source: &mut Database) -> Result<Database> {
     let copy = tokio::task::block_in_place(|| source.copy_datadir())?;
     let replica = within(HEALTHY_TIMEOUT, "start a replica", source.start_copy(copy)).await?;
     replica.run(&["SET GLOBAL read_only = ON"]).await?;
@@ -41,32 +41,32 @@ pub async fn start_replica(source: &mut Database) -> Result<Database> {
 }
 
 /// Blocks all commits of a server, including those that it replicates, until the returned connection closes.
-pub async fn block_commits(server: &Database) -> Result<Conn> {
+pub(super) async fn block_commits(server: &Database) -> Result<Conn> {
     let mut lock = server.conn().await?;
     within(HEALTHY_TIMEOUT, "block the commits", lock.query_drop("FLUSH TABLES WITH READ LOCK")).await?;
     Ok(lock)
 }
 
 /// A failover during which the source commits nothing, so that its replica receives every acknowledged transaction.
-pub struct Promotion {
+pub(super) struct Promotion {
     _source_lock: Conn,
 }
 
 impl Promotion {
-    pub async fn begin(source: &Database) -> Result<Self> {
+    pub(super) async fn begin(source: &Database) -> Result<Self> {
         IS_PROMOTING.store(true, Ordering::Relaxed);
         Ok(Self { _source_lock: block_commits(source).await? })
     }
 
     /// Lets the replica catch up, kills the source, and makes the replica writable.
-    pub async fn promote(&self, replica: &Database, source: &mut Database) -> Result<()> {
+    pub(super) async fn promote(&self, replica: &Database, source: &mut Database) -> Result<()> {
         replica.catch_up_with(source).await?;
         source.kill9()?;
         replica.promote().await
     }
 
     /// Leads the workers and the writers to the promoted replica.
-    pub fn finish(self, replica: Database, source: &mut SourceServer) -> Result<()> {
+    pub(super) fn finish(self, replica: Database, source: &mut SourceServer) -> Result<()> {
         drop(self);
         source.proxy.redirect(replica.port());
         source.address.move_to(&replica)?;

@@ -29,10 +29,10 @@ use super::{
 use crate::probe::{Probe, create_table};
 
 /// Name of the task over all sources.
-pub const TASK: &str = "migration";
+pub(super) const TASK: &str = "migration";
 
 /// The index of the source that is read through a relay log. The other source is read directly.
-pub const RELAYED_SOURCE: usize = 1;
+pub(super) const RELAYED_SOURCE: usize = 1;
 
 const MASTERS: usize = 3;
 const WORKERS: usize = 3;
@@ -43,7 +43,7 @@ const DISK_MIB: u64 = 256;
 const TPS: u32 = 200;
 
 /// One source.
-pub struct SourceServer {
+pub(crate) struct SourceServer {
     pub id: String,
     pub schema: String,
     /// The schema with the one table that pt-online-schema-change alters.
@@ -57,7 +57,7 @@ pub struct SourceServer {
 
 /// Two sources, one target, three masters and three workers, with a proxy on every link that can fail. The
 /// second source's ledger has no unique key.
-pub struct System {
+pub(crate) struct System {
     // Declared first, so that the cluster is dropped before the databases that it uses.
     pub cluster: Cluster,
     pub sources: Vec<SourceServer>,
@@ -80,7 +80,7 @@ pub struct System {
 }
 
 /// The writers and probes, with one element per source.
-pub struct WriteLoad {
+pub(crate) struct WriteLoad {
     pub writers: Vec<Workload>,
     pub probes: Vec<Probe>,
     pub ddl_writers: Vec<DdlWriter>,
@@ -90,7 +90,7 @@ pub struct WriteLoad {
 impl WriteLoad {
     /// Waits until a row inserted after `from` has reached the target from every source, and returns the longest
     /// delay.
-    pub async fn wait_for_replication(&self, from: Instant) -> Result<Duration> {
+    pub(crate) async fn wait_for_replication(&self, from: Instant) -> Result<Duration> {
         let times =
             try_join_all(self.probes.iter().map(|probe| probe.measure_failover(from, HEALTHY_TIMEOUT)))
                 .await?;
@@ -100,13 +100,13 @@ impl WriteLoad {
 
 impl System {
     /// Creates the virtual network for the masters. Fails if the machine does not allow network namespaces.
-    pub async fn network(seed: u64) -> Result<Network> {
+    pub(crate) async fn network(seed: u64) -> Result<Network> {
         Network::start(MASTERS, seed).await
     }
 
     /// Starts the databases, the cluster and the tasks, and waits until they replicate. Without `network`,
     /// the masters connect directly.
-    pub async fn start(network: Option<Network>, options: &Options) -> Result<Self> {
+    pub(crate) async fn start(network: Option<Network>, options: &Options) -> Result<Self> {
         let kind = options.target;
         let network = network.map(Arc::new);
         let host = network.as_ref().map_or(Ipv4Addr::LOCALHOST, |network| network.host());
@@ -257,7 +257,7 @@ impl System {
     }
 
     /// Starts the simulated operators who control the side task and transfer sources.
-    pub fn start_operators(&self, random: &mut StdRng) -> Result<TaskOperators> {
+    pub(crate) fn start_operators(&self, random: &mut StdRng) -> Result<TaskOperators> {
         let databases = (self.sources[0].address.opts(), self.target_address.opts());
         let random = StdRng::seed_from_u64(random.random());
         let sources = self.sources.iter().map(|source| source.id.clone()).collect();
@@ -273,7 +273,7 @@ impl System {
     }
 
     /// Starts the writers of every source.
-    pub async fn start_writers(&self) -> Result<WriteLoad> {
+    pub(crate) async fn start_writers(&self) -> Result<WriteLoad> {
         let mut load = WriteLoad {
             writers: Vec::new(),
             probes: Vec::new(),
@@ -336,7 +336,7 @@ impl System {
     }
 
     /// Waits until all members are ready and every subtask is replicating. `timeout` applies to each wait.
-    pub async fn wait_healthy(&mut self, timeout: Duration) -> Result<()> {
+    pub(crate) async fn wait_healthy(&mut self, timeout: Duration) -> Result<()> {
         within(timeout, "every member to be ready", self.restart_exited_and_wait()).await?;
         for source in &self.sources {
             let what = format!("the subtask of {} to run", source.id);

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Pauses and resumes each source's writers according to its lag, until `stop` is cancelled. The probes keep
 /// writing, so stalled replication is still detected.
-pub fn throttle_writers(
+pub(super) fn throttle_writers(
     load: &WriteLoad,
     timeline: Timeline,
     stop: CancellationToken,

@@ -8,7 +8,7 @@ use serde::Serialize;
 /// The step of a failover that an event represents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub(crate) enum Kind {
     /// The cluster detected the fault.
     Detected,
     /// A source was assigned to another worker.
@@ -20,7 +20,7 @@ pub enum Kind {
 
 /// One event.
 #[derive(Debug, Clone, Serialize)]
-pub struct Event {
+pub(crate) struct Event {
     /// Seconds from the beginning.
     pub at: f64,
     pub kind: Kind,
@@ -29,29 +29,29 @@ pub struct Event {
 
 /// Events of one run.
 #[derive(Debug, Clone)]
-pub struct Timeline {
+pub(crate) struct Timeline {
     began: Instant,
     pub date: DateTime<Utc>,
     events: Arc<Mutex<Vec<Event>>>,
 }
 
 impl Timeline {
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self { began: Instant::now(), date: Utc::now(), events: Arc::default() }
     }
 
     /// Returns the seconds from the start of the run to `at`.
-    pub fn seconds(&self, at: Instant) -> f64 {
+    pub(crate) fn seconds(&self, at: Instant) -> f64 {
         at.saturating_duration_since(self.began).as_secs_f64()
     }
 
     /// Records and prints an event at the current time.
-    pub fn record(&self, what: String) {
+    pub(crate) fn record(&self, what: String) {
         self.record_as(Kind::Other, what);
     }
 
     /// Records and prints an event of the given kind at the current time.
-    pub fn record_as(&self, kind: Kind, what: String) {
+    pub(crate) fn record_as(&self, kind: Kind, what: String) {
         let at = self.seconds(Instant::now());
         // Ctrl-C also ends a `tee`. A panic at the closed pipe would leave the active fault in place, and the report
         // has the event anyway.
@@ -60,7 +60,7 @@ impl Timeline {
     }
 
     /// Returns all events recorded so far.
-    pub fn events(&self) -> Vec<Event> {
+    pub(crate) fn events(&self) -> Vec<Event> {
         self.events.lock().clone()
     }
 }

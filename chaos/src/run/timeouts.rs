@@ -2,4 +2,4 @@
 use std::time::Duration;
 
 /// The timeout for any wait while no fault is active.
-pub const HEALTHY_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const HEALTHY_TIMEOUT: Duration = Duration::from_secs(120);

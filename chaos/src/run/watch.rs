@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The background tasks that track leaders, members, takeovers and lag, and throttle the writers.
-pub struct Monitors {
+pub(super) struct Monitors {
     stop: CancellationToken,
     owners: AbortOnDropHandle<()>,
     members: AbortOnDropHandle<Result<()>>,
@@ -32,7 +32,7 @@ pub struct Monitors {
 }
 
 impl Monitors {
-    pub fn start(system: &System, load: &WriteLoad, timeline: Timeline) -> Self {
+    pub(super) fn start(system: &System, load: &WriteLoad, timeline: Timeline) -> Self {
         let stop = CancellationToken::new();
         let masters = system.cluster.master_addrs();
         let members = members::watch(Security::default(), masters, timeline.clone(), stop.clone());
@@ -52,7 +52,7 @@ impl Monitors {
     }
 
     /// Stops the monitors, and returns each source's samples and the leader changes.
-    pub async fn stop(self) -> Result<(Vec<Vec<Sample>>, Vec<NewLeader>)> {
+    pub(super) async fn stop(self) -> Result<(Vec<Vec<Sample>>, Vec<NewLeader>)> {
         self.stop.cancel();
         within(2 * QUERY_TIMEOUT, "stop the write throttle", self.throttle).await?;
         within(2 * QUERY_TIMEOUT, "stop the takeover monitor", self.owners).await?;

@@ -16,7 +16,7 @@ use crate::fixture::{ChaosFixture, SCHEMA, Setup, WAIT_TIMEOUT, dm_chaos, with_t
 impl ChaosFixture {
     /// Runs the checker and `dmctl diff`, and returns the diff's result if they agree. The writers must be
     /// stopped.
-    pub async fn check_diff_agrees(&self) -> Result<DiffReport> {
+    pub(crate) async fn check_diff_agrees(&self) -> Result<DiffReport> {
         let cluster = &self.deployment.cluster;
         let idle = wait_idle(cluster, TASK, &[SOURCE], WAIT_TIMEOUT).await?;
         let comparing = compare_databases(&self.deployment.source, &self.deployment.target, &[SCHEMA]);

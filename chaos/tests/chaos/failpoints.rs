@@ -11,16 +11,16 @@ use crate::fixture::{ChaosFixture, WAIT_TIMEOUT};
 
 /// The failpoints at which a process has been killed.
 #[derive(Default)]
-pub struct FailpointCoverage(BTreeSet<Failpoint>);
+pub(crate) struct FailpointCoverage(BTreeSet<Failpoint>);
 
 impl FailpointCoverage {
     /// Records that a process was killed at `failpoint`.
-    pub fn record(&mut self, failpoint: Failpoint) {
+    pub(crate) fn record(&mut self, failpoint: Failpoint) {
         self.0.insert(failpoint);
     }
 
     /// Fails unless a process was killed at every failpoint of `components`.
-    pub fn check_complete(&self, components: &[&str]) -> Result<()> {
+    pub(crate) fn check_complete(&self, components: &[&str]) -> Result<()> {
         let all = Failpoint::ALL.iter().filter(|f| components.contains(&f.component()));
         let left: Vec<_> = all.filter(|f| !self.0.contains(f)).collect();
         ensure!(left.is_empty(), "no process was killed at {left:?}");
@@ -30,7 +30,7 @@ impl FailpointCoverage {
 }
 
 /// Does nothing. This is the trigger for failpoints that normal operation reaches.
-pub async fn no_trigger(_: &ChaosFixture) -> Result<()> {
+pub(crate) async fn no_trigger(_: &ChaosFixture) -> Result<()> {
     Ok(())
 }
 
@@ -38,7 +38,7 @@ impl ChaosFixture {
     /// Arms failpoint `at` in `members`, runs `trigger` until one of them blocks there, then kills that
     /// member and returns its name. `next` is armed before the kill, because the others may reach it
     /// immediately.
-    pub async fn kill_at_failpoint(
+    pub(crate) async fn kill_at_failpoint(
         &mut self,
         members: &[&str],
         at: Failpoint,
@@ -80,7 +80,7 @@ impl ChaosFixture {
     }
 
     /// Disarms a member's failpoint, and releases the member if it is blocked there.
-    pub fn disarm(&self, member: &str, place: &str) -> Result<()> {
+    pub(crate) fn disarm(&self, member: &str, place: &str) -> Result<()> {
         let (armed, held) = self.hold_files(member, place);
         // Remove the arming file first, so that no process can rename it to the `.held` file afterwards.
         for file in [armed, held] {
@@ -94,7 +94,7 @@ impl ChaosFixture {
 
     /// Runs `dmctl binlog VERB` for offset `pos` of a binlog file that is never reached, which changes only
     /// the masters' state. Returns true if the command succeeded.
-    pub async fn change_unreachable_operator(&self, verb: &str, pos: u64) -> Result<bool> {
+    pub(crate) async fn change_unreachable_operator(&self, verb: &str, pos: u64) -> Result<bool> {
         let place = format!("--binlog-pos=mysql-bin.999990:{pos}");
         Ok(self.deployment.cluster.dmctl(&["binlog", verb, TASK, &place]).await?.success().is_ok())
     }

@@ -15,8 +15,8 @@ use dm_tests::{
 use mysql_async::prelude::Queryable as _;
 
 /// The migrated schema.
-pub const SCHEMA: &str = "work";
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+pub(crate) const SCHEMA: &str = "work";
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// A test normally takes less than a minute. After this timeout, it fails with the last log lines of its
 /// processes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(8 * 60);
@@ -28,12 +28,12 @@ const BURST: u64 = 100;
 /// Newest serial of each writer.
 const SERIALS: &str = "SELECT writer, MAX(serial) FROM work.ledger GROUP BY writer ORDER BY writer";
 
-pub fn dm_chaos() -> PathBuf {
+pub(crate) fn dm_chaos() -> PathBuf {
     dm_tests::program_path!("dm-chaos")
 }
 
 /// The options of a [`ChaosFixture`].
-pub struct Setup {
+pub(crate) struct Setup {
     pub servers: Pair,
     pub masters: usize,
     /// The masters are in a network whose links can be cut.
@@ -63,13 +63,16 @@ impl Default for Setup {
 }
 
 /// Runs the body of a test, and fails if it takes longer than `timeout`.
-pub async fn with_test_timeout<T>(timeout: Duration, body: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) async fn with_test_timeout<T>(
+    timeout: Duration,
+    body: impl Future<Output = Result<T>>,
+) -> Result<T> {
     within(timeout, "the test", body).await
 }
 
 /// A running migration with two workers, `w1` and `w2`, of which one serves the source. Workers reach the
 /// target through `proxy`, and the test connects directly.
-pub struct ChaosFixture {
+pub(crate) struct ChaosFixture {
     pub deployment: Deployment,
     pub proxy: Proxy,
     /// The proxies from the masters to `w1` and `w2`.
@@ -85,7 +88,7 @@ pub struct ChaosFixture {
 impl ChaosFixture {
     /// Starts the servers, the cluster and the writers, and waits until the task replicates on all four
     /// lanes.
-    pub async fn start(setup: Setup) -> Result<Self> {
+    pub(crate) async fn start(setup: Setup) -> Result<Self> {
         let deadline = Instant::now() + TEST_TIMEOUT;
         let failpoint_dir = Scratch::new("holds")?;
         let lease = failpoint_dir.path().join("master.toml");
@@ -165,16 +168,16 @@ impl ChaosFixture {
     }
 
     /// Returns the time until the test's deadline.
-    pub fn time_left(&self) -> Duration {
+    pub(crate) fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
     /// Returns the proxy through which the masters reach `worker`.
-    pub fn session(&self, worker: &str) -> &Proxy {
+    pub(crate) fn session(&self, worker: &str) -> &Proxy {
         &self.sessions[usize::from(worker == "w2")]
     }
 
-    pub async fn start_writers(&mut self) -> Result<()> {
+    pub(crate) async fn start_writers(&mut self) -> Result<()> {
         let options = WorkloadOptions {
             schema: SCHEMA.to_owned(),
             tps: TPS,
@@ -191,7 +194,7 @@ impl ChaosFixture {
         Ok(())
     }
 
-    pub async fn stop_writers(&mut self) -> Result<()> {
+    pub(crate) async fn stop_writers(&mut self) -> Result<()> {
         let load = self.load.take().context("the writers are not running")?;
         let counts = load.stop().await?;
         self.written.0 += counts.transactions;
@@ -201,7 +204,7 @@ impl ChaosFixture {
 
     /// Waits until the writers have committed `transactions` more transactions and the target has caught up
     /// with them.
-    pub async fn write_and_catch_up(&self, transactions: u64) -> Result<()> {
+    pub(crate) async fn write_and_catch_up(&self, transactions: u64) -> Result<()> {
         if let Some(load) = &self.load {
             let until = load.committed() + transactions;
             load.slow_down_after(transactions);
@@ -226,7 +229,7 @@ impl ChaosFixture {
     }
 
     /// Runs a query on the target and returns its first row.
-    pub async fn query_target<T>(&self, sql: &str) -> Result<Option<T>>
+    pub(crate) async fn query_target<T>(&self, sql: &str) -> Result<Option<T>>
     where
         T: mysql_async::prelude::FromRow + Send + 'static,
     {
@@ -234,13 +237,13 @@ impl ChaosFixture {
     }
 
     /// Returns the (epoch, attempt) that owns the target, from the row of lane -1.
-    pub async fn owner(&self) -> Result<(u64, u64)> {
+    pub(crate) async fn owner(&self) -> Result<(u64, u64)> {
         let sql = format!("SELECT epoch, attempt FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1");
         self.query_target(&sql).await?.context("no row of lane -1")
     }
 
     /// Waits until the target's owner differs from `previous`, and returns the new (epoch, attempt).
-    pub async fn wait_takeover(&self, previous: (u64, u64)) -> Result<(u64, u64)> {
+    pub(crate) async fn wait_takeover(&self, previous: (u64, u64)) -> Result<(u64, u64)> {
         wait_until_value(WAIT_TIMEOUT, "a takeover", async || {
             Ok(Some(self.owner().await?).filter(|o| *o != previous))
         })
@@ -248,7 +251,7 @@ impl ChaosFixture {
     }
 
     /// Waits until the source is bound to a worker other than `previous`, and returns its name.
-    pub async fn wait_reassigned(&self, previous: &str) -> Result<String> {
+    pub(crate) async fn wait_reassigned(&self, previous: &str) -> Result<String> {
         wait_until_value(WAIT_TIMEOUT, "the source to be bound elsewhere", async || {
             Ok(self.deployment.cluster.bound_worker(SOURCE).await?.filter(|w| w != previous))
         })
@@ -256,7 +259,7 @@ impl ChaosFixture {
     }
 
     /// Waits for a line that contains all `texts` after byte offset `from` of a worker's log, and returns it.
-    pub async fn wait_log_line(&self, worker: &str, from: usize, texts: &[&str]) -> Result<String> {
+    pub(crate) async fn wait_log_line(&self, worker: &str, from: usize, texts: &[&str]) -> Result<String> {
         wait_until_value(WAIT_TIMEOUT, format!("{texts:?} in the log of {worker}"), async || {
             let log = self.deployment.cluster.member(worker)?.log_text()?;
             let new = log.get(from..).unwrap_or_default();
@@ -267,19 +270,19 @@ impl ChaosFixture {
     }
 
     /// Returns the length of a worker's log in bytes.
-    pub fn log_length(&self, worker: &str) -> Result<usize> {
+    pub(crate) fn log_length(&self, worker: &str) -> Result<usize> {
         Ok(self.deployment.cluster.member(worker)?.log_text()?.len())
     }
 
     /// Returns the paths of the file that arms a member's failpoint, and of the file that shows that the
     /// member is blocked there.
-    pub fn hold_files(&self, member: &str, failpoint: &str) -> (PathBuf, PathBuf) {
+    pub(crate) fn hold_files(&self, member: &str, failpoint: &str) -> (PathBuf, PathBuf) {
         let dir = self.failpoint_dir.path().join(member);
         (dir.join(failpoint), dir.join(format!("{failpoint}.held")))
     }
 
     /// Stops the writers, waits until all tables match, and checks the workload's invariants on the target.
-    pub async fn finish(mut self, label: &str) -> Result<()> {
+    pub(crate) async fn finish(mut self, label: &str) -> Result<()> {
         let checked = within(self.time_left(), "the end of the test", self.check(label)).await;
         self.attach_logs(checked)
     }
@@ -305,7 +308,7 @@ impl ChaosFixture {
     }
 
     /// On an error, keeps the cluster's directories and adds the last log lines to the error.
-    pub fn attach_logs<T>(&self, outcome: Result<T>) -> Result<T> {
+    pub(crate) fn attach_logs<T>(&self, outcome: Result<T>) -> Result<T> {
         self.deployment.cluster.attach_logs(outcome)
     }
 }

@@ -12,7 +12,7 @@ use crate::fixture::dm_chaos;
 const RUN_TIMEOUT: Duration = Duration::from_secs(9 * 60);
 
 /// Injects a number of faults, and returns the exit code, the output and the report.
-pub async fn run(
+pub(crate) async fn run(
     scenario: &str,
     seed: u64,
     faults: usize,
@@ -23,7 +23,7 @@ pub async fn run(
 }
 
 /// Like [`run`], with an environment variable that the cluster's processes inherit.
-pub async fn run_with_variable(
+pub(crate) async fn run_with_variable(
     scenario: &str,
     seed: u64,
     faults: usize,

@@ -11,12 +11,12 @@ use crate::pause::{FENCED_LOG_LINE, REJECTED_LOG_LINE};
 
 /// Switches that leave the previous owner's connections open, as when the privilege to kill them is missing.
 /// Only the fence protects the target.
-pub const FENCE_ALONE: &str = "no_kill,no_ddl_wait";
+pub(crate) const FENCE_ALONE: &str = "no_kill,no_ddl_wait";
 /// Switches that disable both the fence and the killing of connections.
-pub const NO_PROTECTION: &str = "no_epoch,no_seq,no_kill,no_ddl_wait";
+pub(crate) const NO_PROTECTION: &str = "no_epoch,no_seq,no_kill,no_ddl_wait";
 
 /// The previous owner of the target, after it was thawed.
-pub struct Thawed {
+pub(crate) struct Thawed {
     pub worker: String,
     /// The length of the worker's log before the thaw.
     pub log_from: usize,
@@ -29,7 +29,7 @@ pub struct Thawed {
 impl Thawed {
     /// Returns whether the worker was frozen so long that the target may have closed its connections, which
     /// makes the test inconclusive. `wait_timeout` is ten seconds, with a ping every three.
-    pub fn frozen_too_long(&self) -> bool {
+    pub(crate) fn frozen_too_long(&self) -> bool {
         let late = self.held > Duration::from_secs(6);
         if late {
             println!("the worker was held for {:?}, which is too long", self.held);
@@ -40,7 +40,7 @@ impl Thawed {
 
 /// Runs `scenario` up to three times, until it returns true. False means that the machine was too slow for a
 /// conclusive result.
-pub async fn retry_if_too_slow(mut scenario: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
+pub(crate) async fn retry_if_too_slow(mut scenario: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
     for _ in 0..3 {
         if scenario().await? {
             return Ok(());
@@ -51,7 +51,7 @@ pub async fn retry_if_too_slow(mut scenario: impl AsyncFnMut() -> Result<bool>) 
 
 /// Returns a setup with the `broken` switches and a short lease, because a frozen worker's connections last
 /// only ten seconds.
-pub fn setup(broken: &'static str) -> Setup {
+pub(crate) fn setup(broken: &'static str) -> Setup {
     Setup { broken, lease: "1500ms", ..Setup::default() }
 }
 
@@ -87,7 +87,7 @@ impl ChaosFixture {
     }
 
     /// Releases the worker from `failpoint` and thaws it. `since` is when it was frozen.
-    pub fn release_and_thaw(
+    pub(crate) fn release_and_thaw(
         &self,
         worker: String,
         attempt: u64,
@@ -118,7 +118,7 @@ impl ChaosFixture {
     }
 
     /// Stops the writers, and checks that the checker finds a difference in `work.proof`.
-    pub async fn must_differ(&mut self, label: &str) -> Result<()> {
+    pub(crate) async fn must_differ(&mut self, label: &str) -> Result<()> {
         self.stop_writers().await?;
         let comparing = compare_databases(&self.deployment.source, &self.deployment.target, &[SCHEMA]);
         let compared = with_test_timeout(self.time_left(), comparing).await;

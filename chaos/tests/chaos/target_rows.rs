@@ -8,13 +8,13 @@ use mysql_async::prelude::Queryable as _;
 use crate::fixture::{ChaosFixture, WAIT_TIMEOUT};
 
 /// Locks on all rows of `accounts`, until released.
-pub struct RowLock {
+pub(crate) struct RowLock {
     conn: Conn,
 }
 
 impl RowLock {
     /// Releases the locks.
-    pub async fn release(mut self) -> Result<()> {
+    pub(crate) async fn release(mut self) -> Result<()> {
         within(WAIT_TIMEOUT, "release the row locks", self.conn.query_drop("ROLLBACK")).await?;
         within(WAIT_TIMEOUT, "close the connection", self.conn.disconnect()).await
     }
@@ -22,7 +22,7 @@ impl RowLock {
 
 impl ChaosFixture {
     /// Locks all rows of `accounts` on the target, and waits until a worker's request blocks on one of them.
-    pub async fn lock_rows(&self) -> Result<RowLock> {
+    pub(crate) async fn lock_rows(&self) -> Result<RowLock> {
         let mut conn = self.deployment.target.conn().await?;
         for _ in 0..50 {
             conn.query_drop("BEGIN").await?;
@@ -44,18 +44,18 @@ impl ChaosFixture {
 
     /// Returns the number of statements that wait for a row lock on the target. `innodb_trx` is unsuitable,
     /// because it is not refreshed while it is polled more than ten times a second.
-    pub async fn count_lock_waits(&self) -> Result<u64> {
+    pub(crate) async fn count_lock_waits(&self) -> Result<u64> {
         let sql = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'";
         Ok(self.query_target::<(String, u64)>(sql).await?.unwrap_or_default().1)
     }
 
     /// Returns the number of rows in `work.proof` on the target.
-    pub async fn count_marker_rows(&self) -> Result<u64> {
+    pub(crate) async fn count_marker_rows(&self) -> Result<u64> {
         Ok(self.query_target("SELECT COUNT(*) FROM work.proof").await?.unwrap_or_default())
     }
 
     /// Waits until `work.proof` has exactly `count` rows on the target.
-    pub async fn wait_marker_rows(&self, count: u64) -> Result<()> {
+    pub(crate) async fn wait_marker_rows(&self, count: u64) -> Result<()> {
         wait_until(WAIT_TIMEOUT, &format!("{count} rows in work.proof"), async || {
             let found = self.count_marker_rows().await?;
             ensure!(found == count, "{found} rows");
@@ -65,7 +65,7 @@ impl ChaosFixture {
     }
 
     /// Inserts `count` identical rows into the source's `work.proof`, which has no key, in one transaction.
-    pub async fn insert_marker_rows(&self, count: usize) -> Result<()> {
+    pub(crate) async fn insert_marker_rows(&self, count: usize) -> Result<()> {
         let rows = vec!["(1, 'proof')"; count].join(", ");
         self.deployment.source.run(&[&format!("INSERT INTO work.proof VALUES {rows}")]).await
     }

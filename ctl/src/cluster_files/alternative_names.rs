@@ -9,7 +9,7 @@ use super::is_host;
 const NAMES_FILE: &str = "tls-san.txt";
 
 /// Returns the names that the directory records.
-pub fn read(directory: &Directory) -> Result<Vec<String>, Error> {
+pub(super) fn read(directory: &Directory) -> Result<Vec<String>, Error> {
     if !directory.has(NAMES_FILE) {
         return Ok(Vec::new());
     }
@@ -22,7 +22,7 @@ pub fn read(directory: &Directory) -> Result<Vec<String>, Error> {
 }
 
 /// Records those of `new_names` that the directory lacks.
-pub fn add(directory: &mut Directory, new_names: &[String]) -> Result<(), Error> {
+pub(super) fn add(directory: &mut Directory, new_names: &[String]) -> Result<(), Error> {
     let mut names = read(directory)?;
     for name in new_names {
         check(name)?;

@@ -12,20 +12,20 @@ use super::alternative_names;
 use super::directory::Directory;
 
 /// The common name of all masters and workers. With one name, a new host needs no restart of the others.
-pub const NODE_COMMON_NAME: &str = "dm";
+pub(super) const NODE_COMMON_NAME: &str = "dm";
 const CA_DAYS: u32 = 20 * 365;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The owner of a certificate.
 #[derive(Clone, Copy)]
-pub enum Holder<'a> {
+pub(super) enum Holder<'a> {
     Host(&'a str),
     User(&'a str),
 }
 
 impl Holder<'_> {
     /// Returns the path of one of the holder's files.
-    pub fn file(self, name: &str) -> String {
+    pub(super) fn file(self, name: &str) -> String {
         match self {
             Self::Host(host) => format!("hosts/{host}/{name}"),
             Self::User(user) => format!("users/{user}/{name}"),
@@ -39,7 +39,7 @@ impl Holder<'_> {
 }
 
 /// Issues certificates that are valid for a fixed number of days.
-pub struct Authority {
+pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
     days: u32,
@@ -47,7 +47,7 @@ pub struct Authority {
 
 impl Authority {
     /// Adds a new CA to `directory`.
-    pub fn create(directory: &mut Directory, days: u32) -> Result<Self, Error> {
+    pub(super) fn create(directory: &mut Directory, days: u32) -> Result<Self, Error> {
         let key = KeyPair::generate().map_err(signing_error)?;
         // Browsers confuse the CAs of two clusters if they have the same name.
         let mut params =
@@ -61,7 +61,7 @@ impl Authority {
     }
 
     /// Reads the CA. Fails if the members would reject its certificates at any time within `days`.
-    pub fn open(directory: &Directory, days: u32) -> Result<Self, Error> {
+    pub(super) fn open(directory: &Directory, days: u32) -> Result<Self, Error> {
         let key = read_key(directory, "ca.key")?;
         let certificate = directory.read("ca.pem")?;
         let path = directory.path("ca.pem");
@@ -85,7 +85,7 @@ impl Authority {
     }
 
     /// Adds the key and the certificates of a new holder.
-    pub fn enrol(&self, directory: &mut Directory, holder: Holder<'_>) -> Result<(), Error> {
+    pub(super) fn enrol(&self, directory: &mut Directory, holder: Holder<'_>) -> Result<(), Error> {
         directory
             .write(&holder.credential("key"), KeyPair::generate().map_err(signing_error)?.serialize_pem());
         directory.write(&holder.file("ca.pem"), self.certificate.clone());
@@ -94,7 +94,7 @@ impl Authority {
 
     /// Issues a certificate for the holder's existing key. A renewal therefore changes one file, and a running member
     /// never reads a key and a certificate that do not match.
-    pub fn issue(&self, directory: &mut Directory, holder: Holder<'_>) -> Result<(), Error> {
+    pub(super) fn issue(&self, directory: &mut Directory, holder: Holder<'_>) -> Result<(), Error> {
         let mut params = match holder {
             // Browsers reach a master as localhost through a tunnel.
             Holder::Host(host) => {

@@ -7,9 +7,9 @@ use toml_edit::{Array, DocumentMut, value};
 use super::authority::Holder;
 use super::directory::Directory;
 
-pub const MASTER_FILE: &str = "dm-master.toml";
-pub const WORKER_FILE: &str = "dm-worker.toml";
-pub const PROFILE_FILE: &str = "profile.toml";
+pub(super) const MASTER_FILE: &str = "dm-master.toml";
+pub(super) const WORKER_FILE: &str = "dm-worker.toml";
+pub(super) const PROFILE_FILE: &str = "profile.toml";
 
 /// The keys of one address on which a program listens.
 struct AddressKeys {
@@ -41,12 +41,12 @@ const WORKER_ADDRESSES: &[AddressKeys] = &[AddressKeys {
 }];
 
 /// Returns the path of the file `name` of each host that has it.
-pub fn host_files(directory: &Directory, hosts: &[String], name: &str) -> Vec<String> {
+pub(super) fn host_files(directory: &Directory, hosts: &[String], name: &str) -> Vec<String> {
     hosts.iter().map(|host| Holder::Host(host).file(name)).filter(|file| directory.has(file)).collect()
 }
 
 /// Adds the file `name` of a new host, with the ports and all other settings of `template`.
-pub fn add_host_file(
+pub(super) fn add_host_file(
     directory: &mut Directory,
     host: &str,
     name: &str,
@@ -72,7 +72,7 @@ pub fn add_host_file(
 }
 
 /// Reads the configuration of every master.
-pub fn read_masters(directory: &Directory, hosts: &[String]) -> Result<Vec<MasterConfig>, Error> {
+pub(super) fn read_masters(directory: &Directory, hosts: &[String]) -> Result<Vec<MasterConfig>, Error> {
     let read = |file: String| {
         let config = MasterFile::parse(&directory.read(&file)?).and_then(MasterFile::validate);
         config.map_err(|error| error.annotate(directory.path(&file).display().to_string()))
@@ -81,7 +81,7 @@ pub fn read_masters(directory: &Directory, hosts: &[String]) -> Result<Vec<Maste
 }
 
 /// Fails if a program would reject the keys of a host's file.
-pub fn check_hosts(directory: &Directory, hosts: &[String]) -> Result<(), Error> {
+pub(super) fn check_hosts(directory: &Directory, hosts: &[String]) -> Result<(), Error> {
     for file in host_files(directory, hosts, WORKER_FILE) {
         WorkerFile::parse(&directory.read(&file)?)
             .map_err(|error| error.annotate(directory.path(&file).display().to_string()))?;
@@ -90,7 +90,7 @@ pub fn check_hosts(directory: &Directory, hosts: &[String]) -> Result<(), Error>
 }
 
 /// Writes the addresses of `masters` into the files of these hosts and users.
-pub fn set_masters(
+pub(super) fn set_masters(
     directory: &mut Directory,
     masters: &[MasterConfig],
     hosts: &[String],
@@ -116,7 +116,12 @@ pub fn set_masters(
 }
 
 /// Gives `user` the role on all hosts, whose files must have passed [`check_hosts`].
-pub fn grant_role(directory: &mut Directory, hosts: &[String], user: &str, role: &str) -> Result<(), Error> {
+pub(super) fn grant_role(
+    directory: &mut Directory,
+    hosts: &[String],
+    user: &str,
+    role: &str,
+) -> Result<(), Error> {
     for file in [MASTER_FILE, WORKER_FILE].map(|name| host_files(directory, hosts, name)).concat() {
         edit(directory, &file, |config| {
             if let Some(names) = config["roles"][role].or_insert(value(Array::new())).as_array_mut()

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
 /// A directory and its pending changes. Files are named by their relative paths.
-pub struct Directory {
+pub(super) struct Directory {
     root: PathBuf,
     changes: BTreeMap<String, String>,
 }
 
 impl Directory {
     /// Prepares the directory of a new cluster. Fails unless it is empty or absent.
-    pub fn create(root: &Path) -> Result<Self, Error> {
+    pub(super) fn create(root: &Path) -> Result<Self, Error> {
         match fs::read_dir(root).map(Iterator::count) {
             Ok(1..) => {
                 let error = Code::ClusterFiles
@@ -31,20 +31,20 @@ impl Directory {
         }
     }
 
-    pub fn open(root: &Path) -> Self {
+    pub(super) fn open(root: &Path) -> Self {
         Self { root: root.to_owned(), changes: BTreeMap::new() }
     }
 
-    pub fn path(&self, file: &str) -> PathBuf {
+    pub(super) fn path(&self, file: &str) -> PathBuf {
         self.root.join(file)
     }
 
-    pub fn has(&self, file: &str) -> bool {
+    pub(super) fn has(&self, file: &str) -> bool {
         self.changes.contains_key(file) || !is_absent(&self.path(file))
     }
 
     /// Returns the sorted names of the saved directories in `parent`.
-    pub fn list(&self, parent: &str) -> Result<Vec<String>, Error> {
+    pub(super) fn list(&self, parent: &str) -> Result<Vec<String>, Error> {
         let path = self.path(parent);
         let entries: io::Result<Vec<_>> = fs::read_dir(&path).and_then(Iterator::collect);
         let entries = entries.map_err(|error| access_error(&path, &error))?;
@@ -55,7 +55,7 @@ impl Directory {
         Ok(names)
     }
 
-    pub fn read(&self, file: &str) -> Result<String, Error> {
+    pub(super) fn read(&self, file: &str) -> Result<String, Error> {
         if let Some(text) = self.changes.get(file) {
             return Ok(text.clone());
         }
@@ -66,12 +66,12 @@ impl Directory {
         })
     }
 
-    pub fn write(&mut self, file: &str, text: String) {
+    pub(super) fn write(&mut self, file: &str, text: String) {
         self.changes.insert(file.to_owned(), text);
     }
 
     /// Writes each changed file atomically, with access for its owner only.
-    pub fn save(&self) -> Result<(), Error> {
+    pub(super) fn save(&self) -> Result<(), Error> {
         // New files come last, so that an interrupted command does not find its host or user already present.
         let mut changes: Vec<_> = self.changes.iter().map(|(file, text)| (self.path(file), text)).collect();
         changes.sort_by_key(|(path, _)| !path.exists());

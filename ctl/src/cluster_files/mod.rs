@@ -23,7 +23,7 @@ const MAX_USER_CHARS: usize = 64;
 const MAX_HOST_CHARS: usize = 253;
 
 /// Runs a command, and returns the next steps for the operator.
-pub fn run(command: &ClusterFilesCommand) -> Result<String, Error> {
+pub(crate) fn run(command: &ClusterFilesCommand) -> Result<String, Error> {
     match command {
         ClusterFilesCommand::Init { hosts, names, files } => init(files, hosts, &names.tls_san),
         ClusterFilesCommand::AddHost { host, worker_only, files } => add_host(files, host, *worker_only),

@@ -44,7 +44,7 @@ use serde_json::{Value, json};
 use std::io::IsTerminal;
 
 /// Runs one command and returns the text for standard output. `sources` holds the values of `-s`.
-pub async fn execute(
+pub(crate) async fn execute(
     context: &mut Context,
     command: Command,
     sources: Vec<String>,
@@ -191,7 +191,10 @@ async fn dispatch_command(
 }
 
 /// Runs a command that needs no master. Returns `None` for every other command.
-pub fn run_locally(command: &Command, output: Option<OutputFormat>) -> Option<Result<String, Failure>> {
+pub(crate) fn run_locally(
+    command: &Command,
+    output: Option<OutputFormat>,
+) -> Option<Result<String, Failure>> {
     let text = match command {
         // These two print files, which the output format must not change.
         Command::Completion { shell } => return Some(manual::completion_script(*shell)),

@@ -2,7 +2,7 @@
 
 /// Joins the arguments with spaces and splits them into SQL statements. Removes one pair of double quotes
 /// around the whole text.
-pub fn split_statements(words: &[String]) -> Result<Vec<String>, &'static str> {
+pub(super) fn split_statements(words: &[String]) -> Result<Vec<String>, &'static str> {
     let text = words.join(" ");
     let text = text.trim();
     let bare = text.strip_prefix('"').and_then(|t| t.strip_suffix('"')).unwrap_or(text);

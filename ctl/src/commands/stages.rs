@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub const STAGES_FILE: &str = "stages.json";
+pub(super) const STAGES_FILE: &str = "stages.json";
 
 /// The content of the file. Exports of DM and of earlier versions lack it, and all their tasks are started.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Stages {
+pub(super) struct Stages {
     /// The stage of each subtask, by task and source.
     tasks: BTreeMap<String, BTreeMap<String, ExportedStage>>,
     pub paused_relays: Vec<String>,
@@ -27,7 +27,7 @@ enum ExportedStage {
 }
 
 impl Stages {
-    pub fn new(subtasks: &[DesiredStage], paused_relays: Vec<String>) -> Self {
+    pub(super) fn new(subtasks: &[DesiredStage], paused_relays: Vec<String>) -> Self {
         let mut stages = Self { paused_relays, ..Self::default() };
         for subtask in subtasks {
             let stage = match subtask.stage() {
@@ -41,7 +41,7 @@ impl Stages {
     }
 
     /// Reads the file in the export directory `dir`, if it exists.
-    pub fn read(dir: &Path) -> Result<Self, Failure> {
+    pub(super) fn read(dir: &Path) -> Result<Self, Failure> {
         let file = dir.join(STAGES_FILE);
         if is_absent(&file) {
             return Ok(Self::default());
@@ -52,7 +52,7 @@ impl Stages {
 
     /// Returns the request that creates the task of a file with its exported stages. A paused subtask never runs, not
     /// even briefly.
-    pub fn start_request(&self, file: String) -> StartTaskRequest {
+    pub(super) fn start_request(&self, file: String) -> StartTaskRequest {
         // The masters report an invalid file.
         let name = TaskConfig::check_yaml(&file).ok().flatten();
         let mut request = StartTaskRequest { task: file, ..Default::default() };

@@ -21,7 +21,7 @@ const MAX_OUTAGE: Duration = Duration::from_secs(120);
 const SHORT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The client for the cutover of one task. It keeps the responses in its report, also after a failure.
-pub struct CutoverClient {
+pub(crate) struct CutoverClient {
     masters: ClusterClient,
     wording: Wording,
     pub(super) rpc_timeout: Duration,
@@ -44,7 +44,7 @@ impl From<RequestError> for Failure {
 }
 
 impl CutoverClient {
-    pub fn new(context: &Context, task: String) -> Self {
+    pub(crate) fn new(context: &Context, task: String) -> Self {
         let report = CutoverReport { task, ..Default::default() };
         Self {
             masters: context.masters.clone(),
@@ -55,7 +55,7 @@ impl CutoverClient {
     }
 
     /// Fetches the running or the last switch. Its stage is `CutoverNone` if the task has had no cutover.
-    pub async fn fetch(&mut self) -> Result<Cutover, Failure> {
+    pub(crate) async fn fetch(&mut self) -> Result<Cutover, Failure> {
         self.poll(0, 0).await
     }
 
@@ -96,7 +96,10 @@ impl CutoverClient {
     }
 
     /// Fetches the checklist of a switch with `options`, without changing anything.
-    pub async fn check(&mut self, options: &CutoverOptions) -> Result<OperateCutoverResponse, Failure> {
+    pub(crate) async fn check(
+        &mut self,
+        options: &CutoverOptions,
+    ) -> Result<OperateCutoverResponse, Failure> {
         let request =
             OperateCutoverRequest { options: Some(options.clone()), ..self.request(CutoverOp::Check) };
         let mut plan = self.operate_with_retries(request, self.rpc_timeout).await?;
@@ -106,14 +109,18 @@ impl CutoverClient {
     }
 
     /// Has the application's SQL tried, and returns the resulting lines.
-    pub async fn check_queries(&mut self, queries: QueryCheck) -> Result<Vec<CutoverCheck>, Failure> {
+    pub(crate) async fn check_queries(&mut self, queries: QueryCheck) -> Result<Vec<CutoverCheck>, Failure> {
         let request =
             OperateCutoverRequest { queries: Some(queries), ..self.request(CutoverOp::CheckQueries) };
         Ok(self.operate(request, self.rpc_timeout).await?.checks)
     }
 
     /// Starts the switch that `plan` describes, and returns its ID. `previous` is the task's last switch.
-    pub async fn start(&mut self, plan: &OperateCutoverResponse, previous: &Cutover) -> Result<u64, Failure> {
+    pub(crate) async fn start(
+        &mut self,
+        plan: &OperateCutoverResponse,
+        previous: &Cutover,
+    ) -> Result<u64, Failure> {
         let request = OperateCutoverRequest {
             options: plan.options.clone(),
             plan_digest: plan.plan_digest.clone(),
@@ -138,24 +145,24 @@ impl CutoverClient {
     }
 
     /// Makes `options` the defaults of the web page.
-    pub async fn propose(&mut self, options: CutoverOptions) -> Result<(), Failure> {
+    pub(crate) async fn propose(&mut self, options: CutoverOptions) -> Result<(), Failure> {
         let request = OperateCutoverRequest { options: Some(options), ..self.request(CutoverOp::Propose) };
         self.operate_with_retries(request, SHORT_REQUEST_TIMEOUT).await.map(drop)
     }
 
     /// Fetches the SQL to run after [`Self::finish`], which discards what that SQL is derived from.
-    pub async fn check_finish(&mut self, force: bool) -> Result<Vec<CutoverCheck>, Failure> {
+    pub(crate) async fn check_finish(&mut self, force: bool) -> Result<Vec<CutoverCheck>, Failure> {
         let request = OperateCutoverRequest { force, ..self.request(CutoverOp::CheckFinish) };
         Ok(self.operate_with_retries(request, self.rpc_timeout).await?.checks)
     }
 
     /// Requests that the running switch is undone.
-    pub async fn undo(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn undo(&mut self) -> Result<(), Failure> {
         self.operate_with_retries(self.request(CutoverOp::Undo), SHORT_REQUEST_TIMEOUT).await.map(drop)
     }
 
     /// Requests the end of the cutover. With `force`, the databases are left as they are.
-    pub async fn finish(&mut self, force: bool, allow: &[String]) -> Result<(), Failure> {
+    pub(crate) async fn finish(&mut self, force: bool, allow: &[String]) -> Result<(), Failure> {
         let options = if allow.is_empty() {
             None
         } else {

@@ -13,7 +13,7 @@ const POLL_WAIT_MS: u32 = 500;
 const MAX_FAILING_TIME: Duration = Duration::from_secs(60);
 
 /// A change that the user should see immediately.
-pub enum CutoverUpdate<'a> {
+pub(crate) enum CutoverUpdate<'a> {
     Event(&'a CutoverEvent),
     /// The current stage has failed, and is being retried.
     Error(&'a ProcessError),
@@ -37,7 +37,7 @@ impl StageWatch {
 impl CutoverClient {
     /// Passes the changes of switch `id` to `show` until its stage is settled. If `cancel` receives a message,
     /// requests that the switch is undone, and continues to wait.
-    pub async fn follow(
+    pub(crate) async fn follow(
         &mut self,
         id: u64,
         mut cancel: Option<oneshot::Receiver<()>>,
@@ -90,7 +90,7 @@ impl CutoverClient {
     }
 
     /// Undoes the running switch if that is still possible, and follows it until one side accepts writes.
-    pub async fn settle(&mut self, show: impl Fn(CutoverUpdate<'_>)) -> Result<Cutover, Failure> {
+    pub(crate) async fn settle(&mut self, show: impl Fn(CutoverUpdate<'_>)) -> Result<Cutover, Failure> {
         let cutover = self.fetch().await?;
         if cutover.stage().can_undo()
             && let Err(failure) = self.undo().await

@@ -10,7 +10,7 @@ use dm_proto::pb::{
 use serde_json::{Value, json};
 
 /// Formats `report`. `result` is false if the command has failed, and `message` then holds the error.
-pub fn format_report(report: &CutoverReport, result: bool, message: &str) -> Result<String, Failure> {
+pub(crate) fn format_report(report: &CutoverReport, result: bool, message: &str) -> Result<String, Failure> {
     let known = report.cutover.as_ref();
     let mut cutover = known.cloned().unwrap_or_default();
     if let Some(servers) = &report.planned_servers {
@@ -46,7 +46,7 @@ pub fn format_report(report: &CutoverReport, result: bool, message: &str) -> Res
 }
 
 /// Formats the result of `check-queries`.
-pub fn format_checks(checks: &[CutoverCheck], result: bool) -> Result<String, Failure> {
+pub(crate) fn format_checks(checks: &[CutoverCheck], result: bool) -> Result<String, Failure> {
     let document =
         json!({"result": result, "msg": "", "checks": checks.iter().map(check_json).collect::<Value>()});
     Ok(escape_controls_in_json(&format_struct(&document)?))

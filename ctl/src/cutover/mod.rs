@@ -5,10 +5,10 @@ mod follow;
 mod json;
 mod report;
 
-pub use client::CutoverClient;
-pub use follow::CutoverUpdate;
-pub use json::{format_checks, format_report};
-pub use report::{
+pub(crate) use client::CutoverClient;
+pub(crate) use follow::CutoverUpdate;
+pub(crate) use json::{format_checks, format_report};
+pub(crate) use report::{
     CutoverReport, check_state_name, describe_stage, is_running_switch, side_name, switch_error,
 };
 
@@ -17,12 +17,12 @@ use dm_proto::error::shell_word;
 use dm_proto::pb::CutoverOptions;
 
 /// Returns the command line for the cutover of `task`, followed by `flags`.
-pub fn cutover_command(task: &str, flags: &str) -> String {
+pub(crate) fn cutover_command(task: &str, flags: &str) -> String {
     format!("dmctl cutover {} {flags}", shell_word(task)).trim_end().to_owned()
 }
 
 /// Returns the command line of a switch with `options`.
-pub fn switch_command(task: &str, options: &CutoverOptions) -> String {
+pub(crate) fn switch_command(task: &str, options: &CutoverOptions) -> String {
     let mut flags = options.flags();
     if options.timeout() != DEFAULT_TIMEOUT {
         flags += &format!(" --timeout {:?}", options.timeout());

@@ -9,7 +9,7 @@ use dm_proto::pb::{
 
 /// What one command has learnt about a task's cutover.
 #[derive(Clone, Debug, Default)]
-pub struct CutoverReport {
+pub(crate) struct CutoverReport {
     pub task: String,
     pub checks: Vec<CutoverCheck>,
     /// The servers of a switch that was checked but not started. `cutover` is then an earlier switch.
@@ -25,7 +25,7 @@ pub struct CutoverReport {
 
 impl CutoverReport {
     /// Returns the error for the blockers of a switch with `options`, if the checklist has any.
-    pub fn blocker_error(&self, options: &CutoverOptions) -> Option<Error> {
+    pub(crate) fn blocker_error(&self, options: &CutoverOptions) -> Option<Error> {
         let mut blockers = self.checks.iter().filter(|check| check.is_blocker());
         let first = blockers.next()?.message.trim_end_matches('.');
         let others = match blockers.count() {
@@ -41,7 +41,7 @@ impl CutoverReport {
 }
 
 /// Returns whether `cutover` is a running switch of `task` that does all that `requested` asks for.
-pub fn is_running_switch(cutover: &Cutover, task: &str, requested: &CutoverOptions) -> bool {
+pub(crate) fn is_running_switch(cutover: &Cutover, task: &str, requested: &CutoverOptions) -> bool {
     let running = cutover.options.clone().unwrap_or_default();
     !cutover.stage().is_settled()
         && cutover.stage() != CutoverStage::CutoverFinishing
@@ -55,7 +55,7 @@ pub fn is_running_switch(cutover: &Cutover, task: &str, requested: &CutoverOptio
 
 /// Returns the error of a settled switch, unless the switch is complete. The point of no return is not enough,
 /// because `--finish --force` can end a switch whose new side is still closed.
-pub fn switch_error(cutover: &Cutover) -> Option<Error> {
+pub(crate) fn switch_error(cutover: &Cutover) -> Option<Error> {
     let mut stages = cutover.timeline.iter().map(|event| event.stage()).chain([cutover.stage()]);
     if stages.any(|stage| stage == CutoverStage::CutoverSwitched) {
         return None;
@@ -74,7 +74,7 @@ pub fn switch_error(cutover: &Cutover) -> Option<Error> {
 }
 
 /// Returns the sentences that name the side in charge, and whether that side accepts writes.
-pub fn describe_stage(cutover: &Cutover) -> String {
+pub(crate) fn describe_stage(cutover: &Cutover) -> String {
     use CutoverStage::*;
     let detail = match cutover.stage() {
         CutoverNone | CutoverFinishing | CutoverFinished => "",
@@ -90,11 +90,11 @@ pub fn describe_stage(cutover: &Cutover) -> String {
     format!("The {} is in charge{detail}.", side_name(cutover.target_in_charge()))
 }
 
-pub fn side_name(is_target: bool) -> &'static str {
+pub(crate) fn side_name(is_target: bool) -> &'static str {
     if is_target { "target" } else { "source" }
 }
 
-pub fn check_state_name(state: CutoverCheckState) -> &'static str {
+pub(crate) fn check_state_name(state: CutoverCheckState) -> &'static str {
     match state {
         CutoverCheckState::CutoverCheckPassed => "passed",
         CutoverCheckState::CutoverCheckWarning => "warning",

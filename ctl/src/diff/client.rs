@@ -20,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 const MAX_OUTAGE: Duration = Duration::from_secs(120);
 
 /// Sends the requests of a diff to the masters.
-pub struct DiffClient {
+pub(crate) struct DiffClient {
     masters: ClusterClient,
     timeout: Duration,
     shows_progress: bool,
@@ -37,7 +37,7 @@ enum PollOutcome {
 }
 
 impl DiffClient {
-    pub fn new(context: &Context) -> Self {
+    pub(crate) fn new(context: &Context) -> Self {
         Self {
             masters: context.masters.clone(),
             timeout: context.rpc_timeout.min(MAX_OUTAGE),
@@ -47,15 +47,19 @@ impl DiffClient {
     }
 
     /// Starts a diff, or attaches to the one that is running.
-    pub async fn start(&mut self, scope: &DiffScope, mode: DiffMode) -> Result<OperateDiffResponse, Failure> {
+    pub(crate) async fn start(
+        &mut self,
+        scope: &DiffScope,
+        mode: DiffMode,
+    ) -> Result<OperateDiffResponse, Failure> {
         self.operate(DiffOp::Start, scope, mode).await
     }
 
-    pub async fn stop(&mut self, scope: &DiffScope) -> Result<OperateDiffResponse, Failure> {
+    pub(crate) async fn stop(&mut self, scope: &DiffScope) -> Result<OperateDiffResponse, Failure> {
         self.operate(DiffOp::Stop, scope, DiffMode::DiffCompare).await
     }
 
-    pub async fn acknowledge(&mut self, scope: &DiffScope) -> Result<OperateDiffResponse, Failure> {
+    pub(crate) async fn acknowledge(&mut self, scope: &DiffScope) -> Result<OperateDiffResponse, Failure> {
         self.operate(DiffOp::Acknowledge, scope, DiffMode::DiffCompare).await
     }
 
@@ -75,7 +79,11 @@ impl DiffClient {
     }
 
     /// Fetches the running or the last diff. `details` includes its tables and their differing rows.
-    pub async fn fetch(&mut self, scope: &DiffScope, details: bool) -> Result<GetDiffResponse, Failure> {
+    pub(crate) async fn fetch(
+        &mut self,
+        scope: &DiffScope,
+        details: bool,
+    ) -> Result<GetDiffResponse, Failure> {
         let response = self.get_diff(scope, details, 0).await?;
         if response.result { Ok(response) } else { Err(Failure::message(response.msg)) }
     }
@@ -96,7 +104,7 @@ impl DiffClient {
 
     /// Shows the progress of diff `id` until it ends, and returns its result. Fails if another diff replaces
     /// it, because that one may compare other tables.
-    pub async fn wait(&mut self, scope: &DiffScope, id: u64) -> Result<DiffReport, Failure> {
+    pub(crate) async fn wait(&mut self, scope: &DiffScope, id: u64) -> Result<DiffReport, Failure> {
         let progress = Progress::new("starting the diff");
         let visible = self.shows_progress;
         let mut meter = DiffMeter::new(progress.clone(), visible);
@@ -139,7 +147,7 @@ impl DiffClient {
     }
 
     /// Fetches the rows that the repairs of one source have deleted or overwritten.
-    pub async fn fetch_repaired_rows(
+    pub(crate) async fn fetch_repaired_rows(
         &mut self,
         scope: &DiffScope,
         source: &str,

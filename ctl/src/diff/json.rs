@@ -8,7 +8,7 @@ use dm_proto::pb::{DiffColumn, DiffMode, DiffObject, DiffRow, DiffRowKind, DiffS
 use serde_json::{Value, json};
 
 /// Formats `report`. `result` is false if the command has failed, and `message` then holds the error.
-pub fn format_report(report: &DiffReport, result: bool, message: &str) -> Result<String, Failure> {
+pub(crate) fn format_report(report: &DiffReport, result: bool, message: &str) -> Result<String, Failure> {
     let response = &report.response;
     let totals = report.totals();
     let objects = report.object_totals();

@@ -25,7 +25,7 @@ pub(super) struct DiffMeter {
 }
 
 impl DiffMeter {
-    pub fn new(progress: Progress, visible: bool) -> Self {
+    pub(super) fn new(progress: Progress, visible: bool) -> Self {
         Self {
             progress,
             // A pseudo-terminal would mix the lines into the JSON that a script reads.
@@ -36,7 +36,7 @@ impl DiffMeter {
         }
     }
 
-    pub fn show_progress(&mut self, response: &GetDiffResponse) {
+    pub(super) fn show_progress(&mut self, response: &GetDiffResponse) {
         let (percent, text) = self.rate.describe(&response.sources, response.mode());
         if let Some(reason) = response.sources.iter().find_map(waiting_reason) {
             return self.show_wait(&reason);
@@ -45,7 +45,7 @@ impl DiffMeter {
         self.progress.set_percent(percent, &text);
     }
 
-    pub fn show_wait(&mut self, reason: &str) {
+    pub(super) fn show_wait(&mut self, reason: &str) {
         self.progress.set_waiting(reason);
         let is_long = self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= LONG_WAIT;
         if is_long && self.prints_waits && self.printed_reason != reason {
@@ -58,11 +58,11 @@ impl DiffMeter {
 
 /// The recent readings of a row counter.
 #[derive(Default)]
-pub struct DiffRate(VecDeque<(Instant, u64)>);
+pub(crate) struct DiffRate(VecDeque<(Instant, u64)>);
 
 impl DiffRate {
     /// Adds a reading, and returns the percentage and a text with the rate and the time left.
-    pub fn describe(&mut self, sources: &[DiffProgress], mode: DiffMode) -> (u64, String) {
+    pub(crate) fn describe(&mut self, sources: &[DiffProgress], mode: DiffMode) -> (u64, String) {
         let sum = |count: fn(&DiffProgress) -> u64| sources.iter().map(count).sum::<u64>();
         let rows = sum(|s| s.rows);
         let estimated = sum(|s| s.estimated_rows);

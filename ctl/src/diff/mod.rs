@@ -6,17 +6,17 @@ mod meter;
 mod report;
 mod script;
 
-pub use client::DiffClient;
-pub use json::format_report;
-pub use meter::DiffRate;
-pub use report::{DiffReport, object_state_name, percent_read, state_name, waiting_reason};
-pub use script::ScriptFile;
+pub(crate) use client::DiffClient;
+pub(crate) use json::format_report;
+pub(crate) use meter::DiffRate;
+pub(crate) use report::{DiffReport, object_state_name, percent_read, state_name, waiting_reason};
+pub(crate) use script::ScriptFile;
 
 use dm_proto::error::shell_word;
 
 /// The part of a task that a diff compares. An empty list selects all.
 #[derive(Clone, Debug, Default)]
-pub struct DiffScope {
+pub(crate) struct DiffScope {
     pub task: String,
     pub sources: Vec<String>,
     pub tables: Vec<String>,
@@ -24,7 +24,7 @@ pub struct DiffScope {
 
 impl DiffScope {
     /// Returns the command line for these sources and tables, followed by `flags`.
-    pub fn command(&self, flags: &str) -> String {
+    pub(crate) fn command(&self, flags: &str) -> String {
         let mut command = self.task_command("");
         for (flag, names) in [("-s", &self.sources), ("--tables", &self.tables)] {
             if !names.is_empty() {
@@ -35,12 +35,12 @@ impl DiffScope {
     }
 
     /// Returns the command line for the entire task, followed by `flags`.
-    pub fn task_command(&self, flags: &str) -> String {
+    pub(crate) fn task_command(&self, flags: &str) -> String {
         format!("dmctl diff {} {flags}", shell_word(&self.task)).trim_end().to_owned()
     }
 
     #[must_use]
-    pub fn with_tables(&self, tables: Vec<String>) -> Self {
+    pub(crate) fn with_tables(&self, tables: Vec<String>) -> Self {
         Self { task: self.task.clone(), sources: self.sources.clone(), tables }
     }
 }

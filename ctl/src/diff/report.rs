@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 
 /// The progress or the result of a diff.
 #[derive(Clone, Debug, Default)]
-pub struct DiffReport {
+pub(crate) struct DiffReport {
     pub scope: DiffScope,
     pub response: GetDiffResponse,
 }
 
 /// The row counts of all tables.
 #[derive(Clone, Copy, Debug)]
-pub struct Totals {
+pub(crate) struct Totals {
     pub rows: u64,
     pub missing: u64,
     pub extra: u64,
@@ -29,7 +29,7 @@ pub struct Totals {
 
 /// The counts of the views, stored programs and accounts of all sources.
 #[derive(Clone, Copy, Debug)]
-pub struct ObjectTotals {
+pub(crate) struct ObjectTotals {
     pub all: u64,
     pub different: u64,
     pub not_compared: u64,
@@ -37,15 +37,15 @@ pub struct ObjectTotals {
 
 impl DiffReport {
     /// Creates the report for `response`, which may select other tables than the user has requested.
-    pub fn new(requested: &DiffScope, response: GetDiffResponse) -> Self {
+    pub(crate) fn new(requested: &DiffScope, response: GetDiffResponse) -> Self {
         Self { scope: requested.with_tables(response.selected_tables.clone()), response }
     }
 
-    pub fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.response.stage() == DiffStage::DiffFinished
     }
 
-    pub fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> Totals {
         let sum = |count: fn(&DiffTable) -> u64| self.response.tables.iter().map(count).sum();
         Totals {
             rows: sum(|table| table.rows),
@@ -57,7 +57,7 @@ impl DiffReport {
         }
     }
 
-    pub fn object_totals(&self) -> ObjectTotals {
+    pub(crate) fn object_totals(&self) -> ObjectTotals {
         let sum = |count: fn(&DiffProgress) -> u64| self.response.sources.iter().map(count).sum();
         ObjectTotals {
             all: sum(|source| source.objects),
@@ -67,7 +67,7 @@ impl DiffReport {
     }
 
     /// Returns the first objects that are not equal, each with its source.
-    pub fn unequal_objects(&self) -> impl Iterator<Item = (&str, &DiffObject)> {
+    pub(crate) fn unequal_objects(&self) -> impl Iterator<Item = (&str, &DiffObject)> {
         self.response
             .sources
             .iter()
@@ -75,30 +75,30 @@ impl DiffReport {
     }
 
     /// Returns the tables that a repair would change.
-    pub fn repairable_tables(&self) -> impl Iterator<Item = &DiffTable> {
+    pub(crate) fn repairable_tables(&self) -> impl Iterator<Item = &DiffTable> {
         self.response.tables.iter().filter(|table| table.differing_rows() > 0)
     }
 
     /// Returns whether this is a repair that has left rows different, each for a reason that its table names.
-    pub fn has_only_rejected_repairs(&self) -> bool {
+    pub(crate) fn has_only_rejected_repairs(&self) -> bool {
         self.response.mode() == DiffMode::DiffRepair
             && self.repairable_tables().next().is_some()
             && self.repairable_tables().all(|table| !table.reason.is_empty())
     }
 
     /// Returns the names of the tables that differ or were not compared.
-    pub fn unequal_tables(&self) -> Vec<String> {
+    pub(crate) fn unequal_tables(&self) -> Vec<String> {
         let tables = self.response.tables.iter().filter(|t| t.state() != DiffTableState::DiffTableEqual);
         tables.map(|table| table.table.clone()).collect()
     }
 
     /// Counts the tables of which some or all rows were not compared.
-    pub fn incomplete_tables(&self) -> usize {
+    pub(crate) fn incomplete_tables(&self) -> usize {
         self.response.tables.iter().filter(|table| !table.is_fully_compared()).count()
     }
 
     /// Counts the tables whose rows or definition differ.
-    pub fn different_tables(&self) -> usize {
+    pub(crate) fn different_tables(&self) -> usize {
         self.response.tables.iter().filter(|table| table.has_differences()).count()
     }
 
@@ -108,19 +108,19 @@ impl DiffReport {
     }
 
     /// Returns the state of all tables and objects together.
-    pub fn state(&self) -> DiffTableState {
+    pub(crate) fn state(&self) -> DiffTableState {
         self.verdict().state()
     }
 
     /// Returns 2 unless everything was compared, else 1 if something differs, else 0.
-    pub fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         let verdict = self.verdict();
         if verdict.is_complete { u8::from(verdict.has_differences) } else { 2 }
     }
 
     /// Returns the error of a diff that has failed, or that has finished without a table that it should have
     /// compared.
-    pub fn error(&self) -> Option<Error> {
+    pub(crate) fn error(&self) -> Option<Error> {
         let task = &self.scope.task;
         if self.response.stage() == DiffStage::DiffFailed {
             let failed = self.response.sources.iter().filter(|s| s.stage() == DiffStage::DiffFailed);
@@ -146,7 +146,7 @@ impl DiffReport {
     /// Combines this report with a later diff of some of its tables. A table that the later diff has not
     /// completed keeps its earlier differences, and so do the objects unless it has compared them.
     #[must_use]
-    pub fn merge(self, mut later: Self) -> Self {
+    pub(crate) fn merge(self, mut later: Self) -> Self {
         for earlier in self.response.sources {
             let lacks_objects = |s: &&mut DiffProgress| {
                 s.source == earlier.source && s.objects + s.objects_different + s.objects_not_compared == 0
@@ -173,7 +173,7 @@ impl DiffReport {
     }
 
     /// Adds the rows that an `earlier` repair has changed to the counts of this report.
-    pub fn add_repaired(&mut self, earlier: &Self) {
+    pub(crate) fn add_repaired(&mut self, earlier: &Self) {
         let counts: BTreeMap<_, _> = earlier.response.tables.iter().map(|t| (&t.table, t.repaired)).collect();
         for table in &mut self.response.tables {
             table.repaired += counts.get(&table.table).unwrap_or(&0);
@@ -181,7 +181,7 @@ impl DiffReport {
     }
 }
 
-pub fn state_name(state: DiffTableState) -> &'static str {
+pub(crate) fn state_name(state: DiffTableState) -> &'static str {
     match state {
         DiffTableState::DiffTablePending => "pending",
         DiffTableState::DiffTableRunning => "running",
@@ -191,7 +191,7 @@ pub fn state_name(state: DiffTableState) -> &'static str {
     }
 }
 
-pub fn object_state_name(state: DiffObjectState) -> &'static str {
+pub(crate) fn object_state_name(state: DiffObjectState) -> &'static str {
     match state {
         DiffObjectState::DiffObjectDifferent => "different",
         DiffObjectState::DiffObjectMissing => "missing",
@@ -201,12 +201,12 @@ pub fn object_state_name(state: DiffObjectState) -> &'static str {
 }
 
 /// Returns the progress of unfinished work. The estimate may be too low, so the result stays below 100.
-pub fn percent_read(rows: u64, estimated_rows: u64) -> f64 {
+pub(crate) fn percent_read(rows: u64, estimated_rows: u64) -> f64 {
     (rows as f64 * 100.0 / estimated_rows.max(1) as f64).min(99.0)
 }
 
 /// Returns why the running diff of one source makes no progress.
-pub fn waiting_reason(progress: &DiffProgress) -> Option<String> {
+pub(crate) fn waiting_reason(progress: &DiffProgress) -> Option<String> {
     let source = &progress.source;
     match &progress.error {
         _ if progress.stage() != DiffStage::DiffRunning => None,

@@ -9,11 +9,11 @@ use std::path::Path;
 use tempfile::NamedTempFile;
 
 /// A path that is known to be writable.
-pub struct ScriptFile<'a>(&'a Path);
+pub(crate) struct ScriptFile<'a>(&'a Path);
 
 impl<'a> ScriptFile<'a> {
     /// Checks the path, so that a mistake does not surface after hours of comparing.
-    pub fn check(path: &'a Path) -> Result<Self, Failure> {
+    pub(crate) fn check(path: &'a Path) -> Result<Self, Failure> {
         let script = Self(path);
         script.create_temporary().map_err(|error| script.write_error(&error))?;
         Ok(script)
@@ -21,7 +21,7 @@ impl<'a> ScriptFile<'a> {
 
     /// Writes the scripts of all sources. The file appears only when it is complete, because a truncated
     /// statement could change the wrong rows.
-    pub async fn write(&self, client: &mut DiffClient, report: &DiffReport) -> Result<(), Failure> {
+    pub(crate) async fn write(&self, client: &mut DiffClient, report: &DiffReport) -> Result<(), Failure> {
         let failed = |error: io::Error| self.write_error(&error);
         let mut file = self.create_temporary().map_err(failed)?;
         for progress in &report.response.sources {

@@ -11,7 +11,7 @@ const COMMAND_INDENT: usize = 19;
 const FLAG_INDENT: usize = 28;
 
 /// Returns the innermost subcommand of `root` that `words` name, and the names that lead to it.
-pub fn find_command<'a>(root: &'a Command, words: &[String]) -> (&'a Command, Vec<&'a str>) {
+pub(crate) fn find_command<'a>(root: &'a Command, words: &[String]) -> (&'a Command, Vec<&'a str>) {
     let mut command = root;
     let mut path = Vec::new();
     for word in words.iter().filter(|word| *word != "help") {
@@ -24,7 +24,7 @@ pub fn find_command<'a>(root: &'a Command, words: &[String]) -> (&'a Command, Ve
 }
 
 /// Renders the help of the command that `words` name.
-pub fn render_help(mut root: Command, words: &[String]) -> String {
+pub(crate) fn render_help(mut root: Command, words: &[String]) -> String {
     root.build();
     let (command, path) = find_command(&root, words);
     let screen = Screen::detect();

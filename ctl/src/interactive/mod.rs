@@ -17,7 +17,7 @@ use prompt::Prompt;
 
 /// Runs commands from standard input until `exit` or the end of the input. A failed command does not end the
 /// loop.
-pub async fn run_interactive(context: &mut Context) -> Result<(), Failure> {
+pub(crate) async fn run_interactive(context: &mut Context) -> Result<(), Failure> {
     let mut prompt = Prompt::open(context)?;
     while let Some(line) = Box::pin(prompt.read_line(context)).await? {
         let words = match shell_words::split_arguments(&line) {

@@ -16,7 +16,7 @@ const MAX_PRINTED_TABLES: usize = 100;
 
 impl Migration {
     /// Runs the pre-check.
-    pub async fn inspect(&mut self, is_new: bool) -> Result<InspectTaskResponse, Failure> {
+    pub(super) async fn inspect(&mut self, is_new: bool) -> Result<InspectTaskResponse, Failure> {
         let switch = &self.plan.args.switch;
         // A resumed task must keep replicating, whatever blocks its switch.
         let checks_switch = (switch.cutover || switch.reverse) && (is_new || self.plan.args.dry_run);
@@ -38,7 +38,7 @@ impl Migration {
 
     /// Checks the task and prints the problems. Fails if one of them would stop the copy or spoil its result. `visible`
     /// are the databases that the source's account can see.
-    pub async fn check(&mut self, visible: &[String], is_new: bool) -> Result<(), Failure> {
+    pub(super) async fn check(&mut self, visible: &[String], is_new: bool) -> Result<(), Failure> {
         let response = self.inspect(is_new).await?;
         let problems = find_problems(&self.plan, &response, visible, is_new);
         let blockers = self.report_problems(&problems);

@@ -28,7 +28,7 @@ fn is_blocker(line: &CheckLine) -> bool {
 
 impl Migration {
     /// Returns the number of printed blockers, which is 0 only if there is none.
-    pub fn report_problems(&mut self, problems: &[CheckLine]) -> usize {
+    pub(super) fn report_problems(&mut self, problems: &[CheckLine]) -> usize {
         let blockers = self.print_problems(problems);
         self.report_rejections(problems);
         let to_json = |line: &CheckLine| json!({"name": line.name, "state": line.state, "message": line.message, "advice": line.instruction});

@@ -12,7 +12,7 @@ const MAX_LINE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The output of one `dmctl migrate`. A closed output does not stop the migration.
 #[derive(Clone)]
-pub struct Console {
+pub(super) struct Console {
     /// Standard output is reserved for a JSON document or for configuration files.
     uses_stderr: bool,
     phase: &'static str,
@@ -22,7 +22,7 @@ pub struct Console {
 }
 
 impl Console {
-    pub fn new(uses_stderr: bool) -> Self {
+    pub(super) fn new(uses_stderr: bool) -> Self {
         let progress = Progress::new("");
         Self {
             uses_stderr,
@@ -33,23 +33,23 @@ impl Console {
         }
     }
 
-    pub fn screen(&self) -> Screen {
+    pub(super) fn screen(&self) -> Screen {
         if self.uses_stderr { Screen::PIPE } else { Screen::detect() }
     }
 
     /// Returns true if progress is drawn in place.
-    pub fn is_animated(&self) -> bool {
+    pub(super) fn is_animated(&self) -> bool {
         self.screen().supports_escapes && std::io::stderr().is_terminal()
     }
 
     /// Starts a phase, and returns its progress indicator for the caller to show.
-    pub fn begin(&mut self, phase: &'static str) -> Progress {
+    pub(super) fn begin(&mut self, phase: &'static str) -> Progress {
         *self = Self { phase, progress: Progress::new(phase), ..Self::new(self.uses_stderr) };
         self.progress.clone()
     }
 
     /// Shows the state of the current phase.
-    pub fn update(&mut self, percent: Option<u64>, text: &str) {
+    pub(super) fn update(&mut self, percent: Option<u64>, text: &str) {
         let message = format!("{}: {text}", self.phase);
         match percent {
             Some(percent) => self.progress.set_percent(percent, &message),
@@ -65,7 +65,7 @@ impl Console {
     }
 
     /// Prints `text` beside a label, wrapped to the width of the terminal.
-    pub fn entry(&self, tone: Tone, label: &str, text: &str) {
+    pub(super) fn entry(&self, tone: Tone, label: &str, text: &str) {
         let parts = wrap(text, self.screen().columns.saturating_sub(LABEL_WIDTH));
         let labels = [label].into_iter().chain(std::iter::repeat(""));
         let line =
@@ -74,23 +74,23 @@ impl Console {
     }
 
     /// Continues the previous entry.
-    pub fn detail(&self, text: &str) {
+    pub(super) fn detail(&self, text: &str) {
         self.entry(Tone::Plain, "", text);
     }
 
     /// Prints a command or a statement on one line, so that it can be copied.
-    pub fn command(&self, text: &str) {
+    pub(super) fn command(&self, text: &str) {
         self.print(&[Line::spaces(LABEL_WIDTH + 2).with_span(Tone::Accent, text)]);
     }
 
-    pub fn print(&self, lines: &[Line]) {
+    pub(super) fn print(&self, lines: &[Line]) {
         if !lines.is_empty() {
             self.print_rendered(&self.screen().render(lines));
         }
     }
 
     /// Prints text that was rendered for [`Self::screen`].
-    pub fn print_rendered(&self, text: &str) {
+    pub(super) fn print_rendered(&self, text: &str) {
         let text = format!("{text}\n");
         self.progress.suspend(|| {
             if self.uses_stderr {

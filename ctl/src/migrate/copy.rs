@@ -12,7 +12,7 @@ use std::time::Instant;
 
 impl Migration {
     /// Shows the progress of the full load until it has finished.
-    pub async fn wait_for_copy(&mut self) -> Result<(), Failure> {
+    pub(super) async fn wait_for_copy(&mut self) -> Result<(), Failure> {
         let started = Instant::now();
         let mut was_loading = false;
         loop {
@@ -41,7 +41,7 @@ impl Migration {
 
     /// Waits until the worker reports that the target has every transaction that the source had committed when the wait
     /// began, and the views and routines. Returns the position up to which the binlog is applied.
-    pub async fn catch_up(&mut self) -> Result<String, Failure> {
+    pub(super) async fn catch_up(&mut self) -> Result<String, Failure> {
         let mut first_poll = None;
         loop {
             match self.fetch_sync_status().await {

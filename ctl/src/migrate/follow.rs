@@ -36,7 +36,7 @@ struct CheckedSwitch {
 
 impl Migration {
     /// Keeps running until the cutover is finished.
-    pub async fn follow(&mut self, readiness: Readiness) -> Result<(), Failure> {
+    pub(super) async fn follow(&mut self, readiness: Readiness) -> Result<(), Failure> {
         let mut shown_switch = self.fetch_cutover().await?.id;
         let report_changes = async |m: &mut Self| m.report_changes(readiness, &mut shown_switch).await;
         let Err(failure) = self.phase("Following", report_changes).await;
@@ -184,7 +184,7 @@ fn is_ending(cutover: &Cutover) -> bool {
 /// Combines the results of successive diffs. The stored states of the tables are not enough, because they cover neither
 /// objects nor a diff that could not compare a table again.
 #[derive(Default)]
-pub struct Readiness {
+pub(super) struct Readiness {
     has_compared_tables: bool,
     has_unequal_objects: bool,
     tolerates_objects: bool,
@@ -192,7 +192,7 @@ pub struct Readiness {
 
 impl Readiness {
     /// Starts from the result of the migration's own verification, if it has one.
-    pub fn new(report: Option<&DiffReport>, tolerates_objects: bool) -> Self {
+    pub(super) fn new(report: Option<&DiffReport>, tolerates_objects: bool) -> Self {
         let mut readiness = Self { tolerates_objects, ..Self::default() };
         for diff in report.iter().flat_map(|report| &report.response.sources) {
             readiness.record(diff);

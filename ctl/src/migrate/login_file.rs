@@ -5,7 +5,7 @@ use aes::Aes128;
 use aes::cipher::{BlockCipherDecrypt, KeyInit};
 
 /// Returns the option file, or `None` if the bytes have another format.
-pub fn decode_login_file(bytes: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn decode_login_file(bytes: &[u8]) -> Option<Vec<u8>> {
     let (stored_key, mut rest) = bytes.get(4..)?.split_first_chunk::<20>()?;
     let mut key = [0; 16];
     for (index, byte) in stored_key.iter().enumerate() {

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 /// One run of `dmctl migrate` with its connection to the masters.
-pub struct Migration {
+pub(super) struct Migration {
     pub plan: Plan,
     pub context: Context,
     pub console: Console,
@@ -39,25 +39,25 @@ pub struct Migration {
 
 impl Migration {
     /// Runs `work` while the progress of a phase is shown.
-    pub async fn phase<T>(&mut self, name: &'static str, work: impl AsyncFnOnce(&mut Self) -> T) -> T {
+    pub(super) async fn phase<T>(&mut self, name: &'static str, work: impl AsyncFnOnce(&mut Self) -> T) -> T {
         let progress = self.console.begin(name);
         let visible = self.console.is_animated();
         progress.show_during(visible, Box::pin(work(self))).await
     }
 
-    pub fn options(&self) -> CallOptions {
+    pub(super) fn options(&self) -> CallOptions {
         CallOptions { timeout: Some(self.context.rpc_timeout), ..Default::default() }
     }
 
     /// Adds a field to the JSON document.
-    pub fn record(&mut self, field: &str, value: Value) {
+    pub(super) fn record(&mut self, field: &str, value: Value) {
         if let Some(json) = &mut self.json {
             json.insert(field.to_owned(), value);
         }
     }
 
     /// Adds the JSON output of another command to the document.
-    pub fn record_output(&mut self, field: &str, output: &str) -> Result<(), Failure> {
+    pub(super) fn record_output(&mut self, field: &str, output: &str) -> Result<(), Failure> {
         if self.json.is_some() {
             self.record(field, serde_json::from_str(output).map_err(Failure::message)?);
         }
@@ -65,7 +65,11 @@ impl Migration {
     }
 
     /// Fetches a source or task file without its secrets. Returns `None` if it does not exist.
-    pub async fn stored_file(&mut self, kind: CfgType, name: String) -> Result<Option<String>, Failure> {
+    pub(super) async fn stored_file(
+        &mut self,
+        kind: CfgType,
+        name: String,
+    ) -> Result<Option<String>, Failure> {
         let request = GetCfgRequest { r#type: kind.into(), name };
         let options = self.options();
         let response =
@@ -78,7 +82,7 @@ impl Migration {
     }
 
     /// Repeats what the advised commands need in this terminal, unless it has that already.
-    pub fn print_access_after_exit(&self) {
+    pub(super) fn print_access_after_exit(&self) {
         let exported = std::env::var_os("DM_DATA_DIR").and_then(|path| std::path::absolute(path).ok());
         if let Some(directory) = &self.data_dir
             && self.informed_leader.is_some()
@@ -90,7 +94,7 @@ impl Migration {
     }
 
     /// Prints how other commands and a browser reach this migration.
-    pub fn print_access(&self) {
+    pub(super) fn print_access(&self) {
         let console = &self.console;
         let masters = &self.context.masters;
         console.entry(
@@ -110,7 +114,11 @@ impl Migration {
 }
 
 /// Converts a response into an error unless it has succeeded for all its `sources`.
-pub fn require_success(result: bool, message: &str, sources: &[CommonWorkerResponse]) -> Result<(), Failure> {
+pub(super) fn require_success(
+    result: bool,
+    message: &str,
+    sources: &[CommonWorkerResponse],
+) -> Result<(), Failure> {
     match sources.iter().find(|source| !source.result) {
         Some(source) => Err(Failure::message(&source.msg)),
         None if result => Ok(()),

@@ -40,11 +40,11 @@ use serde_json::{Map, Value, json};
 use std::io::IsTerminal;
 
 /// The exit code for an error or an interruption. As for `diff`, 1 means that the target differs.
-pub const ERROR_CODE: u8 = 2;
+pub(crate) const ERROR_CODE: u8 = 2;
 
 /// Runs the command, and returns the JSON document if `output` requests one. Handles signals itself, because the
 /// private cluster has to shut down first.
-pub async fn run_migrate(
+pub(crate) async fn run_migrate(
     args: MigrateArgs,
     flags: &ConnectionArgs,
     sources: &[String],

@@ -4,7 +4,7 @@ use dm_proto::pb::{DiffObject, DiffObjectState, DiffProgress};
 
 /// The objects that differ with the user's consent.
 #[derive(Default)]
-pub struct Omissions {
+pub(super) struct Omissions {
     pub replaced: Vec<String>,
     pub tolerated: Vec<String>,
 }
@@ -12,7 +12,7 @@ pub struct Omissions {
 impl Omissions {
     /// Takes the user's substitutes out of a diff's result, and all other unequal objects if the user `tolerates`
     /// them.
-    pub fn accept(&mut self, diff: &mut DiffProgress, tolerates: bool) {
+    pub(super) fn accept(&mut self, diff: &mut DiffProgress, tolerates: bool) {
         let label = |object: DiffObject| match object.state() {
             DiffObjectState::DiffObjectDifferent => format!("{} {} (in part)", object.kind, object.name),
             _ => format!("{} {}", object.kind, object.name),

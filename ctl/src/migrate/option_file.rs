@@ -13,11 +13,11 @@ const MAX_FILES: usize = 64;
 const COMMON_GROUPS: [&str; 3] = ["client-server", "client", "client-mariadb"];
 /// A derived option: the user to whom `password` belongs. A password for one server does not belong to the user of
 /// `[client]`.
-pub const PASSWORD_OWNER: &str = "password owner";
+pub(super) const PASSWORD_OWNER: &str = "password owner";
 
 /// The options of a file and of the files that it includes.
 #[derive(Default)]
-pub struct OptionFile {
+pub(super) struct OptionFile {
     /// The values by group and option.
     values: BTreeMap<(String, String), Secret>,
     files_read: usize,
@@ -25,7 +25,7 @@ pub struct OptionFile {
 
 impl OptionFile {
     /// Reads the file at `path`, or else `~/.my.cnf` if it exists.
-    pub fn load(path: Option<&Path>) -> Result<Self, Error> {
+    pub(super) fn load(path: Option<&Path>) -> Result<Self, Error> {
         let default = || std::env::home_dir().map(|home| home.join(".my.cnf")).filter(|path| path.is_file());
         let mut file = Self::default();
         if let Some(path) = path.map(Path::to_owned).or_else(default) {
@@ -39,7 +39,7 @@ impl OptionFile {
     }
 
     /// Adds the groups of `~/.mylogin.cnf`, which must have each of `login_paths`.
-    pub fn add_login_paths(&mut self, login_paths: &[String]) -> Result<(), Error> {
+    pub(super) fn add_login_paths(&mut self, login_paths: &[String]) -> Result<(), Error> {
         let path = std::env::home_dir().unwrap_or_default().join(".mylogin.cnf");
         let failed = |reason: String| {
             Code::MigrateArguments
@@ -60,7 +60,7 @@ impl OptionFile {
     }
 
     /// Returns the options of the common groups, overridden by `[client_SIDE]` and then by the login path.
-    pub fn options(&self, side: &str, login_path: Option<&str>) -> Options<'_> {
+    pub(super) fn options(&self, side: &str, login_path: Option<&str>) -> Options<'_> {
         let own = format!("client_{side}");
         let mut options = Options::new();
         for wanted in COMMON_GROUPS.into_iter().chain([own.as_str()]).chain(login_path).map(str::to_lowercase)

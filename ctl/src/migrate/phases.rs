@@ -12,7 +12,7 @@ use dm_proto::pb::{CfgType, CutoverStage};
 
 impl Migration {
     /// Runs the migration from wherever an earlier run has stopped.
-    pub async fn run(&mut self) -> Result<(), Failure> {
+    pub(super) async fn run(&mut self) -> Result<(), Failure> {
         if let Some(directory) = self.plan.args.print_config.clone() {
             return self.print_config(directory.as_deref()).await;
         }

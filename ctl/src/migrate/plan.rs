@@ -21,7 +21,7 @@ const MAX_DIFF_CONNECTIONS: u32 = 32;
 const SYSTEM_DATABASES: [&str; 5] = ["mysql", "sys", "information_schema", "performance_schema", "dm_meta"];
 
 /// A migration as the user has requested it.
-pub struct Plan {
+pub(super) struct Plan {
     pub args: MigrateArgs,
     pub task: String,
     pub source: Server,
@@ -39,7 +39,7 @@ pub struct Plan {
 
 impl Plan {
     /// Validates the arguments without connecting to a server.
-    pub fn new(mut args: MigrateArgs) -> Result<Self, Error> {
+    pub(super) fn new(mut args: MigrateArgs) -> Result<Self, Error> {
         let [source, target] = parse_servers(&mut args)?;
         check_databases(&source, &target)?;
         let selection = block_allow_list(&source.databases, &args.selection.tables, &args.selection.exclude)?;
@@ -80,34 +80,34 @@ impl Plan {
 
     /// Returns the source's ID. It depends on the address, so that the same command for another source server cannot
     /// take over this migration's checkpoint.
-    pub fn source_id(&self) -> String {
+    pub(super) fn source_id(&self) -> String {
         self.stored_source_id
             .clone()
             .unwrap_or_else(|| format!("{}-{}", self.task, short_hash(&self.source.address())))
     }
 
-    pub fn identity(&self) -> String {
+    pub(super) fn identity(&self) -> String {
         migration_identity(&self.task, &self.source.address(), &self.target.address())
     }
 
     /// Returns true if the user accepts a target that lacks objects.
-    pub fn tolerates_objects(&self) -> bool {
+    pub(super) fn tolerates_objects(&self) -> bool {
         self.switch_options().allows(Risk::Objects)
             || self.args.ignore_checks.iter().any(|name| name == "other_objects" || name == "all")
     }
 
     /// Returns true if the command exits after the verification or the switch.
-    pub fn ends_by_itself(&self) -> bool {
+    pub(super) fn ends_by_itself(&self) -> bool {
         self.args.once || self.args.copy_only || self.args.switch.cutover
     }
 
     /// Returns the options of the switch that the flags describe.
-    pub fn switch_options(&self) -> CutoverOptions {
+    pub(super) fn switch_options(&self) -> CutoverOptions {
         self.args.switch.for_task(&self.task).options()
     }
 
     /// Returns the objects that are migrated besides tables.
-    pub fn objects(&self) -> Vec<ObjectGroup> {
+    pub(super) fn objects(&self) -> Vec<ObjectGroup> {
         let requested = &self.args.selection.objects;
         let is_selected = |group: &ObjectGroup| match group {
             _ if !requested.is_empty() => {
@@ -121,7 +121,7 @@ impl Plan {
         ObjectGroup::ALL.into_iter().filter(is_selected).collect()
     }
 
-    pub fn source_file(&self) -> Value {
+    pub(super) fn source_file(&self) -> Value {
         let mut file = json!({"source-id": self.source_id(), "from": self.source.connection_block()});
         if self.args.copy_only {
             file["require-binlog"] = json!(false);
@@ -132,7 +132,7 @@ impl Plan {
         file
     }
 
-    pub fn task_file(&self) -> Value {
+    pub(super) fn task_file(&self) -> Value {
         let limits = &self.args.limits;
         let mut file = json!({
             "name": self.task,
@@ -197,7 +197,7 @@ impl Plan {
     }
 
     /// Returns the `meta` block for a target that was restored from a backup.
-    pub fn backup_position(&self) -> Option<Value> {
+    pub(super) fn backup_position(&self) -> Option<Value> {
         match (&self.args.large.from_position, &self.args.large.from_gtid) {
             (Some((file, offset)), _) => {
                 Some(json!({"binlog-name": file, "binlog-pos": offset, "restored": true}))
@@ -219,12 +219,12 @@ impl Plan {
 }
 
 /// Formats a source or task file as YAML.
-pub fn to_yaml(file: &Value) -> Result<String, Error> {
+pub(super) fn to_yaml(file: &Value) -> Result<String, Error> {
     with_values(&file.to_string(), [])
 }
 
 /// Formats a file for the masters, with the contents of the certificate files that it names.
-pub fn to_request(file: &Value) -> Result<String, Error> {
+pub(super) fn to_request(file: &Value) -> Result<String, Error> {
     with_tls_files(&to_yaml(file)?)
 }
 

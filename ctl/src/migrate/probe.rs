@@ -16,7 +16,7 @@ use std::io::IsTerminal;
 
 impl Migration {
     /// Connects to both servers and prints what they are. Returns the result for the source.
-    pub async fn probe_servers(&mut self) -> Result<InspectSourceResponse, Failure> {
+    pub(super) async fn probe_servers(&mut self) -> Result<InspectSourceResponse, Failure> {
         let options = self.options();
         let Self { plan, context, console, .. } = self;
         let mut source_client = context.masters.clone();
@@ -43,7 +43,7 @@ impl Migration {
     }
 
     /// Offers a one-time copy if the source has no row binlog. Otherwise the check reports that, with all else.
-    pub async fn offer_copy(&mut self) -> Result<(), Failure> {
+    pub(super) async fn offer_copy(&mut self) -> Result<(), Failure> {
         let args = &self.plan.args;
         if self.plan.source_facts.row_binlog || args.copy_only {
             return Ok(());
@@ -57,7 +57,7 @@ impl Migration {
         Ok(())
     }
 
-    pub fn no_binlog_error(&self) -> Failure {
+    pub(super) fn no_binlog_error(&self) -> Failure {
         let message = format!("the source {} has no row binlog to follow", self.plan.source.address());
         let advice = "Change the setting. For a one-time copy instead, stop the writes on the source and use --copy-only.";
         Code::MigrationStopped.error(message).with_workaround(advice).into()

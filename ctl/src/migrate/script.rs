@@ -5,12 +5,12 @@ use dm_proto::pb::{CheckLine, MissingGrant, ServerFacts};
 use std::collections::BTreeSet;
 
 /// Returns the GRANT statements that the task's account lacks on one server.
-pub fn missing_grants(problems: &[CheckLine], side: Side) -> Vec<String> {
+pub(super) fn missing_grants(problems: &[CheckLine], side: Side) -> Vec<String> {
     merge_grants(of_side(problems.iter().flat_map(|line| &line.grants), side))
 }
 
 /// Returns all lines of a server's script. The manual steps come first, because a restart would undo SET GLOBAL.
-pub fn build_script(problems: &[CheckLine], side: Side) -> Vec<String> {
+pub(super) fn build_script(problems: &[CheckLine], side: Side) -> Vec<String> {
     let all =
         problems.iter().flat_map(|line| &line.grants).chain(problems.iter().flat_map(|line| &line.script));
     let (grants, others): (Vec<_>, Vec<_>) = of_side(all, side).partition(|line| line.starts_with("GRANT "));
@@ -29,7 +29,7 @@ pub fn build_script(problems: &[CheckLine], side: Side) -> Vec<String> {
 }
 
 /// Returns the statements that give the variables in `script` their present values again.
-pub fn restoring_statements(script: &[String], facts: &ServerFacts, side: Side) -> Vec<String> {
+pub(super) fn restoring_statements(script: &[String], facts: &ServerFacts, side: Side) -> Vec<String> {
     let restore = |(name, value): (&String, &String)| {
         let line = script.iter().find(|line| line.split([' ', ',']).any(|word| word == name))?;
         let is_changed = !value.is_empty() && !line.contains(&format!("{name} = {value}"));

@@ -13,7 +13,11 @@ struct Entry<'a> {
 }
 
 /// Builds the block-allow-list.
-pub fn block_allow_list(databases: &[String], tables: &[String], exclude: &[String]) -> Result<Value, Error> {
+pub(super) fn block_allow_list(
+    databases: &[String],
+    tables: &[String],
+    exclude: &[String],
+) -> Result<Value, Error> {
     let tables: Vec<String> = tables.iter().map(|text| unquote(text.trim())).collect();
     let exclude: Vec<String> = exclude.iter().map(|text| unquote(text.trim())).collect();
     let tables = parse_entries("--tables", &tables, databases)?;
@@ -32,7 +36,7 @@ pub fn block_allow_list(databases: &[String], tables: &[String], exclude: &[Stri
 }
 
 /// Returns the entries of `--exclude-objects` as `DATABASE.NAME`. Messages use the target's name of a database.
-pub fn qualify_objects(
+pub(super) fn qualify_objects(
     entries: &[String],
     source: &[String],
     target: &[String],
@@ -89,7 +93,7 @@ fn parse_entry<'a>(flag: &str, text: &'a str, databases: &'a [String]) -> Result
 }
 
 /// Returns the pattern of a task file that matches exactly `name`.
-pub fn name_pattern(name: &str) -> String {
+pub(super) fn name_pattern(name: &str) -> String {
     if name.contains('*') { format!("~^{}$", escape(name)) } else { table_pattern(name) }
 }
 

@@ -18,20 +18,20 @@ const DEFAULT_PORT: u16 = 3306;
 
 /// One of the two servers of a migration.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub(super) enum Side {
     Source,
     Target,
 }
 
 impl Side {
-    pub const fn name(self) -> &'static str {
+    pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Source => "source",
             Self::Target => "target",
         }
     }
 
-    pub const fn password_variable(self) -> &'static str {
+    pub(super) const fn password_variable(self) -> &'static str {
         match self {
             Self::Source => "DM_SOURCE_PASSWORD",
             Self::Target => "DM_TARGET_PASSWORD",
@@ -39,13 +39,13 @@ impl Side {
     }
 
     /// Returns the error for this side's URL.
-    pub fn invalid_url(self, reason: impl std::fmt::Display) -> Error {
+    pub(super) fn invalid_url(self, reason: impl std::fmt::Display) -> Error {
         Code::MigrateArguments.error(format!("the {} URL is invalid: {reason}", self.name()))
     }
 }
 
 /// The settings with which a worker connects to a server.
-pub struct Server {
+pub(super) struct Server {
     pub side: Side,
     pub host: String,
     pub port: u16,
@@ -59,7 +59,7 @@ pub struct Server {
 
 impl Server {
     /// Completes `url` from the environment and the option file.
-    pub fn new(side: Side, url: ServerUrl, file: &Options<'_>) -> Result<Self, Error> {
+    pub(super) fn new(side: Side, url: ServerUrl, file: &Options<'_>) -> Result<Self, Error> {
         let own: Options<'_> = url.options.iter().map(|(key, value)| (*key, value.as_str())).collect();
         let option = |key: &str| own.get(key).or(file.get(key)).copied();
 
@@ -101,7 +101,7 @@ impl Server {
     }
 
     /// Asks for the password if none is known. Without a terminal, the password stays empty.
-    pub fn prompt_for_password(&mut self) -> Result<(), Error> {
+    pub(super) fn prompt_for_password(&mut self) -> Result<(), Error> {
         if self.password.is_some() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
             return Ok(());
         }
@@ -118,7 +118,7 @@ impl Server {
     }
 
     /// Returns `host:port`, or the path of the socket.
-    pub fn address(&self) -> String {
+    pub(super) fn address(&self) -> String {
         let Self { host, port, .. } = self;
         if host.starts_with('/') {
             host.clone()
@@ -130,7 +130,7 @@ impl Server {
     }
 
     /// Returns the block `from` of a source file, or `target-database` of a task file.
-    pub fn connection_block(&self) -> Value {
+    pub(super) fn connection_block(&self) -> Value {
         let password = self.password.as_ref().map_or("", Secret::expose);
         let mut block =
             json!({"host": self.host, "port": self.port, "user": self.user, "password": password});
@@ -186,7 +186,7 @@ fn read_without_echo(prompt: &str) -> std::io::Result<String> {
 
 /// Executes dmctl again with the URLs' passwords in the environment, because every user of the machine can read a
 /// command line, and a migration runs for days. Returns if there is nothing to hide, or if that fails.
-pub fn hide_passwords(urls: [(Side, &Secret, &ServerUrl); 2]) -> std::io::Result<()> {
+pub(super) fn hide_passwords(urls: [(Side, &Secret, &ServerUrl); 2]) -> std::io::Result<()> {
     let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let mut variables = Vec::new();
     for (side, text, url) in urls {

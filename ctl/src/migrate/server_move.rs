@@ -16,7 +16,7 @@ use serde_json::Value;
 
 impl Migration {
     /// Takes over the source of the `stored` task. Returns its address if the URL names another one.
-    pub async fn adopt_source(&mut self, stored: &str) -> Result<Option<String>, Failure> {
+    pub(super) async fn adopt_source(&mut self, stored: &str) -> Result<Option<String>, Failure> {
         let task = parse_tree(stored)?;
         let id = task["mysql-instances"][0]["source-id"].as_str().unwrap_or_default();
         // A source that `migrate` has not created may serve other tasks.
@@ -30,13 +30,13 @@ impl Migration {
     }
 
     /// Returns the target of the `stored` task if the URL names another one.
-    pub fn previous_target(&self, stored: &str) -> Result<Option<String>, Failure> {
+    pub(super) fn previous_target(&self, stored: &str) -> Result<Option<String>, Failure> {
         Ok(address_if_moved(&parse_tree(stored)?["target-database"], &self.plan.target))
     }
 
     /// Fails unless the server in the URL is a primary with the task's checkpoint. The checkpoint commits with the
     /// rows, so the task applies again whatever a failover has lost.
-    pub async fn check_target_move(&mut self, previous: &str) -> Result<(), Failure> {
+    pub(super) async fn check_target_move(&mut self, previous: &str) -> Result<(), Failure> {
         let lines = self.inspect(false).await?.lines;
         let obstacle = lines.iter().find(|line| {
             line.state() == CheckState::Failure
@@ -66,7 +66,7 @@ impl Migration {
     }
 
     /// Fails unless the task can continue from the server in the URL instead of the `previous` one.
-    pub async fn check_source_move(&mut self, previous: &str) -> Result<(), Failure> {
+    pub(super) async fn check_source_move(&mut self, previous: &str) -> Result<(), Failure> {
         let lines = self.inspect(false).await?.lines;
         let history = lines.iter().find(|line| line.name == "source_history");
         let obstacle = history
@@ -87,7 +87,7 @@ impl Migration {
         }
     }
 
-    pub fn other_server_error(&self, side: Side, previous: &str, cause: &str) -> Failure {
+    pub(super) fn other_server_error(&self, side: Side, previous: &str, cause: &str) -> Failure {
         let (code, flag) = match self.data_dir {
             Some(_) => (Code::PrivateCluster, "--data-dir"),
             None => (Code::MigrateArguments, "--name"),
@@ -100,7 +100,7 @@ impl Migration {
     }
 
     /// Returns why no switch can follow, if the source follows another server.
-    pub fn replica_obstacle(&self) -> Option<String> {
+    pub(super) fn replica_obstacle(&self) -> Option<String> {
         let role = &self.plan.source_facts.follower_role;
         if role.is_empty() {
             return None;

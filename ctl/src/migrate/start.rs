@@ -26,7 +26,7 @@ const CONNECTION_KEYS: [&str; 5] = ["host", "port", "user", "password", "securit
 
 impl Migration {
     /// Fails unless the `stored` task is an earlier run of this migration.
-    pub fn check_same_migration(&self, stored: &str) -> Result<(), Failure> {
+    pub(super) fn check_same_migration(&self, stored: &str) -> Result<(), Failure> {
         let stored = parse_tree(stored)?;
         let wanted = self.plan.task_file();
         let Some((_, difference)) =
@@ -41,7 +41,7 @@ impl Migration {
         Err(error.with_workaround(advice).into())
     }
 
-    pub fn start_over_advice(&self) -> String {
+    pub(super) fn start_over_advice(&self) -> String {
         let remove = match &self.data_dir {
             Some(directory) => {
                 format!("delete the data directory {}", shell_word(&directory.to_string_lossy()))
@@ -57,7 +57,7 @@ impl Migration {
     }
 
     /// Creates the source and starts the task. The task resumes if the target has its checkpoint.
-    pub async fn start(&mut self) -> Result<(), Failure> {
+    pub(super) async fn start(&mut self) -> Result<(), Failure> {
         self.store_source().await?;
         let task = to_request(&self.plan.task_file())?;
         self.send_start(StartTaskRequest {
@@ -69,7 +69,7 @@ impl Migration {
     }
 
     /// Applies changed flags and passwords to the `stored` task, and makes it run.
-    pub async fn resume(&mut self, stored: &str, visible: &[String]) -> Result<(), Failure> {
+    pub(super) async fn resume(&mut self, stored: &str, visible: &[String]) -> Result<(), Failure> {
         let file = self.updated_task_file(stored)?;
         let has_changed = parse_tree(&effective_config(&file)?)? != parse_tree(&effective_config(stored)?)?;
         let lacks_binlog = !self.plan.source_facts.row_binlog && !self.plan.args.copy_only;

@@ -20,7 +20,7 @@ const MIN_FINDING_AGE_MS: u64 = 3000;
 
 /// The state of the direction that replicates: the task, or its reverse task after a switch.
 #[derive(Default)]
-pub struct TaskStatus {
+pub(super) struct TaskStatus {
     pub subtask: SubtaskView,
     pub findings: Vec<Finding>,
     pub cutover: Cutover,
@@ -29,17 +29,17 @@ pub struct TaskStatus {
 
 impl TaskStatus {
     /// Returns true if the task is copying or replicating, or has finished.
-    pub fn is_working(&self) -> bool {
+    pub(super) fn is_working(&self) -> bool {
         use SubtaskState::{Done, Loading, Replicating, Switched};
         matches!(self.subtask.state(), Loading | Replicating | Done | Switched)
     }
 
-    pub fn has_error(&self, code: Code) -> bool {
+    pub(super) fn has_error(&self, code: Code) -> bool {
         self.findings.iter().any(|finding| finding.code == code.number())
     }
 
     /// Describes the lag and the rate, or else the state.
-    pub fn describe_replication(&self) -> String {
+    pub(super) fn describe_replication(&self) -> String {
         let subtask = &self.subtask;
         if subtask.state() != SubtaskState::Replicating {
             return subtask.state().label().to_owned();
@@ -61,7 +61,7 @@ impl TaskStatus {
 impl Migration {
     /// Waits for the next poll and returns the status. Fails if the task is stopped and nobody is expected to repair
     /// it.
-    pub async fn next_status(&mut self) -> Result<TaskStatus, Failure> {
+    pub(super) async fn next_status(&mut self) -> Result<TaskStatus, Failure> {
         let status = self.poll().await?;
         let state = status.subtask.state();
         if status.is_working() {
@@ -95,7 +95,7 @@ impl Migration {
     }
 
     /// Waits until a worker has tried to run the task, for at most [`POLL_TIMEOUT`].
-    pub async fn wait_for_first_report(&mut self) -> Result<TaskStatus, Failure> {
+    pub(super) async fn wait_for_first_report(&mut self) -> Result<TaskStatus, Failure> {
         use SubtaskState::{NoWorker, Starting, StateUnknown};
         let started = Instant::now();
         loop {
@@ -182,7 +182,7 @@ impl Migration {
     }
 
     /// Prints each finding once for as long as it lasts.
-    pub fn print_new_findings(&mut self, status: &TaskStatus, immediately: bool) {
+    pub(super) fn print_new_findings(&mut self, status: &TaskStatus, immediately: bool) {
         let mut current = BTreeSet::new();
         for finding in &status.findings {
             // The progress line already shows the lag and the stage of a cutover, and the summary has the tolerated

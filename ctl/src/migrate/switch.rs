@@ -14,7 +14,7 @@ use dm_proto::pb::Cutover;
 
 impl Migration {
     /// Moves the application's writes to the target.
-    pub async fn switch(&mut self) -> Result<(), Failure> {
+    pub(super) async fn switch(&mut self) -> Result<(), Failure> {
         self.console.print_rendered("");
         let args = self.plan.args.switch.for_task(&self.plan.task);
         let outcome = Box::pin(run_cutover(&mut self.context, args, Vec::new())).await;
@@ -33,7 +33,7 @@ impl Migration {
     }
 
     /// Keeps running if the reverse task or the user needs the private cluster.
-    pub async fn continue_after_switch(&mut self, cutover: &Cutover) -> Result<(), Failure> {
+    pub(super) async fn continue_after_switch(&mut self, cutover: &Cutover) -> Result<(), Failure> {
         let is_complete = cutover.target_in_charge() && switch_error(cutover).is_none();
         if self.plan.ends_by_itself() && !(self.plan.args.switch.cutover && is_complete) {
             return Err(self.switched_error(cutover));
@@ -56,7 +56,7 @@ impl Migration {
         self.follow(Readiness::new(None, self.plan.tolerates_objects())).await
     }
 
-    pub fn switched_error(&self, cutover: &Cutover) -> Failure {
+    pub(super) fn switched_error(&self, cutover: &Cutover) -> Failure {
         let task = &self.plan.task;
         let error =
             Code::TaskSwitched.error(format!("nothing was copied or verified. {}", summarise(task, cutover)));
@@ -64,7 +64,7 @@ impl Migration {
     }
 
     /// Fetches the running or the last switch of the task, which need not exist.
-    pub async fn fetch_cutover(&mut self) -> Result<Cutover, Failure> {
+    pub(super) async fn fetch_cutover(&mut self) -> Result<Cutover, Failure> {
         match CutoverClient::new(&self.context, self.plan.task.clone()).fetch().await {
             Err(failure) if has_code(&failure.text(), Code::TaskNotFound) => Ok(Cutover::default()),
             fetched => fetched,
@@ -72,7 +72,7 @@ impl Migration {
     }
 
     /// Waits until a switch that this run has not started is settled, and prints the outcome.
-    pub async fn follow_switch(&mut self, cutover: &Cutover) -> Result<Cutover, Failure> {
+    pub(super) async fn follow_switch(&mut self, cutover: &Cutover) -> Result<Cutover, Failure> {
         self.print_switch(cutover, false).await
     }
 
@@ -99,7 +99,7 @@ impl Migration {
 
     /// Undoes or completes a running switch, because nothing would reopen a server after the private cluster has
     /// exited.
-    pub async fn settle_switch(&mut self) -> Result<(), Failure> {
+    pub(super) async fn settle_switch(&mut self) -> Result<(), Failure> {
         let cutover = self.fetch_cutover().await?;
         if cutover.stage().is_settled() {
             return Ok(());

@@ -5,17 +5,17 @@ use dm_proto::config::SslMode;
 use std::collections::BTreeMap;
 
 /// The options that name a file.
-pub const TLS_FILES: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
-pub const VERIFY_OPTION: &str = "ssl-verify-server-cert";
+pub(super) const TLS_FILES: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
+pub(super) const VERIFY_OPTION: &str = "ssl-verify-server-cert";
 const SECURITY_PREFIXES: [&str; 6] =
     ["ssl", "tls", "server-public-key", "restricted-auth", "password2", "password3"];
 
 /// The options of one connection, by their names in an option file.
-pub type Options<'a> = BTreeMap<&'a str, &'a str>;
+pub(super) type Options<'a> = BTreeMap<&'a str, &'a str>;
 
 /// The values of MySQL's `ssl-mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tls {
+pub(super) enum Tls {
     Disabled,
     /// The first connection decides between the other two values.
     Preferred,
@@ -24,7 +24,7 @@ pub enum Tls {
 
 /// Returns the mode, or the reason why the options cannot be honoured. A mode in the URL overrides the file. Otherwise
 /// the strictest option applies.
-pub fn choose_tls(url: &Options<'_>, file: &Options<'_>) -> Result<Tls, String> {
+pub(super) fn choose_tls(url: &Options<'_>, file: &Options<'_>) -> Result<Tls, String> {
     let mut options = file.clone();
     if url.contains_key("ssl-mode") || parse_switch(url, "ssl")? == Some(false) {
         options.retain(|key, _| !["ssl-mode", "ssl", VERIFY_OPTION].contains(key));

@@ -15,7 +15,7 @@ const ENCODING_HINT: &str = "write `/`, `?`, `%` and `@` in a password or a name
 
 /// The decoded parts of a URL.
 #[derive(Debug, PartialEq, Eq)]
-pub struct ServerUrl {
+pub(super) struct ServerUrl {
     pub user: Option<String>,
     pub password: Option<Secret>,
     /// A name, an IP address without brackets, or the path of a socket. It is empty if the URL has none.
@@ -29,7 +29,7 @@ pub struct ServerUrl {
 
 impl ServerUrl {
     /// Parses `text`. An error is the reason why the URL is invalid.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
         let is_known =
             |scheme: &str| scheme.to_ascii_lowercase().split([':', '+']).any(|part| SCHEMES.contains(&part));
         let (scheme, rest) = match text.trim().split_once("://") {

@@ -17,7 +17,7 @@ const HONOURED: [(&str, &str); 11] = [
     ("password", "passwd"),
 ];
 /// Connector/J's option, which counts only if it is true.
-pub const REQUIRE_OPTION: &str = "require-ssl";
+pub(super) const REQUIRE_OPTION: &str = "require-ssl";
 
 /// The options that configure only the application's driver or session. Any other option may concern security.
 const IGNORED: &str = "allowmultiqueries allownativepasswords allowpublickeyretrieval autocommit autoreconnect \
@@ -30,7 +30,7 @@ const IGNORED: &str = "allowmultiqueries allownativepasswords allowpublickeyretr
     uselegacydatetimecode useserverprepstmts useunicode writetimeout zerodatetimebehavior";
 
 /// Returns the name of an option in an option file, or `None` if the option has no meaning for a migration.
-pub fn canonical_name(key: &str) -> Result<Option<&'static str>, String> {
+pub(super) fn canonical_name(key: &str) -> Result<Option<&'static str>, String> {
     let fold = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
     let folded = fold(key);
     let is_in = |names: &str| names.split_whitespace().any(|name| name == folded);

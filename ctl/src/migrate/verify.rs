@@ -16,7 +16,7 @@ use serde_json::json;
 
 impl Migration {
     /// Lists everything that the target does not have as the source has it.
-    pub fn print_omissions(&mut self) {
+    pub(super) fn print_omissions(&mut self) {
         let Omissions { replaced, tolerated } = std::mem::take(&mut self.omissions);
         let left_behind = [self.plan.excluded_objects.clone(), tolerated].concat();
         for (label, field, names) in [("Replaced", "replaced", replaced), ("Omitted", "omitted", left_behind)]
@@ -27,7 +27,7 @@ impl Migration {
     }
 
     /// Runs a diff of the entire task, and prints its result.
-    pub async fn verify(&mut self) -> Result<DiffReport, Failure> {
+    pub(super) async fn verify(&mut self) -> Result<DiffReport, Failure> {
         let scope = DiffScope { task: self.plan.task.clone(), ..Default::default() };
         let mut client = DiffClient::new(&self.context);
         let (id, age) = self.start_diff(&mut client, &scope).await?;
@@ -115,7 +115,7 @@ impl Migration {
     }
 
     /// Returns a remedy for each kind of difference in `report`. A repair changes neither definitions nor objects.
-    pub fn difference_advice(&self, report: &DiffReport) -> String {
+    pub(super) fn difference_advice(&self, report: &DiffReport) -> String {
         let mut advice = Vec::new();
         if report.response.tables.iter().any(|table| !table.definition_differences.is_empty()) {
             advice.push("Fix the listed table definitions on the target.".to_owned());

@@ -19,7 +19,7 @@ pub(super) const SECRET_KEY: &str = "private/secret.key";
 /// Holds the servers' own directories and logs. Only the owner can enter it, whatever the mode of its parent.
 pub(super) const PRIVATE: &str = "private";
 /// The statements that undo the settings which the scripts of `dmctl migrate` have asked for.
-pub const RESTORE_SETTINGS: &str = "restore-settings.sql";
+pub(crate) const RESTORE_SETTINGS: &str = "restore-settings.sql";
 const SETTINGS: &str = "private/cluster.json";
 /// The running cluster holds an exclusive lock on this file.
 pub(super) const CLUSTER_LOCK: &str = "private/cluster.lock";
@@ -39,13 +39,13 @@ pub(super) struct Settings {
 }
 
 /// A data directory, which need not exist yet.
-pub struct DataDir {
+pub(crate) struct DataDir {
     path: PathBuf,
     _temporary: Option<TempDir>,
 }
 
 impl DataDir {
-    pub fn new(path: &Path) -> Result<Self, Error> {
+    pub(crate) fn new(path: &Path) -> Result<Self, Error> {
         Ok(Self {
             path: std::path::absolute(path).map_err(|error| io_error(path, &error))?,
             _temporary: None,
@@ -53,7 +53,7 @@ impl DataDir {
     }
 
     /// Returns the directory of a migration below the user's state directory.
-    pub fn default_for(migration: &str) -> Result<Self, Error> {
+    pub(crate) fn default_for(migration: &str) -> Result<Self, Error> {
         let root = state_home().ok_or_else(|| {
             let error =
                 Code::PrivateCluster.error("there is no home directory for the state of the migration");
@@ -63,7 +63,7 @@ impl DataDir {
     }
 
     /// Creates a directory that is deleted when the value is dropped.
-    pub fn temporary() -> Result<Self, Error> {
+    pub(crate) fn temporary() -> Result<Self, Error> {
         // A container may have no writable /tmp.
         let directory = TempDir::with_prefix("raft-dm-")
             .or_else(|error| TempDir::new_in(state_home().ok_or(error)?))
@@ -73,7 +73,7 @@ impl DataDir {
         Ok(Self { path: directory.path().to_owned(), _temporary: Some(directory) })
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
@@ -119,7 +119,7 @@ impl DataDir {
     }
 
     /// Reserves the directory for `migration`. Until then, a corrected command can reuse it.
-    pub fn claim(&self, migration: String) -> Result<(), Error> {
+    pub(crate) fn claim(&self, migration: String) -> Result<(), Error> {
         self.store_settings(&Settings { migration, ..self.existing_settings()? })
     }
 
@@ -129,14 +129,14 @@ impl DataDir {
     }
 
     /// Writes a file for the user, and returns its path.
-    pub fn save(&self, name: &str, text: &str) -> Result<PathBuf, Error> {
+    pub(crate) fn save(&self, name: &str, text: &str) -> Result<PathBuf, Error> {
         self.create()?;
         self.write(name, text)?;
         Ok(self.path.join(name))
     }
 
     /// Returns the lines of a file from [`Self::save`], which need not exist.
-    pub fn saved_lines(&self, name: &str) -> Result<Vec<String>, Error> {
+    pub(crate) fn saved_lines(&self, name: &str) -> Result<Vec<String>, Error> {
         let path = self.path.join(name);
         match std::fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -179,7 +179,7 @@ impl DataDir {
 
     /// Registers this process as a client for as long as the returned file is open. Returns `None` if the cluster is
     /// not running.
-    pub async fn register_client(&self) -> Result<Option<File>, Error> {
+    pub(crate) async fn register_client(&self) -> Result<Option<File>, Error> {
         self.existing_settings()?;
         if self.lock(CLUSTER_LOCK, Duration::ZERO).await?.is_some() {
             return Ok(None);
@@ -191,7 +191,7 @@ impl DataDir {
     }
 
     /// Connects to the private master, which has to prove that it knows the token.
-    pub async fn connect(&self) -> Result<ClusterClient, Failure> {
+    pub(crate) async fn connect(&self) -> Result<ClusterClient, Failure> {
         let token = JoinTokenConfig { path: self.path.join(TOKEN), optional: false };
         let security = Security::for_client(None)?.with_join_token(Some(&token))?;
         let [client_port, ..] = self.existing_settings()?.ports;
@@ -211,11 +211,11 @@ pub(super) fn io_error(path: &Path, cause: &std::io::Error) -> Error {
 
 /// Returns a text that distinguishes a migration from others by its task and its addresses, and is valid as a file
 /// name.
-pub fn migration_identity(task: &str, source: &str, target: &str) -> String {
+pub(crate) fn migration_identity(task: &str, source: &str, target: &str) -> String {
     format!("{task}-{}", short_hash(&format!("{source} {target}")))
 }
 
 /// Stored checkpoints and data directories have this hash in their names, so it must never change.
-pub fn short_hash(text: &str) -> String {
+pub(crate) fn short_hash(text: &str) -> String {
     hex::encode(&Sha256::digest(text)[..3])
 }

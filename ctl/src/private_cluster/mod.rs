@@ -3,7 +3,7 @@
 mod data_dir;
 mod process;
 
-pub use data_dir::{DataDir, RESTORE_SETTINGS, migration_identity, short_hash};
+pub(crate) use data_dir::{DataDir, RESTORE_SETTINGS, migration_identity, short_hash};
 
 use crate::client::CallOptions;
 use crate::failure::Failure;
@@ -28,13 +28,13 @@ const MIN_CRASH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The servers to start.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Servers {
+pub(crate) enum Servers {
     Master,
     MasterAndWorker,
 }
 
 /// The running servers of a data directory.
-pub struct PrivateCluster {
+pub(crate) struct PrivateCluster {
     master: ServerProcess,
     worker: Option<ServerProcess>,
     directory: DataDir,
@@ -43,7 +43,7 @@ pub struct PrivateCluster {
 impl PrivateCluster {
     /// Starts the cluster of `migration`, and waits until its worker is online. Without a `hook`, the worker keeps that
     /// of the previous run, which an unfinished switch may need.
-    pub async fn start(
+    pub(crate) async fn start(
         directory: DataDir,
         migration: &str,
         hook: Option<&Path>,
@@ -81,17 +81,17 @@ impl PrivateCluster {
     }
 
     /// Starts the cluster of whichever migration `directory` belongs to.
-    pub async fn start_existing(directory: DataDir, servers: Servers) -> Result<Self, Error> {
+    pub(crate) async fn start_existing(directory: DataDir, servers: Servers) -> Result<Self, Error> {
         let Settings { migration, .. } = directory.existing_settings()?;
         Self::start(directory, &migration, None, servers).await
     }
 
-    pub fn directory(&self) -> &DataDir {
+    pub(crate) fn directory(&self) -> &DataDir {
         &self.directory
     }
 
     /// Restarts a server that has crashed. Returns only if that does not help.
-    pub async fn supervise(&mut self) -> Error {
+    pub(crate) async fn supervise(&mut self) -> Error {
         tokio::select! {
             error = keep_running(&mut self.master) => error,
             Some(error) = async { Some(keep_running(self.worker.as_mut()?).await) } => error,
@@ -99,7 +99,7 @@ impl PrivateCluster {
     }
 
     /// Stops the worker, which stores its checkpoint, and then the master.
-    pub async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         if let Some(worker) = &mut self.worker {
             worker.stop().await;
         }

@@ -18,7 +18,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(25);
 const PASSWORD_VARIABLES: [&str; 2] = ["DM_SOURCE_PASSWORD", "DM_TARGET_PASSWORD"];
 
 /// A running `dm-master` or `dm-worker`. The kernel kills it when dmctl exits for any reason.
-pub struct ServerProcess {
+pub(super) struct ServerProcess {
     program: &'static str,
     /// The server's data directory. Its log and its standard error have the same path with an extension.
     path: PathBuf,
@@ -29,7 +29,7 @@ pub struct ServerProcess {
 impl ServerProcess {
     /// Starts `program` with its state in `directory`. The process inherits `lock`, so that the directory stays locked
     /// until the process has exited.
-    pub fn start(
+    pub(super) fn start(
         program: &'static str,
         directory: &Path,
         lock: &File,
@@ -60,13 +60,13 @@ impl ServerProcess {
         Ok(Self { program, path, command, child })
     }
 
-    pub fn restart(&mut self) -> Result<(), Error> {
+    pub(super) fn restart(&mut self) -> Result<(), Error> {
         self.child = spawn(self.program, &mut self.command)?;
         Ok(())
     }
 
     /// Waits until the process exits, and returns the reason.
-    pub async fn wait(&mut self) -> Error {
+    pub(super) async fn wait(&mut self) -> Error {
         let status =
             self.child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
         let log = self.path.with_extension("log");
@@ -78,7 +78,7 @@ impl ServerProcess {
     }
 
     /// Shuts the process down gracefully, or kills it after a timeout.
-    pub async fn stop(&mut self) {
+    pub(super) async fn stop(&mut self) {
         let Some(pid) = self.child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) else { return };
         if kill_process(pid, Signal::TERM).is_ok()
             && tokio::time::timeout(STOP_TIMEOUT, self.child.wait()).await.is_ok()

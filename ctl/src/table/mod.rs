@@ -4,8 +4,8 @@ mod layout;
 mod pre_check;
 mod status;
 
-pub use pre_check::format_pre_check;
-pub use status::format_status;
+pub(crate) use pre_check::format_pre_check;
+pub(crate) use status::format_status;
 
 use crate::error_parts::split_error_lines;
 use crate::terminal::{Screen, escape_controls, wrap_lines};
@@ -13,7 +13,7 @@ use layout::Table;
 use serde_json::{Map, Value};
 
 /// Escapes a message. On a terminal, also wraps the message and separates the parts of an error.
-pub fn format_text(text: &str, screen: &Screen) -> String {
+pub(crate) fn format_text(text: &str, screen: &Screen) -> String {
     if screen.is_pipe() {
         escape_controls(text)
     } else {
@@ -23,7 +23,7 @@ pub fn format_text(text: &str, screen: &Screen) -> String {
 
 /// Formats a JSON response as its message followed by a table for each list or object. Other text is only
 /// escaped.
-pub fn json_to_tables(response: &str) -> String {
+pub(crate) fn json_to_tables(response: &str) -> String {
     format_response(response, &Screen::detect())
 }
 

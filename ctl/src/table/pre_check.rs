@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// Replaces the JSON detail in DM's pre-check report by a table with one row per result, and keeps the
 /// surrounding text.
-pub fn format_pre_check(text: &str, screen: &Screen) -> String {
+pub(crate) fn format_pre_check(text: &str, screen: &Screen) -> String {
     let Some((head, rest)) = text.split_once("\n detail: ") else {
         return format_text(text, screen).trim_end().to_owned();
     };

@@ -9,7 +9,7 @@ use super::{Table, format_text};
 use crate::terminal::Screen;
 
 /// Formats the status in DM's columns: one row per subtask, then one per table that is still being loaded.
-pub fn format_status(response: &QueryStatusListResponse, screen: &Screen) -> String {
+pub(crate) fn format_status(response: &QueryStatusListResponse, screen: &Screen) -> String {
     let mut tasks =
         Table::new(&["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "DONE", "RATE", "LEFT", "BEHIND", "NOTE"]);
     let mut tables = Table::new(&["SOURCE", "TABLE", "ROWS", "OF", "DONE", "RATE", "LEFT"]);

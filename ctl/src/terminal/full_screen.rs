@@ -10,7 +10,7 @@ const ENTER_SEQUENCE: &str = "\u{1b}[?1049h\u{1b}[?25l\u{1b}[?7l";
 const LEAVE_SEQUENCE: &str = "\u{1b}[?7h\u{1b}[?25h\u{1b}[?1049l";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Key {
+pub(crate) enum Key {
     Quit,
     Up,
     Down,
@@ -31,7 +31,7 @@ const KEY_BINDINGS: [(Key, &[&str]); 7] = [
 ];
 
 /// A guard that keeps the terminal in full-screen mode and restores it when dropped.
-pub struct FullScreen {
+pub(crate) struct FullScreen {
     /// The terminal mode to restore, or `None` if standard input is not a terminal.
     saved_mode: Option<Termios>,
     last_frame: String,
@@ -39,7 +39,7 @@ pub struct FullScreen {
 
 impl FullScreen {
     /// Switches to the alternate screen, and makes keyboard input unbuffered and non-blocking.
-    pub fn enter() -> io::Result<Self> {
+    pub(crate) fn enter() -> io::Result<Self> {
         let input = io::stdin();
         let saved_mode = if input.is_terminal() { Some(tcgetattr(&input)?) } else { None };
         if let Some(mut mode) = saved_mode.clone() {
@@ -57,7 +57,7 @@ impl FullScreen {
     }
 
     /// Returns the keys that were pressed since the last call, without blocking.
-    pub fn read_keys(&self) -> io::Result<Vec<Key>> {
+    pub(crate) fn read_keys(&self) -> io::Result<Vec<Key>> {
         let mut bytes = [0; 256];
         let read = match self.saved_mode {
             Some(_) => rustix::io::retry_on_intr(|| rustix::io::read(io::stdin(), &mut bytes))?,
@@ -73,7 +73,7 @@ impl FullScreen {
 
     /// Overwrites the previous frame, because clearing the screen would flicker. Returns false if the
     /// terminal is closed.
-    pub fn draw(&mut self, screen: &Screen, lines: &[Line]) -> bool {
+    pub(crate) fn draw(&mut self, screen: &Screen, lines: &[Line]) -> bool {
         let mut frame = String::new();
         for row in 0..screen.rows {
             let line = screen.fit(lines.get(row).cloned().unwrap_or_default());

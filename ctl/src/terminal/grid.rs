@@ -8,7 +8,7 @@ const PREFERRED_MIN_WIDTH: usize = 24;
 const MIN_COLUMN_WIDTH: usize = 6;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Column {
+pub(crate) struct Column {
     title: &'static str,
     right_aligned: bool,
     /// The column with the highest value is dropped first. A column with 0 is never dropped.
@@ -18,13 +18,13 @@ pub struct Column {
 impl Column {
     /// Defines a left-aligned column. On a narrow screen, the highest `drop_priority` is dropped first, and 0
     /// never.
-    pub const fn text(title: &'static str, drop_priority: u8) -> Self {
+    pub(crate) const fn text(title: &'static str, drop_priority: u8) -> Self {
         Self { title, right_aligned: false, drop_priority }
     }
 
     /// Defines a right-aligned column. On a narrow screen, the highest `drop_priority` is dropped first, and
     /// 0 never.
-    pub const fn number(title: &'static str, drop_priority: u8) -> Self {
+    pub(crate) const fn number(title: &'static str, drop_priority: u8) -> Self {
         Self { title, right_aligned: true, drop_priority }
     }
 }
@@ -36,19 +36,19 @@ struct ShownColumn {
 }
 
 /// A table of `N` columns that adapts to the width of the screen.
-pub struct Grid<const N: usize> {
+pub(crate) struct Grid<const N: usize> {
     columns: [Column; N],
     rows: Vec<[Line; N]>,
 }
 
 impl<const N: usize> Grid<N> {
-    pub fn new(columns: [Column; N], rows: impl IntoIterator<Item = [Line; N]>) -> Self {
+    pub(crate) fn new(columns: [Column; N], rows: impl IntoIterator<Item = [Line; N]>) -> Self {
         Self { columns, rows: rows.into_iter().collect() }
     }
 
     /// Renders the titles and rows to fit `screen`. Omits empty columns, and returns no lines if there are no
     /// rows.
-    pub fn render(&self, screen: &Screen) -> Vec<Line> {
+    pub(crate) fn render(&self, screen: &Screen) -> Vec<Line> {
         if self.rows.is_empty() {
             return Vec::new();
         }

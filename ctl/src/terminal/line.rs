@@ -6,7 +6,7 @@ use console::Style;
 
 /// The style of a span of text on a colour terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tone {
+pub(crate) enum Tone {
     Plain,
     Strong,
     Faint,
@@ -34,25 +34,25 @@ impl Tone {
 
 /// A line that consists of spans of text, each with its own style.
 #[derive(Clone, Debug, Default)]
-pub struct Line(Vec<(Tone, String)>);
+pub(crate) struct Line(Vec<(Tone, String)>);
 
 impl Line {
-    pub fn styled(tone: Tone, text: impl AsRef<str>) -> Self {
+    pub(crate) fn styled(tone: Tone, text: impl AsRef<str>) -> Self {
         Self::default().with_span(tone, text)
     }
 
-    pub fn plain(text: impl AsRef<str>) -> Self {
+    pub(crate) fn plain(text: impl AsRef<str>) -> Self {
         Self::styled(Tone::Plain, text)
     }
 
-    pub fn spaces(cells: usize) -> Self {
+    pub(crate) fn spaces(cells: usize) -> Self {
         Self::plain(" ".repeat(cells))
     }
 
     /// Appends `text` in the style `tone`. Escapes control characters, and replaces newlines and tabs by
     /// spaces.
     #[must_use]
-    pub fn with_span(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
+    pub(crate) fn with_span(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
         if !text.as_ref().is_empty() {
             self.0.push((tone, escape_controls(text.as_ref()).replace(['\n', '\t'], " ")));
         }
@@ -60,25 +60,25 @@ impl Line {
     }
 
     #[must_use]
-    pub fn append(mut self, other: Self) -> Self {
+    pub(crate) fn append(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
     /// Applies `tone` to every span of the line.
     #[must_use]
-    pub fn restyle(self, tone: Tone) -> Self {
+    pub(crate) fn restyle(self, tone: Tone) -> Self {
         Self(self.0.into_iter().map(|(_, text)| (tone, text)).collect())
     }
 
     /// Returns the width of the line in terminal cells.
-    pub fn width(&self) -> usize {
+    pub(crate) fn width(&self) -> usize {
         self.0.iter().map(|(_, text)| display_width(text)).sum()
     }
 
     /// Truncates the line to at most `cells` terminal cells. A truncated line ends with `mark`.
     #[must_use]
-    pub fn truncate(self, cells: usize, mark: &str) -> Self {
+    pub(crate) fn truncate(self, cells: usize, mark: &str) -> Self {
         if self.width() <= cells {
             return self;
         }
@@ -97,7 +97,7 @@ impl Line {
     }
 
     /// Returns the printable text without trailing spaces, with colour sequences if `colour` is set.
-    pub fn render(&self, colour: bool) -> String {
+    pub(crate) fn render(&self, colour: bool) -> String {
         let spans = self
             .0
             .iter()

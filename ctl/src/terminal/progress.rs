@@ -14,7 +14,7 @@ const BAR_TEMPLATE: &str = "{spinner:.cyan} {elapsed:>3.dim} {bar:20.cyan} {pos}
 
 /// The progress of one command; clones share it.
 #[derive(Clone, Debug)]
-pub struct Progress(ProgressBar);
+pub(crate) struct Progress(ProgressBar);
 
 /// Clears the progress line even if a signal cancels the command.
 struct ClearOnDrop<'a>(&'a Progress);
@@ -27,7 +27,7 @@ impl Drop for ClearOnDrop<'_> {
 
 impl Progress {
     /// Creates a spinner with `message`, which is hidden at first.
-    pub fn new(message: &str) -> Self {
+    pub(crate) fn new(message: &str) -> Self {
         let progress = Self(ProgressBar::hidden().with_style(progress_style(SPINNER_TEMPLATE)));
         progress.0.set_message(message.to_owned());
         progress
@@ -35,7 +35,7 @@ impl Progress {
 
     /// Awaits `work`. If `visible` is set, draws the progress after a short delay and until the work
     /// finishes.
-    pub async fn show_during<T>(&self, visible: bool, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn show_during<T>(&self, visible: bool, work: impl Future<Output = T>) -> T {
         let draw = async {
             let _clear = ClearOnDrop(self);
             tokio::time::sleep(DISPLAY_DELAY).await;
@@ -52,7 +52,7 @@ impl Progress {
     }
 
     /// Shows a bar with `done` of `steps` completed, and `message` as the description of the current step.
-    pub fn set_step(&self, done: usize, steps: usize, message: &str) {
+    pub(crate) fn set_step(&self, done: usize, steps: usize, message: &str) {
         self.0.set_style(progress_style(BAR_TEMPLATE));
         self.0.set_length(steps as u64);
         self.0.set_position(done as u64);
@@ -60,7 +60,7 @@ impl Progress {
     }
 
     /// Shows a bar that is `percent` full, followed by `message`.
-    pub fn set_percent(&self, percent: u64, message: &str) {
+    pub(crate) fn set_percent(&self, percent: u64, message: &str) {
         self.0.set_style(progress_style(PERCENT_TEMPLATE));
         self.0.update(|state| {
             state.set_len(100);
@@ -70,18 +70,18 @@ impl Progress {
     }
 
     /// Replaces the bar by a spinner with `message`.
-    pub fn set_waiting(&self, message: &str) {
+    pub(crate) fn set_waiting(&self, message: &str) {
         self.0.set_style(progress_style(SPINNER_TEMPLATE));
         self.0.set_message(Line::plain(message).render(false));
     }
 
     /// Hides the progress line while `print` runs.
-    pub fn suspend(&self, print: impl FnOnce()) {
+    pub(crate) fn suspend(&self, print: impl FnOnce()) {
         self.0.suspend(print);
     }
 
     /// Removes the progress line, so that other output can be printed.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.0.finish_and_clear();
     }
 }

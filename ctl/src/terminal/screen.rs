@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 
 /// A snapshot of the size and capabilities of standard output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Screen {
+pub(crate) struct Screen {
     pub columns: usize,
     pub rows: usize,
     pub colour: bool,
@@ -17,7 +17,7 @@ pub struct Screen {
 
 impl Screen {
     /// A pipe or a file, in which nothing is truncated, wrapped or coloured.
-    pub const PIPE: Self = Self {
+    pub(crate) const PIPE: Self = Self {
         columns: usize::MAX,
         rows: usize::MAX,
         colour: false,
@@ -26,7 +26,7 @@ impl Screen {
     };
 
     /// Detects the current size and capabilities of standard output.
-    pub fn detect() -> Self {
+    pub(crate) fn detect() -> Self {
         if !std::io::stdout().is_terminal() {
             return Self::PIPE;
         }
@@ -44,22 +44,22 @@ impl Screen {
     }
 
     /// Returns true if the output is not a terminal.
-    pub fn is_pipe(&self) -> bool {
+    pub(crate) fn is_pipe(&self) -> bool {
         *self == Self::PIPE
     }
 
     /// Returns the marker for truncated text.
-    pub fn ellipsis(&self) -> &'static str {
+    pub(crate) fn ellipsis(&self) -> &'static str {
         if self.unicode { "…" } else { "..." }
     }
 
     /// Truncates `line` to the width of the screen.
-    pub fn fit(&self, line: Line) -> Line {
+    pub(crate) fn fit(&self, line: Line) -> Line {
         line.truncate(self.columns, self.ellipsis())
     }
 
     /// Joins the lines into printable text, without a final newline.
-    pub fn render(&self, lines: &[Line]) -> String {
+    pub(crate) fn render(&self, lines: &[Line]) -> String {
         lines.iter().map(|line| line.render(self.colour)).collect::<Vec<_>>().join("\n")
     }
 }
@@ -77,7 +77,7 @@ pub(super) fn is_utf8_locale() -> bool {
 ///
 /// A terminal alone does not imply a human reader: `ssh -t HOST COMMAND` and `docker run -t` start no job,
 /// and mix standard error into the output that a script reads.
-pub fn is_interactive_job() -> bool {
+pub(crate) fn is_interactive_job() -> bool {
     let is_foreground_job = || {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();

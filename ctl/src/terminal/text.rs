@@ -26,17 +26,17 @@ fn replace_controls(text: &str, escape: impl Fn(u32) -> String) -> String {
 }
 
 /// Escapes terminal control characters as `\u{1b}`. Newlines and tabs are kept.
-pub fn escape_controls(text: &str) -> String {
+pub(crate) fn escape_controls(text: &str) -> String {
     replace_controls(text, |c| format!("\\u{{{c:x}}}"))
 }
 
 /// Escapes terminal control characters as `\u001b`, which preserves the meaning of JSON text.
-pub fn escape_controls_in_json(text: &str) -> String {
+pub(crate) fn escape_controls_in_json(text: &str) -> String {
     replace_controls(text, |c| format!("\\u{c:04x}"))
 }
 
 /// Returns the width of `text` in terminal cells.
-pub fn display_width(text: &str) -> usize {
+pub(crate) fn display_width(text: &str) -> usize {
     console::measure_text_width(text)
 }
 
@@ -54,7 +54,7 @@ pub(super) fn fitting_prefix(text: &str, cells: usize) -> &str {
 
 /// Escapes `text` and wraps it into lines of at most `cells` terminal cells. A word is split only if it is
 /// longer than a line.
-pub fn wrap(text: &str, cells: usize) -> Vec<String> {
+pub(crate) fn wrap(text: &str, cells: usize) -> Vec<String> {
     // The widest character has to fit.
     let cells = cells.max(4);
     let text = escape_controls(text).replace(['\n', '\t'], " ");
@@ -115,7 +115,7 @@ fn wrap_command(command: &str, cells: usize) -> Option<Vec<String>> {
 }
 
 /// Escapes `text` and wraps only those of its lines that are wider than `cells`.
-pub fn wrap_lines(text: &str, cells: usize) -> Vec<String> {
+pub(crate) fn wrap_lines(text: &str, cells: usize) -> Vec<String> {
     let fit = |line: &str| -> Vec<String> {
         if display_width(line) <= cells {
             return vec![line.to_owned()];

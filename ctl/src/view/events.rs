@@ -6,7 +6,7 @@ use dm_proto::pb::{ClusterEvent, EventCause};
 const MAX_EVENTS: usize = 5;
 
 /// Renders the latest cluster events as a table, the newest first.
-pub fn render_events(events: &[ClusterEvent], now_ms: u64, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_events(events: &[ClusterEvent], now_ms: u64, screen: &Screen) -> Vec<Line> {
     let columns = [
         Column::text("MOVED", 0),
         Column::text("FROM", 3),

@@ -36,7 +36,7 @@ fn summarise_table(table: &ChangedTable) -> String {
 }
 
 /// Renders the output of `binlog show`.
-pub fn render_failed_transactions(task: &str, all: &[FailedTransaction], screen: &Screen) -> String {
+pub(crate) fn render_failed_transactions(task: &str, all: &[FailedTransaction], screen: &Screen) -> String {
     let mut blocks = Vec::new();
     if all.is_empty() {
         blocks.push(paragraph(

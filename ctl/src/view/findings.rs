@@ -23,7 +23,7 @@ fn severity_label(severity: Severity) -> (&'static str, Tone) {
 }
 
 /// Counts the findings by severity, as in `1 critical, 2 warnings`. The line is empty if there are none.
-pub fn severity_counts(findings: &[Finding]) -> Line {
+pub(super) fn severity_counts(findings: &[Finding]) -> Line {
     let mut line = Line::default();
     for severity in [Severity::Critical, Severity::Warning, Severity::Notice] {
         let text = match (findings.iter().filter(|f| f.severity() == severity).count(), severity) {
@@ -41,7 +41,7 @@ pub fn severity_counts(findings: &[Finding]) -> Line {
 
 /// Renders a finding with all its details. Commands are neither truncated nor wrapped, so that they can be
 /// copied.
-pub fn render_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     let mut lines = render_summary(finding, now_ms, screen);
     lines.extend(render_detail("cause", strip_locations(&finding.cause), MAX_CAUSE_LINES, screen));
     lines.extend(render_detail("at", &finding.place, usize::MAX, screen));
@@ -57,7 +57,7 @@ pub fn render_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Li
 }
 
 /// Renders the summary of a finding, a shortened cause and the first remedy.
-pub fn render_brief_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_brief_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     let mut lines = render_summary(finding, now_ms, screen);
     lines.extend(render_detail("cause", strip_locations(&finding.cause), MAX_BRIEF_LINES, screen));
     lines.extend(render_skip(finding, MAX_BRIEF_LINES, screen));

@@ -18,7 +18,7 @@ const MAX_ERROR_LINES: usize = 2;
 
 /// The state of `dmctl top`: the latest responses and the scroll position.
 #[derive(Default)]
-pub struct LiveView {
+pub(crate) struct LiveView {
     /// The latest overview and the time at which it arrived.
     pub overview: Option<(GetOverviewResponse, Instant)>,
     pub events: Vec<ClusterEvent>,
@@ -30,7 +30,7 @@ pub struct LiveView {
 }
 
 impl LiveView {
-    pub fn scroll(&mut self, key: Key, screen: &Screen) {
+    pub(crate) fn scroll(&mut self, key: Key, screen: &Screen) {
         let page = screen.rows.saturating_sub(4).max(1);
         self.first_line = match key {
             Key::Up => self.first_line.saturating_sub(1),
@@ -44,12 +44,12 @@ impl LiveView {
     }
 
     /// Renders the entire view without scrolling, for a pipe.
-    pub fn render_all(&self, screen: &Screen) -> String {
+    pub(crate) fn render_all(&self, screen: &Screen) -> String {
         screen.render(&join_blocks([self.render_header(screen), self.render_body(screen)]))
     }
 
     /// Renders one screen: the header, the visible part of the body and the key help.
-    pub fn render_frame(&mut self, screen: &Screen) -> Vec<Line> {
+    pub(crate) fn render_frame(&mut self, screen: &Screen) -> Vec<Line> {
         let mut lines = self.render_header(screen);
         lines.push(Line::default());
 

@@ -14,7 +14,7 @@ const COLUMNS: [Column; 5] = [
 ];
 
 /// Renders a progress bar for each load and for up to `max_tables` of its unfinished tables.
-pub fn render_loads(overview: &GetOverviewResponse, max_tables: usize, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_loads(overview: &GetOverviewResponse, max_tables: usize, screen: &Screen) -> Vec<Line> {
     let loads = overview.subtasks.iter().filter_map(|subtask| Some((subtask, subtask.load.as_ref()?)));
     let rows = loads.clone().flat_map(|(subtask, load)| load_rows(subtask, load, max_tables, screen));
     let mut lines = Grid::new(COLUMNS, rows).render(screen);

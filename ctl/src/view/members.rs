@@ -7,7 +7,7 @@ use crate::terminal::{Column, Grid, Line, Screen, Tone, format_age, format_bytes
 use dm_proto::pb::{GetOverviewResponse, MasterView, WorkerView};
 
 /// Renders `cluster status`.
-pub fn render_cluster(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_cluster(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
     let summary = overview.failure_tolerance.map(|failures| {
         let (tone, text) = match failures {
             0 => (Tone::Warning, "no further master failure".to_owned()),
@@ -26,7 +26,7 @@ pub fn render_cluster(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Li
     ])
 }
 
-pub fn render_workers(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_workers(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
     let columns = [
         Column::text("WORKER", 0),
         Column::text("STATE", 0),
@@ -58,7 +58,7 @@ pub fn render_workers(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Li
     Grid::new(columns, overview.workers.iter().map(row)).render(screen)
 }
 
-pub fn render_masters(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_masters(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
     let columns = [
         Column::text("MASTER", 0),
         Column::text("STATE", 0),
@@ -101,7 +101,7 @@ pub fn render_masters(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Li
 }
 
 /// Counts the online members, as in `3/3 masters, 1/2 workers`.
-pub fn online_counts(overview: &GetOverviewResponse) -> Line {
+pub(super) fn online_counts(overview: &GetOverviewResponse) -> Line {
     let part = |online: usize, all: usize, noun: &str| {
         Line::styled(
             if online == all { Tone::Plain } else { Tone::Warning },

@@ -1,7 +1,7 @@
 //! Renders the masters' overview of the cluster, diffs and cutovers for a terminal.
 
 mod blocks;
-pub mod cutover;
+pub(crate) mod cutover;
 mod diff;
 mod events;
 mod failed_transaction;
@@ -15,10 +15,10 @@ mod standby;
 mod subtasks;
 mod verification;
 
-pub use diff::{render_diff, render_repair_plan};
-pub use failed_transaction::render_failed_transactions;
-pub use findings::render_finding;
-pub use live::LiveView;
-pub use members::render_cluster;
-pub use pages::{render_doctor_report, render_plain_findings, render_status};
-pub use quorum::render_quorum_loss;
+pub(crate) use diff::{render_diff, render_repair_plan};
+pub(crate) use failed_transaction::render_failed_transactions;
+pub(crate) use findings::render_finding;
+pub(crate) use live::LiveView;
+pub(crate) use members::render_cluster;
+pub(crate) use pages::{render_doctor_report, render_plain_findings, render_status};
+pub(crate) use quorum::render_quorum_loss;

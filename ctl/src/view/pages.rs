@@ -27,7 +27,7 @@ fn render_findings(all: &[Finding], now_ms: u64, screen: &Screen) -> Vec<Line> {
 }
 
 /// Renders `query-status` for a terminal: findings, subtasks, loads and verification.
-pub fn render_status(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> String {
+pub(crate) fn render_status(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> String {
     let max_tables = if show_details { usize::MAX } else { MAX_TABLES_PER_SUBTASK };
     screen.render(&join_blocks([
         render_findings(&overview.findings, overview.now_ms, screen),
@@ -38,13 +38,13 @@ pub fn render_status(overview: &GetOverviewResponse, show_details: bool, screen:
 }
 
 /// Renders the findings as plain text, which follows the status table in a pipe.
-pub fn render_plain_findings(overview: &GetOverviewResponse) -> String {
+pub(crate) fn render_plain_findings(overview: &GetOverviewResponse) -> String {
     Screen::PIPE.render(&render_findings(&overview.findings, overview.now_ms, &Screen::PIPE))
 }
 
 /// Renders the report of `doctor`: the findings, the checked objects and the totals. The totals come last to
 /// stay on the screen.
-pub fn render_doctor_report(response: &DiagnoseResponse, now_ms: u64, screen: &Screen) -> String {
+pub(crate) fn render_doctor_report(response: &DiagnoseResponse, now_ms: u64, screen: &Screen) -> String {
     let mut examined = vec![Line::styled(Tone::Faint, "CHECKED")];
     for object in &response.examined {
         let parts = wrap(object, screen.columns.saturating_sub(4)).into_iter().enumerate();

@@ -7,7 +7,7 @@ use crate::terminal::{Column, Grid, Line, Screen, Tone, format_duration};
 use dm_proto::pb::{Finding, GetOverviewResponse, PeerContact, Severity};
 
 /// Renders the `quorum_loss` of a response, with the consequence and the advice from its error.
-pub fn render_quorum_loss(response: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_quorum_loss(response: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
     let (Some(loss), Some(error)) = (&response.quorum_loss, ErrorParts::parse(&response.msg)) else {
         return paragraph(Tone::Bad, &response.msg, screen);
     };

@@ -7,7 +7,7 @@ use dm_proto::pb::{GetOverviewResponse, StandbyState};
 const MAX_LISTED_SOURCES: usize = 5;
 
 /// Renders nothing for a cluster without sources, and for masters of an earlier version.
-pub fn render_standby(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_standby(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
     let Some(standby) = &overview.standby else { return Vec::new() };
     let (tone, text) = match standby.state() {
         StandbyState::StandbyReady => {

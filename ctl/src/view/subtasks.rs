@@ -47,7 +47,11 @@ fn state_tone(state: SubtaskState) -> Tone {
 
 /// Renders one row per subtask, starting with those that need attention. `show_details` adds the target, the
 /// GTID set, and the reason why a subtask is not synced.
-pub fn render_subtasks(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_subtasks(
+    overview: &GetOverviewResponse,
+    show_details: bool,
+    screen: &Screen,
+) -> Vec<Line> {
     let mut subtasks: Vec<&SubtaskView> = overview.subtasks.iter().collect();
     subtasks.sort_by_key(|s| (attention_rank(s.state()), &s.task, &s.source));
     let rows = subtasks.iter().map(|s| subtask_row(s, overview.now_ms, show_details));

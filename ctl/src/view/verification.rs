@@ -22,7 +22,11 @@ const VERIFICATION_COLUMNS: [Column; 4] = [
 
 /// Renders the running diffs, then the table counts of each subtask with up to `max_tables` of its unverified
 /// tables.
-pub fn render_verification(overview: &GetOverviewResponse, max_tables: usize, screen: &Screen) -> Vec<Line> {
+pub(super) fn render_verification(
+    overview: &GetOverviewResponse,
+    max_tables: usize,
+    screen: &Screen,
+) -> Vec<Line> {
     let diffs = overview.subtasks.iter().filter_map(|subtask| Some((subtask, subtask.diff.as_ref()?)));
     let running = diffs.filter(|(_, diff)| diff.stage() == DiffStage::DiffRunning);
     let rows = running.clone().map(|(subtask, diff)| diff_row(subtask, diff, screen));

@@ -53,7 +53,7 @@ async fn diff(master: &FakeMaster, flags: &str, input: &str) -> DmctlOutput {
 }
 
 /// Returns the exit code, followed by the named fields of the only JSON document.
-pub fn code_and_fields(run: &DmctlOutput, names: &[&str]) -> Value {
+pub(crate) fn code_and_fields(run: &DmctlOutput, names: &[&str]) -> Value {
     let document: Value = serde_json::from_str(&run.out).expect(&run.err);
     [json!(run.code)].into_iter().chain(names.iter().map(|name| document[name].clone())).collect()
 }

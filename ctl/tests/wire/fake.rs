@@ -9,11 +9,12 @@ use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
 /// The error of a master that cannot reach a leader.
-pub const NO_LEADER: &str = "[code=38043:class=dm-master:scope=internal:level=high], Message: no leader";
+pub(crate) const NO_LEADER: &str =
+    "[code=38043:class=dm-master:scope=internal:level=high], Message: no leader";
 
 /// A fake master, which serves until the test's runtime shuts down.
 #[derive(Clone, Default)]
-pub struct FakeMaster {
+pub(crate) struct FakeMaster {
     /// A description of each request received.
     pub calls: Arc<Mutex<Vec<String>>>,
     /// The number of upcoming requests to reject as unavailable.
@@ -32,7 +33,7 @@ pub struct FakeMaster {
 
 impl FakeMaster {
     /// Starts serving on a free local port and returns its address.
-    pub async fn serve(&self) -> SocketAddr {
+    pub(crate) async fn serve(&self) -> SocketAddr {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
@@ -41,7 +42,7 @@ impl FakeMaster {
         address
     }
 
-    pub fn calls(&self) -> Vec<String> {
+    pub(crate) fn calls(&self) -> Vec<String> {
         self.calls.lock().clone()
     }
 

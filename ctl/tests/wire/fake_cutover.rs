@@ -4,10 +4,10 @@ use dm_proto::pb::{self, CutoverOp, CutoverStage, CutoverStage::*};
 use std::collections::VecDeque;
 use tonic::Status;
 
-pub const OPEN_SQL: &str = "ALTER USER `app`@`%` ACCOUNT UNLOCK";
+pub(crate) const OPEN_SQL: &str = "ALTER USER `app`@`%` ACCOUNT UNLOCK";
 
 #[derive(Default)]
-pub struct FakeCutover {
+pub(crate) struct FakeCutover {
     pub current: pb::Cutover,
     pub checks: Vec<pb::CutoverCheck>,
     /// Each request that waits takes the next stage, or fails.
@@ -22,21 +22,21 @@ pub struct FakeCutover {
 }
 
 impl FakeCutover {
-    pub fn enter(&mut self, stage: CutoverStage) {
+    pub(crate) fn enter(&mut self, stage: CutoverStage) {
         let text = format!("entered {}", stage.label());
         self.current.set_stage(stage);
         self.current.timeline.push(pb::CutoverEvent { at_ms: 1, stage: stage.into(), text });
         self.current.pause_ms = stage.is_settled().then_some(420);
     }
 
-    pub fn start(&mut self, options: Option<pb::CutoverOptions>) {
+    pub(crate) fn start(&mut self, options: Option<pb::CutoverOptions>) {
         let id = self.current.id + 1;
         self.current =
             pb::Cutover { id, task: "t1".into(), options, servers: servers(), ..Default::default() };
         self.enter(CutoverPreparing);
     }
 
-    pub fn operate(
+    pub(crate) fn operate(
         &mut self,
         request: pb::OperateCutoverRequest,
     ) -> Result<pb::OperateCutoverResponse, Status> {
@@ -65,7 +65,7 @@ impl FakeCutover {
         })
     }
 
-    pub fn get(&mut self, request: &pb::GetCutoverRequest) -> Result<pb::GetCutoverResponse, Status> {
+    pub(crate) fn get(&mut self, request: &pb::GetCutoverRequest) -> Result<pb::GetCutoverResponse, Status> {
         if request.wait_ms > 0 {
             match self.steps.pop_front() {
                 Some(step) => self.enter(step?),

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use tonic::Status;
 
 #[derive(Default)]
-pub struct FakeDiffs {
+pub(crate) struct FakeDiffs {
     pub current: pb::GetDiffResponse,
     /// The results of the diffs that will be started.
     pub results: VecDeque<pb::GetDiffResponse>,
@@ -18,7 +18,7 @@ pub struct FakeDiffs {
 }
 
 impl FakeDiffs {
-    pub fn operate(&mut self, request: pb::OperateDiffRequest) -> pb::OperateDiffResponse {
+    pub(crate) fn operate(&mut self, request: pb::OperateDiffRequest) -> pb::OperateDiffResponse {
         if request.op() == DiffOp::Stop {
             self.current.set_stage(DiffStage::DiffStopped);
         } else if let Some(result) = self.results.pop_front() {
@@ -30,7 +30,7 @@ impl FakeDiffs {
         pb::OperateDiffResponse { result: true, id: self.current.id, ..Default::default() }
     }
 
-    pub fn get(&mut self, request: &pb::GetDiffRequest) -> Result<pb::GetDiffResponse, Status> {
+    pub(crate) fn get(&mut self, request: &pb::GetDiffRequest) -> Result<pb::GetDiffResponse, Status> {
         self.waits.send_modify(|waits| *waits += u32::from(request.wait_ms > 0));
         let current = || Ok(pb::GetDiffResponse { result: true, ..self.current.clone() });
         let mut response = self.responses.pop_front().unwrap_or_else(current)?;
@@ -39,7 +39,7 @@ impl FakeDiffs {
     }
 
     /// Returns a script of two pages without a final newline.
-    pub fn sql(&self, request: &pb::GetDiffSqlRequest) -> pb::GetDiffSqlResponse {
+    pub(crate) fn sql(&self, request: &pb::GetDiffSqlRequest) -> pb::GetDiffSqlResponse {
         let (sql, next_page) = match request.page {
             0 => ("DO ".to_owned(), 7),
             page => (format!("{page}; -- {}", request.source), 0),

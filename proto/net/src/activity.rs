@@ -6,14 +6,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The time allowed between accepting a connection and receiving the headers of its first request.
-pub const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time allowed between a response and the headers of the next request. It exceeds the idle timeout of
 /// Prometheus, so that the client closes first.
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
 
 /// Classifies a connection for eviction from a full port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConnectionState {
+pub(crate) enum ConnectionState {
     /// The client has not sent its first request, or is in the middle of a request body.
     Silent,
     /// All requests have been answered.
@@ -24,14 +24,14 @@ pub enum ConnectionState {
 
 /// The state of a connection, and the time of its last change.
 #[derive(Clone, Copy, Debug)]
-pub struct LastState {
+pub(crate) struct LastState {
     pub state: ConnectionState,
     pub since: Instant,
 }
 
 /// The request activity of one connection, shared by the listener, the connection and its requests.
 #[derive(Debug)]
-pub struct Activity {
+pub(crate) struct Activity {
     state: Mutex<State>,
     /// Cancelled when the connection is evicted.
     pub evicted: CancellationToken,
@@ -51,7 +51,7 @@ struct State {
 
 impl Activity {
     /// Starts tracking a newly accepted connection.
-    pub fn new() -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         let state = State {
             has_sent_request: false,
             is_member: false,
@@ -67,7 +67,7 @@ impl Activity {
     }
 
     /// Classifies the connection for eviction.
-    pub fn last_state(&self) -> LastState {
+    pub(crate) fn last_state(&self) -> LastState {
         let state = self.state();
         let connection_state = if state.is_member || state.requests > state.awaited_bodies {
             ConnectionState::InUse
@@ -81,7 +81,7 @@ impl Activity {
 
     /// Returns when the connection times out if there is no further activity. The deadline never moves
     /// earlier.
-    pub fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         let state = self.state();
         if state.is_member || state.requests > 0 {
             Instant::now() + IDLE_TIMEOUT
@@ -93,34 +93,34 @@ impl Activity {
     }
 
     /// Returns whether the client has sent at least one request.
-    pub fn has_sent_request(&self) -> bool {
+    pub(crate) fn has_sent_request(&self) -> bool {
         self.state().has_sent_request
     }
 
     /// Returns whether the peer is a master or worker.
-    pub fn is_member(&self) -> bool {
+    pub(crate) fn is_member(&self) -> bool {
         self.state().is_member
     }
 
     /// Marks the peer as a cluster member, whose connection times out only if HTTP/2 pings go unanswered.
-    pub fn set_member(&self) {
+    pub(crate) fn set_member(&self) {
         self.state().is_member = true;
     }
 
     /// Counts a request as in progress until the guard is dropped.
-    pub fn begin_request(self: &Arc<Self>) -> ActivityGuard {
+    pub(crate) fn begin_request(self: &Arc<Self>) -> ActivityGuard {
         self.state().has_sent_request = true;
         ActivityGuard::new(self, |state| &mut state.requests)
     }
 
     /// Counts a request as waiting for body data until the guard is dropped.
-    pub fn begin_body_wait(self: &Arc<Self>) -> ActivityGuard {
+    pub(crate) fn begin_body_wait(self: &Arc<Self>) -> ActivityGuard {
         ActivityGuard::new(self, |state| &mut state.awaited_bodies)
     }
 }
 
 /// Increments a counter of an [`Activity`] for as long as it lives.
-pub struct ActivityGuard {
+pub(crate) struct ActivityGuard {
     activity: Arc<Activity>,
     counter: fn(&mut State) -> &mut usize,
 }

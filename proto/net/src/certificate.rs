@@ -7,7 +7,7 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
 /// Parses the certificates in PEM data. Fails with `make_error()` if the data is invalid or has no
 /// certificate.
-pub fn parse_certificates(
+pub(crate) fn parse_certificates(
     pem: &[u8],
     make_error: impl Fn() -> Error,
 ) -> Result<Vec<CertificateDer<'static>>, Error> {
@@ -20,7 +20,7 @@ pub fn parse_certificates(
 }
 
 /// Returns the first common name of a certificate, or an empty string if it has none.
-pub fn common_name(certificate: &CertificateDer<'_>) -> String {
+pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> String {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return String::new() };
     let name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     name.unwrap_or_default().to_owned()
@@ -28,7 +28,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> String {
 
 /// The certificate of a chain that expires first.
 #[derive(Default)]
-pub struct FirstExpiry {
+pub(crate) struct FirstExpiry {
     /// The time since the Unix epoch.
     pub time: Duration,
     /// The certificate's subject, if it belongs to a CA.
@@ -37,7 +37,7 @@ pub struct FirstExpiry {
 
 /// Finds the first certificate to expire on the path from `chain[0]` to one of `roots`. Other roots, such as the previous
 /// CA during a rotation, do not count.
-pub fn first_expiry(chain: &[CertificateDer<'_>], roots: &[CertificateDer<'_>]) -> FirstExpiry {
+pub(crate) fn first_expiry(chain: &[CertificateDer<'_>], roots: &[CertificateDer<'_>]) -> FirstExpiry {
     let parsed = chain.iter().chain(roots).filter_map(|der| X509Certificate::from_der(der).ok());
     let certificates: Vec<X509Certificate<'_>> = parsed.map(|(_, certificate)| certificate).collect();
     let Some((mut current, issuers)) = certificates.split_first() else { return FirstExpiry::default() };

@@ -20,7 +20,7 @@ use crate::{
 
 /// The connector that tonic uses for authenticated connections.
 #[derive(Clone)]
-pub enum Connector {
+pub(crate) enum Connector {
     /// Uses TLS with the current certificates.
     Tls(Arc<Credentials>),
     /// Uses plaintext after the join token handshake.

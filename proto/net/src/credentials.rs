@@ -16,7 +16,7 @@ use crate::tls_context::{PemFiles, TlsContext};
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Certificates in use.
-pub struct Credentials {
+pub(crate) struct Credentials {
     pub config: TlsConfig,
     /// Whether the certificate must also be valid for a server.
     is_server: bool,
@@ -30,25 +30,25 @@ pub struct Credentials {
 impl Credentials {
     /// Reads and validates the certificate files. With `is_server`, the certificate must also be valid for a
     /// server.
-    pub fn load(config: &TlsConfig, is_server: bool) -> Result<Self, Error> {
+    pub(crate) fn load(config: &TlsConfig, is_server: bool) -> Result<Self, Error> {
         let loaded = PemFiles::read(config)?;
         let tls_context = RwLock::new(Arc::new(TlsContext::new(config, &loaded, is_server)?));
         Ok(Self { config: config.clone(), is_server, loaded, tls_context, stale: AtomicBool::new(false) })
     }
 
     /// Returns the TLS configuration for a new connection.
-    pub fn tls_context(&self) -> Arc<TlsContext> {
+    pub(crate) fn tls_context(&self) -> Arc<TlsContext> {
         self.tls_context.read().clone()
     }
 
     /// Returns whether the last reload failed, so that the previous certificates remain in use.
-    pub fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.stale.load(Ordering::Relaxed)
     }
 
     /// Polls the certificate files forever and reloads them for new connections. While the files are invalid,
     /// the previous certificates remain in use and [`Self::is_stale`] is true.
-    pub async fn watch_files(self: &Arc<Self>) -> std::convert::Infallible {
+    pub(crate) async fn watch_files(self: &Arc<Self>) -> std::convert::Infallible {
         let mut last = Ok(self.loaded.clone());
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;

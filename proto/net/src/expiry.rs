@@ -9,10 +9,10 @@ use crate::slots::Slot;
 
 /// The time after its deadline in which a connection can close gracefully or receive more of its last
 /// response.
-pub const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(10);
+pub(crate) const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Fails the reads and writes of a connection that has been evicted or has timed out.
-pub struct Expiry {
+pub(crate) struct Expiry {
     slot: Slot,
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     timer: Pin<Box<Sleep>>,
@@ -24,7 +24,7 @@ pub struct Expiry {
 impl Expiry {
     /// Starts tracking the connection in `slot`. It is closed after `max_lifetime`, if set, regardless of
     /// activity.
-    pub fn new(slot: Slot, max_lifetime: Option<Duration>) -> Self {
+    pub(crate) fn new(slot: Slot, max_lifetime: Option<Duration>) -> Self {
         let now = Instant::now();
         let evicted = Box::pin(slot.activity.evicted.clone().cancelled_owned());
         Self {
@@ -37,13 +37,13 @@ impl Expiry {
     }
 
     /// Records a successful write, which extends the deadline while a response is being sent.
-    pub fn record_write(&mut self) {
+    pub(crate) fn record_write(&mut self) {
         self.last_write = Instant::now();
     }
 
     /// Fails if the connection has been evicted or has timed out. Otherwise arranges for the task to be woken
     /// when that happens.
-    pub fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    pub(crate) fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let activity = &self.slot.activity;
         if activity.evicted.is_cancelled() || self.evicted.as_mut().poll(cx).is_ready() {
             return Err(io::Error::new(

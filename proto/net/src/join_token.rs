@@ -11,7 +11,7 @@ use crate::{Caller, Peer, PeerIdentity};
 
 /// A program's join tokens.
 #[derive(Debug)]
-pub struct JoinToken {
+pub(crate) struct JoinToken {
     pub tokens: JoinTokens,
     /// Whether peers without a token are accepted.
     pub optional: bool,
@@ -19,14 +19,19 @@ pub struct JoinToken {
 
 impl JoinToken {
     /// Reads and validates the token file.
-    pub fn load(config: &JoinTokenConfig) -> Result<Self, Error> {
+    pub(crate) fn load(config: &JoinTokenConfig) -> Result<Self, Error> {
         Ok(Self { tokens: config.read()?, optional: config.optional })
     }
 
     /// Returns `caller` unchanged if it has a valid token or the token is optional. Otherwise downgrades it
     /// to a viewer, so that health probes and Prometheus need no token, or fails if the request was
     /// forwarded.
-    pub fn authorize(&self, caller: Caller, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Error> {
+    pub(crate) fn authorize(
+        &self,
+        caller: Caller,
+        peer: &Peer,
+        headers: &HeaderMap,
+    ) -> Result<Caller, Error> {
         if self.optional || peer.identity == PeerIdentity::JoinToken {
             return Ok(caller);
         }
@@ -51,7 +56,7 @@ impl JoinToken {
 }
 
 /// Returns whether the headers mark the request as forwarded by a master.
-pub fn is_forwarded(headers: &HeaderMap) -> bool {
+pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(HOPS) || headers.contains_key(CALLER)
 }
 

@@ -28,6 +28,6 @@ pub fn should_log(peer: &str, event: &'static str) -> bool {
 }
 
 /// Strips the port from `host:port`, because a client uses a different port for each attempt.
-pub fn host_of(address: &str) -> &str {
+pub(crate) fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }

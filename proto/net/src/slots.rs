@@ -17,14 +17,14 @@ const MAX_CONNECTIONS: usize = 4096;
 const MIN_EVICTION_AGE: Duration = Duration::from_millis(100);
 
 /// The connections of one port.
-pub struct Slots {
+pub(crate) struct Slots {
     capacity: usize,
     open: Mutex<BTreeMap<u64, Arc<Activity>>>,
     freed: Notify,
 }
 
 /// One connection's share of the limit. Dropping it frees the slot.
-pub struct Slot {
+pub(crate) struct Slot {
     slots: Arc<Slots>,
     id: u64,
     pub activity: Arc<Activity>,
@@ -33,7 +33,7 @@ pub struct Slot {
 impl Slots {
     /// Limits a port to a quarter of the process's file descriptors. A master has two ports, so at least half
     /// remain for the log, snapshots and outgoing connections.
-    pub fn by_descriptor_limit() -> Arc<Self> {
+    pub(crate) fn by_descriptor_limit() -> Arc<Self> {
         let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
         let capacity = (limit.unwrap_or(usize::MAX) / 4).clamp(1, MAX_CONNECTIONS);
         Arc::new(Self { capacity, open: Mutex::default(), freed: Notify::new() })
@@ -45,7 +45,7 @@ impl Slots {
 
     /// Acquires a slot for a new connection. If the port is full, evicts an inactive connection or waits
     /// until there is one. This method is cancel-safe.
-    pub async fn acquire(self: &Arc<Self>) -> Slot {
+    pub(crate) async fn acquire(self: &Arc<Self>) -> Slot {
         loop {
             if let Some(slot) = self.try_acquire() {
                 return slot;
@@ -75,7 +75,7 @@ impl Slots {
     }
 
     /// Evicts an inactive connection if there is one, and waits briefly for a slot to be freed.
-    pub async fn evict_one(&self) {
+    pub(crate) async fn evict_one(&self) {
         let freed = self.freed.notified();
         if let Some(activity) = self.eviction_candidate() {
             activity.evicted.cancel();

@@ -21,7 +21,7 @@ use crate::{
 
 /// The contents of `ssl-ca`, `ssl-cert` and `ssl-key`.
 #[derive(Clone, PartialEq, Eq)]
-pub struct PemFiles {
+pub(crate) struct PemFiles {
     ca: Vec<u8>,
     cert: Vec<u8>,
     key: Vec<u8>,
@@ -29,7 +29,7 @@ pub struct PemFiles {
 
 impl PemFiles {
     /// Reads the CA, certificate and key files.
-    pub fn read(config: &TlsConfig) -> Result<Self, Error> {
+    pub(crate) fn read(config: &TlsConfig) -> Result<Self, Error> {
         let read = |key: &str, path: &Path| {
             std::fs::read(path)
                 .map_err(|error: io::Error| tls_file_error(key, path, "cannot be read").with_cause(error))
@@ -48,7 +48,7 @@ fn tls_file_error(key: &str, path: &Path, problem: &str) -> Error {
 }
 
 /// The rustls configurations for incoming and outgoing connections.
-pub struct TlsContext {
+pub(crate) struct TlsContext {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
     /// When the first certificate of the chain expires, as time since the Unix epoch.
@@ -60,7 +60,7 @@ pub struct TlsContext {
 impl TlsContext {
     /// Builds the configurations after verifying the certificate as a peer would. With `is_server`, the
     /// certificate must also be valid for a server.
-    pub fn new(config: &TlsConfig, files: &PemFiles, is_server: bool) -> Result<Self, Error> {
+    pub(crate) fn new(config: &TlsConfig, files: &PemFiles, is_server: bool) -> Result<Self, Error> {
         let cert_error = |problem: &str| tls_file_error("ssl-cert", &config.cert, problem);
         let provider = crypto_provider();
 

@@ -5,7 +5,7 @@ use rustls::{AlertDescription as Alert, CertificateError as Certificate, Error, 
 
 /// Replaces the message of a TLS error with one that explains what to check. Other errors are returned
 /// unchanged.
-pub fn with_tls_hint(error: io::Error) -> io::Error {
+pub(crate) fn with_tls_hint(error: io::Error) -> io::Error {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let text = match tls {
         Some(tls) => describe_tls_error(tls),
@@ -21,7 +21,7 @@ pub fn with_tls_hint(error: io::Error) -> io::Error {
 
 /// Explains a TLS error in terms of the configuration keys. The caller must name the peer or file that "its
 /// certificate" refers to.
-pub fn describe_tls_error(error: &Error) -> String {
+pub(crate) fn describe_tls_error(error: &Error) -> String {
     let text = match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the peer does not use TLS: remove `ssl-ca`, `ssl-cert` and `ssl-key`, or set them on the \

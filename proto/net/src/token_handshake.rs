@@ -27,14 +27,18 @@ use crate::{
 
 /// Cannot be the start of HTTP or TLS. Together with the nonce it is as long as the HTTP/2 preface, so a
 /// server without this handshake responds immediately.
-pub const MAGIC: [u8; 8] = *b"\0dmjoin1";
+pub(crate) const MAGIC: [u8; 8] = *b"\0dmjoin1";
 
 type Nonce = [u8; 16];
 
 /// Performs the client side of the handshake. Returns `true` if `stream` is ready for HTTP, and `false` if
 /// the server does not support the handshake and the token is optional; the caller must then reconnect
 /// without it. Fails if the server has a different token or lacks a required one.
-pub async fn client_handshake(stream: &mut TcpStream, own: &JoinToken, server: &str) -> io::Result<bool> {
+pub(crate) async fn client_handshake(
+    stream: &mut TcpStream,
+    own: &JoinToken,
+    server: &str,
+) -> io::Result<bool> {
     let ours: Nonce = rand::random();
     stream.write_all(&[&MAGIC[..], &ours].concat()).await?;
     if read_array(stream).await? != MAGIC {
@@ -57,7 +61,7 @@ pub async fn client_handshake(stream: &mut TcpStream, own: &JoinToken, server: &
 
 /// Performs the server side of the handshake. Returns `true` if the client is authenticated and `false` if
 /// this process has no token. Fails on a wrong token.
-pub async fn server_handshake(
+pub(crate) async fn server_handshake(
     stream: &mut TcpStream,
     own: Option<&JoinToken>,
     client: &str,

@@ -17,7 +17,7 @@ use crate::certificate::common_name;
 /// Accepts every master or worker whose certificate is signed by a CA in `ssl-ca`. Host names are not compared, because any node may move to
 /// another host. A user's certificate is rejected by its purpose (`extendedKeyUsage = clientAuth`) or by `cert-allowed-cn`.
 #[derive(Debug)]
-pub struct NodeVerifier {
+pub(crate) struct NodeVerifier {
     pub roots: Arc<RootCertStore>,
     pub algorithms: WebPkiSupportedAlgorithms,
     /// The allowed common names of masters and workers. Empty allows any name.

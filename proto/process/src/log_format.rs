@@ -25,19 +25,19 @@ use tracing_subscriber::{
 const TIME_FORMAT: &str = "%Y/%m/%d %H:%M:%S%.3f %:z";
 
 /// Returns whether `metadata` describes a span whose fields are added to every line logged within it.
-pub fn is_context_span(metadata: &Metadata<'_>) -> bool {
+pub(crate) fn is_context_span(metadata: &Metadata<'_>) -> bool {
     metadata.is_span() && *metadata.level() == Level::ERROR
 }
 
 /// Writes one line for each event.
-pub struct LogLines<W> {
+pub(crate) struct LogLines<W> {
     json: bool,
     out: Mutex<W>,
 }
 
 impl<W: Write> LogLines<W> {
     /// Creates a layer that writes JSON lines to `out` if `json` is set, and text lines otherwise.
-    pub fn new(json: bool, out: W) -> Self {
+    pub(crate) fn new(json: bool, out: W) -> Self {
         Self { json, out: Mutex::new(out) }
     }
 }

@@ -11,7 +11,7 @@ const MAX_ROTATED_FILES: u32 = 7;
 
 /// Appends complete lines to a file. A full file is renamed to `FILE.1`, `FILE.1` to `FILE.2` and so on, and
 /// the oldest file is dropped.
-pub struct RotatingFile {
+pub(crate) struct RotatingFile {
     path: PathBuf,
     file: File,
     bytes: u64,
@@ -20,7 +20,7 @@ pub struct RotatingFile {
 
 impl RotatingFile {
     /// Opens the log file for appending, and creates it and its directory if necessary.
-    pub fn open(path: &Path) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory)?;
         }

@@ -54,7 +54,7 @@ async fn check_address(
 /// Handles a join request: updates the addresses of a known member, or adds a new member and makes it a voter
 /// once it has caught up. A follower only responds with the leader's address. A duplicate name or another
 /// cluster's id is reported in the response's `refused`, not as an error.
-pub async fn admit_member<M: Machine>(
+pub(crate) async fn admit_member<M: Machine>(
     raft: &Raft<TypeConfig, AppliedState<M>>,
     identity: &Identity,
     channels: &Channels,

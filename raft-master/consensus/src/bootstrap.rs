@@ -40,7 +40,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_JOIN_ADDRESSES: usize = 32;
 
 /// Brings this member into its cluster, and keeps its addresses in the membership up to date.
-pub struct Bootstrap<M: Machine> {
+pub(crate) struct Bootstrap<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
@@ -85,7 +85,7 @@ impl ListedMaster<'_> {
 impl<M: Machine> Bootstrap<M> {
     /// Makes this member a voter with its current addresses, then keeps checking its membership. Returns only
     /// after raising a fatal error, for example because the member was rejected or removed.
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut removal = RemovalDetector {
             identity: self.identity.clone(),
             channels: self.channels.clone(),

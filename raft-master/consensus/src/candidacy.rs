@@ -16,7 +16,7 @@ pub enum Eligibility {
 
 /// The reasons for which a member starts no election. It votes regardless.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Restrictions {
+pub(crate) struct Restrictions {
     /// The member has not ruled out yet that its data directory is a copy of a running member's.
     pub is_starting: bool,
     /// The operator has evicted the member. It still takes over if no other member can.
@@ -26,35 +26,35 @@ pub struct Restrictions {
 
 impl Restrictions {
     /// Returns whether the member may start an election.
-    pub fn allow_election(self) -> bool {
+    pub(crate) fn allow_election(self) -> bool {
         !self.is_starting && !self.is_evicted && self.eligibility == Eligibility::Eligible
     }
 
     /// Returns whether the member may start an election that no other member has won. That happens if it has the
     /// longest log among a bare majority.
-    pub fn allow_last_resort(self) -> bool {
+    pub(crate) fn allow_last_resort(self) -> bool {
         !self.is_starting && self.eligibility != Eligibility::Never
     }
 }
 
 /// Holds the restrictions, and keeps openraft's election timer consistent with them.
-pub struct Candidacy {
+pub(crate) struct Candidacy {
     restrictions: Mutex<Restrictions>,
     enable_timer: Box<dyn Fn(bool) + Send + Sync>,
 }
 
 impl Candidacy {
     /// Creates the candidacy of a member that is starting. The timer must be disabled.
-    pub fn new(enable_timer: impl Fn(bool) + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(enable_timer: impl Fn(bool) + Send + Sync + 'static) -> Self {
         let restrictions = Mutex::new(Restrictions { is_starting: true, ..Restrictions::default() });
         Self { restrictions, enable_timer: Box::new(enable_timer) }
     }
 
-    pub fn restrictions(&self) -> Restrictions {
+    pub(crate) fn restrictions(&self) -> Restrictions {
         *self.restrictions.lock()
     }
 
-    pub fn update(&self, change: impl FnOnce(&mut Restrictions)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Restrictions)) {
         let mut restrictions = self.restrictions.lock();
         change(&mut restrictions);
         (self.enable_timer)(restrictions.allow_election());

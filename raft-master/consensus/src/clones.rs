@@ -11,13 +11,13 @@ use crate::{
 
 /// One process that runs on the data directory of member `id`.
 #[derive(Debug, Clone, Copy)]
-pub struct MemberProcess {
+pub(crate) struct MemberProcess {
     pub id: u64,
     pub incarnation: u64,
 }
 
 /// Returns the reason to reject `process`, if another process of the same member responds at `address`.
-pub async fn find_original(
+pub(crate) async fn find_original(
     identity: &Identity,
     channels: &Channels,
     timeout: Duration,

@@ -14,21 +14,21 @@ use crate::types::{
 /// A peer message that lacks a required field or is inconsistent.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed Raft message: {0}")]
-pub struct Malformed(pub &'static str);
+pub(crate) struct Malformed(pub &'static str);
 
-pub fn log_id_to_pb(id: &LogId) -> pb::LogId {
+pub(crate) fn log_id_to_pb(id: &LogId) -> pb::LogId {
     pb::LogId { term: id.leader_id.term, index: id.index }
 }
 
-pub fn log_id_from_pb(id: pb::LogId) -> LogId {
+pub(crate) fn log_id_from_pb(id: pb::LogId) -> LogId {
     log_id(id.term, id.index)
 }
 
-pub fn vote_to_pb(vote: &Vote) -> pb::Vote {
+pub(crate) fn vote_to_pb(vote: &Vote) -> pb::Vote {
     pb::Vote { term: vote.leader_id.term, voted_for: vote.leader_id.voted_for, committed: vote.committed }
 }
 
-pub fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
+pub(crate) fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
     let vote = vote.ok_or(Malformed("the vote is missing"))?;
     if vote.committed {
         Ok(Vote::new_committed(vote.term, vote.voted_for))
@@ -37,7 +37,7 @@ pub fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
     }
 }
 
-pub fn node_to_pb(node: &PeerNode) -> pb::Node {
+pub(crate) fn node_to_pb(node: &PeerNode) -> pb::Node {
     pb::Node {
         name: node.name.clone(),
         peer_addr: node.peer_addr.clone(),
@@ -45,7 +45,7 @@ pub fn node_to_pb(node: &PeerNode) -> pb::Node {
     }
 }
 
-pub fn node_from_pb(node: pb::Node) -> PeerNode {
+pub(crate) fn node_from_pb(node: pb::Node) -> PeerNode {
     PeerNode { name: node.name, peer_addr: node.peer_addr, client_addr: node.client_addr }
 }
 
@@ -75,19 +75,19 @@ fn membership_from_pb(membership: pb::Membership) -> Result<Membership, Malforme
     Membership::new(configs, nodes).map_err(|_| Malformed("a voter in the membership has no address"))
 }
 
-pub fn stored_membership_to_pb(stored: &StoredMembership) -> pb::StoredMembership {
+pub(crate) fn stored_membership_to_pb(stored: &StoredMembership) -> pb::StoredMembership {
     pb::StoredMembership {
         log_id: stored.log_id().as_ref().map(log_id_to_pb),
         membership: Some(membership_to_pb(stored.membership())),
     }
 }
 
-pub fn stored_membership_from_pb(stored: pb::StoredMembership) -> Result<StoredMembership, Malformed> {
+pub(crate) fn stored_membership_from_pb(stored: pb::StoredMembership) -> Result<StoredMembership, Malformed> {
     let membership = membership_from_pb(stored.membership.unwrap_or_default())?;
     Ok(StoredMembership::new(stored.log_id.map(log_id_from_pb), membership))
 }
 
-pub fn entry_to_pb(entry: &Entry) -> pb::Entry {
+pub(crate) fn entry_to_pb(entry: &Entry) -> pb::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => pb::entry::Payload::Blank(true),
         EntryPayload::Normal(command) => pb::entry::Payload::Command(command.0.clone()),
@@ -96,7 +96,7 @@ pub fn entry_to_pb(entry: &Entry) -> pb::Entry {
     pb::Entry { log_id: Some(log_id_to_pb(&entry.log_id)), payload: Some(payload) }
 }
 
-pub fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
+pub(crate) fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
     let id = entry.log_id.map(log_id_from_pb).ok_or(Malformed("a log entry has no log id"))?;
 
     // An unknown kind of entry decodes to no payload. It must stop the member: skipping the entry would make
@@ -115,7 +115,7 @@ pub fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
 
 /// Converts the result of a request whose log ends at `last_sent`. Without a conflict's hint, the leader finds the
 /// matching entry by binary search.
-pub fn append_result_to_pb(
+pub(crate) fn append_result_to_pb(
     result: &AppendResult<TypeConfig>,
     last_sent: Option<LogId>,
 ) -> pb::AppendResponse {
@@ -131,7 +131,7 @@ pub fn append_result_to_pb(
 }
 
 /// Converts the response to a request for the entries after `previous`, up to `last_sent`.
-pub fn append_result_from_pb(
+pub(crate) fn append_result_from_pb(
     response: pb::AppendResponse,
     previous: Option<LogId>,
     last_sent: Option<LogId>,
@@ -149,7 +149,7 @@ pub fn append_result_from_pb(
 }
 
 /// Converts snapshot metadata, adding the length and checksum of `data`.
-pub fn snapshot_meta_to_pb(meta: &SnapshotMeta, cluster_id: &str, data: &[u8]) -> pb::SnapshotMeta {
+pub(crate) fn snapshot_meta_to_pb(meta: &SnapshotMeta, cluster_id: &str, data: &[u8]) -> pb::SnapshotMeta {
     pb::SnapshotMeta {
         last_log_id: meta.last_log_id.as_ref().map(log_id_to_pb),
         membership: Some(stored_membership_to_pb(&meta.last_membership)),
@@ -159,7 +159,7 @@ pub fn snapshot_meta_to_pb(meta: &SnapshotMeta, cluster_id: &str, data: &[u8]) -
     }
 }
 
-pub fn snapshot_meta_from_pb(meta: pb::SnapshotMeta) -> Result<SnapshotMeta, Malformed> {
+pub(crate) fn snapshot_meta_from_pb(meta: pb::SnapshotMeta) -> Result<SnapshotMeta, Malformed> {
     Ok(SnapshotMeta {
         last_log_id: meta.last_log_id.map(log_id_from_pb),
         last_membership: stored_membership_from_pb(meta.membership.unwrap_or_default())?,

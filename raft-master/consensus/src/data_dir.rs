@@ -14,7 +14,7 @@ use crate::{StartError, disk, later_version::LaterVersion, ownership::check_acce
 const MEMBER_FILE: &str = "member.json";
 const FORMAT: u32 = 1;
 /// The workaround for a data directory that must not be used.
-pub const REJOIN_ADVICE: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, and restart \
+pub(crate) const REJOIN_ADVICE: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, and restart \
  it with another master in --initial-cluster or --join. It then gets a new id. If a majority of the members \
  refuse to start, or this is the only member, see docs/reference/recovery.md.";
 

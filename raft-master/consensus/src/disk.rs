@@ -12,7 +12,7 @@ use dm_failpoints::{Failpoint, hold};
 const OWNER_ONLY_MODE: u32 = 0o700;
 
 /// Runs disk operations on a thread that may block.
-pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
+pub(crate) async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     // A simulation is single-threaded, and its file operations complete immediately.
     if dm_net::is_simulated() {
         return Ok(work());
@@ -21,7 +21,7 @@ pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
 }
 
 /// Creates a directory that only its owner can access, unless it exists.
-pub fn create_private_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
     if let Some(parent) = dir.parent() {
         fs::create_dir_all(parent)?;
     }
@@ -32,7 +32,7 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Restricts access to a directory to its owner.
-pub fn make_private(dir: &Path) -> io::Result<()> {
+pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
     match fs::metadata(dir)?.permissions().mode() & 0o077 {
         0 => Ok(()),
         _ => fs::set_permissions(dir, Permissions::from_mode(OWNER_ONLY_MODE)),
@@ -40,7 +40,7 @@ pub fn make_private(dir: &Path) -> io::Result<()> {
 }
 
 /// Removes a directory recursively, if it exists.
-pub fn remove_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn remove_dir(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
@@ -48,12 +48,12 @@ pub fn remove_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Syncs a directory, so that files created, renamed or removed in it survive a crash.
-pub fn sync_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
 /// Replaces the content of `dir/name`. After a crash the file has either the whole old or the whole new content.
-pub fn replace_atomically(dir: &Path, name: &str, parts: &[&[u8]]) -> io::Result<()> {
+pub(crate) fn replace_atomically(dir: &Path, name: &str, parts: &[&[u8]]) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;
     for part in parts {

@@ -43,7 +43,7 @@ fn checksum(key: &[u8], format: u8, body: &[u8]) -> u32 {
 }
 
 /// Wraps `body` for storage under `key`.
-pub fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
+pub(crate) fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
     let mut value = Vec::with_capacity(OVERHEAD + body.len());
     value.push(FORMAT);
     value.extend_from_slice(&checksum(key, FORMAT, body).to_be_bytes());
@@ -52,7 +52,7 @@ pub fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies the checksum and format of a value stored under `key`, and returns its body.
-pub fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], EnvelopeError> {
+pub(crate) fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], EnvelopeError> {
     let (head, body) = value.split_at_checked(OVERHEAD).ok_or(EnvelopeError::Short)?;
     let [format, crc @ ..] = head else { return Err(EnvelopeError::Short) };
     if crc != checksum(key, *format, body).to_be_bytes() {

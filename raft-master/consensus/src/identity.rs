@@ -21,7 +21,7 @@ const MAX_PEER_CONTACTS: usize = 128;
 
 /// The id, addresses and cluster of this member.
 #[derive(Debug)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// Id of the data directory.
     pub node_id: u64,
     /// A random id of this process.
@@ -49,7 +49,7 @@ pub struct Identity {
 impl Identity {
     /// Creates this master's identity as a Raft member: the node id from `dir`, and the name and addresses in
     /// `node`. It keeps `dir` locked, and publishes the cluster id on `cluster` when it joins a cluster.
-    pub fn new(
+    pub(crate) fn new(
         dir: DataDir,
         node: PeerNode,
         initial_cluster: &[(String, String)],
@@ -80,35 +80,35 @@ impl Identity {
     }
 
     /// Returns the absolute path of the data directory.
-    pub fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         let path = self.dir().path().to_owned();
         std::path::absolute(&path).unwrap_or(path)
     }
 
     /// Records that a request from a leader of this cluster has just arrived.
-    pub fn record_leader_contact(&self) {
+    pub(crate) fn record_leader_contact(&self) {
         *self.last_leader_call.lock() = Some(Instant::now());
     }
 
     /// Returns whether a leader of this cluster contacted this member in the last `within`.
-    pub fn has_leader_contact(&self, within: Duration) -> bool {
+    pub(crate) fn has_leader_contact(&self, within: Duration) -> bool {
         let heard = *self.last_leader_call.lock();
         heard.is_some_and(|at| at.elapsed() < within)
     }
 
     /// Records that a majority acknowledged this member as its leader `ago`.
-    pub fn record_majority(&self, ago: Duration) {
+    pub(crate) fn record_majority(&self, ago: Duration) {
         *self.last_majority.lock() = Instant::now().checked_sub(ago);
     }
 
     /// Returns the time since this process last followed a leader, or led with a majority.
-    pub fn leader_seen_ago(&self) -> Option<Duration> {
+    pub(crate) fn leader_seen_ago(&self) -> Option<Duration> {
         let followed = *self.last_leader_call.lock();
         followed.max(*self.last_majority.lock()).map(|at| at.elapsed())
     }
 
     /// Records that a message from member `id` has just arrived.
-    pub fn record_peer_contact(&self, id: u64) {
+    pub(crate) fn record_peer_contact(&self, id: u64) {
         let mut contacts = self.peer_contacts.lock();
         contacts.insert(id, Instant::now());
         if contacts.len() > MAX_PEER_CONTACTS {
@@ -118,29 +118,29 @@ impl Identity {
     }
 
     /// Returns the time since the last message from member `id`, if this process has received any.
-    pub fn peer_heard_ago(&self, id: u64) -> Option<Duration> {
+    pub(crate) fn peer_heard_ago(&self, id: u64) -> Option<Duration> {
         self.peer_contacts.lock().get(&id).map(Instant::elapsed)
     }
 
     /// Returns the cluster id, once it is known.
-    pub fn cluster_id(&self) -> Option<String> {
+    pub(crate) fn cluster_id(&self) -> Option<String> {
         self.cluster.borrow().clone()
     }
 
     /// Returns whether this member has ever been a voter.
-    pub fn was_voter(&self) -> bool {
+    pub(crate) fn was_voter(&self) -> bool {
         self.dir().member().was_voter
     }
 
     /// Records durably that this member has been a voter.
-    pub async fn mark_voter(self: &Arc<Self>) -> std::io::Result<()> {
+    pub(crate) async fn mark_voter(self: &Arc<Self>) -> std::io::Result<()> {
         let this = self.clone();
         disk::blocking(move || this.dir().mark_voter()).await?
     }
 
     /// Records durably that this member belongs to a cluster, unless it belongs to one already. Returns the
     /// cluster that it belongs to.
-    pub async fn adopt_cluster(self: &Arc<Self>, cluster_id: &str) -> std::io::Result<String> {
+    pub(crate) async fn adopt_cluster(self: &Arc<Self>, cluster_id: &str) -> std::io::Result<String> {
         let this = self.clone();
         let wanted = cluster_id.to_owned();
         let adopt = move || {
@@ -164,7 +164,7 @@ impl Identity {
 
     /// Returns the header for a request to member `to_node`, or `None` until this member belongs to a
     /// cluster.
-    pub fn header(&self, to_node: u64) -> Option<pb::Header> {
+    pub(crate) fn header(&self, to_node: u64) -> Option<pb::Header> {
         let cluster_id = self.cluster_id()?;
         Some(pb::Header { cluster_id, from_node: self.node_id, to_node })
     }
@@ -172,7 +172,7 @@ impl Identity {
     /// Rejects a request unless it comes from this cluster and is meant for this data directory. A member
     /// without a cluster adopts the cluster of the first caller that knows its random id: the founder with
     /// the same initial-cluster list, or the leader that received its join request.
-    pub async fn check_header(self: &Arc<Self>, header: Option<pb::Header>) -> Result<(), Status> {
+    pub(crate) async fn check_header(self: &Arc<Self>, header: Option<pb::Header>) -> Result<(), Status> {
         let header = header.ok_or_else(|| Status::invalid_argument("the Raft request has no header"))?;
         if header.to_node != self.node_id {
             self.misdirected.send_replace(Some(header.cluster_id));
@@ -205,7 +205,7 @@ impl Identity {
 
     /// Waits up to `within` for a request that is meant for another data directory, and returns the sender's
     /// cluster id. An earlier request also counts.
-    pub async fn wait_for_misdirected_request(&self, within: Duration) -> Option<String> {
+    pub(crate) async fn wait_for_misdirected_request(&self, within: Duration) -> Option<String> {
         let mut misdirected = self.misdirected.subscribe();
         let called = tokio::time::timeout(within, misdirected.wait_for(Option::is_some)).await;
         called.ok()?.ok()?.clone()
@@ -213,12 +213,12 @@ impl Identity {
 
     /// Forgets earlier requests that were meant for another data directory, and returns whether there were
     /// any.
-    pub fn forget_misdirected(&self) -> bool {
+    pub(crate) fn forget_misdirected(&self) -> bool {
         self.misdirected.send_replace(None).is_some()
     }
 
     /// Releases the lock on the data directory.
-    pub fn release(&self) {
+    pub(crate) fn release(&self) {
         self.dir().release();
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 /// Completes an interrupted change of the voters if this member is the leader and sees the same joint
 /// membership applied in two checks, `interval` apart. The delay lets a live requester complete the change
 /// itself; it would be rejected if it came second. Runs until it is dropped.
-pub async fn complete_interrupted_changes<M: Machine>(
+pub(crate) async fn complete_interrupted_changes<M: Machine>(
     raft: Raft<TypeConfig, AppliedState<M>>,
     interval: Duration,
 ) {

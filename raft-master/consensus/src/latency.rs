@@ -20,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Measures the round-trip time to each member once, as soon as it responds, and logs a warning if the time
 /// is too long. Runs until it is dropped.
-pub async fn warn_about_high_latency<M: Machine>(
+pub(crate) async fn warn_about_high_latency<M: Machine>(
     raft: Raft<TypeConfig, AppliedState<M>>,
     identity: Arc<Identity>,
     channels: Arc<Channels>,

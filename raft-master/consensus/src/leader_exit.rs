@@ -31,7 +31,7 @@ const ROUND_TRIPS_PER_TURN: u32 = 3;
 const MIN_TURN: Duration = Duration::from_millis(40);
 
 /// Watches for the exit of the leader that this member follows.
-pub struct LeaderExitWatch<M: Machine> {
+pub(crate) struct LeaderExitWatch<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
@@ -43,7 +43,7 @@ pub struct LeaderExitWatch<M: Machine> {
 
 impl<M: Machine> LeaderExitWatch<M> {
     /// Checks the leader after each closed connection, until the future is dropped.
-    pub async fn run(self) -> Infallible {
+    pub(crate) async fn run(self) -> Infallible {
         loop {
             self.closed.notified().await;
             if self.replace_exited_leader().await.is_err() {

@@ -12,7 +12,7 @@ use crate::{FatalError, Leadership, Member, fatal::FatalFlag, network::Channels,
 /// Returns a task that watches openraft's metrics until `stop`, and the channel on which it publishes the
 /// leadership. The task also keeps the addresses in `channels` current, and raises a fatal error if the
 /// engine stops.
-pub fn watch_leadership(
+pub(crate) fn watch_leadership(
     mut metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     own_id: u64,
     channels: Arc<Channels>,
@@ -81,7 +81,7 @@ fn leadership(metrics: &RaftMetrics<TypeConfig>, own_id: u64, previous: &Leaders
 }
 
 /// Returns all members, sorted by name.
-pub fn members(metrics: &RaftMetrics<TypeConfig>) -> Vec<Member> {
+pub(crate) fn members(metrics: &RaftMetrics<TypeConfig>) -> Vec<Member> {
     let membership = metrics.membership_config.membership();
     let mut members: Vec<Member> = membership
         .nodes()

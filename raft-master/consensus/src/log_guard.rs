@@ -9,7 +9,7 @@ use crate::types::LogId;
 
 /// The commit position that leaders have reported to this process.
 #[derive(Debug, Default)]
-pub struct LogGuard(Mutex<Observed>);
+pub(crate) struct LogGuard(Mutex<Observed>);
 
 #[derive(Debug, Default)]
 struct Observed {
@@ -21,7 +21,7 @@ struct Observed {
 
 impl LogGuard {
     /// Records the commit position of the leader of `term`.
-    pub fn record_commit(&self, term: u64, committed: Option<LogId>) {
+    pub(crate) fn record_commit(&self, term: u64, committed: Option<LogId>) {
         let mut observed = self.0.lock();
         if term > observed.conflicting_term {
             observed.committed = observed.committed.max(committed);
@@ -29,7 +29,7 @@ impl LogGuard {
     }
 
     /// Records that the leader of `term` has another history. Returns true the first time.
-    pub fn record_conflict(&self, term: u64) -> bool {
+    pub(crate) fn record_conflict(&self, term: u64) -> bool {
         let mut observed = self.0.lock();
         // That leader may be the minority, and its entries must not keep the others from electing a successor.
         observed.committed = None;
@@ -40,13 +40,13 @@ impl LogGuard {
 
     /// Returns whether a candidate whose log ends with `last` has all entries that are known to be committed. Among
     /// intact disks, no other candidate can win anyway.
-    pub fn allows_candidate(&self, last: Option<LogId>) -> bool {
+    pub(crate) fn allows_candidate(&self, last: Option<LogId>) -> bool {
         last >= self.0.lock().committed
     }
 }
 
 /// Returns whether no log can contain both entries, because terms never decrease along a log.
-pub fn entries_conflict(applied: LogId, other: LogId) -> bool {
+pub(crate) fn entries_conflict(applied: LogId, other: LogId) -> bool {
     let terms = other.leader_id.term.cmp(&applied.leader_id.term);
     (terms.is_gt() && other.index <= applied.index) || (terms.is_lt() && other.index >= applied.index)
 }

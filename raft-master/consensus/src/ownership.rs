@@ -52,7 +52,7 @@ impl Owner {
 
 /// Fails if this process is denied access to the data directory `dir`, or to anything in its `parts`. The later checks
 /// would take such a file for missing or damaged, and advise wiping an intact directory.
-pub fn check_access(dir: &Path, parts: &[&str]) -> Result<(), StartError> {
+pub(crate) fn check_access(dir: &Path, parts: &[&str]) -> Result<(), StartError> {
     let check = || {
         check_entry(dir)?;
         parts.iter().try_for_each(|part| check_tree(&dir.join(part)))

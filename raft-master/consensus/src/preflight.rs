@@ -11,7 +11,10 @@ const SCRATCH_DIR: &str = "preflight";
 /// Rejects a data directory that a later version has written to, and leaves `machine` unchanged. Other
 /// problems are left to the normal start-up, which also rejects a later format if there was no space to copy
 /// the log for this check.
-pub fn check_stored_formats<M: Machine>(config: &ConsensusConfig, machine: &mut M) -> Result<(), StartError> {
+pub(crate) fn check_stored_formats<M: Machine>(
+    config: &ConsensusConfig,
+    machine: &mut M,
+) -> Result<(), StartError> {
     #[cfg(feature = "simulation")]
     if config.memory_log.is_some() {
         return Ok(());

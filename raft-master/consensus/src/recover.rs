@@ -59,7 +59,7 @@ impl<M: Machine> SurvivingState<M> {
 }
 
 /// The result of [`replay`].
-pub struct Replayed {
+pub(crate) struct Replayed {
     /// The last applied entry.
     last: Option<LogId>,
     /// What is damaged or missing.
@@ -68,7 +68,11 @@ pub struct Replayed {
 
 /// Applies a data directory's snapshot and log to `machine`, reading the log from a copy in `scratch`. Fails with
 /// `Refused` if a later version has written to the directory.
-pub fn replay<M: Machine>(dir: &DataDir, scratch: &Path, machine: &mut M) -> Result<Replayed, StartError> {
+pub(crate) fn replay<M: Machine>(
+    dir: &DataDir,
+    scratch: &Path,
+    machine: &mut M,
+) -> Result<Replayed, StartError> {
     let path = dir.path();
     let io = |what: &'static str| move |error| StartError::io(format!("{what} of {}", path.display()), error);
     let refused = |what: String| StartError::Refused(format!("cannot read {}: {what}", path.display()));

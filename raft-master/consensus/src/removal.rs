@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Finds out whether this member was removed from the cluster.
 #[derive(Debug)]
-pub struct RemovalDetector {
+pub(crate) struct RemovalDetector {
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
     /// Peer addresses of other members in this member's configuration.
@@ -38,7 +38,7 @@ impl RemovalDetector {
     /// Returns a fatal error once a leader has reported twice that it does not know this member. Polls the
     /// other members at most once a second, and only if this member has been a voter and has no contact with
     /// a leader.
-    pub async fn check(&mut self, metrics: &RaftMetrics<TypeConfig>) -> Option<FatalError> {
+    pub(crate) async fn check(&mut self, metrics: &RaftMetrics<TypeConfig>) -> Option<FatalError> {
         let identity = &self.identity;
         let in_contact =
             identity.has_leader_contact(self.leader_timeout) || metrics.state == ServerState::Leader;

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Maximum size of a snapshot's data, in bytes.
-pub const MAX_SNAPSHOT: u64 = 1 << 30;
+pub(crate) const MAX_SNAPSHOT: u64 = 1 << 30;
 /// The file signature. Its last character is the format version.
 const MAGIC: &[u8; 8] = b"RDMSNAP1";
 /// The offsets of the fields that follow the signature.
@@ -91,7 +91,7 @@ impl SnapshotDir {
 }
 
 /// Returns the bytes that precede `data` in a snapshot file.
-pub fn file_header(meta: &SnapshotMeta, cluster_id: &str, data: &[u8]) -> io::Result<Vec<u8>> {
+pub(crate) fn file_header(meta: &SnapshotMeta, cluster_id: &str, data: &[u8]) -> io::Result<Vec<u8>> {
     let header = codec::snapshot_meta_to_pb(meta, cluster_id, data).encode_to_vec();
     let length = u32::try_from(header.len()).map_err(io::Error::other)?.to_be_bytes();
     let crc = crc32fast::hash(&header).to_be_bytes();
@@ -105,7 +105,7 @@ fn file_name(id: Option<&LogId>) -> String {
 }
 
 /// Reads and verifies a snapshot file. Corruption is reported as `InvalidData`.
-pub fn read_snapshot(path: &Path) -> io::Result<StoredSnapshot> {
+pub(crate) fn read_snapshot(path: &Path) -> io::Result<StoredSnapshot> {
     if fs::metadata(path)?.len() > 2 * MAX_SNAPSHOT {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large for a snapshot"));
     }
@@ -144,7 +144,7 @@ pub fn read_snapshot(path: &Path) -> io::Result<StoredSnapshot> {
 }
 
 /// Checks the length and checksum of snapshot data against its header.
-pub fn check_data(header: &pb::SnapshotMeta, data: &[u8]) -> Result<(), &'static str> {
+pub(crate) fn check_data(header: &pb::SnapshotMeta, data: &[u8]) -> Result<(), &'static str> {
     if header.data_bytes != data.len() as u64 {
         return Err("the length of the snapshot data does not match its header");
     }

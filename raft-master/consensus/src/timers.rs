@@ -18,7 +18,7 @@ use crate::{
 const LAST_RESORT_LEASES: u32 = 5;
 
 /// The timers of one member.
-pub struct Timers<M: Machine> {
+pub(crate) struct Timers<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
     pub identity: Arc<Identity>,
     pub config: ConsensusConfig,
@@ -27,7 +27,7 @@ pub struct Timers<M: Machine> {
 
 impl<M: Machine> Timers<M> {
     /// Triggers heartbeats and elections until the future is dropped.
-    pub async fn run(self) -> Infallible {
+    pub(crate) async fn run(self) -> Infallible {
         let mut last_election = None;
         // If the engine stops, the task that watches its metrics reports that.
         while let Ok(pause) = self.step(&mut last_election).await {

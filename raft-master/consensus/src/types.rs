@@ -56,12 +56,12 @@ openraft::declare_raft_types!(
 pub type LogId = alias::LogIdOf<TypeConfig>;
 pub type Vote = alias::VoteOf<TypeConfig>;
 pub type Entry = alias::EntryOf<TypeConfig>;
-pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
-pub type Membership = openraft::Membership<u64, PeerNode>;
-pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type Membership = openraft::Membership<u64, PeerNode>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 /// A whole snapshot in memory: the control plane's state is small.
-pub type SnapshotData = bytes::Bytes;
-pub type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
+pub(crate) type SnapshotData = bytes::Bytes;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// Creates a log id from a term and an index.
 pub fn log_id(term: u64, index: u64) -> LogId {

@@ -4,7 +4,7 @@ use dm_proto::etcd::{RangeRequest, RangeResponse, ResponseHeader, kv_server::Kv}
 use tonic::{Request, Response, Status, async_trait};
 
 /// A key-value store that is always empty, because relay logs are not assigned to specific workers.
-pub struct EtcdStub;
+pub(crate) struct EtcdStub;
 
 #[async_trait]
 impl Kv for EtcdStub {

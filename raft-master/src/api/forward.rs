@@ -22,29 +22,29 @@ use super::quorum_loss::no_leader_status;
 use crate::{call::Call, context::LeaderContext, handler_error::HandlerError, node::Node};
 
 /// Client of another master.
-pub type Client = MasterClient<Channel>;
+pub(super) type Client = MasterClient<Channel>;
 /// A call that another master serves.
-pub type Forwarded<A> = BoxFuture<'static, Result<Response<A>, Status>>;
+pub(super) type Forwarded<A> = BoxFuture<'static, Result<Response<A>, Status>>;
 
 /// The number of times that a call may be forwarded. More hops mean that the masters disagree about the
 /// leader.
 const MAX_HOPS: u32 = 3;
 /// The time limit of a call, including all retries.
-pub const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a call waits for a leader if none has responded recently, so that dmctl fails within a second.
 const SHORT_LEADER_TIMEOUT: Duration = Duration::from_millis(800);
 const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// The size limit of requests and responses between masters.
-pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
+pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// A response message of the master service.
-pub trait ServiceResponse {
+pub(super) trait ServiceResponse {
     /// Builds the response to a request that was rejected with `msg`.
     fn rejected(msg: String) -> Self;
 }
 
 /// The result of a handler: the response message and optional metadata.
-pub struct Reply<A>(pub Response<A>);
+pub(super) struct Reply<A>(pub Response<A>);
 
 impl<A> From<A> for Reply<A> {
     fn from(response: A) -> Self {
@@ -53,7 +53,7 @@ impl<A> From<A> for Reply<A> {
 }
 
 /// Routes calls to the leader and retries them across elections.
-pub struct Forwarder {
+pub(super) struct Forwarder {
     node: Arc<Node>,
     channels: Mutex<BTreeMap<String, Channel>>,
     /// When a leader last responded to a call that this master received.
@@ -101,13 +101,13 @@ impl Attempt {
 
 impl Forwarder {
     /// Creates the forwarder of `node`.
-    pub fn new(node: Arc<Node>) -> Self {
+    pub(super) fn new(node: Arc<Node>) -> Self {
         Self { node, channels: Mutex::default(), last_leader_response: Mutex::new(Instant::now()) }
     }
 
     /// Runs `handle` if this master leads, otherwise `forward` with a client of the leader. Retries after an
     /// election, even if the outcome is unknown, because [`Call::id`] makes the call idempotent.
-    pub async fn serve<Q, A, H, R>(
+    pub(super) async fn serve<Q, A, H, R>(
         &self,
         request: Request<Q>,
         caller: Caller,

@@ -9,7 +9,7 @@ use crate::{context::LeaderContext, handler_error::RETRY_AFTER_OTHER_OPERATION, 
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Acquires the lock that serialises the operations on `task`.
-pub async fn lock_task(ctx: &LeaderContext, task: &str) -> Result<OperationLock, Error> {
+pub(super) async fn lock_task(ctx: &LeaderContext, task: &str) -> Result<OperationLock, Error> {
     ctx.leader.operations.lock(&format!("task {task}"), LOCK_TIMEOUT).await.ok_or_else(|| {
         let message = format!("another operation on task {task} is running, try again later");
         Error::new(Code::InvalidOperation, message).with_workaround(RETRY_AFTER_OTHER_OPERATION)
@@ -17,7 +17,7 @@ pub async fn lock_task(ctx: &LeaderContext, task: &str) -> Result<OperationLock,
 }
 
 /// Acquires the lock that serialises the creation, update and removal of sources.
-pub async fn lock_sources(ctx: &LeaderContext) -> Result<OperationLock, Error> {
+pub(super) async fn lock_sources(ctx: &LeaderContext) -> Result<OperationLock, Error> {
     ctx.leader.operations.lock("sources", LOCK_TIMEOUT).await.ok_or_else(|| {
         Error::new(Code::InvalidOperation, "another operation on sources is running, try again later")
             .with_workaround(RETRY_AFTER_OTHER_OPERATION)
@@ -25,7 +25,7 @@ pub async fn lock_sources(ctx: &LeaderContext) -> Result<OperationLock, Error> {
 }
 
 /// Acquires the lock that serialises the moves of a source.
-pub async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<OperationLock, Error> {
+pub(crate) async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<OperationLock, Error> {
     let lock = ctx.leader.operations.lock(&format!("source {source_id}"), LOCK_TIMEOUT).await;
     lock.ok_or_else(|| {
         Error::new(Code::InvalidOperation, format!("another operation on source {source_id} is running"))

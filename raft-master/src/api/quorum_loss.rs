@@ -20,7 +20,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 struct NoLeader(QuorumLoss);
 
 /// Probes the other masters, and returns DM's error for a call that found no leader, with the results.
-pub async fn no_leader_status(node: &Node) -> Status {
+pub(super) async fn no_leader_status(node: &Node) -> Status {
     if node.stopping.is_cancelled() {
         let message = format!("{NO_LEADER}: master {} is shutting down", node.consensus.name());
         return Status::unknown(Code::NotLeader.error(message).to_string());
@@ -41,7 +41,7 @@ pub async fn no_leader_status(node: &Node) -> Status {
 }
 
 /// Converts a status from [`no_leader_status`] to an overview. Returns `None` for any other status.
-pub fn to_overview(status: &Status) -> Option<GetOverviewResponse> {
+pub(super) fn to_overview(status: &Status) -> Option<GetOverviewResponse> {
     let NoLeader(loss) = std::error::Error::source(status)?.downcast_ref()?;
     Some(GetOverviewResponse {
         msg: status.message().to_owned(),

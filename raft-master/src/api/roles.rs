@@ -13,53 +13,53 @@ use dm_proto::{
 use tonic::{Request, Status};
 
 /// Requires the viewer role, for read-only requests that expose no secrets.
-pub fn viewer<Q>(_: &Q) -> Role {
+pub(super) fn viewer<Q>(_: &Q) -> Role {
     Role::Viewer
 }
 
 /// Requires the operator role, for requests that change tasks or expose table rows.
-pub fn operator<Q>(_: &Q) -> Role {
+pub(super) fn operator<Q>(_: &Q) -> Role {
     Role::Operator
 }
 
 /// Requires the admin role, for requests that change sources or members.
-pub fn admin<Q>(_: &Q) -> Role {
+pub(super) fn admin<Q>(_: &Q) -> Role {
     Role::Admin
 }
 
 /// Requires the caller to be a master or a worker.
-pub fn node<Q>(_: &Q) -> Role {
+pub(super) fn node<Q>(_: &Q) -> Role {
     Role::Node
 }
 
 /// Requires a viewer to identify a master, and another master to make it connect to workers.
-pub fn master_status(request: &GetMasterStatusRequest) -> Role {
+pub(super) fn master_status(request: &GetMasterStatusRequest) -> Role {
     if request.probe_workers.is_empty() { Role::Viewer } else { Role::Node }
 }
 
 /// Requires a viewer to check the members, and an admin to change the cluster.
-pub fn cluster(request: &OperateClusterRequest) -> Role {
+pub(super) fn cluster(request: &OperateClusterRequest) -> Role {
     if request.op() == ClusterOp::CheckMembers { Role::Viewer } else { Role::Admin }
 }
 
 /// Requires a viewer to list binlog operators, and an operator to change them.
-pub fn error_operator(request: &HandleErrorRequest) -> Role {
+pub(super) fn error_operator(request: &HandleErrorRequest) -> Role {
     if request.op() == ErrorOp::List { Role::Viewer } else { Role::Operator }
 }
 
 /// Requires a viewer to show a table definition, and an operator for other schema operations.
-pub fn table_definition(request: &OperateSchemaRequest) -> Role {
+pub(super) fn table_definition(request: &OperateSchemaRequest) -> Role {
     if request.op() == SchemaOp::GetSchema { Role::Viewer } else { Role::Operator }
 }
 
 /// Requires a viewer to show the counts of a diff, and an operator to show its rows.
-pub fn diff_result(request: &GetDiffRequest) -> Role {
+pub(super) fn diff_result(request: &GetDiffRequest) -> Role {
     if request.samples { Role::Operator } else { Role::Viewer }
 }
 
 /// Requires an operator for the checklist of a cutover, and an admin for the operations that change accounts or
 /// that send the caller's SQL to the databases.
-pub fn cutover(request: &OperateCutoverRequest) -> Role {
+pub(super) fn cutover(request: &OperateCutoverRequest) -> Role {
     let sends_sql = request
         .queries
         .as_ref()
@@ -72,27 +72,27 @@ pub fn cutover(request: &OperateCutoverRequest) -> Role {
 }
 
 /// Requires a viewer to list documents, and an operator to change them.
-pub fn document(request: &OperateDocumentRequest) -> Role {
+pub(super) fn document(request: &OperateDocumentRequest) -> Role {
     if request.op() == DocumentOp::ListDocuments { Role::Viewer } else { Role::Operator }
 }
 
 /// Requires a viewer to show sources, and an admin to change them.
-pub fn source(request: &OperateSourceRequest) -> Role {
+pub(super) fn source(request: &OperateSourceRequest) -> Role {
     if request.op() == SourceOp::ShowSource { Role::Viewer } else { Role::Admin }
 }
 
 /// Requires an operator to check a stored source, and an admin to check a source file.
-pub fn source_inspection(request: &InspectSourceRequest) -> Role {
+pub(super) fn source_inspection(request: &InspectSourceRequest) -> Role {
     if request.file.is_empty() { Role::Operator } else { Role::Admin }
 }
 
 /// Requires an operator to check a task on stored sources, and an admin to check it with source files.
-pub fn task_inspection(request: &InspectTaskRequest) -> Role {
+pub(super) fn task_inspection(request: &InspectTaskRequest) -> Role {
     if request.source_files.is_empty() { Role::Operator } else { Role::Admin }
 }
 
 /// Returns the caller of `request` if it has the `needed` role. `command` names the operation in the error.
-pub fn authorize<Q>(request: &Request<Q>, needed: Role, command: &str) -> Result<Caller, Status> {
+pub(super) fn authorize<Q>(request: &Request<Q>, needed: Role, command: &str) -> Result<Caller, Status> {
     // The authentication layer of the port has stored the caller.
     let caller = request.extensions().get::<Caller>().cloned();
     let caller = caller.ok_or_else(|| Status::internal("the request has no authenticated caller"))?;

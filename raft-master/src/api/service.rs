@@ -33,14 +33,14 @@ fn time_limit(rpc: &str) -> Duration {
 }
 
 /// The service on the client port of every master.
-pub struct MasterService {
+pub(crate) struct MasterService {
     node: Arc<Node>,
     forwarder: Forwarder,
 }
 
 impl MasterService {
     /// Creates the service of `node`.
-    pub fn new(node: Arc<Node>) -> Self {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
         Self { forwarder: Forwarder::new(Arc::clone(&node)), node }
     }
 

@@ -14,7 +14,7 @@ use crate::{
 const SEND_COST_PER_SUBTASK: Duration = Duration::from_micros(5);
 
 /// Keeps the workers' assignments up to date until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.cancel.clone();
     tokio::select! {
         () = end.cancelled() => {}

@@ -32,7 +32,7 @@ const REFUSAL_COOLDOWN: Duration = Duration::from_secs(300);
 type Refusals = BTreeMap<String, BTreeMap<String, Instant>>;
 
 /// Rebalances the sources until this master stops leading, unless automatic balancing is disabled.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.cancel.clone();
     tokio::select! {
         () = end.cancelled() => {}

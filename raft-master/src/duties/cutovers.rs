@@ -23,7 +23,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Advances all cutovers until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let ctx = LeaderContext { node, leader, call: Arc::default() };
     tokio::select! {
         () = ctx.leader.cancel.cancelled() => {}

@@ -26,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const USER_RESULT_RETENTION: Duration = Duration::from_secs(600);
 
 /// Maintains the diffs of all tasks until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let ctx = LeaderContext { node, leader, call: Arc::default() };
     tokio::select! {
         () = ctx.leader.cancel.cancelled() => {}

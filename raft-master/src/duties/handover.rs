@@ -67,7 +67,7 @@ impl Fitness {
 }
 
 /// Watches for a fitter master until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     leader.cancel.run_until_cancelled(handover_loop(&node, &leader)).await;
 }
 

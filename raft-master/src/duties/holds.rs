@@ -37,7 +37,7 @@ const WITNESS_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_MARKS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Ends holds until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let ctx = LeaderContext { node, leader, call: Arc::default() };
     let both = async { tokio::join!(resolve_subtasks(&ctx), confirm_cutovers(&ctx)) };
     ctx.leader.cancel.run_until_cancelled(Box::pin(both)).await;

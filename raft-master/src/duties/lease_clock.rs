@@ -13,19 +13,19 @@ const STALL_THRESHOLD: Duration = Duration::from_millis(200);
 const LOGGED_STALL: Duration = Duration::from_secs(1);
 
 /// Stops the workers' leases while the leader sends no pings, because it is stalled or has no quorum.
-pub struct LeaseClock<'a> {
+pub(super) struct LeaseClock<'a> {
     node: &'a Node,
     leader: &'a LeaderState,
     last_tick: Mutex<Instant>,
 }
 
 impl<'a> LeaseClock<'a> {
-    pub fn new(node: &'a Node, leader: &'a LeaderState) -> Self {
+    pub(super) fn new(node: &'a Node, leader: &'a LeaderState) -> Self {
         Self { node, leader, last_tick: Mutex::new(Instant::now()) }
     }
 
     /// Ticks until the future is dropped, so that the wait for a slow commit does not count as a stall.
-    pub async fn run(&self) {
+    pub(super) async fn run(&self) {
         loop {
             tokio::time::sleep(TICK_INTERVAL).await;
             self.now();
@@ -33,7 +33,7 @@ impl<'a> LeaseClock<'a> {
     }
 
     /// Returns the current time, after postponing the leases by any pause since the last tick.
-    pub fn now(&self) -> Instant {
+    pub(super) fn now(&self) -> Instant {
         let now = Instant::now();
         let last_tick = std::mem::replace(&mut *self.last_tick.lock(), now);
         let pause = now.duration_since(last_tick);

@@ -36,7 +36,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs the duties whenever this master leads, until the process stops.
-pub async fn run(node: Arc<Node>) {
+pub(crate) async fn run(node: Arc<Node>) {
     let mut leadership = node.consensus.leadership();
     loop {
         let current = leadership.borrow_and_update().clone();

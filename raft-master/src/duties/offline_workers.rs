@@ -21,7 +21,7 @@ use crate::{
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Probes the workers that have no working session, until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     leader.cancel.run_until_cancelled(probe_loop(&node, &leader)).await;
 }
 

@@ -39,7 +39,7 @@ struct SettledInputs {
 }
 
 /// Runs the scheduler until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.cancel.clone();
     let clock = LeaseClock::new(&node, &leader);
     tokio::select! {

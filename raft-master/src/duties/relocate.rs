@@ -37,7 +37,7 @@ const MAX_CONCURRENT_SEARCHES: usize = 8;
 const MAX_CANDIDATES: usize = 3;
 
 /// Relocates unreachable sources until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.cancel.clone();
     // Only a search confirms the leadership first.
     let ctx = LeaderContext { node, leader, call: Arc::default() };

@@ -13,7 +13,7 @@ const ADOPT_META_MIN_VERSION: u64 = 7;
 
 /// Returns the commands that the report on one source requires and that are not committed yet. No command
 /// exceeds `max_command` bytes.
-pub fn commands_from_report(state: &State, source: &SourceReport, max_command: usize) -> Vec<Body> {
+pub(super) fn commands_from_report(state: &State, source: &SourceReport, max_command: usize) -> Vec<Body> {
     let mut commands = Vec::new();
     for subtask in &source.subtasks {
         let Some(stored) = state.subtask(&subtask.task, &source.source_id) else { continue };

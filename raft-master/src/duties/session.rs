@@ -29,13 +29,13 @@ const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_millis(100), Duration::from_millis(500)];
 /// The size limit of a session message. It is large because reports and assignments are complete, not
 /// incremental.
-pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
+pub(super) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// How often the session retries messages that it could not queue.
 const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The session with one worker process. It reconnects until this master stops leading or another process
 /// registers under the same name.
-pub struct Session {
+pub(super) struct Session {
     /// This master.
     pub node: Arc<Node>,
     /// The state of the current leader term.
@@ -62,7 +62,7 @@ enum StreamEnd {
 
 impl Session {
     /// Keeps a stream to the worker open until the session is cancelled.
-    pub async fn run(self) {
+    pub(super) async fn run(self) {
         let end = self.cancel.clone();
         tokio::select! {
             () = end.cancelled() => {}

@@ -21,7 +21,7 @@ struct Peer {
 
 /// Starts and cancels sessions as workers register and leave. Returns when this master has stopped leading
 /// and all sessions have ended.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let mut applied = node.consensus.applied();
     let mut running: BTreeMap<String, (Peer, CancellationToken)> = BTreeMap::new();
     let mut tasks: JoinSet<()> = JoinSet::new();

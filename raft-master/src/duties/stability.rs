@@ -19,7 +19,7 @@ struct ChangeMarkers {
 
 /// Measures for how long the cluster has been stable.
 #[derive(Debug, Default)]
-pub struct StabilityTimer {
+pub(super) struct StabilityTimer {
     seen: ChangeMarkers,
     since: Option<Instant>,
 }
@@ -27,7 +27,7 @@ pub struct StabilityTimer {
 impl StabilityTimer {
     /// Returns for how long the cluster has been stable. The timer restarts if `is_unstable` is true, or if a
     /// source was bound, a task started or a worker restarted.
-    pub fn observe(&mut self, state: &State, is_unstable: bool, now: Instant) -> Duration {
+    pub(super) fn observe(&mut self, state: &State, is_unstable: bool, now: Instant) -> Duration {
         let seen = ChangeMarkers {
             epochs: state.epoch_counter,
             starts: state.revision_counter,
@@ -43,7 +43,7 @@ impl StabilityTimer {
 
 /// Returns the first reason why the cluster is not stable, such as an offline worker, a running load or a
 /// shard DDL lock.
-pub fn instability_reason(
+pub(super) fn instability_reason(
     state: &State,
     reports: &[WorkerReport],
     condition: impl Fn(&str) -> Condition,

@@ -7,7 +7,7 @@ use std::{
 use crate::leader::{PingState, WorkerAssignment, WorkerShares};
 
 #[derive(Default)]
-pub struct StreamState {
+pub(super) struct StreamState {
     /// The assignment that was sent last.
     pub assignment: Option<Arc<WorkerAssignment>>,
     /// Whether the worker caches the configurations that it has received.
@@ -30,16 +30,16 @@ pub struct StreamState {
 
 impl StreamState {
     /// Returns true if no ping was sent within `interval`.
-    pub fn ping_due(&self, interval: Duration) -> bool {
+    pub(super) fn ping_due(&self, interval: Duration) -> bool {
         self.last_ping.is_none_or(|at| at.elapsed() >= interval)
     }
 
-    pub fn next_ping_id(&self) -> u64 {
+    pub(super) fn next_ping_id(&self) -> u64 {
         self.pings + 1
     }
 
     /// Records that a ping was sent.
-    pub fn record_ping(&mut self) {
+    pub(super) fn record_ping(&mut self) {
         self.pings += 1;
         let now = Instant::now();
         self.last_ping = Some(now);
@@ -48,7 +48,7 @@ impl StreamState {
 
     /// Records that the worker has acknowledged ping `id`. Clears the pending ping unless that was sent
     /// later.
-    pub fn record_pong(&mut self, id: u64) -> PingState {
+    pub(super) fn record_pong(&mut self, id: u64) -> PingState {
         // A later ping may be in flight. The timer then restarts with the next ping.
         match self.pending_ping.take_if(|(pending, _)| id >= *pending) {
             Some((_, sent)) => PingState::Acknowledged(sent),
@@ -57,7 +57,7 @@ impl StreamState {
     }
 
     /// Returns the oldest unacknowledged ping. This detects a worker that still sends reports but receives nothing.
-    pub fn ping_state(&self) -> PingState {
+    pub(super) fn ping_state(&self) -> PingState {
         self.pending_ping.map_or(PingState::Idle, |(_, sent)| PingState::Pending(sent))
     }
 }

@@ -8,6 +8,6 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns how long a duty sleeps after a round that took `round`. The next round handles all changes made in
 /// between.
-pub fn pause_after_round(round: Duration) -> Duration {
+pub(super) fn pause_after_round(round: Duration) -> Duration {
     (round * PAUSE_FACTOR).min(MAX_PAUSE)
 }

@@ -13,7 +13,7 @@ use crate::{
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Divides the shares until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let ctx = LeaderContext { node, leader, call: Arc::default() };
     while tokio::time::timeout(UPDATE_INTERVAL, ctx.leader.cancel.cancelled()).await.is_err() {
         let divided = ctx.state(|state| WorkerShares::divide(state, &collect_requests(&ctx, state)));

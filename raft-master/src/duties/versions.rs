@@ -11,7 +11,7 @@ use crate::{leader::LeaderState, node::Node};
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Raises the cluster version as soon as possible, then idles until this master stops leading.
-pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.cancel.clone();
     tokio::select! {
         () = end.cancelled() => return,

@@ -89,7 +89,7 @@ impl Incidents {
 }
 
 /// Returns whether `finding` is about a subtask that has failed or is retrying.
-pub fn is_subtask_error(finding: &Finding) -> bool {
+pub(crate) fn is_subtask_error(finding: &Finding) -> bool {
     matches!(finding.kind(), Some(FindingKind::TaskError | FindingKind::TaskRetrying))
 }
 

@@ -8,6 +8,6 @@ mod incidents;
 mod samples;
 mod store;
 
-pub use incidents::is_subtask_error;
-pub use samples::SAMPLE_INTERVAL_MS;
-pub use store::{AnnouncedMove, History};
+pub(crate) use incidents::is_subtask_error;
+pub(crate) use samples::SAMPLE_INTERVAL_MS;
+pub(crate) use store::{AnnouncedMove, History};

@@ -2,7 +2,7 @@
 use std::collections::VecDeque;
 
 /// The time between two samples.
-pub const SAMPLE_INTERVAL_MS: u64 = 2000;
+pub(crate) const SAMPLE_INTERVAL_MS: u64 = 2000;
 /// How long samples are kept at full resolution.
 const FULL_RESOLUTION_MS: u64 = 15 * MINUTE_MS;
 const MINUTE_MS: u64 = 60_000;
@@ -11,7 +11,7 @@ const RETENTION_MS: u64 = 24 * 60 * MINUTE_MS;
 
 /// A measurement at `at_ms`, or the aggregate of an interval that starts then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sample {
+pub(super) struct Sample {
     pub at_ms: u64,
     /// Negative if the lag is unknown.
     pub lag_seconds: i32,
@@ -20,7 +20,7 @@ pub struct Sample {
 
 /// A time series of at most about 1,900 samples of 16 bytes, in chronological order.
 #[derive(Debug, Default)]
-pub struct Samples {
+pub(super) struct Samples {
     minutes: VecDeque<Sample>,
     fine: VecDeque<Sample>,
 }
@@ -28,7 +28,7 @@ pub struct Samples {
 impl Samples {
     /// Appends a sample, and downsamples or expires old ones. First drops the samples with the same or a
     /// later time, which exist if a clock was set back or another leader recorded that period.
-    pub fn push(&mut self, sample: Sample) {
+    pub(super) fn push(&mut self, sample: Sample) {
         for samples in [&mut self.minutes, &mut self.fine] {
             samples.truncate(samples.partition_point(|known| known.at_ms < sample.at_ms));
         }
@@ -45,7 +45,7 @@ impl Samples {
 
     /// Returns the samples since `from_ms`, downsampled to about `points` unless that is 0. Also returns the
     /// largest distance between samples that is not a gap.
-    pub fn read(&self, from_ms: u64, now_ms: u64, points: u32) -> (Vec<Sample>, u64) {
+    pub(super) fn read(&self, from_ms: u64, now_ms: u64, points: u32) -> (Vec<Sample>, u64) {
         let all = self.minutes.iter().chain(&self.fine);
         let samples: Vec<Sample> = all.filter(|sample| sample.at_ms >= from_ms).copied().collect();
         let has_minutes = self.minutes.back().is_some_and(|last| last.at_ms >= from_ms);

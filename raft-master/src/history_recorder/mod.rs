@@ -3,4 +3,4 @@
 mod moves;
 mod recorder;
 
-pub use recorder::maintain_history;
+pub(crate) use recorder::maintain_history;

@@ -14,7 +14,7 @@ const ANNOUNCEMENT_TTL_MS: u64 = 60_000;
 
 /// Tracks the bindings during one leader term in order to detect moves.
 #[derive(Default)]
-pub struct MoveTracker {
+pub(super) struct MoveTracker {
     /// The last binding of each source. It is kept while the source is unbound.
     bindings: BTreeMap<String, Binding>,
     /// The version of the state from which `bindings` was last updated.
@@ -28,7 +28,7 @@ pub struct MoveTracker {
 impl MoveTracker {
     /// Records an event for each source that has moved since the last poll, and adds the downtime once its
     /// tasks have resumed.
-    pub fn poll(&mut self, ctx: &LeaderContext) {
+    pub(super) fn poll(&mut self, ctx: &LeaderContext) {
         let now = Instant::now();
         let now_ms = now_ms();
         let wall_ms =

@@ -32,7 +32,7 @@ const PAUSE_FACTOR: u32 = 20;
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Records the history while this master leads, and copies it from the leader otherwise. Never returns.
-pub async fn maintain_history(node: &Arc<Node>) -> Infallible {
+pub(crate) async fn maintain_history(node: &Arc<Node>) -> Infallible {
     let mut states = node.leader.subscribe();
     let mut leadership = node.consensus.leadership();
     let mut previous_leader = String::new();

@@ -30,7 +30,7 @@ use crate::{api::MasterService, node::Node};
 
 /// Returns the routes of the page's API: gRPC methods under their own names, called with the caller's role,
 /// and three helper endpoints.
-pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
+pub(super) fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
     let calls = JsonRpc { service: Arc::clone(service), form: JsonStyle::Page };
     let mut router = Router::new();
     macro_rules! rpcs {

@@ -11,7 +11,7 @@ use super::json_rpc::{JsonRpc, JsonStyle};
 use crate::api::MasterService;
 
 /// Returns the routes of DM's gRPC gateway.
-pub fn routes(service: &Arc<MasterService>) -> Router {
+pub(super) fn routes(service: &Arc<MasterService>) -> Router {
     let calls = JsonRpc { service: Arc::clone(service), form: JsonStyle::Gateway };
     let task = put(calls.handler("OperateTask", |s, r| s.operate_task(r)))
         .get(calls.handler("GetCfg", |s, r| s.get_cfg(r)));

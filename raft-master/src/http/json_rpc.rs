@@ -24,7 +24,7 @@ type RpcFuture<'a, A> = BoxFuture<'a, Result<tonic::Response<A>, Status>>;
 
 /// The JSON format of responses.
 #[derive(Clone, Copy)]
-pub enum JsonStyle {
+pub(super) enum JsonStyle {
     /// The format of DM's gateway: indented, with 64-bit integers as strings.
     Gateway,
     /// For the web page: compact, all numbers as numbers.
@@ -33,7 +33,7 @@ pub enum JsonStyle {
 
 /// Builds HTTP handlers for gRPC methods.
 #[derive(Clone)]
-pub struct JsonRpc {
+pub(super) struct JsonRpc {
     pub service: Arc<MasterService>,
     pub form: JsonStyle,
 }
@@ -44,7 +44,7 @@ type EncodedResponse = BoxFuture<'static, Result<Vec<u8>, Status>>;
 
 /// The HTTP handler of a gRPC method. The type is the same for all methods, so that it is compiled once.
 #[derive(Clone)]
-pub struct MethodHandler {
+pub(super) struct MethodHandler {
     rpc: JsonRpc,
     name: &'static str,
     call: EncodedCall,
@@ -56,7 +56,7 @@ type ExtraFields = fn(&[u8]) -> Result<Map<String, Value>, DecodeError>;
 
 impl JsonRpc {
     /// Returns the HTTP handler for the gRPC method `name`, which `call` invokes.
-    pub fn handler<Q: Message + Default + 'static, A: Message + 'static>(
+    pub(super) fn handler<Q: Message + Default + 'static, A: Message + 'static>(
         &self,
         name: &'static str,
         call: fn(&MasterService, tonic::Request<Q>) -> RpcFuture<'_, A>,
@@ -91,7 +91,7 @@ impl Handler<(), ()> for MethodHandler {
 
 impl MethodHandler {
     /// Adds fields that the gRPC method does not have to each response.
-    pub fn with_extra_fields(self, extra_fields: ExtraFields) -> Self {
+    pub(super) fn with_extra_fields(self, extra_fields: ExtraFields) -> Self {
         Self { extra_fields: Some(extra_fields), ..self }
     }
 
@@ -194,12 +194,12 @@ fn encode_response(kind: MessageDescriptor, response: &[u8], form: JsonStyle) ->
 }
 
 /// Builds the response to an invalid request, with an HTTP status that no gRPC code maps to.
-pub fn invalid_request(http: StatusCode, error: &impl ToString) -> Response {
+pub(super) fn invalid_request(http: StatusCode, error: &impl ToString) -> Response {
     (http, error_response(&Status::invalid_argument(error.to_string()))).into_response()
 }
 
 /// Converts a gRPC error to a `google.rpc.Status` response, with the HTTP status that gRPC gateways use.
-pub fn error_response(status: &Status) -> Response {
+pub(super) fn error_response(status: &Status) -> Response {
     let http = match status.code() {
         Code::Ok => StatusCode::OK,
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,

@@ -9,7 +9,7 @@ use dm_net::Caller;
 
 /// Redirects to the page if the caller has the join token or needs none. Otherwise, requests basic
 /// authentication.
-pub async fn login(Extension(caller): Extension<Caller>) -> Response {
+pub(super) async fn login(Extension(caller): Extension<Caller>) -> Response {
     if caller.lacks_token.is_none() {
         return Redirect::to("./").into_response();
     }

@@ -11,4 +11,4 @@ mod routes;
 mod v1;
 mod web_files;
 
-pub use routes::{is_ready, routes};
+pub(crate) use routes::{is_ready, routes};

@@ -7,7 +7,7 @@ use dm_net::is_own_host;
 /// `advertised` is this master's `host:port`. It is `None` with TLS, because the browser then verifies the
 /// host name. The `allowed` origins are trusted, because a reverse proxy has another name and may rewrite
 /// `Host`.
-pub fn is_cross_origin(parts: &Parts, advertised: Option<&str>, allowed: &[String]) -> bool {
+pub(super) fn is_cross_origin(parts: &Parts, advertised: Option<&str>, allowed: &[String]) -> bool {
     let text = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let is_other_site = text("sec-fetch-site").is_some_and(|site| !["same-origin", "none"].contains(&site));
     let Some(origin) = text("origin") else { return is_other_site };
@@ -22,7 +22,7 @@ pub fn is_cross_origin(parts: &Parts, advertised: Option<&str>, allowed: &[Strin
 }
 
 /// Returns the error message for a cross-origin request, including the setting that would allow the origin.
-pub fn cross_origin_message(parts: &Parts) -> String {
+pub(super) fn cross_origin_message(parts: &Parts) -> String {
     let origin = parts.headers.get("origin").and_then(|value| value.to_str().ok());
     match origin.filter(|origin| origin.starts_with("http") && !origin.contains(['"', '\'', '\\'])) {
         Some(origin) => format!(

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::{api::BinlogEnds, context::LeaderContext, handler_error::HandlerError, status::ObservedSource};
 
 /// Builds the progress document from the workers' last reports. `synced` is false if it cannot be confirmed.
-pub async fn progress_json(ctx: &LeaderContext) -> Result<Value, HandlerError> {
+pub(super) async fn progress_json(ctx: &LeaderContext) -> Result<Value, HandlerError> {
     let sources: Vec<(String, Vec<String>)> = ctx.state(|state| {
         let tasks = |id: &str| state.tasks_of(id).map(|(name, _)| name.clone()).collect();
         state.sources.keys().map(|id| (id.clone(), tasks(id))).collect()

@@ -12,7 +12,7 @@ const MAX_DEPTH: usize = 32;
 
 /// The reason why a body was not read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BodyError {
+pub(super) enum BodyError {
     #[error("the request body is larger than {} MiB", MAX_BYTES >> 20)]
     TooLarge,
     #[error("the request body has more than {MAX_DEPTH} levels of JSON arrays and objects")]
@@ -22,7 +22,7 @@ pub enum BodyError {
 }
 
 impl BodyError {
-    pub fn status(&self) -> StatusCode {
+    pub(super) fn status(&self) -> StatusCode {
         match self {
             Self::TooLarge | Self::TooDeep => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Incomplete => StatusCode::BAD_REQUEST,
@@ -32,7 +32,7 @@ impl BodyError {
 
 /// Returns the complete body, unless it is too large or too deeply nested. There is no timeout here, because
 /// the HTTP server closes a connection whose body stalls.
-pub async fn read(body: Body) -> Result<Bytes, BodyError> {
+pub(super) async fn read(body: Body) -> Result<Bytes, BodyError> {
     let mut chunks = body.into_data_stream();
     let mut text = Vec::new();
     while let Some(chunk) = chunks.next().await {

@@ -14,7 +14,7 @@ use super::{dashboard, gateway, login::login, progress, v1, web_files};
 use crate::{api::MasterService, context::LeaderContext, handler_error::HandlerError, node::Node};
 
 /// Returns the router for all HTTP endpoints of a master.
-pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
+pub(crate) fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
     let gateway =
         if node.settings.gateway { gateway::routes(&service) } else { Router::new().fallback(api_disabled) };
     let dashboard = dashboard::routes(Arc::clone(&node), &service);
@@ -81,7 +81,7 @@ async fn health(State(node): State<Arc<Node>>) -> Response {
 }
 
 /// Returns whether this master could replace the leader, so that a rolling restart can continue with the next one.
-pub fn is_ready(node: &Node) -> bool {
+pub(crate) fn is_ready(node: &Node) -> bool {
     unhealthy_reason(node).is_none() && node.state(|state, _| node.settings.vault.check_key(state)).is_ok()
 }
 

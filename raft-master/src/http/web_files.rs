@@ -28,7 +28,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 /// Returns the routes that serve the page's files and redirect to the page.
-pub fn routes() -> Router {
+pub(super) fn routes() -> Router {
     // The redirect is relative, so that a proxy can add a path prefix.
     let to_page = get(async || Redirect::temporary("dashboard/"));
     Router::new()

@@ -9,7 +9,7 @@ use crate::vault::Vault;
 /// A diff with the source files that it needs. All subtasks share one value, because a copy for each would make
 /// the cost of every log entry quadratic in the number of sources.
 #[derive(Debug, PartialEq, Eq)]
-pub struct AssignedDiff {
+pub(super) struct AssignedDiff {
     diff: Diff,
     /// The stored files of all sources of the task while the diff is active.
     source_files: BTreeMap<String, Arc<str>>,
@@ -17,7 +17,7 @@ pub struct AssignedDiff {
 
 impl AssignedDiff {
     /// Returns `None` if the task has no diff.
-    pub fn new(state: &State, task: &Task) -> Option<Self> {
+    pub(super) fn new(state: &State, task: &Task) -> Option<Self> {
         let diff = task.diff.clone()?;
         if !diff.is_active() {
             return Some(Self { diff, source_files: BTreeMap::new() });
@@ -29,7 +29,12 @@ impl AssignedDiff {
     }
 
     /// Adds the diff and the decrypted files of the other sources to each subtask of `task` that takes part.
-    pub fn add_to_message(&self, task: &str, message: &mut Assignment, vault: &Vault) -> Result<(), Error> {
+    pub(super) fn add_to_message(
+        &self,
+        task: &str,
+        message: &mut Assignment,
+        vault: &Vault,
+    ) -> Result<(), Error> {
         let files =
             self.source_files.iter().map(|(id, file)| Ok((id.clone(), vault.open(file)?.into_owned())));
         let files = files.collect::<Result<BTreeMap<_, _>, Error>>()?;

@@ -8,7 +8,7 @@ use dm_proto::peer::MasterHealth;
 /// The latest evidence about each pair of members. It outlives the digests, because two masters are not always at
 /// the same index.
 #[derive(Clone, Debug, Default)]
-pub struct StateComparisons {
+pub(super) struct StateComparisons {
     /// By the two member ids, the lower one first.
     pairs: BTreeMap<(u64, u64), Comparison>,
 }
@@ -23,7 +23,7 @@ struct Comparison {
 
 impl StateComparisons {
     /// Compares the last reports of all members, and forgets members without a report.
-    pub fn update(&mut self, reports: &[(u64, &MasterHealth)]) {
+    pub(super) fn update(&mut self, reports: &[(u64, &MasterHealth)]) {
         let previous = std::mem::take(&mut self.pairs);
         if !Safeguard::CompareStates.is_enabled() {
             return;
@@ -38,7 +38,7 @@ impl StateComparisons {
     }
 
     /// Returns whether two members are known to have different states.
-    pub fn differ(&self, a: u64, b: u64) -> bool {
+    pub(super) fn differ(&self, a: u64, b: u64) -> bool {
         self.pairs
             .get(&(a.min(b), a.max(b)))
             .is_some_and(|pair| pair.histories_conflict || pair.digests_differ)
@@ -46,7 +46,7 @@ impl StateComparisons {
 
     /// Returns whether a majority of `voters` differs from `id` and agrees among itself. Without such a majority,
     /// every master may lead, because an alarm must not leave the cluster without a leader.
-    pub fn is_in_minority(&self, id: u64, voters: &[u64]) -> bool {
+    pub(super) fn is_in_minority(&self, id: u64, voters: &[u64]) -> bool {
         let differing: Vec<u64> = voters.iter().copied().filter(|voter| self.differ(id, *voter)).collect();
         differing.iter().any(|one| {
             differing.iter().filter(|other| !self.differ(*one, **other)).count() > voters.len() / 2

@@ -20,7 +20,7 @@ pub struct Link {
 
 /// The links whose last probe has failed.
 #[derive(Clone, Debug, Default)]
-pub struct FailingLinks {
+pub(super) struct FailingLinks {
     /// The number of failed probes at which each suspected link counts as broken.
     thresholds: BTreeMap<Link, u64>,
     /// The links that have not worked since they were found broken. A restart of either master does not repair them.
@@ -31,7 +31,7 @@ pub struct FailingLinks {
 
 impl FailingLinks {
     /// Evaluates the masters' latest reports.
-    pub fn update(&mut self, masters: &[ObservedMaster]) {
+    pub(super) fn update(&mut self, masters: &[ObservedMaster]) {
         let previous = std::mem::take(self);
         let online = || masters.iter().filter(|master| master.is_online);
 
@@ -65,7 +65,7 @@ impl FailingLinks {
     }
 
     /// Returns the broken links between running masters.
-    pub fn broken(&self) -> &BTreeSet<Link> {
+    pub(super) fn broken(&self) -> &BTreeSet<Link> {
         &self.broken
     }
 }

@@ -14,7 +14,7 @@ use dm_proto::{
 };
 
 use self::{comparison::StateComparisons, links::FailingLinks, tolerance::Voter};
-pub use self::{links::Link, master::ObservedMaster};
+pub(crate) use self::{links::Link, master::ObservedMaster};
 
 /// The conditions of all masters.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,7 @@ use super::links::Link;
 
 /// A master that counts towards a majority.
 #[derive(Clone, Copy, Debug)]
-pub struct Voter {
+pub(super) struct Voter {
     pub id: u64,
     /// Whether the master is online, applies entries and has the leader's state. Any other counts as failed.
     pub is_healthy: bool,
@@ -22,7 +22,7 @@ pub struct Voter {
 
 /// Returns the largest number such that, whichever voters of that number fail, the others elect a leader. The result is
 /// negative if the healthy voters are no majority.
-pub fn failure_tolerance(voters: &[Voter], broken: &BTreeSet<Link>) -> i64 {
+pub(super) fn failure_tolerance(voters: &[Voter], broken: &BTreeSet<Link>) -> i64 {
     let election = Election::new(voters, broken);
     let healthy = healthy_voters(voters);
     let spare = healthy.len() as i64 - election.majority as i64;
@@ -35,7 +35,7 @@ pub fn failure_tolerance(voters: &[Voter], broken: &BTreeSet<Link>) -> i64 {
 }
 
 /// Returns whether the healthy voters are certain to elect a leader.
-pub fn can_elect(voters: &[Voter], broken: &BTreeSet<Link>) -> bool {
+pub(super) fn can_elect(voters: &[Voter], broken: &BTreeSet<Link>) -> bool {
     Election::new(voters, broken).succeeds(&healthy_voters(voters))
 }
 

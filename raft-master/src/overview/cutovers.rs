@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Adds the cutovers that are not finished, and the findings about the active ones.
-pub fn add_cutovers(overview: &mut GetOverviewResponse, state: &State, workers: &ObservedWorkers) {
+pub(super) fn add_cutovers(overview: &mut GetOverviewResponse, state: &State, workers: &ObservedWorkers) {
     for cutover in state.cutovers.values().filter(|cutover| cutover.stage() != CutoverStage::CutoverFinished)
     {
         // Clients would derive the side in charge from the record.
@@ -41,7 +41,7 @@ pub fn add_cutovers(overview: &mut GetOverviewResponse, state: &State, workers: 
 }
 
 /// Corrects the view of a subtask that a cutover has stopped, and returns whether it is such a subtask.
-pub fn mark_if_stopped(state: &State, view: &mut SubtaskView) -> bool {
+pub(super) fn mark_if_stopped(state: &State, view: &mut SubtaskView) -> bool {
     let Some(cutover) = state.cutover_of(&view.task) else { return false };
     if cutover.has_ended(&view.task) {
         view.set_state(SubtaskState::Switched);

@@ -8,7 +8,7 @@ use dm_proto::{
 use super::remedy::remedy;
 
 /// Adds the position, the transaction and its remedies to the finding of a failed subtask.
-pub fn add_stop_point(finding: &mut Finding, view: &SubtaskView, at: &StopPoint) {
+pub(super) fn add_stop_point(finding: &mut Finding, view: &SubtaskView, at: &StopPoint) {
     let position = format!("{}:{}", at.file, at.pos);
     // A worker omits the commands if a skip would do harm. Earlier versions report neither field.
     if at.transaction.is_none() || !at.commands.is_empty() {

@@ -16,13 +16,13 @@ const LAG_WARNING_SECONDS: u64 = 60;
 const ESCALATION_DELAY_MS: u64 = 60_000;
 
 /// Creates a finding without a cause or advice.
-pub fn finding(severity: Severity, kind: FindingKind, summary: String) -> Finding {
+pub(super) fn finding(severity: Severity, kind: FindingKind, summary: String) -> Finding {
     Finding { severity: severity.into(), kind: kind.into(), summary, ..Default::default() }
 }
 
 /// Sets the cause, advice and code of a finding from `error`. The cause is the message, followed by the
 /// server's error.
-pub fn with_error(finding: Finding, error: ProcessError) -> Finding {
+pub(super) fn with_error(finding: Finding, error: ProcessError) -> Finding {
     // The finding has a separate field for the binlog position.
     let message = strip_locations(&error.message);
     let cause = match error.raw_cause.as_str() {
@@ -38,7 +38,7 @@ fn with_advice(finding: Finding, advice: impl Into<String>) -> Finding {
 
 /// Raises a finding about a retrying task, a lock or missing worker reports to critical once it has
 /// lasted [`ESCALATION_DELAY_MS`].
-pub fn escalate(finding: &mut Finding, now_ms: u64) {
+pub(super) fn escalate(finding: &mut Finding, now_ms: u64) {
     let stops_rows = matches!(
         finding.kind(),
         Some(
@@ -193,7 +193,7 @@ fn state_finding(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &s
 
 /// Returns the finding for a source that has no worker or a failing relay log. `has_tasks` is true if a task
 /// should run on it. `too_old` returns an error if no online worker supports its checkpoint format.
-pub fn source_finding(
+pub(super) fn source_finding(
     view: &SourceView,
     has_tasks: bool,
     too_old: impl FnOnce() -> Option<Error>,
@@ -224,7 +224,7 @@ pub fn source_finding(
 }
 
 /// Returns one finding for each shard that is waiting at the lock for other shards or for the operator.
-pub fn lock_findings(lock: &LockView) -> impl Iterator<Item = Finding> {
+pub(super) fn lock_findings(lock: &LockView) -> impl Iterator<Item = Finding> {
     lock.waiting.iter().filter(|shard| !shard.reason.is_empty()).map(|shard| {
         let LockView { task, table, .. } = lock;
         let summary = format!("task {task} on source {} is waiting for the other shards of {table}", shard.source);

@@ -53,7 +53,7 @@ fn paused_finding(task: &str, source: &str, hold: Hold, summary: String) -> Find
 }
 
 /// Returns the finding about an active cutover that the servers have not confirmed.
-pub fn held_cutover_finding(task: &str) -> Finding {
+pub(super) fn held_cutover_finding(task: &str) -> Finding {
     let summary = format!("the servers have not confirmed the restored cutover of task {task}");
     let advice = with_task(Code::CutoverUnconfirmed.entry().workaround, task);
     Finding {

@@ -13,7 +13,7 @@ const MAX_SHARDS: usize = 100;
 
 /// Groups the shards of a lock into waiting, not reached and applied, with the unlock commands for each
 /// waiting shard. The last two lists are truncated to [`MAX_SHARDS`].
-pub fn lock_view(lock: &ShardLock) -> LockView {
+pub(super) fn lock_view(lock: &ShardLock) -> LockView {
     let id = lock.id();
     let waiting = lock.at_ddl.iter().map(|at| {
         let Shard { source_id, schema, table } = &at.shard;

@@ -20,7 +20,7 @@ use crate::{
 const LOW_DISK_BYTES: u64 = 10 << 30;
 
 /// Returns the cluster's alarms, and the findings about each member of `overview`.
-pub fn member_findings(ctx: &LeaderContext, overview: &GetOverviewResponse) -> Vec<Finding> {
+pub(super) fn member_findings(ctx: &LeaderContext, overview: &GetOverviewResponse) -> Vec<Finding> {
     let masters = ctx.node.masters.lock().clone();
     let alarms = [
         (

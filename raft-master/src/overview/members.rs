@@ -12,7 +12,7 @@ use dm_state::{Condition, State};
 use crate::{context::LeaderContext, masters::ObservedMaster};
 
 /// Lists the masters by name. A master is online while it acknowledges the leader's heartbeats.
-pub async fn master_views(ctx: &LeaderContext) -> Vec<MasterView> {
+pub(super) async fn master_views(ctx: &LeaderContext) -> Vec<MasterView> {
     // Only a new leader waits. Later, a master that does not respond is considered down.
     let wait = Duration::from_millis(500).saturating_sub(ctx.leader.started_at.elapsed());
     let responsive = ctx.node.consensus.reachable_members(wait).await;
@@ -51,7 +51,7 @@ pub async fn master_views(ctx: &LeaderContext) -> Vec<MasterView> {
 }
 
 /// Returns how many more masters can fail before the cluster accepts no changes.
-pub fn tolerated_failures(ctx: &LeaderContext, views: &[MasterView]) -> u32 {
+pub(super) fn tolerated_failures(ctx: &LeaderContext, views: &[MasterView]) -> u32 {
     let members = ctx.node.consensus.members();
     let is_healthy = |member: &Member| views.iter().any(|view| view.name == member.name && view.healthy);
     let tolerance = ctx.node.masters.lock().failure_tolerance(&members, is_healthy);
@@ -59,7 +59,7 @@ pub fn tolerated_failures(ctx: &LeaderContext, views: &[MasterView]) -> u32 {
 }
 
 /// Lists the workers. A worker is online until it exits or the scheduler considers it dead.
-pub fn worker_views(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u64) -> Vec<WorkerView> {
+pub(super) fn worker_views(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u64) -> Vec<WorkerView> {
     let workers = state.workers.iter().map(|(name, worker)| {
         let condition = ctx.leader.workers.condition(name, now);
         let online = worker.incarnation != 0 && !matches!(condition, Condition::Dead | Condition::Released);
@@ -87,7 +87,7 @@ pub fn worker_views(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u6
 }
 
 /// Returns the moves that `dmctl balance-sources` would make.
-pub fn balancing_moves(workers: &[WorkerView]) -> Vec<PlannedMove> {
+pub(super) fn balancing_moves(workers: &[WorkerView]) -> Vec<PlannedMove> {
     let online = workers.iter().filter(|worker| worker.online);
     plan_even_distribution(
         online.map(|w| (w.name.as_str(), w.sources.iter().map(String::as_str).collect())).collect(),

@@ -15,7 +15,7 @@ pub const REJECTED_WORKER_ADVICE: &str =
     "A worker is running, but the leader rejects it. Follow the advice of that finding.";
 
 /// Adds a finding for each rejected member. It replaces the findings that would advise starting that member.
-pub fn add_rejected_members(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
+pub(super) fn add_rejected_members(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
     for rejection in ctx.leader.rejected_workers.list() {
         add_rejected_worker(overview, rejection);
     }

@@ -10,7 +10,7 @@ use super::findings::finding;
 use crate::status::ObservedSource;
 
 /// Returns the health of a source, and the error if it is unhealthy.
-pub fn source_health(observed: Option<&ObservedSource<'_>>) -> (SourceHealth, String) {
+pub(super) fn source_health(observed: Option<&ObservedSource<'_>>) -> (SourceHealth, String) {
     let Some(report) = observed.filter(|observed| observed.is_fresh()).and_then(ObservedSource::report)
     else {
         return (SourceHealth::HealthUnknown, String::new());
@@ -49,7 +49,7 @@ fn is_being_read(report: &SourceReport) -> bool {
 }
 
 /// Returns the finding for an unhealthy source.
-pub fn health_finding(view: &SourceView) -> Option<Finding> {
+pub(super) fn health_finding(view: &SourceView) -> Option<Finding> {
     if view.health() != SourceHealth::Unhealthy {
         return None;
     }

@@ -27,7 +27,7 @@ pub struct Standbys {
 }
 
 /// Adds the standby workers to an overview that has its sources.
-pub fn add_standbys(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
+pub(super) fn add_standbys(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
     let servers = ctx.servers();
     let Standbys { status, mut workers, findings } = ctx.state(|state| standbys(ctx, state, &servers));
 

@@ -42,12 +42,12 @@ pub(crate) fn target_key(schema: &str, table: &str) -> TargetKey {
 }
 
 impl PendingDdl {
-    pub fn target_key(&self) -> TargetKey {
+    pub(crate) fn target_key(&self) -> TargetKey {
         target_key(&self.request.target_schema, &self.request.target_table)
     }
 
     /// Returns the pause of the other sources' writes that the DDL needs, if any.
-    pub fn pause(&self) -> Option<ShardPause> {
+    pub(crate) fn pause(&self) -> Option<ShardPause> {
         if self.request.pause_round == 0 {
             return None;
         }
@@ -61,13 +61,13 @@ impl PendingDdl {
     }
 
     /// Returns whether the DDL is on the source table `table`.
-    pub fn applies_to(&self, table: &ShardTable) -> bool {
+    pub(crate) fn applies_to(&self, table: &ShardTable) -> bool {
         self.request.schema == table.schema && self.request.table == table.table
     }
 
     /// Returns why the DDL waits for other shards or for the operator, or an empty string if it does not.
     /// `executing_source` is the source that was told to execute its DDL on the same table first.
-    pub fn wait_reason(&self, executing_source: Option<&str>) -> String {
+    pub(crate) fn wait_reason(&self, executing_source: Option<&str>) -> String {
         match (self.verdict, executing_source) {
             (ShardVerdict::ShardOpen, _) if self.request.waits => self.request.reason.clone(),
             (ShardVerdict::ShardSkip, Some(source)) if !self.granted => format!(

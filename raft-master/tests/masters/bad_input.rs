@@ -9,7 +9,7 @@ use dm_proto::{
 
 use crate::{cluster::Cluster, fake_worker::FakeWorker, files};
 
-pub fn failing_check() -> CheckItem {
+pub(crate) fn failing_check() -> CheckItem {
     CheckItem {
         name: "source_connection".into(),
         state: "failure".into(),

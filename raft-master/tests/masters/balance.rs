@@ -4,7 +4,7 @@ use dm_proto::{pb::TransferSourceRequest, worker::ProcessError};
 use crate::{cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
 
 /// Waits for several pings, which takes longer than moving a source.
-pub async fn wait_for_pings(worker: &FakeWorker) {
+pub(crate) async fn wait_for_pings(worker: &FakeWorker) {
     let pings = worker.with(|s| s.pings);
     until("some pings", || async { worker.with(|s| (s.pings > pings + 12).then_some(())) }).await;
 }

@@ -15,13 +15,13 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::{files, wait::until};
 
-pub use dm_tests::free_port;
+pub(crate) use dm_tests::free_port;
 
 /// A lease that outlasts every test, so that nothing which a test observes can be due to its expiry.
-pub const ENDLESS_LEASE: Duration = Duration::from_secs(3600);
+pub(crate) const ENDLESS_LEASE: Duration = Duration::from_secs(3600);
 const CONFIG_FILE: &str = "master.toml";
 
-pub struct Master {
+pub(crate) struct Master {
     pub client: String,
     args: Vec<String>,
     /// The environment for the next start.
@@ -33,7 +33,7 @@ pub struct Master {
     child: Option<Child>,
 }
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub masters: Vec<Master>,
     dir: Option<tempfile::TempDir>,
 }
@@ -81,52 +81,52 @@ impl Master {
         self.child.as_ref().unwrap().id().to_string()
     }
 
-    pub fn signal(&self, signal: &str) {
+    pub(crate) fn signal(&self, signal: &str) {
         assert!(Command::new("kill").args([signal, &self.pid()]).status().unwrap().success());
     }
 
-    pub fn kill9(&mut self) {
+    pub(crate) fn kill9(&mut self) {
         let mut child = self.child.take().unwrap();
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.start();
     }
 
     /// Blocks the next task that reaches this failpoint.
-    pub fn hold(&self, failpoint: &str) {
+    pub(crate) fn hold(&self, failpoint: &str) {
         std::fs::create_dir_all(&self.holds).unwrap();
         std::fs::write(self.holds.join(failpoint), "task").unwrap();
     }
 
-    pub fn is_held(&self, failpoint: &str) -> bool {
+    pub(crate) fn is_held(&self, failpoint: &str) -> bool {
         self.holds.join(failpoint).with_extension("held").exists()
     }
 
-    pub fn release(&self, failpoint: &str) {
+    pub(crate) fn release(&self, failpoint: &str) {
         std::fs::remove_file(self.holds.join(failpoint).with_extension("held")).unwrap();
     }
 
-    pub fn add_args(&mut self, extra_args: &[&str]) {
+    pub(crate) fn add_args(&mut self, extra_args: &[&str]) {
         self.args.extend(extra_args.iter().map(|word| (*word).to_owned()));
     }
 
     /// Switches to a new, empty data directory for the next start.
-    pub fn use_new_data_dir(&mut self) {
+    pub(crate) fn use_new_data_dir(&mut self) {
         let old = self.data.display().to_string();
         self.data.set_extension("new");
         let new = self.data.display().to_string();
         self.replace_arg(&old, &new);
     }
 
-    pub fn replace_arg(&mut self, word: &str, by: &str) {
+    pub(crate) fn replace_arg(&mut self, word: &str, by: &str) {
         self.args.iter_mut().filter(|w| *w == word).for_each(|w| by.clone_into(w));
     }
 
     /// Runs `dm-master recover`, and returns whether it succeeded and its output.
-    pub fn recover(&self, from: &Path, force: bool) -> (bool, String) {
+    pub(crate) fn recover(&self, from: &Path, force: bool) -> (bool, String) {
         let mut command = Command::new(dm_tests::program_path!("dm-master"));
         command.args(["recover", "--from"]).arg(from);
         if force {
@@ -137,12 +137,12 @@ impl Master {
         (output.status.success(), String::from_utf8(text).unwrap())
     }
 
-    pub fn log_text(&self) -> String {
+    pub(crate) fn log_text(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap()
     }
 
     /// Waits until the master knows a leader.
-    pub async fn wait_healthy(&self) {
+    pub(crate) async fn wait_healthy(&self) {
         until("the master to know a leader", || async {
             self.get("/health").await.filter(|text| text.contains("\"true\""))
         })
@@ -150,7 +150,7 @@ impl Master {
     }
 
     /// Waits for the process to exit.
-    pub async fn wait_for_exit(&mut self) -> ExitStatus {
+    pub(crate) async fn wait_for_exit(&mut self) -> ExitStatus {
         let mut child = self.child.take().unwrap();
         until("the process to exit", || {
             let status = child.try_wait().unwrap();
@@ -159,7 +159,7 @@ impl Master {
         .await
     }
 
-    pub async fn rpc(&self) -> Option<MasterClient<Channel>> {
+    pub(crate) async fn rpc(&self) -> Option<MasterClient<Channel>> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.client)).unwrap();
         let endpoint = endpoint.connect_timeout(Duration::from_secs(1)).timeout(Duration::from_secs(60));
         let channel = endpoint.connect().await.ok()?;
@@ -167,7 +167,7 @@ impl Master {
     }
 
     /// Returns the response body of an HTTP GET, or `None` if the request fails.
-    pub async fn get(&self, path: &str) -> Option<String> {
+    pub(crate) async fn get(&self, path: &str) -> Option<String> {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let exchange = async {
             let mut stream = tokio::net::TcpStream::connect(&self.client).await.ok()?;
@@ -180,7 +180,7 @@ impl Master {
         tokio::time::timeout(Duration::from_secs(2), exchange).await.ok()?
     }
 
-    pub async fn is_leader(&self) -> bool {
+    pub(crate) async fn is_leader(&self) -> bool {
         if self.child.is_none() {
             return false;
         }
@@ -213,17 +213,17 @@ fn write_lease(dir: &Path, lease: Duration) {
 }
 
 impl Cluster {
-    pub async fn start(n: usize) -> Self {
+    pub(crate) async fn start(n: usize) -> Self {
         Self::start_with(n, &[]).await
     }
 
     /// Starts `n` masters with extra command-line arguments, and waits for a leader.
-    pub async fn start_with(n: usize, extra_args: &[&str]) -> Self {
+    pub(crate) async fn start_with(n: usize, extra_args: &[&str]) -> Self {
         Self::start_in(create_dir(), n, extra_args).await
     }
 
     /// Starts `n` masters with this `lease-ttl`, and waits for a leader.
-    pub async fn start_with_lease(n: usize, lease: Duration) -> Self {
+    pub(crate) async fn start_with_lease(n: usize, lease: Duration) -> Self {
         let dir = create_dir();
         write_lease(dir.path(), lease);
         let config = format!("--config={}", dir.path().join(CONFIG_FILE).display());
@@ -231,7 +231,7 @@ impl Cluster {
     }
 
     /// Changes the lease of [`Self::start_with_lease`] for the masters' next start.
-    pub fn set_lease(&self, lease: Duration) {
+    pub(crate) fn set_lease(&self, lease: Duration) {
         write_lease(self.dir.as_ref().unwrap().path(), lease);
     }
 
@@ -252,7 +252,7 @@ impl Cluster {
     }
 
     /// Adds a master that joins through the first master's client address.
-    pub async fn join(&mut self) {
+    pub(crate) async fn join(&mut self) {
         let name = format!("m{}", self.masters.len() + 1);
         let address = self.masters[0].client.clone();
         let new = self.spawn_and_join(&name, &address).await;
@@ -260,18 +260,18 @@ impl Cluster {
     }
 
     /// Replaces a removed master with a new master of the same name. Its data directory must be empty.
-    pub async fn replace(&mut self, lost: usize) {
+    pub(crate) async fn replace(&mut self, lost: usize) {
         self.replace_via(lost, (lost + 1) % 3).await;
     }
 
     /// Replaces a removed master like [`Self::replace`], joining through the master `via`.
-    pub async fn replace_via(&mut self, lost: usize, via: usize) {
+    pub(crate) async fn replace_via(&mut self, lost: usize, via: usize) {
         let (name, address) = (format!("m{}", lost + 1), self.masters[via].client.clone());
         self.masters[lost] = self.spawn_and_join(&name, &address).await;
     }
 
     /// Adds a master while the first master is down, and waits until its first join attempt has failed.
-    pub async fn join_while_down(&mut self) {
+    pub(crate) async fn join_while_down(&mut self) {
         let name = format!("m{}", self.masters.len() + 1);
         let new = self.spawn_joining(&name, &self.masters[0].client, &[]);
         until("a failed join attempt", || async {
@@ -288,7 +288,7 @@ impl Cluster {
     }
 
     /// Starts a master with extra arguments that joins through the first master. Does not wait for the join.
-    pub fn start_joining(&mut self, extra_args: &[&str]) {
+    pub(crate) fn start_joining(&mut self, extra_args: &[&str]) {
         let name = format!("m{}", self.masters.len() + 1);
         self.masters.push(self.spawn_joining(&name, &self.masters[0].client, extra_args));
     }
@@ -299,7 +299,7 @@ impl Cluster {
     }
 
     /// Returns the cluster version that the leader reports.
-    pub async fn version(&self) -> u64 {
+    pub(crate) async fn version(&self) -> u64 {
         until("the leader's status", || async {
             let text = self.masters[self.leader().await].get("/status").await?;
             let rest = text.split_once("\"cluster_version\":")?.1;
@@ -309,7 +309,7 @@ impl Cluster {
     }
 
     /// Waits for an active leader and returns its index.
-    pub async fn leader(&self) -> usize {
+    pub(crate) async fn leader(&self) -> usize {
         until("a leader", || async {
             for (i, master) in self.masters.iter().enumerate() {
                 if master.is_leader().await {
@@ -321,23 +321,23 @@ impl Cluster {
         .await
     }
 
-    pub async fn follower(&self) -> usize {
+    pub(crate) async fn follower(&self) -> usize {
         let leader = self.leader().await;
         // Fall back to the leader if no follower is running.
         (0..self.masters.len()).find(|i| *i != leader && self.masters[*i].child.is_some()).unwrap_or(leader)
     }
 
     /// Returns a client connected to a follower, or to the leader if there is none.
-    pub async fn via_follower(&self) -> MasterClient<Channel> {
+    pub(crate) async fn via_follower(&self) -> MasterClient<Channel> {
         self.masters[self.follower().await].rpc().await.unwrap()
     }
 
-    pub async fn create_source(&self, yaml: String) -> (bool, String, Vec<CommonWorkerResponse>) {
+    pub(crate) async fn create_source(&self, yaml: String) -> (bool, String, Vec<CommonWorkerResponse>) {
         self.create_source_at(yaml, "").await
     }
 
     /// Creates a source on `worker`, or on any worker if the name is empty.
-    pub async fn create_source_at(
+    pub(crate) async fn create_source_at(
         &self,
         yaml: String,
         worker: &str,
@@ -353,29 +353,29 @@ impl Cluster {
     }
 
     /// Creates the source `s1` and starts the task `t1`.
-    pub async fn run_task(&self) {
+    pub(crate) async fn run_task(&self) {
         assert!(self.create_source(files::source("s1")).await.0);
         let response = self.start_task(files::task("t1", &["s1"]), &[]).await;
         assert!(response.result && response.sources[0].result, "{response:?}");
     }
 
-    pub async fn start_task(&self, yaml: String, sources: &[&str]) -> StartTaskResponse {
+    pub(crate) async fn start_task(&self, yaml: String, sources: &[&str]) -> StartTaskResponse {
         let sources = sources.iter().map(|s| (*s).to_owned()).collect();
         let request = StartTaskRequest { task: yaml, sources, ..Default::default() };
         self.via_follower().await.start_task(request).await.unwrap().into_inner()
     }
 
-    pub async fn operate(&self, op: TaskOp, name: &str) -> OperateTaskResponse {
+    pub(crate) async fn operate(&self, op: TaskOp, name: &str) -> OperateTaskResponse {
         let request = OperateTaskRequest { op: op.into(), name: name.into(), sources: Vec::new() };
         self.via_follower().await.operate_task(request).await.unwrap().into_inner()
     }
 
-    pub async fn status(&self, task: &str) -> QueryStatusListResponse {
+    pub(crate) async fn status(&self, task: &str) -> QueryStatusListResponse {
         let request = QueryStatusListRequest { name: task.into(), sources: Vec::new() };
         self.via_follower().await.query_status(request).await.unwrap().into_inner()
     }
 
-    pub async fn workers(&self) -> Vec<WorkerInfo> {
+    pub(crate) async fn workers(&self) -> Vec<WorkerInfo> {
         let request = ListMemberRequest { worker: true, ..Default::default() };
         let response = self.via_follower().await.list_member(request).await.unwrap().into_inner();
         match response.members.into_iter().next().unwrap().member.unwrap() {
@@ -384,7 +384,7 @@ impl Cluster {
         }
     }
 
-    pub async fn wait_stage(&self, worker: &str, stage: &str) {
+    pub(crate) async fn wait_stage(&self, worker: &str, stage: &str) {
         until(format!("{worker} to be {stage}"), || async {
             let workers = self.workers().await;
             workers.iter().any(|w| w.name == worker && w.stage == stage).then_some(())
@@ -392,7 +392,7 @@ impl Cluster {
         .await;
     }
 
-    pub fn logs(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         self.masters.iter().map(Master::log_text).collect()
     }
 }

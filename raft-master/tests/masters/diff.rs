@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Starts the task `t1` on the sources `s1` and `s2`, each with its own worker. `settings` extends the task file.
-pub async fn start_cluster(settings: &str) -> (Cluster, [FakeWorker; 2]) {
+pub(crate) async fn start_cluster(settings: &str) -> (Cluster, [FakeWorker; 2]) {
     let cluster = Cluster::start_with(3, &["--openapi"]).await;
     let workers = [FakeWorker::join(&cluster, "w1", 101).await, FakeWorker::join(&cluster, "w2", 102).await];
     for (source, worker) in [("s1", "w1"), ("s2", "w2")] {
@@ -32,7 +32,7 @@ pub async fn start_cluster(settings: &str) -> (Cluster, [FakeWorker; 2]) {
 }
 
 /// Returns a table of five rows. If it is different, one row has the value `text` on the source.
-pub fn table(name: &str, state: DiffTableState, text: &str) -> DiffTable {
+pub(crate) fn table(name: &str, state: DiffTableState, text: &str) -> DiffTable {
     let source = Some(DiffValue { text: text.into(), ..Default::default() });
     let row = DiffRow { columns: vec![DiffColumn { source, ..Default::default() }], ..Default::default() };
     let samples = Vec::from_iter((state == DiffTableDifferent).then_some(row));

@@ -13,7 +13,7 @@ use dm_proto::{
 use crate::{cluster::Cluster, files, wait::until};
 
 #[derive(Default)]
-pub struct CutoverScript {
+pub(crate) struct CutoverScript {
     /// The coordinator requests no step in this stage.
     pub holds_at: CutoverStage,
     /// The worker's lines of the checklist.
@@ -27,7 +27,7 @@ pub struct CutoverScript {
 }
 
 impl CutoverScript {
-    pub fn check(&mut self, request: AssignedCutover) -> CheckCutoverResponse {
+    pub(crate) fn check(&mut self, request: AssignedCutover) -> CheckCutoverResponse {
         self.check_requests.push(request);
         CheckCutoverResponse {
             checks: self.checks.clone(),
@@ -36,7 +36,7 @@ impl CutoverScript {
         }
     }
 
-    pub fn report(&self, assigned: &AssignedCutover) -> CutoverReport {
+    pub(crate) fn report(&self, assigned: &AssignedCutover) -> CutoverReport {
         let record = assigned.record.as_ref().unwrap();
         let status = record.cutover.as_ref().unwrap();
         CutoverReport {
@@ -88,23 +88,23 @@ impl CutoverScript {
 }
 
 /// Returns a request for the task `t1` with `--reverse`.
-pub fn request(op: CutoverOp) -> OperateCutoverRequest {
+pub(crate) fn request(op: CutoverOp) -> OperateCutoverRequest {
     request_with(op, |_| {})
 }
 
-pub fn request_with(op: CutoverOp, change: impl FnOnce(&mut CutoverOptions)) -> OperateCutoverRequest {
+pub(crate) fn request_with(op: CutoverOp, change: impl FnOnce(&mut CutoverOptions)) -> OperateCutoverRequest {
     let mut options = CutoverOptions { reverse: true, ..Default::default() };
     change(&mut options);
     OperateCutoverRequest { op: op.into(), task: "t1".into(), options: Some(options), ..Default::default() }
 }
 
 impl Cluster {
-    pub async fn operate_cutover(&self, request: OperateCutoverRequest) -> OperateCutoverResponse {
+    pub(crate) async fn operate_cutover(&self, request: OperateCutoverRequest) -> OperateCutoverResponse {
         self.via_follower().await.operate_cutover(request).await.unwrap().into_inner()
     }
 
     /// Runs an operation that must succeed, and waits until the cutover has reached `stage`.
-    pub async fn run_cutover(
+    pub(crate) async fn run_cutover(
         &self,
         request: OperateCutoverRequest,
         stage: CutoverStage,
@@ -114,7 +114,7 @@ impl Cluster {
         self.wait_cutover(stage).await
     }
 
-    pub async fn wait_cutover(&self, stage: CutoverStage) -> GetCutoverResponse {
+    pub(crate) async fn wait_cutover(&self, stage: CutoverStage) -> GetCutoverResponse {
         until(stage, || async {
             let request = GetCutoverRequest { task: "t1".into(), ..Default::default() };
             let response = self.via_follower().await.get_cutover(request).await.ok()?.into_inner();

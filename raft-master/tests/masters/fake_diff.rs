@@ -5,7 +5,7 @@ use dm_proto::{
 };
 
 #[derive(Default)]
-pub struct DiffScript {
+pub(crate) struct DiffScript {
     /// The diffs with this or a lower id have finished.
     pub finished_up_to: u64,
     /// The id in the reports, as if the worker had not received a later diff.
@@ -17,7 +17,7 @@ pub struct DiffScript {
 }
 
 impl DiffScript {
-    pub fn progress(&self, diff: &DesiredDiff) -> DiffProgress {
+    pub(crate) fn progress(&self, diff: &DesiredDiff) -> DiffProgress {
         let id = self.outdated_id.unwrap_or(diff.id);
         let stage = match (id <= self.finished_up_to, diff.stopped) {
             (true, _) => DiffStage::DiffFinished,
@@ -36,7 +36,7 @@ impl DiffScript {
     }
 
     /// Returns the tables, or a page of a script that has two pages.
-    pub fn details(&self, diff: &DesiredDiff, request: &DiffDetailsRequest) -> DiffDetailsResponse {
+    pub(crate) fn details(&self, diff: &DesiredDiff, request: &DiffDetailsRequest) -> DiffDetailsResponse {
         if let Some(page) = request.sql_page {
             let sql = format!("-- {} {page}", request.source_id);
             return DiffDetailsResponse { sql, next_sql_page: u64::from(page == 0), ..Default::default() };

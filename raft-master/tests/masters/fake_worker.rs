@@ -30,7 +30,7 @@ use crate::{
 };
 
 #[derive(Default)]
-pub struct Script {
+pub(crate) struct Script {
     /// Whether the worker stops reading and sending messages, as under SIGSTOP.
     pub silent: bool,
     /// The result of every pre-check.
@@ -90,7 +90,7 @@ pub struct Script {
     pub lag_seconds: u64,
 }
 
-pub struct FakeWorker {
+pub(crate) struct FakeWorker {
     pub name: String,
     pub address: String,
     pub incarnation: u64,
@@ -113,7 +113,7 @@ impl Drop for FakeWorker {
 
 impl FakeWorker {
     /// Starts listening, without registering.
-    pub fn start(name: &str, address: Option<String>, incarnation: u64) -> Self {
+    pub(crate) fn start(name: &str, address: Option<String>, incarnation: u64) -> Self {
         let address = address.unwrap_or_else(|| format!("127.0.0.1:{}", free_port()));
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -130,7 +130,7 @@ impl FakeWorker {
         Self { name: name.to_owned(), address, incarnation, script, runtime: Some(runtime) }
     }
 
-    pub async fn register(&self, cluster: &Cluster) -> RegisterWorkerResponse {
+    pub(crate) async fn register(&self, cluster: &Cluster) -> RegisterWorkerResponse {
         let mut request =
             Request::new(RegisterWorkerRequest { name: self.name.clone(), address: self.address.clone() });
         request.metadata_mut().insert("raftdm-incarnation", self.incarnation.to_string().parse().unwrap());
@@ -138,7 +138,7 @@ impl FakeWorker {
     }
 
     /// Starts a worker, registers it through a follower, and waits until it is listed as free.
-    pub async fn join(cluster: &Cluster, name: &str, incarnation: u64) -> Self {
+    pub(crate) async fn join(cluster: &Cluster, name: &str, incarnation: u64) -> Self {
         let worker = Self::start(name, None, incarnation);
         let response = worker.register(cluster).await;
         assert!(response.result, "{}", response.msg);
@@ -147,29 +147,29 @@ impl FakeWorker {
     }
 
     /// Simulates a killed process: closes the port and all connections.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
     }
 
-    pub fn with<R>(&self, f: impl FnOnce(&mut Script) -> R) -> R {
+    pub(crate) fn with<R>(&self, f: impl FnOnce(&mut Script) -> R) -> R {
         f(&mut self.script.lock())
     }
 
     /// Returns the epoch under which this worker owns the source, if it does.
-    pub fn epoch(&self, source: &str) -> Option<u64> {
+    pub(crate) fn epoch(&self, source: &str) -> Option<u64> {
         self.with(|s| s.assignment.sources.iter().find(|x| x.source_id == source).map(|x| x.epoch))
     }
 
-    pub async fn wait_epoch_above(&self, source: &str, above: u64) -> u64 {
+    pub(crate) async fn wait_epoch_above(&self, source: &str, above: u64) -> u64 {
         until(format!("{} to own {source} with an epoch above {above}", self.name), || async {
             self.epoch(source).filter(|e| *e > above)
         })
         .await
     }
 
-    pub async fn wait_unassigned(&self, source: &str) {
+    pub(crate) async fn wait_unassigned(&self, source: &str) {
         until(format!("{} to lose {source}", self.name), || async {
             self.epoch(source).is_none().then_some(())
         })

@@ -1,12 +1,12 @@
 //! Sample source and task files.
 
-pub fn source(id: &str) -> String {
+pub(crate) fn source(id: &str) -> String {
     format!(
         "source-id: {id}\nenable-gtid: true\nfrom:\n  host: 127.0.0.1\n  port: 3306\n  user: dm\n  password: \"hunter2\"\n"
     )
 }
 
-pub fn task(name: &str, sources: &[&str]) -> String {
+pub(crate) fn task(name: &str, sources: &[&str]) -> String {
     let instances: String =
         sources.iter().map(|id| format!("  - source-id: {id}\n    block-allow-list: all\n")).collect();
     format!(

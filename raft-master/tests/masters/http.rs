@@ -15,7 +15,7 @@ use crate::{
 impl Master {
     /// Sends an API request, and returns the status and the body, which is null if empty. Asserts that no
     /// password leaks.
-    pub async fn api(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
+    pub(crate) async fn api(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
         let (status, response) = dm_tests::call_api(&self.client, method, path, &body).await.unwrap();
         assert!(
             !response.to_string().contains("hunter2"),
@@ -54,14 +54,14 @@ impl AlternatingClient<'_> {
     }
 }
 
-pub fn source(name: &str) -> Value {
+pub(crate) fn source(name: &str) -> Value {
     json!({
         "source_name": name, "host": "127.0.0.1", "port": 3306, "user": "dm", "password": "hunter2",
         "enable_gtid": true, "enable": true,
     })
 }
 
-pub fn task(name: &str, sources: &[&str]) -> Value {
+pub(crate) fn task(name: &str, sources: &[&str]) -> Value {
     let rule = |s: &&str| {
         json!({
             "source": { "source_name": s, "schema": "shop", "table": "orders" },

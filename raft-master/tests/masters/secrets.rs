@@ -11,7 +11,7 @@ use crate::{cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
 const PASSWORD: &str = "hunter2";
 
 /// Returns whether any file under the directory contains the password in plaintext.
-pub fn contains_password(dir: &Path) -> bool {
+pub(crate) fn contains_password(dir: &Path) -> bool {
     std::fs::read_dir(dir).unwrap().any(|entry| {
         let path = entry.unwrap().path();
         match path.is_dir() {

@@ -9,7 +9,7 @@ use crate::{
     fake_worker::FakeWorker, files, wait::until,
 };
 
-pub async fn transfer(cluster: &Cluster, source: &str, worker: &str) -> TransferSourceResponse {
+pub(crate) async fn transfer(cluster: &Cluster, source: &str, worker: &str) -> TransferSourceResponse {
     let request = TransferSourceRequest { source: source.into(), worker: worker.into() };
     cluster.via_follower().await.transfer_source(request).await.unwrap().into_inner()
 }

@@ -39,7 +39,7 @@ impl MemberSettings {
     }
 
     /// Returns the IP address of a master.
-    pub fn master_host(&self, name: &str) -> Result<Ipv4Addr> {
+    pub(super) fn master_host(&self, name: &str) -> Result<Ipv4Addr> {
         if self.is_spare {
             return Ok(self.worker_host());
         }
@@ -47,7 +47,7 @@ impl MemberSettings {
     }
 
     /// Returns the IP address on which workers listen.
-    pub fn worker_host(&self) -> Ipv4Addr {
+    pub(super) fn worker_host(&self) -> Ipv4Addr {
         self.network.as_ref().map_or(Ipv4Addr::LOCALHOST, |network| network.host())
     }
 }

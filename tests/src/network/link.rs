@@ -49,7 +49,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub fn new(ports: usize, seed: u64) -> Self {
+    pub(super) fn new(ports: usize, seed: u64) -> Self {
         Self {
             links: vec![vec![Link::default(); ports]; ports],
             base_latency: Duration::ZERO,
@@ -59,20 +59,20 @@ impl Links {
     }
 
     /// Sets the faults of the direction from one port to another. Ignores unknown ports.
-    pub fn set(&mut self, from: usize, to: usize, link: Link) {
+    pub(super) fn set(&mut self, from: usize, to: usize, link: Link) {
         if let Some(old) = self.links.get_mut(from).and_then(|l| l.get_mut(to)) {
             *old = link;
         }
     }
 
     /// Clears the faults of all links. The base latency remains.
-    pub fn heal(&mut self) {
+    pub(super) fn heal(&mut self) {
         self.links.iter_mut().flatten().for_each(|link| *link = Link::default());
         self.new_connections.clear();
     }
 
     /// Decides whether a frame sent from port `from` is dropped, or else where and when it is delivered.
-    pub fn route_frame(&mut self, from: usize, frame: &[u8]) -> Delivery {
+    pub(super) fn route_frame(&mut self, from: usize, frame: &[u8]) -> Delivery {
         // The neighbour tables are static, so only unicast frames need forwarding.
         let Some(port) = frame.get(..6).and_then(port_from_mac) else { return Delivery::Lost };
         let Some(link) = self.links.get(from).and_then(|l| l.get(port)).copied() else {

@@ -23,7 +23,7 @@ pub(super) struct Namespace {
 
 impl Namespace {
     /// Creates a namespace. Fails if the machine does not permit it.
-    pub async fn new() -> Result<Self> {
+    pub(super) async fn new() -> Result<Self> {
         let mut holder = Program::new("unshare").args(["--net", "--", "sleep", "infinity"]).start()?;
         let host_namespace = std::fs::read_link("/proc/self/ns/net")
             .context("this machine does not support network namespaces")?;
@@ -41,19 +41,19 @@ impl Namespace {
     }
 
     /// Returns the process id that identifies the namespace in `ip link set ... netns`.
-    pub fn pid(&self) -> u32 {
+    pub(super) fn pid(&self) -> u32 {
         self.holder.pid()
     }
 
     /// Returns the command prefix that runs a program inside the namespace.
-    pub fn enter(&self) -> Vec<OsString> {
+    pub(super) fn enter(&self) -> Vec<OsString> {
         let mut net = OsString::from("--net=");
         net.push(namespace_path(self.pid()));
         vec!["nsenter".into(), net, "--".into()]
     }
 
     /// Runs `ip` inside the namespace, once for each line of arguments.
-    pub async fn ip(&self, lines: &[String]) -> Result<()> {
+    pub(super) async fn ip(&self, lines: &[String]) -> Result<()> {
         for line in lines {
             ip(&self.enter(), line).await?;
         }

@@ -32,7 +32,7 @@ pub(super) struct Switch {
 impl Switch {
     /// Creates a TAP interface for each name and starts forwarding. Fails if the machine does not permit it
     /// or an interface already exists.
-    pub async fn start(names: Vec<String>, seed: u64) -> Result<Self> {
+    pub(super) async fn start(names: Vec<String>, seed: u64) -> Result<Self> {
         let links = Arc::new(Mutex::new(Links::new(names.len(), seed)));
         let (stop, stopped) = oneshot::channel();
         let (created, ready) = oneshot::channel();
@@ -65,7 +65,7 @@ impl Switch {
     }
 
     /// Applies `change` to the links under their lock.
-    pub fn update_links(&self, change: impl FnOnce(&mut Links)) {
+    pub(super) fn update_links(&self, change: impl FnOnce(&mut Links)) {
         change(&mut self.links.lock());
     }
 }

@@ -38,13 +38,17 @@ pub(super) struct Rewriter {
 }
 
 impl Rewriter {
-    pub fn new(id: u64) -> Self {
+    pub(super) fn new(id: u64) -> Self {
         Self { id, ..Self::default() }
     }
 
     /// Applies the enabled TiDB behaviours to a statement. Returns TiDB's error if TiDB would reject the
     /// statement.
-    pub fn rewrite_statement(&mut self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), SqlError> {
+    pub(super) fn rewrite_statement(
+        &mut self,
+        sql: &mut Statement<'_>,
+        state: &mut State,
+    ) -> Result<(), SqlError> {
         self.apply_table_rules(sql, state)?;
         charsets::rewrite_introducers(sql, state)?;
         self.imitate_statistics_warning(sql, state);

@@ -55,19 +55,19 @@ pub(super) struct Table {
 
 impl State {
     /// Returns whether the switch is on, without counting a hit.
-    pub fn has(&self, switch: Switch) -> bool {
+    pub(super) fn has(&self, switch: Switch) -> bool {
         self.switches.contains(&switch)
     }
 
     /// Returns whether the switch is on, and counts a hit if it is.
-    pub fn applies(&mut self, switch: Switch) -> bool {
+    pub(super) fn applies(&mut self, switch: Switch) -> bool {
         let on = self.has(switch);
         *self.hits.entry(switch).or_default() += u64::from(on);
         on
     }
 
     /// Returns the offset that the stand-in adds to MySQL's connection ids.
-    pub fn id_base(&self) -> u64 {
+    pub(super) fn id_base(&self) -> u64 {
         if self.has(Switch::WideIds) { 1 << 62 } else { 0 }
     }
 }
@@ -79,12 +79,12 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 
     /// Returns whether the switch is on, and counts a hit if it is.
-    pub fn applies(&self, switch: Switch) -> bool {
+    pub(super) fn applies(&self, switch: Switch) -> bool {
         self.lock().applies(switch)
     }
 }

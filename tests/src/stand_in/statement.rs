@@ -64,52 +64,52 @@ pub(super) fn hex_literal(text: &[u8]) -> String {
 }
 
 impl<'a> Statement<'a> {
-    pub fn token_count(&self) -> usize {
+    pub(super) fn token_count(&self) -> usize {
         self.tokens.len()
     }
 
     /// Returns the token at index `at`, or an empty slice past the last token.
-    pub fn token(&self, at: usize) -> &'a [u8] {
+    pub(super) fn token(&self, at: usize) -> &'a [u8] {
         self.tokens.get(at).map_or(&[], |token| &self.text[token.clone()])
     }
 
     /// Returns a token without its quotes.
-    pub fn unquoted(&self, at: usize) -> String {
+    pub(super) fn unquoted(&self, at: usize) -> String {
         String::from_utf8_lossy(self.token(at)).trim_matches(['`', '\'']).to_owned()
     }
 
     /// Returns a token without its quotes, in lower case.
-    pub fn name(&self, at: usize) -> String {
+    pub(super) fn name(&self, at: usize) -> String {
         self.unquoted(at).to_lowercase()
     }
 
     /// Returns whether the tokens starting at `at` equal the space-separated `words`, ignoring case.
-    pub fn is(&self, at: usize, words: &str) -> bool {
+    pub(super) fn is(&self, at: usize, words: &str) -> bool {
         words.split(' ').zip(at..).all(|(word, at)| self.token(at).eq_ignore_ascii_case(word.as_bytes()))
     }
 
     /// Returns whether the tokens starting at `at` match any of the `choices`.
-    pub fn is_any(&self, at: usize, choices: &[&str]) -> bool {
+    pub(super) fn is_any(&self, at: usize, choices: &[&str]) -> bool {
         choices.iter().any(|words| self.is(at, words))
     }
 
     /// Returns every token index at which the space-separated `words` occur.
-    pub fn positions(&self, words: &str) -> Vec<usize> {
+    pub(super) fn positions(&self, words: &str) -> Vec<usize> {
         let first = words.split(' ').next().unwrap_or_default().len();
         (0..self.token_count()).filter(|at| self.tokens[*at].len() == first && self.is(*at, words)).collect()
     }
 
-    pub fn is_ddl(&self) -> bool {
+    pub(super) fn is_ddl(&self) -> bool {
         self.is_any(0, &["CREATE", "ALTER", "DROP", "TRUNCATE", "RENAME"])
     }
 
-    pub fn writes_rows(&self) -> bool {
+    pub(super) fn writes_rows(&self) -> bool {
         self.is_any(0, &["INSERT", "REPLACE", "UPDATE", "DELETE"])
     }
 
     /// Returns, for each assignment of an UPDATE, the token indexes of the column and of the first and last
     /// token of the value.
-    pub fn assignments(&self) -> Vec<(usize, usize, usize)> {
+    pub(super) fn assignments(&self) -> Vec<(usize, usize, usize)> {
         let mut found = Vec::new();
         let Some(set) = self.positions("SET").first().copied().filter(|_| self.is(0, "UPDATE")) else {
             return found;
@@ -126,7 +126,7 @@ impl<'a> Statement<'a> {
 
     /// Returns the index of the comma, closing parenthesis or end of statement that terminates the list item
     /// starting at `at`.
-    pub fn item_end(&self, mut at: usize) -> usize {
+    pub(super) fn item_end(&self, mut at: usize) -> usize {
         loop {
             at = match self.token(at) {
                 b"" | b"," | b")" => return at,
@@ -137,7 +137,7 @@ impl<'a> Statement<'a> {
     }
 
     /// Returns the index of the parenthesis that closes the parenthesis at `open`.
-    pub fn closing_parenthesis(&self, open: usize) -> usize {
+    pub(super) fn closing_parenthesis(&self, open: usize) -> usize {
         let mut at = self.item_end(open + 1);
         while self.token(at) == b"," {
             at = self.item_end(at + 1);
@@ -152,17 +152,17 @@ impl<'a> Statement<'a> {
     }
 
     /// Returns the original text of the tokens `first..=last`.
-    pub fn between(&self, first: usize, last: usize) -> &'a [u8] {
+    pub(super) fn between(&self, first: usize, last: usize) -> &'a [u8] {
         &self.text[self.span(first, last)]
     }
 
     /// Records a replacement of the tokens `first..=last`, which [`Self::rewritten`] applies.
-    pub fn replace(&mut self, first: usize, last: usize, text: impl Into<Vec<u8>>) {
+    pub(super) fn replace(&mut self, first: usize, last: usize, text: impl Into<Vec<u8>>) {
         self.changes.push((self.span(first, last), text.into()));
     }
 
     /// Returns the statement's text with all replacements applied.
-    pub fn rewritten(&mut self) -> Vec<u8> {
+    pub(super) fn rewritten(&mut self) -> Vec<u8> {
         self.changes.sort_by_key(|(span, _)| span.start);
         let (mut out, mut at) = (Vec::with_capacity(self.text.len()), 0);
         for (span, text) in &self.changes {

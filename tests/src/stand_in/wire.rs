@@ -26,22 +26,22 @@ pub(super) struct PacketStream {
 }
 
 impl PacketStream {
-    pub fn new(stream: TcpStream) -> Result<Self> {
+    pub(super) fn new(stream: TcpStream) -> Result<Self> {
         stream.set_nodelay(true)?;
         Ok(Self { stream: BufReader::new(stream), sequence: 0, unsent: Vec::new() })
     }
 
     /// Waits until data is available. Returns false if the peer has disconnected.
-    pub async fn readable(&mut self) -> bool {
+    pub(super) async fn readable(&mut self) -> bool {
         self.stream.fill_buf().await.is_ok_and(|bytes| !bytes.is_empty())
     }
 
-    pub fn is_disconnected(&mut self) -> bool {
+    pub(super) fn is_disconnected(&mut self) -> bool {
         self.readable().now_or_never() == Some(false)
     }
 
     /// Reads one payload, reassembling it if it spans several packets.
-    pub async fn read(&mut self) -> Result<Vec<u8>> {
+    pub(super) async fn read(&mut self) -> Result<Vec<u8>> {
         let mut payload = Vec::new();
         loop {
             let head = self.stream.read_u32_le().await?;
@@ -56,7 +56,7 @@ impl PacketStream {
     }
 
     /// Splits a payload into packets and buffers them until the next flush.
-    pub fn queue(&mut self, payload: &[u8]) {
+    pub(super) fn queue(&mut self, payload: &[u8]) {
         for part in payload
             .chunks(MAX_PAYLOAD_BYTES)
             .chain(payload.len().is_multiple_of(MAX_PAYLOAD_BYTES).then_some(&[][..]))
@@ -68,7 +68,7 @@ impl PacketStream {
         }
     }
 
-    pub async fn flush(&mut self) -> Result<()> {
+    pub(super) async fn flush(&mut self) -> Result<()> {
         Ok(self.stream.write_all(&std::mem::take(&mut self.unsent)).await?)
     }
 
@@ -77,13 +77,13 @@ impl PacketStream {
         self.flush().await
     }
 
-    pub async fn close(&mut self) -> Result<()> {
+    pub(super) async fn close(&mut self) -> Result<()> {
         Ok(self.stream.shutdown().await?)
     }
 
     /// Sends a command to the server and reads the complete response. Relays the file from `client` if the
     /// server requests one for LOAD DATA LOCAL.
-    pub async fn command(&mut self, kind: u8, text: &[u8], client: &mut Self) -> Result<Response> {
+    pub(super) async fn command(&mut self, kind: u8, text: &[u8], client: &mut Self) -> Result<Response> {
         self.sequence = 0;
         self.send(&[&[kind], text].concat()).await?;
         let mut first = self.read().await?;
@@ -161,7 +161,7 @@ impl From<SqlError> for Response {
 }
 
 impl Response {
-    pub fn error_code(&self) -> Option<u16> {
+    pub(super) fn error_code(&self) -> Option<u16> {
         match self.0.last()?.as_slice() {
             [ERROR, low, high, ..] => Some(u16::from_le_bytes([*low, *high])),
             _ => None,
@@ -169,7 +169,7 @@ impl Response {
     }
 
     /// Sets the status flag that tells the client that another result follows.
-    pub fn set_more_results(&mut self) {
+    pub(super) fn set_more_results(&mut self) {
         const MORE_RESULTS: u8 = 8;
         let Some(last) = self.0.last_mut() else { return };
         let status =
@@ -178,7 +178,7 @@ impl Response {
     }
 
     /// Returns the rows of a result set without NULL values. Fails if the response is an error.
-    pub fn into_rows(mut self) -> Result<Vec<Vec<String>>> {
+    pub(super) fn into_rows(mut self) -> Result<Vec<Vec<String>>> {
         anyhow::ensure!(self.error_code().is_none(), "{}", String::from_utf8_lossy(&self.0.concat()));
         let mut found = Vec::new();
         self.change_rows(|rows| found = std::mem::take(rows));
@@ -186,7 +186,7 @@ impl Response {
     }
 
     /// Applies `change` to the rows of a result set without NULL values.
-    pub fn change_rows(&mut self, change: impl FnOnce(&mut Vec<Vec<String>>)) {
+    pub(super) fn change_rows(&mut self, change: impl FnOnce(&mut Vec<Vec<String>>)) {
         let rows = usize::from(self.0[0][0]) + 2..self.0.len() - 1;
         let decode = |row: &Vec<u8>| {
             let (mut values, mut at) = (Vec::new(), 0);

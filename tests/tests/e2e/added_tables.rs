@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable as _;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-pub async fn wait_for_row_count(target: &Database, table: &str, rows: u32) -> Result<()> {
+pub(crate) async fn wait_for_row_count(target: &Database, table: &str, rows: u32) -> Result<()> {
     wait_until(TIMEOUT, &format!("{rows} rows in {table}"), async || {
         let mut conn = target.conn().await?;
         let count = conn.query_first::<u32, _>(format!("SELECT COUNT(*) FROM {table}")).await;

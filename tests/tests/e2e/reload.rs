@@ -7,7 +7,7 @@ use serde_json::json;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-pub async fn start_shop() -> Result<Fixture> {
+pub(crate) async fn start_shop() -> Result<Fixture> {
     let cluster = ClusterOptions {
         masters: 1,
         workers: 1,

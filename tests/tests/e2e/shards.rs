@@ -10,14 +10,14 @@ use dm_tests::{
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
 
-pub const SOURCES: [&str; 2] = ["source-01", "source-02"];
-pub const TASK: &str = "merged";
-pub const TIMEOUT: Duration = Duration::from_secs(120);
-pub const ROUTES: &str = "routes:\n  merge:\n    schema-pattern: shop\n    table-pattern: \"t_*\"\n    target-schema: shop\n    \
+pub(crate) const SOURCES: [&str; 2] = ["source-01", "source-02"];
+pub(crate) const TASK: &str = "merged";
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const ROUTES: &str = "routes:\n  merge:\n    schema-pattern: shop\n    table-pattern: \"t_*\"\n    target-schema: shop\n    \
                       target-table: t";
 
 /// Two sources, a target, and a cluster whose workers can be held at failpoints.
-pub struct ShardCluster {
+pub(crate) struct ShardCluster {
     pub cluster: Cluster,
     pub sources: Vec<Database>,
     pub target: Database,
@@ -27,7 +27,7 @@ pub struct ShardCluster {
 impl ShardCluster {
     /// Creates `shards` tables with two rows each on both sources, and starts a task that merges them in the
     /// shard mode `mode`.
-    pub async fn start(mode: &str, shards: usize, workers: usize) -> Result<Self> {
+    pub(crate) async fn start(mode: &str, shards: usize, workers: usize) -> Result<Self> {
         let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
         let (one, two, target) = tokio::try_join!(start(), start(), start())?;
         let sources = vec![one, two];
@@ -51,7 +51,7 @@ impl ShardCluster {
 
     /// Starts a cluster and a merge task, adjusted by `configure`, and waits until both sources are
     /// replicating.
-    pub async fn start_with(
+    pub(crate) async fn start_with(
         (sources, target): (Vec<Database>, Database),
         workers: usize,
         configure: impl FnOnce(&mut TaskFile),
@@ -76,13 +76,13 @@ impl ShardCluster {
     }
 
     /// Runs `scenario`, and attaches the cluster's logs if it fails.
-    pub async fn run(mut self, scenario: impl AsyncFnOnce(&mut Self) -> Result<()>) -> Result<()> {
+    pub(crate) async fn run(mut self, scenario: impl AsyncFnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let outcome = scenario(&mut self).await;
         self.cluster.attach_logs(outcome)
     }
 
     /// Makes every worker block when it reaches `failpoint`.
-    pub fn arm_failpoint(&self, failpoint: &str) -> Result<()> {
+    pub(crate) fn arm_failpoint(&self, failpoint: &str) -> Result<()> {
         for worker in self.cluster.names(false) {
             let dir = self.failpoint_dir.path().join(worker);
             std::fs::create_dir_all(&dir)?;
@@ -92,7 +92,7 @@ impl ShardCluster {
     }
 
     /// Waits until a worker is blocked at `failpoint`, and returns its name.
-    pub async fn wait_for_held_worker(&self, failpoint: &str) -> Result<String> {
+    pub(crate) async fn wait_for_held_worker(&self, failpoint: &str) -> Result<String> {
         let held = |worker: &String| {
             self.failpoint_dir.path().join(worker).join(format!("{failpoint}.held")).exists()
         };
@@ -104,7 +104,7 @@ impl ShardCluster {
 
     /// Waits until a worker is blocked at `failpoint`, kills it, disarms the failpoint and restarts the
     /// worker.
-    pub async fn kill_held_worker(&mut self, failpoint: &str) -> Result<()> {
+    pub(crate) async fn kill_held_worker(&mut self, failpoint: &str) -> Result<()> {
         let dead = self.wait_for_held_worker(failpoint).await?;
         self.cluster.kill9(&dead)?;
         self.release_failpoint(failpoint);
@@ -112,7 +112,7 @@ impl ShardCluster {
     }
 
     /// Disarms `failpoint`, and releases the workers that are blocked at it.
-    pub fn release_failpoint(&self, failpoint: &str) {
+    pub(crate) fn release_failpoint(&self, failpoint: &str) {
         for worker in self.cluster.names(false) {
             let dir = self.failpoint_dir.path().join(worker);
             let _ = std::fs::remove_file(dir.join(failpoint));
@@ -129,7 +129,7 @@ impl ShardCluster {
 
     /// Waits until `predicate` accepts a shard DDL lock and the message of `dmctl shard-ddl-lock`, and
     /// returns both.
-    pub async fn wait_for_lock(
+    pub(crate) async fn wait_for_lock(
         &self,
         description: &str,
         predicate: impl Fn(&Json, &str) -> bool,
@@ -143,7 +143,7 @@ impl ShardCluster {
 
     /// Waits until the merged table equals the union of the shards in `columns`, and no shard DDL lock is
     /// left.
-    pub async fn wait_equal(&self, shards: usize, columns: &str) -> Result<()> {
+    pub(crate) async fn wait_equal(&self, shards: usize, columns: &str) -> Result<()> {
         wait_until(TIMEOUT, "the merged table to equal its shards", async || {
             let mut wanted = Vec::new();
             for source in &self.sources {
@@ -174,7 +174,7 @@ impl ShardCluster {
     }
 }
 
-pub async fn run_on_all_sources(system: &ShardCluster, statements: &[&str]) -> Result<()> {
+pub(crate) async fn run_on_all_sources(system: &ShardCluster, statements: &[&str]) -> Result<()> {
     for source in &system.sources {
         source.run(statements).await?;
     }

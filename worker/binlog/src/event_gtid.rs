@@ -6,18 +6,18 @@ use crate::reader::Reader;
 
 /// The ids of the fields in a tagged GTID event.
 mod field {
-    pub const FLAGS: u64 = 0;
-    pub const UUID: u64 = 1;
-    pub const GNO: u64 = 2;
-    pub const TAG: u64 = 3;
-    pub const LAST_COMMITTED: u64 = 4;
-    pub const SEQUENCE_NUMBER: u64 = 5;
-    pub const IMMEDIATE_COMMIT_TIME: u64 = 6;
-    pub const ORIGINAL_COMMIT_TIME: u64 = 7;
-    pub const TRANSACTION_LENGTH: u64 = 8;
-    pub const IMMEDIATE_SERVER_VERSION: u64 = 9;
-    pub const ORIGINAL_SERVER_VERSION: u64 = 10;
-    pub const COMMIT_GROUP_TICKET: u64 = 11;
+    pub(super) const FLAGS: u64 = 0;
+    pub(super) const UUID: u64 = 1;
+    pub(super) const GNO: u64 = 2;
+    pub(super) const TAG: u64 = 3;
+    pub(super) const LAST_COMMITTED: u64 = 4;
+    pub(super) const SEQUENCE_NUMBER: u64 = 5;
+    pub(super) const IMMEDIATE_COMMIT_TIME: u64 = 6;
+    pub(super) const ORIGINAL_COMMIT_TIME: u64 = 7;
+    pub(super) const TRANSACTION_LENGTH: u64 = 8;
+    pub(super) const IMMEDIATE_SERVER_VERSION: u64 = 9;
+    pub(super) const ORIGINAL_SERVER_VERSION: u64 = 10;
+    pub(super) const COMMIT_GROUP_TICKET: u64 = 11;
 }
 
 /// The beginning of a transaction on MySQL.

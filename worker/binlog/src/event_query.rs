@@ -62,29 +62,29 @@ pub struct StatusVars<'a> {
 
 /// The codes of the status variables, which the servers name with the prefix `Q_`. Those from 128 on are MariaDB's.
 mod status_code {
-    pub const FLAGS2: u8 = 0;
-    pub const SQL_MODE: u8 = 1;
-    pub const CATALOG: u8 = 2;
-    pub const AUTO_INCREMENT: u8 = 3;
-    pub const CHARSET: u8 = 4;
-    pub const TIME_ZONE: u8 = 5;
-    pub const CATALOG_NZ: u8 = 6;
-    pub const LC_TIME_NAMES: u8 = 7;
-    pub const CHARSET_DATABASE: u8 = 8;
-    pub const TABLE_MAP_FOR_UPDATE: u8 = 9;
-    pub const MASTER_DATA_WRITTEN: u8 = 10;
-    pub const INVOKER: u8 = 11;
-    pub const UPDATED_DB_NAMES: u8 = 12;
-    pub const MICROSECONDS: u8 = 13;
-    pub const EXPLICIT_DEFAULTS_FOR_TIMESTAMP: u8 = 16;
-    pub const DDL_LOGGED_WITH_XID: u8 = 17;
-    pub const DEFAULT_COLLATION_FOR_UTF8MB4: u8 = 18;
-    pub const SQL_REQUIRE_PRIMARY_KEY: u8 = 19;
-    pub const DEFAULT_TABLE_ENCRYPTION: u8 = 20;
-    pub const HRNOW: u8 = 128;
-    pub const XID: u8 = 129;
-    pub const GTID_FLAGS3: u8 = 130;
-    pub const CHARACTER_SET_COLLATIONS: u8 = 131;
+    pub(super) const FLAGS2: u8 = 0;
+    pub(super) const SQL_MODE: u8 = 1;
+    pub(super) const CATALOG: u8 = 2;
+    pub(super) const AUTO_INCREMENT: u8 = 3;
+    pub(super) const CHARSET: u8 = 4;
+    pub(super) const TIME_ZONE: u8 = 5;
+    pub(super) const CATALOG_NZ: u8 = 6;
+    pub(super) const LC_TIME_NAMES: u8 = 7;
+    pub(super) const CHARSET_DATABASE: u8 = 8;
+    pub(super) const TABLE_MAP_FOR_UPDATE: u8 = 9;
+    pub(super) const MASTER_DATA_WRITTEN: u8 = 10;
+    pub(super) const INVOKER: u8 = 11;
+    pub(super) const UPDATED_DB_NAMES: u8 = 12;
+    pub(super) const MICROSECONDS: u8 = 13;
+    pub(super) const EXPLICIT_DEFAULTS_FOR_TIMESTAMP: u8 = 16;
+    pub(super) const DDL_LOGGED_WITH_XID: u8 = 17;
+    pub(super) const DEFAULT_COLLATION_FOR_UTF8MB4: u8 = 18;
+    pub(super) const SQL_REQUIRE_PRIMARY_KEY: u8 = 19;
+    pub(super) const DEFAULT_TABLE_ENCRYPTION: u8 = 20;
+    pub(super) const HRNOW: u8 = 128;
+    pub(super) const XID: u8 = 129;
+    pub(super) const GTID_FLAGS3: u8 = 130;
+    pub(super) const CHARACTER_SET_COLLATIONS: u8 = 131;
 }
 
 /// MariaDB's number of the character set utf8mb4.

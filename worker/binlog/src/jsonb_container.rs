@@ -5,20 +5,20 @@ use crate::reader::Reader;
 
 /// The type bytes of binary JSON. A small container has offsets of two bytes, and a large one of four.
 pub(crate) mod json_type {
-    pub const SMALL_OBJECT: u8 = 0x00;
-    pub const LARGE_OBJECT: u8 = 0x01;
-    pub const SMALL_ARRAY: u8 = 0x02;
-    pub const LARGE_ARRAY: u8 = 0x03;
-    pub const LITERAL: u8 = 0x04;
-    pub const INT16: u8 = 0x05;
-    pub const UINT16: u8 = 0x06;
-    pub const INT32: u8 = 0x07;
-    pub const UINT32: u8 = 0x08;
-    pub const INT64: u8 = 0x09;
-    pub const UINT64: u8 = 0x0A;
-    pub const DOUBLE: u8 = 0x0B;
-    pub const STRING: u8 = 0x0C;
-    pub const OPAQUE: u8 = 0x0F;
+    pub(crate) const SMALL_OBJECT: u8 = 0x00;
+    pub(crate) const LARGE_OBJECT: u8 = 0x01;
+    pub(crate) const SMALL_ARRAY: u8 = 0x02;
+    pub(crate) const LARGE_ARRAY: u8 = 0x03;
+    pub(crate) const LITERAL: u8 = 0x04;
+    pub(crate) const INT16: u8 = 0x05;
+    pub(crate) const UINT16: u8 = 0x06;
+    pub(crate) const INT32: u8 = 0x07;
+    pub(crate) const UINT32: u8 = 0x08;
+    pub(crate) const INT64: u8 = 0x09;
+    pub(crate) const UINT64: u8 = 0x0A;
+    pub(crate) const DOUBLE: u8 = 0x0B;
+    pub(crate) const STRING: u8 = 0x0C;
+    pub(crate) const OPAQUE: u8 = 0x0F;
 }
 
 /// An undecoded value inside a binary JSON document.

@@ -7,19 +7,19 @@ use crate::reader::Reader;
 
 /// The types of the optional fields.
 mod field_code {
-    pub const SIGNEDNESS: u8 = 1;
-    pub const DEFAULT_CHARSET: u8 = 2;
-    pub const COLUMN_CHARSET: u8 = 3;
-    pub const COLUMN_NAME: u8 = 4;
-    pub const SET_STR_VALUE: u8 = 5;
-    pub const ENUM_STR_VALUE: u8 = 6;
-    pub const GEOMETRY_TYPE: u8 = 7;
-    pub const SIMPLE_PRIMARY_KEY: u8 = 8;
-    pub const PRIMARY_KEY_WITH_PREFIX: u8 = 9;
-    pub const ENUM_AND_SET_DEFAULT_CHARSET: u8 = 10;
-    pub const ENUM_AND_SET_COLUMN_CHARSET: u8 = 11;
-    pub const COLUMN_VISIBILITY: u8 = 12;
-    pub const VECTOR_DIMENSIONALITY: u8 = 13;
+    pub(super) const SIGNEDNESS: u8 = 1;
+    pub(super) const DEFAULT_CHARSET: u8 = 2;
+    pub(super) const COLUMN_CHARSET: u8 = 3;
+    pub(super) const COLUMN_NAME: u8 = 4;
+    pub(super) const SET_STR_VALUE: u8 = 5;
+    pub(super) const ENUM_STR_VALUE: u8 = 6;
+    pub(super) const GEOMETRY_TYPE: u8 = 7;
+    pub(super) const SIMPLE_PRIMARY_KEY: u8 = 8;
+    pub(super) const PRIMARY_KEY_WITH_PREFIX: u8 = 9;
+    pub(super) const ENUM_AND_SET_DEFAULT_CHARSET: u8 = 10;
+    pub(super) const ENUM_AND_SET_COLUMN_CHARSET: u8 = 11;
+    pub(super) const COLUMN_VISIBILITY: u8 = 12;
+    pub(super) const VECTOR_DIMENSIONALITY: u8 = 13;
 }
 
 /// One column of a primary key.

@@ -27,7 +27,7 @@ const BINLOG_SCAN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Reports whether the task can resume with the tables that its changed rules add. Reports nothing if the
 /// task has no checkpoint.
-pub async fn check_added_tables(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+pub(crate) async fn check_added_tables(context: &mut CheckContext<'_>, items: &mut CheckItems) {
     let previous_run = match read_previous_run(context.subtask, context.target).await {
         Ok(Some(found)) => found,
         Ok(None) => return,

@@ -30,7 +30,7 @@ const WITHOUT_SELECT: &str = "SELECT, so only incremental tasks can run. They de
      key cascades and other shards. Validation, diff, reload and cutover need SELECT";
 
 /// Checks that the source account has SELECT, and the replication privileges if the task `syncs`.
-pub fn check_source_privileges(
+pub(crate) fn check_source_privileges(
     subtask: Option<&SubtaskConfig>,
     source: &ServerInfo,
     syncs: bool,
@@ -77,7 +77,7 @@ pub fn check_source_privileges(
 
 /// Fails the item if the target account cannot write anywhere. Only warns if it lacks privileges for DDL or on
 /// some databases, because grants on tables may be sufficient.
-pub fn check_target_privileges(subtask: &SubtaskConfig, target: &ServerInfo, items: &mut CheckItems) {
+pub(crate) fn check_target_privileges(subtask: &SubtaskConfig, target: &ServerInfo, items: &mut CheckItems) {
     let grants = &target.grants;
     // No write is possible without all of these privileges, because each write also updates the meta tables.
     let for_writes = target.privileges_for(Capability::WriteRows);
@@ -121,7 +121,7 @@ pub fn check_target_privileges(subtask: &SubtaskConfig, target: &ServerInfo, ite
 
 /// Asks for what `migrate --objects all` usually needs, while the accounts cannot see the schema and its users. That saves
 /// the administrator a second round. Once they can see, the other checks require only what is really needed.
-pub fn anticipate_privileges(
+pub(crate) fn anticipate_privileges(
     subtask: &SubtaskConfig,
     source: &ServerInfo,
     target: &ServerInfo,

@@ -10,7 +10,7 @@ use crate::items::CheckItems;
 
 /// Checks that `binlog-do-db` and `binlog-ignore-db` on the source exclude none of the migrated databases.
 /// Adds no item if binary logging is disabled.
-pub async fn check_binlog_filters(source: &mut Conn, schemas: BTreeSet<&str>, items: &mut CheckItems) {
+pub(crate) async fn check_binlog_filters(source: &mut Conn, schemas: BTreeSet<&str>, items: &mut CheckItems) {
     let hazard = Hazard::UnloggedDatabases;
     let end = match read_binlog_status(source).await {
         Ok(Some(end)) => end,

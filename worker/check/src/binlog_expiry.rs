@@ -14,7 +14,7 @@ const ADVISED_HOURS: u64 = 168;
 
 /// When a binlog file is purged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BinlogExpiry {
+pub(crate) enum BinlogExpiry {
     Never,
     /// This many seconds after its last write.
     After(u64),
@@ -23,7 +23,7 @@ pub enum BinlogExpiry {
 }
 
 impl BinlogExpiry {
-    pub async fn read(conn: &mut Conn, server: &ServerInfo) -> Result<Self, Failure> {
+    pub(crate) async fn read(conn: &mut Conn, server: &ServerInfo) -> Result<Self, Failure> {
         if server.provider() != Some(Provider::Amazon) {
             return Ok(Self::from_variables(server));
         }
@@ -61,13 +61,13 @@ impl BinlogExpiry {
         }
     }
 
-    pub fn seconds(self) -> Option<u64> {
+    pub(crate) fn seconds(self) -> Option<u64> {
         if let Self::After(seconds) = self { Some(seconds) } else { None }
     }
 }
 
 /// Returns the instruction to keep the binlog longer, as the end of a sentence.
-pub fn retention_advice(server: &ServerInfo) -> String {
+pub(crate) fn retention_advice(server: &ServerInfo) -> String {
     match server.provider() {
         Some(Provider::Amazon) => format!("run \"{};\" on the source", retention_statement(server)),
         Some(_) => "raise binlog_expire_logs_seconds in the service's settings of the source".to_owned(),
@@ -85,7 +85,10 @@ fn retention_statement(server: &ServerInfo) -> String {
 }
 
 /// Returns a warning if the source purges each binlog file at once, which is the default of some services.
-pub async fn check_binlog_expiry(conn: &mut Conn, server: &ServerInfo) -> Result<Option<Problem>, Failure> {
+pub(crate) async fn check_binlog_expiry(
+    conn: &mut Conn,
+    server: &ServerInfo,
+) -> Result<Option<Problem>, Failure> {
     if BinlogExpiry::read(conn, server).await? != BinlogExpiry::After(0) {
         return Ok(None);
     }

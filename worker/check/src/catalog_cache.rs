@@ -15,14 +15,14 @@ use mysql_async::Conn;
 use tokio::sync::OnceCell;
 
 #[derive(Default)]
-pub struct CatalogCache {
+pub(crate) struct CatalogCache {
     tables: OnceCell<Vec<TableName>>,
     definitions: HashMap<TableName, String>,
 }
 
 impl CatalogCache {
     /// Lists the base tables outside the system databases, from the cache or else from `source`.
-    pub async fn list_tables(&self, source: &mut Conn) -> Result<Vec<TableName>, Failure> {
+    pub(crate) async fn list_tables(&self, source: &mut Conn) -> Result<Vec<TableName>, Failure> {
         let listed = self.tables.get_or_try_init(|| list_user_tables(source)).await;
         listed
             .cloned()
@@ -30,7 +30,7 @@ impl CatalogCache {
     }
 
     /// Reads the sizes of the selected tables, from only their databases.
-    pub async fn read_sizes(
+    pub(crate) async fn read_sizes(
         &self,
         source: &mut Conn,
         is_selected: impl Fn(&TableName) -> bool,
@@ -47,12 +47,12 @@ impl CatalogCache {
         Ok(tables)
     }
 
-    pub fn insert_definition(&mut self, name: &TableName, create: &str) {
+    pub(crate) fn insert_definition(&mut self, name: &TableName, create: &str) {
         self.definitions.insert(name.clone(), create.to_owned());
     }
 
     /// Returns the definition of each table, from the cache or else from `source`. A missing table has none.
-    pub async fn read_definitions(
+    pub(crate) async fn read_definitions(
         &self,
         source: &mut Conn,
         names: &[&TableName],

@@ -10,7 +10,7 @@ use dm_worker_db::{
 use mysql_async::Conn;
 
 /// Returns whether the target has a checkpoint for this subtask, written by raft-dm or by DM.
-pub async fn checkpoint_exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
+pub(crate) async fn checkpoint_exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
     let id = quote_string(&subtask.source_id);
     let conditions = [
         (MetaTable::Checkpoint, format!("source_id = {id} AND stream = {}", dm_target::MAIN_STREAM)),
@@ -20,7 +20,7 @@ pub async fn checkpoint_exists(subtask: &SubtaskConfig, target: &mut Conn) -> Re
 }
 
 /// Returns whether a load of this subtask has started, and may have written rows.
-pub async fn load_has_started(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
+pub(crate) async fn load_has_started(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
     let condition = format!("source_id = {}", quote_string(&subtask.source_id));
     any_row_exists(subtask, target, &[(MetaTable::Load, condition)]).await
 }

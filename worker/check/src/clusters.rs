@@ -18,7 +18,7 @@ const SEQUENCES_ITEM: &str = "galera_sequences";
 const LOCKS_ITEM: &str = "source_locks";
 
 /// Warns if the source could be copied, but not switched.
-pub fn check_source_locks(source: &ServerInfo, items: &mut CheckItems) {
+pub(crate) fn check_source_locks(source: &ServerInfo, items: &mut CheckItems) {
     if !source.forbids_explicit_locks() {
         return;
     }
@@ -30,7 +30,7 @@ pub fn check_source_locks(source: &ServerInfo, items: &mut CheckItems) {
 }
 
 /// Fails an item if the target is a cluster that needs primary keys, and would have `keyless` tables.
-pub fn check_group_keys(target: &ServerInfo, keyless: &[String], items: &mut CheckItems) {
+pub(crate) fn check_group_keys(target: &ServerInfo, keyless: &[String], items: &mut CheckItems) {
     if keyless.is_empty() {
         return;
     }
@@ -55,7 +55,7 @@ pub fn check_group_keys(target: &ServerInfo, keyless: &[String], items: &mut Che
 }
 
 /// Fails an item if the target is a Galera cluster, and the task would create sequences with a cache there.
-pub async fn check_galera_sequences(
+pub(crate) async fn check_galera_sequences(
     rules: &Rules,
     source: &mut Conn,
     target: &ServerInfo,

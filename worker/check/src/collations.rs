@@ -20,7 +20,7 @@ const MAX_TABLES_FOR_COLUMN_SCAN: usize = 1000;
 
 /// Warns if the load will replace a collation of these source tables, or of their databases, because the
 /// target lacks it.
-pub async fn check_collations(
+pub(crate) async fn check_collations(
     tables: &[&TableName],
     source: &mut Conn,
     target: &Profile,

@@ -37,7 +37,7 @@ const MAX_COMPARED_TABLES: usize = 1000;
 ///
 /// If the task resumes from a checkpoint, a mismatch is only a warning, because the unread binlog may
 /// contain the DDL that resolves it.
-pub async fn check_columns(
+pub(crate) async fn check_columns(
     context: &mut CheckContext<'_>,
     rules: &Rules,
     routes: &[Route],

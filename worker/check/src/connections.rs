@@ -15,10 +15,10 @@ use crate::items::CheckItems;
 const ITEM: &str = "conn_number";
 
 /// The connections for catalog queries, DDL and locks, in addition to those that read or write rows.
-pub const AUXILIARY_CONNECTIONS: u64 = 3;
+pub(crate) const AUXILIARY_CONNECTIONS: u64 = 3;
 
 /// Returns how many connections the subtask opens to the source at most.
-pub fn source_connections_needed(subtask: &SubtaskConfig) -> u64 {
+pub(crate) fn source_connections_needed(subtask: &SubtaskConfig) -> u64 {
     let readers = match subtask.task_mode {
         TaskMode::Full | TaskMode::All | TaskMode::Dump => subtask.mydumper.threads,
         TaskMode::Incremental | TaskMode::Load | TaskMode::LoadSync => 0,
@@ -28,13 +28,18 @@ pub fn source_connections_needed(subtask: &SubtaskConfig) -> u64 {
 
 /// Returns how many connections the subtask opens to the target at most. The load closes its connections
 /// before the sync starts.
-pub fn target_connections_needed(subtask: &SubtaskConfig) -> u64 {
+pub(crate) fn target_connections_needed(subtask: &SubtaskConfig) -> u64 {
     u64::from(lane_count(subtask.loader.pool_size.max(subtask.syncer.worker_count))) + AUXILIARY_CONNECTIONS
 }
 
 /// Fails the item if `max_connections` is below `needed`, and warns if fewer than `needed` connections are
 /// currently free.
-pub async fn check_free_connections(conn: &mut Conn, needed: u64, scope: Scope, items: &mut CheckItems) {
+pub(crate) async fn check_free_connections(
+    conn: &mut Conn,
+    needed: u64,
+    scope: Scope,
+    items: &mut CheckItems,
+) {
     let server = server_role(scope);
     let (max, used) = match read_connection_usage(conn).await {
         Ok(found) => found,

@@ -11,14 +11,14 @@ use mysql_async::Conn;
 use crate::catalog_cache::CatalogCache;
 
 /// An open connection, and the description of its server.
-pub struct ConnectedServer {
+pub(crate) struct ConnectedServer {
     pub conn: Conn,
     pub info: ServerInfo,
 }
 
 /// What is known about the two servers of a subtask.
 #[derive(Clone, Copy)]
-pub struct Servers<'a> {
+pub(crate) struct Servers<'a> {
     pub source: &'a ServerInfo,
     pub target: &'a ServerInfo,
     /// The capabilities of the target, or the default if the probe has failed.
@@ -26,7 +26,7 @@ pub struct Servers<'a> {
 }
 
 /// The input of the checks that need both servers.
-pub struct CheckContext<'a> {
+pub(crate) struct CheckContext<'a> {
     pub request: &'a CheckRequest,
     pub source_config: &'a SourceConfig,
     pub subtask: &'a SubtaskConfig,
@@ -44,7 +44,7 @@ pub struct CheckContext<'a> {
 
 /// A table of the source and its name on the target.
 #[derive(Debug, Clone)]
-pub struct Route {
+pub(crate) struct Route {
     pub source: TableName,
     pub target: TableName,
 }

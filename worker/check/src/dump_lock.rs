@@ -7,7 +7,7 @@ use dm_worker_db::{failure::Failure, server::ServerInfo};
 
 use crate::items::CheckItems;
 
-pub const ITEM: &str = "dump_lock";
+pub(crate) const ITEM: &str = "dump_lock";
 const GLOBAL_LOCK_PRIVILEGES: &[&str] = &["RELOAD", "FLUSH_TABLES"];
 const TABLE_LOCK_PRIVILEGES: &[&str] = &["LOCK TABLES"];
 
@@ -16,7 +16,7 @@ const TABLE_LOCK_PRIVILEGES: &[&str] = &["LOCK TABLES"];
 ///
 /// The load tries the methods in the same order. If a managed server rejects a lock despite the grant, the
 /// load uses the next method.
-pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &mut CheckItems) {
+pub(crate) fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &mut CheckItems) {
     let reads = matches!(subtask.task_mode, TaskMode::Full | TaskMode::All | TaskMode::Dump);
     if !reads || identity.flavor != dm_binlog::Flavor::MySql {
         return;

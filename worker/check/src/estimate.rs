@@ -10,7 +10,7 @@ use crate::{
     items::CheckItems,
 };
 
-pub const ITEM: &str = "estimate";
+pub(crate) const ITEM: &str = "estimate";
 const GIB: u64 = 1 << 30;
 const HOUR: u64 = 3600;
 /// The rates of `dm-chaos bench-migration` on two cores, rounded. Larger servers are faster.
@@ -39,7 +39,7 @@ fn total_bytes(tables: &[TableSize]) -> u64 {
 }
 
 /// Adds the estimate as a passed item.
-pub async fn estimate_migration(
+pub(crate) async fn estimate_migration(
     context: &mut CheckContext<'_>,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {

@@ -14,7 +14,7 @@ const RULES_ITEM: &str = "rules";
 ///
 /// A task that `resumes` from a checkpoint only gets a warning, because it may still read rows from before
 /// the table was altered.
-pub async fn check_expression_filters(
+pub(crate) async fn check_expression_filters(
     subtask: &SubtaskConfig,
     resumes: bool,
     rules: &Rules,

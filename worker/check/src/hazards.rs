@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The source or the target: a connection to it, and its description.
-pub struct Side<'a> {
+pub(crate) struct Side<'a> {
     pub conn: &'a mut Conn,
     pub info: &'a ServerInfo,
 }
@@ -54,7 +54,7 @@ impl HazardReport<'_> {
 /// foreign key cascades, unlogged replication and hidden objects.
 ///
 /// `resumes` is true if the task has a checkpoint. `target` is `None` for a dump.
-pub async fn check_hazards(
+pub(crate) async fn check_hazards(
     subtask: &SubtaskConfig,
     resumes: bool,
     source: Side<'_>,
@@ -72,7 +72,7 @@ pub async fn check_hazards(
 }
 
 /// Checks the source alone, for a task that only writes dump files.
-pub async fn check_hazards_of_dump(
+pub(crate) async fn check_hazards_of_dump(
     subtask: &SubtaskConfig,
     source: &mut ConnectedServer,
     items: &mut CheckItems,
@@ -82,7 +82,11 @@ pub async fn check_hazards_of_dump(
 }
 
 /// Checks the target for triggers and events, for a task that only loads dump files.
-pub async fn check_load_from_files(subtask: &SubtaskConfig, target: &mut Conn, items: &mut CheckItems) {
+pub(crate) async fn check_load_from_files(
+    subtask: &SubtaskConfig,
+    target: &mut Conn,
+    items: &mut CheckItems,
+) {
     let Ok(rules) = Rules::new(subtask) else { return };
     match TriggersAndEvents::read(target, subtask).await {
         Ok(automation) => HazardReport { items, lenient: false }

@@ -34,7 +34,7 @@ const ITEM_ALIASES: [(&str, &str); 7] = [
 
 /// Removes the warnings of ignored items, and downgrades their failures to warnings, so that the operator
 /// still sees what may stop the task later. `MANDATORY_ITEMS` stay unchanged, even with `all`.
-pub fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckItems) {
+pub(crate) fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckItems) {
     let all = ignored.contains("all");
     let covers = |item: &str| {
         let is_covered_by_alias =

@@ -24,7 +24,7 @@ const ITEM: &str = "dump_privilege";
 
 /// Reports a failure if `max-history-length` needs PROCESS and the source account lacks it. Warns if the
 /// account lacks LOCK TABLES for non-transactional tables that the load copies.
-pub async fn check_load_privileges(
+pub(crate) async fn check_load_privileges(
     subtask: &SubtaskConfig,
     rules: &Rules,
     identity: &ServerInfo,

@@ -70,7 +70,7 @@ impl ReplicationLink {
 }
 
 /// Fails the item if the task's writes would return to the source tables that it reads.
-pub async fn check_replication_loops(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+pub(crate) async fn check_replication_loops(context: &mut CheckContext<'_>, items: &mut CheckItems) {
     // The check of the tables reports invalid rules.
     let Ok(rules) = Rules::new(context.subtask) else { return };
     match find_loop(context, rules).await {

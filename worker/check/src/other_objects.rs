@@ -18,7 +18,7 @@ use dm_worker_objects::preview_objects;
 use mysql_async::Conn;
 
 use crate::items::CheckItems;
-pub use dm_worker_objects::ITEM;
+pub(crate) use dm_worker_objects::ITEM;
 
 const KINDS: [(&str, StoredObjectKind, ObjectGroup); 4] = [
     ("views", StoredObjectKind::View, ObjectGroup::Views),
@@ -28,7 +28,7 @@ const KINDS: [(&str, StoredObjectKind, ObjectGroup); 4] = [
 ];
 
 /// What the source's account can see.
-pub struct VisibleCatalog<'a> {
+pub(crate) struct VisibleCatalog<'a> {
     pub grants: &'a Grants,
     pub schemas: &'a [String],
     pub migrated: &'a MigratedTables,
@@ -36,7 +36,7 @@ pub struct VisibleCatalog<'a> {
 
 /// Warns about the views, triggers, stored routines and events in the migrated databases that `objects` does not
 /// select, and about obstacles to those that it selects.
-pub async fn check_unmigrated_objects(
+pub(crate) async fn check_unmigrated_objects(
     subtask: &SubtaskConfig,
     rules: &Rules,
     visible: VisibleCatalog<'_>,

@@ -20,7 +20,7 @@ use crate::{context::Route, items::CheckItems};
 const ITEM: &str = "target_profile";
 
 /// Probes the capabilities of the target, and reports them as an item. Returns `None` if the probe fails.
-pub async fn check_target_profile(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<Profile> {
+pub(crate) async fn check_target_profile(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<Profile> {
     let probed = probe(&target_address(subtask), &subtask.meta_schema, &subtask.task).await;
     match probed.map_err(|e| classify_target_error(&e)) {
         Ok(profile) => {
@@ -41,7 +41,7 @@ pub async fn check_target_profile(subtask: &SubtaskConfig, items: &mut CheckItem
 
 /// Reports a failure if a case-insensitive target would merge two tables whose target names differ only in
 /// letter case.
-pub fn check_name_case(profile: &Profile, routes: &[Route], items: &mut CheckItems) {
+pub(crate) fn check_name_case(profile: &Profile, routes: &[Route], items: &mut CheckItems) {
     if !profile.folds_names {
         return;
     }
@@ -69,7 +69,7 @@ pub fn check_name_case(profile: &Profile, routes: &[Route], items: &mut CheckIte
 
 /// Fails if a migrated table has a cascading foreign key, the source does not log cascades, and the target
 /// does not enforce foreign keys. The child rows on the target would stay unchanged.
-pub async fn check_cascade_support(
+pub(crate) async fn check_cascade_support(
     profile: &Profile,
     routes: &[Route],
     source: &mut Conn,
@@ -98,14 +98,18 @@ pub async fn check_cascade_support(
 }
 
 /// Descriptions of the features of a table that the target lacks.
-pub struct UnsupportedFeatures {
+pub(crate) struct UnsupportedFeatures {
     pub rejected: Vec<String>,
     /// The features that the target ignores or supports only in part.
     pub ignored: Vec<String>,
 }
 
 /// Describes the features of a table definition that the target lacks.
-pub fn unsupported_features(profile: &Profile, model: &TableModel, create: &str) -> UnsupportedFeatures {
+pub(crate) fn unsupported_features(
+    profile: &Profile,
+    model: &TableModel,
+    create: &str,
+) -> UnsupportedFeatures {
     let tokens = tokenize_or_empty(create, SqlMode::default());
     let has_keyword = |word: &str| tokens.iter().any(|token| token.is_word(word));
 

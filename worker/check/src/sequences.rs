@@ -13,7 +13,7 @@ const ITEM: &str = "sequences";
 
 /// Fails the item if the target is not MariaDB and the task migrates sequences, or tables whose defaults use
 /// sequences.
-pub async fn check_sequences(context: &mut CheckContext<'_>, rules: &Rules, items: &mut CheckItems) {
+pub(crate) async fn check_sequences(context: &mut CheckContext<'_>, rules: &Rules, items: &mut CheckItems) {
     let servers = context.servers;
     if servers.target.is_mariadb() || !servers.source.is_mariadb() {
         return items.pass(ITEM);

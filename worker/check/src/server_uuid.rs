@@ -12,7 +12,7 @@ const ITEM: &str = "server_uuid";
 const NEW_UUID_ADVICE: &str = "Stop the target, delete auto.cnf from its data directory, and start it again.";
 
 /// Returns a blocker for a new task that starts from a backup's GTIDs, and a warning for any other task.
-pub fn check_server_uuid(
+pub(crate) fn check_server_uuid(
     config: &SourceConfig,
     subtask: &SubtaskConfig,
     source: &ServerInfo,

@@ -22,7 +22,7 @@ const EXPRESSION_VARIABLES: [&str; 3] = ["default_week_format", "div_precision_i
 
 /// Checks that the target accepts the session variables of the task. Uses a separate connection, so that the
 /// settings do not affect other checks.
-pub async fn check_target_session(subtask: &SubtaskConfig, items: &mut CheckItems) {
+pub(crate) async fn check_target_session(subtask: &SubtaskConfig, items: &mut CheckItems) {
     match try_session_settings(subtask, items).await {
         Ok(rejected) if rejected.is_empty() => items.pass(ITEM),
         Ok(rejected) => {
@@ -74,7 +74,7 @@ async fn try_session_settings(
 }
 
 /// Warns if a variable that affects generated columns and defaults differs between the source and the target.
-pub fn compare_expression_variables(source: &ServerInfo, target: &ServerInfo, items: &mut CheckItems) {
+pub(crate) fn compare_expression_variables(source: &ServerInfo, target: &ServerInfo, items: &mut CheckItems) {
     for variable in EXPRESSION_VARIABLES {
         warn_of_difference(variable, source.variable(variable), target, items);
     }

@@ -21,7 +21,7 @@ use crate::{
 
 /// Checks the version, the binlog settings and the privileges of the source. Returns the connection for further
 /// checks, or `None` if the source is unreachable.
-pub async fn check_source(
+pub(crate) async fn check_source(
     source: &SourceConfig,
     subtask: Option<&SubtaskConfig>,
     items: &mut CheckItems,
@@ -113,7 +113,7 @@ fn source_check_failure(message: String, remedy: &str) -> Failure {
 }
 
 /// Warns about an untested source version, and reports a failure if `server_id` is 0.
-pub fn check_version_and_server_id(identity: &ServerInfo, items: &mut CheckItems) {
+pub(crate) fn check_version_and_server_id(identity: &ServerInfo, items: &mut CheckItems) {
     let oldest = if identity.is_mariadb() { [10, 2] } else { [5, 7] };
     if !identity.version_at_least(oldest) {
         items.warn(
@@ -132,7 +132,11 @@ pub fn check_version_and_server_id(identity: &ServerInfo, items: &mut CheckItems
 
 /// Checks that the source writes binlog files in row format, with a usable row image. Without a `subtask`, a
 /// wrong `binlog_format` is only a warning.
-pub fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
+pub(crate) fn check_binlog_settings(
+    identity: &ServerInfo,
+    subtask: Option<&SubtaskConfig>,
+    items: &mut CheckItems,
+) {
     let on = identity.is_on("log_bin");
     items.require("binlog_enable", on, || {
         source_check_failure(
@@ -218,7 +222,7 @@ fn check_row_image(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items
 }
 
 /// Checks that the source's GTID settings support `enable-gtid`, if that option is set.
-pub fn check_gtid_mode(source: &SourceConfig, identity: &ServerInfo, items: &mut CheckItems) {
+pub(crate) fn check_gtid_mode(source: &SourceConfig, identity: &ServerInfo, items: &mut CheckItems) {
     const ITEM: &str = "gtid_mode";
     if !source.enable_gtid || identity.enforces_gtids() {
         return items.pass(ITEM);

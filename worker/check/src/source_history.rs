@@ -16,10 +16,10 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-pub const ITEM: &str = "source_history";
+pub(crate) const ITEM: &str = "source_history";
 
 /// Checks that the source belongs to the replication topology from which the checkpoint comes.
-pub async fn check_source_history(
+pub(crate) async fn check_source_history(
     config: &SourceConfig,
     subtask: &SubtaskConfig,
     source: &ServerInfo,

@@ -14,12 +14,12 @@ use crate::{context::CheckContext, items::CheckItems};
 
 const ITEM: &str = "meta_position";
 /// This item cannot be ignored, because every later start would fail on the same invalid start time.
-pub const START_TIME_ITEM: &str = "start_time";
+pub(crate) const START_TIME_ITEM: &str = "start_time";
 
 /// Checks that the source still has its binlog from the task's start time or start position, and warns if a
 /// new incremental task has neither. The position is not checked if the task begins with a load or resumes
 /// from a checkpoint.
-pub async fn check_start_position(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+pub(crate) async fn check_start_position(context: &mut CheckContext<'_>, items: &mut CheckItems) {
     if !context.request.start_time.is_empty() {
         check_start_time(context, items).await;
     } else if context.subtask.task_mode == TaskMode::Incremental && !context.resumes {
@@ -77,7 +77,11 @@ async fn check_configured_position(context: &mut CheckContext<'_>, items: &mut C
 
 /// Checks that the source still has its binlog from the configured start position of the relay log, if there
 /// is one.
-pub async fn check_relay_start_position(source: &SourceConfig, conn: &mut Conn, items: &mut CheckItems) {
+pub(crate) async fn check_relay_start_position(
+    source: &SourceConfig,
+    conn: &mut Conn,
+    items: &mut CheckItems,
+) {
     let relay = &source.relay;
     let gtid = relay.gtids.clone().filter(|set| !set.is_empty() || relay.file.is_none());
     let start = StartPosition { file: relay.file.clone(), pos: 4, gtid };
@@ -101,7 +105,7 @@ pub async fn check_relay_start_position(source: &SourceConfig, conn: &mut Conn, 
 }
 
 /// Checks that the source's binlog covers the start time of a request without a task, if it has one.
-pub async fn check_validation_start_time(
+pub(crate) async fn check_validation_start_time(
     request: &CheckRequest,
     source: &SourceConfig,
     identity: &ServerInfo,

@@ -15,10 +15,10 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-pub const ITEM: &str = "switched_target";
+pub(crate) const ITEM: &str = "switched_target";
 
 /// Fails if the application may be writing to one of the `filled` target tables.
-pub async fn ensure_not_switched(
+pub(crate) async fn ensure_not_switched(
     subtask: &SubtaskConfig,
     migrated: &MigratedTables,
     filled: &BTreeSet<TableName>,

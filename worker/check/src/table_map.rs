@@ -18,7 +18,7 @@ const MAX_LINES: usize = 100;
 
 /// Reports where each source table is routed or why it is skipped. Warns about rules that match nothing, and
 /// reports a failure for names that differ only in letter case.
-pub fn check_table_map(
+pub(crate) fn check_table_map(
     subtask: &SubtaskConfig,
     rules: &Rules,
     tables: &[TableName],

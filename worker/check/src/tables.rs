@@ -27,7 +27,7 @@ const ENGINE_ITEM: &str = "target_table_engine";
 
 /// Checks the migrated tables: their rules, storage engines on the target, sequences, collations and columns.
 /// Warns if the task selects no table.
-pub async fn check_tables(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+pub(crate) async fn check_tables(context: &mut CheckContext<'_>, items: &mut CheckItems) {
     let CheckContext { subtask, servers, resumes, .. } = *context;
     let rules = match Rules::new(subtask) {
         Ok(rules) => rules,

@@ -20,7 +20,7 @@ const READ_ONLY_ITEM: &str = "target_read_only";
 
 /// Checks the settings and the privileges on the target. Returns the connection and the target's description, or
 /// `None` if the target is unreachable.
-pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<ConnectedServer> {
+pub(crate) async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<ConnectedServer> {
     let mut conn = match target_server::connect(subtask).await {
         Ok(conn) => conn,
         Err(failure) => {
@@ -63,7 +63,7 @@ fn target_check_failure(message: String, remedy: &str) -> Failure {
 }
 
 /// Checks the target's binlog format and role.
-pub fn check_target_settings(target: &ServerInfo, items: &mut CheckItems) {
+pub(crate) fn check_target_settings(target: &ServerInfo, items: &mut CheckItems) {
     let logs_statements = target.has_binlog() && target.variable("binlog_format") == "STATEMENT";
     items.require("target_binlog_format", !logs_statements, || {
         target_check_failure(
@@ -87,7 +87,7 @@ pub fn check_target_settings(target: &ServerInfo, items: &mut CheckItems) {
 
 /// Blocks a new task if no account can write to the target. A task that has run waits for such a target instead,
 /// because a failover may be in progress.
-pub fn reject_unwritable_target(target: &ServerInfo, items: &mut CheckItems) {
+pub(crate) fn reject_unwritable_target(target: &ServerInfo, items: &mut CheckItems) {
     let remedy = if target.has_read_only_storage() {
         "If the target is a reader instance, use its cluster's writer. Otherwise restart the target without \
          innodb_read_only."

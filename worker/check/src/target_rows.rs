@@ -19,10 +19,10 @@ use mysql_async::Conn;
 
 use crate::{context::CheckContext, items::CheckItems, switched_target};
 
-pub const ITEM: &str = "target_rows";
+pub(crate) const ITEM: &str = "target_rows";
 
 /// Warns about the target tables that have rows.
-pub async fn check_target_rows(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+pub(crate) async fn check_target_rows(context: &mut CheckContext<'_>, items: &mut CheckItems) {
     let subtask = context.subtask;
     if !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::LoadSync) {
         return;

@@ -6,14 +6,14 @@ use dm_proto::{
 use dm_worker_db::failure::Failure;
 
 /// The subtasks of a task, as one of its sources sees them.
-pub struct Subtasks {
+pub(crate) struct Subtasks {
     pub own: SubtaskConfig,
     /// The subtasks of the other sources.
     pub others: Vec<SubtaskConfig>,
 }
 
 /// Parses a task file. Fails if the task does not use the source `source_id`.
-pub fn parse_subtasks(task_config: &str, source_id: &str) -> Result<Subtasks, Failure> {
+pub(crate) fn parse_subtasks(task_config: &str, source_id: &str) -> Result<Subtasks, Failure> {
     let task = TaskConfig::parse(task_config)?;
 
     let own = task.subtask(source_id).ok_or_else(|| {

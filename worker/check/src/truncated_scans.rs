@@ -6,10 +6,10 @@ use dm_worker_db::failure::Failure;
 
 use crate::{context::CheckContext, items::CheckItems, long_snapshots::may_outlast_a_round};
 
-pub const ITEM: &str = "version";
+pub(crate) const ITEM: &str = "version";
 
 /// Warns about the tables whose copy lasts long enough for many rows to become invisible to its snapshot.
-pub async fn check_truncated_scans(
+pub(crate) async fn check_truncated_scans(
     context: &mut CheckContext<'_>,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use crate::items::{TARGET_COLUMNS, format_entries};
 
 /// The tables that cannot be replicated, and the remedies for their kinds.
 #[derive(Default)]
-pub struct UnsupportedTables {
+pub(crate) struct UnsupportedTables {
     entries: Vec<String>,
     has_versioned_table: bool,
     has_merge_table: bool,
@@ -15,7 +15,7 @@ pub struct UnsupportedTables {
 
 impl UnsupportedTables {
     /// Records the table if it cannot be replicated, and returns whether it did.
-    pub fn add_if_unsupported(&mut self, name: &TableName, model: &TableModel) -> bool {
+    pub(crate) fn add_if_unsupported(&mut self, name: &TableName, model: &TableModel) -> bool {
         let Some(reason) = unsupported_table_reason(model) else { return false };
         self.entries.push(format!("table {name} cannot be replicated: {reason}"));
         self.has_versioned_table |= model.system_versioned;
@@ -25,7 +25,7 @@ impl UnsupportedTables {
     }
 
     /// Returns one blocker for all recorded tables.
-    pub fn into_problem(self) -> Option<Problem> {
+    pub(crate) fn into_problem(self) -> Option<Problem> {
         if self.entries.is_empty() {
             return None;
         }

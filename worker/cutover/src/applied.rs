@@ -17,14 +17,14 @@ use crate::{
 };
 
 /// Reads the checkpoint of a subtask on the server to which it writes.
-pub async fn read_applied(link: &Link, channel: &Channel) -> Result<Option<AppliedState>, Failure> {
+pub(crate) async fn read_applied(link: &Link, channel: &Channel) -> Result<Option<AppliedState>, Failure> {
     let subtask = channel.subtask.clone();
     link.call("read the checkpoint", |conn| Box::pin(async move { read_applied_state(conn, &subtask).await }))
         .await
 }
 
 /// Returns the first change of a migrated table before `end` in the binlog of `old` that is not `applied`.
-pub async fn first_missing_write(
+pub(crate) async fn first_missing_write(
     process: &Process,
     topology: &Arc<Topology>,
     old: &Gate,
@@ -72,7 +72,11 @@ pub async fn first_missing_write(
 }
 
 /// States up to where a source has the target's changes.
-pub async fn describe_applied(source: &Link, topology: &Topology, plan: &Plan) -> Result<String, Failure> {
+pub(crate) async fn describe_applied(
+    source: &Link,
+    topology: &Topology,
+    plan: &Plan,
+) -> Result<String, Failure> {
     let start = plan.server(TARGET).position;
     let mut position =
         start.map_or_else(|| "the switch".to_owned(), |start| format!("the switch, at {}", start.to_wire()));

@@ -30,7 +30,7 @@ const REJECTION: &str = "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1290, \
 
 /// The barrier of one server. It is part of the stored plan.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Barrier {
+pub(crate) struct Barrier {
     /// The database and the name of the table with the counters.
     table: (String, String),
     /// Tells this barrier's counters and triggers from those of other barriers on the server.
@@ -40,7 +40,7 @@ pub struct Barrier {
 }
 
 impl Barrier {
-    pub fn new(topology: &Topology, server_key: &str, schemas: &BTreeSet<String>) -> Self {
+    pub(crate) fn new(topology: &Topology, server_key: &str, schemas: &BTreeSet<String>) -> Self {
         let task = &topology.cutover.task;
         let identity = serde_json::json!([task, server_key, schemas]).to_string();
         Self {
@@ -96,7 +96,7 @@ impl Barrier {
     }
 
     /// Creates the counters. A new barrier is open.
-    pub async fn create_counters(&self, link: &Link) -> Result<(), Failure> {
+    pub(crate) async fn create_counters(&self, link: &Link) -> Result<(), Failure> {
         let table = self.table();
         let create = format!(
             "CREATE TABLE IF NOT EXISTS {table} (`id` INT UNSIGNED NOT NULL, `action` ENUM('close', 'open') NOT NULL, \
@@ -112,13 +112,13 @@ impl Barrier {
     }
 
     /// Returns whether the server has this barrier's counters. Without them, a trigger would fail every write.
-    pub async fn has_counters(&self, link: &Link) -> Result<bool, Failure> {
+    pub(crate) async fn has_counters(&self, link: &Link) -> Result<bool, Failure> {
         let sql = format!("SELECT 1 FROM {} {}", self.table(), self.row("close"));
         Ok(!link.rows_unless::<u8>("read the write barrier", sql, &MISSING_TABLE).await?.is_empty())
     }
 
     /// Returns the work that adds the triggers which `tables` lack.
-    pub async fn missing_triggers(
+    pub(crate) async fn missing_triggers(
         &self,
         link: &Link,
         topology: &Topology,
@@ -143,13 +143,13 @@ impl Barrier {
         Ok(work)
     }
 
-    pub fn close_sql(&self) -> String {
+    pub(crate) fn close_sql(&self) -> String {
         format!("UPDATE {} SET `count` = `count` + 1 {}", self.table(), self.row("close"))
     }
 
     /// Waits for the transactions that have written, and rejects all later writes. The caller must apply a timeout.
     /// `commit` ends the transaction.
-    pub async fn close(&self, gate: &Gate, commit: &[String]) -> Result<(), Failure> {
+    pub(crate) async fn close(&self, gate: &Gate, commit: &[String]) -> Result<(), Failure> {
         let action = "close the write barrier";
         let link = &gate.pool[0];
         let mut statements = vec!["SET SESSION innodb_lock_wait_timeout = 1".to_owned()];
@@ -175,7 +175,7 @@ impl Barrier {
     }
 
     /// Returns the statements that let everybody write again.
-    pub fn open_sql(&self) -> [String; 2] {
+    pub(crate) fn open_sql(&self) -> [String; 2] {
         let table = self.table();
         [
             format!(
@@ -187,7 +187,7 @@ impl Barrier {
     }
 
     /// Returns the work that drops the triggers.
-    pub async fn removal(&self, link: &Link) -> Result<TriggerWork, Failure> {
+    pub(crate) async fn removal(&self, link: &Link) -> Result<TriggerWork, Failure> {
         let mut work = TriggerWork::default();
         for trigger in self.triggers(link).await? {
             work.add(&trigger.table, format!("DROP TRIGGER IF EXISTS {}", quote_identifier(&trigger.name)));
@@ -196,7 +196,7 @@ impl Barrier {
     }
 
     /// Removes an open barrier, and returns the tables that were too busy. Their triggers still need the counters.
-    pub async fn remove(&self, gate: &Gate) -> Result<Vec<TableName>, Failure> {
+    pub(crate) async fn remove(&self, gate: &Gate) -> Result<Vec<TableName>, Failure> {
         let mut work = self.removal(&gate.main).await?;
         work.run_when_free(gate).await?;
         work.run_waiting(gate).await?;

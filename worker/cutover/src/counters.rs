@@ -17,7 +17,7 @@ use super::{
 use crate::parallel_ddl::{NamedScript, run_in_parallel};
 
 /// Marks the statements of this module in the binlog, so that they are not taken for foreign writes.
-pub const OWN_STATEMENT_COMMENT: &str = "/* raft-dm cutover */";
+pub(crate) const OWN_STATEMENT_COMMENT: &str = "/* raft-dm cutover */";
 const READ_ACTION: &str = "read the AUTO_INCREMENT counters";
 
 /// The AUTO_INCREMENT counter of a table on the old side. Counters are ordered by `next` first.
@@ -37,7 +37,7 @@ struct SequenceState {
 
 /// The old side's values for one server of the new side, by the names on that server.
 #[derive(Default)]
-pub struct Counters {
+pub(crate) struct Counters {
     tables: BTreeMap<TableName, TableCounter>,
     sequences: BTreeMap<TableName, SequenceState>,
     /// A lower bound for each of the new side's counters, which saves reading them again.
@@ -46,7 +46,7 @@ pub struct Counters {
 
 impl Counters {
     /// Reads the values of the tables that `channel` replicates from `schemas`, and of `sequences`.
-    pub async fn read(
+    pub(crate) async fn read(
         old: &Gate,
         channel: &Channel,
         schemas: &BTreeSet<String>,
@@ -77,7 +77,7 @@ impl Counters {
     }
 
     /// Adds newer values, or those of another source. A merged table gets the highest counter of its shards.
-    pub fn merge(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         for (table, counter) in other.tables {
             self.add_table(table, counter);
         }
@@ -90,7 +90,7 @@ impl Counters {
     }
 
     /// Raises the counters and sequences that are behind, and returns their number.
-    pub async fn raise(&mut self, new: &Gate) -> Result<usize, Failure> {
+    pub(crate) async fn raise(&mut self, new: &Gate) -> Result<usize, Failure> {
         // Each TiDB node caches a range of values, which only ALTER TABLE discards.
         if !new.info.is_tidb() {
             self.refresh_known(new).await?;

@@ -27,13 +27,13 @@ use super::{
 const UNKNOWN_TABLES: &str = "unknown tables";
 
 /// A transaction that changes migrated tables.
-pub struct ForeignWrite {
+pub(crate) struct ForeignWrite {
     pub position: Position,
     pub tables: Vec<String>,
 }
 
 /// An open binlog stream of one server.
-pub struct WriteDetector {
+pub(crate) struct WriteDetector {
     topology: Arc<Topology>,
     key: String,
     client: BinlogClient,
@@ -52,7 +52,7 @@ pub struct WriteDetector {
 
 impl WriteDetector {
     /// Starts at `start`. On another server than its own, only the GTID set of `start` has a meaning.
-    pub async fn open(
+    pub(crate) async fn open(
         process: &Process,
         topology: &Arc<Topology>,
         server: &Server,
@@ -91,7 +91,7 @@ impl WriteDetector {
     }
 
     /// Returns the checked position with its GTID set.
-    pub fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> Position {
         Position {
             gtid: self.gtids.as_ref().map(GtidSet::to_string).unwrap_or_default(),
             ..self.checked.clone()
@@ -114,7 +114,7 @@ impl WriteDetector {
     }
 
     /// Returns the first foreign write before `end`.
-    pub async fn first_write_before(
+    pub(crate) async fn first_write_before(
         &mut self,
         end: &BinlogPosition,
     ) -> Result<Option<ForeignWrite>, Failure> {
@@ -127,7 +127,7 @@ impl WriteDetector {
     }
 
     /// Waits for the next event or heartbeat, and returns the foreign write that it completes, if any.
-    pub async fn check_next_event(&mut self) -> Result<Option<ForeignWrite>, Failure> {
+    pub(crate) async fn check_next_event(&mut self) -> Result<Option<ForeignWrite>, Failure> {
         let mut found = None;
         let reached = match self.observer.push_event(&next_event_part(&mut self.client).await?)? {
             Observed::Transaction(transaction) if transaction.end > self.checked.in_binlog() => {

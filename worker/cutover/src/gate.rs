@@ -35,12 +35,12 @@ use super::{position::Position, topology::Server};
 const CONNECTIONS: usize = 4;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A statement that waits for a metadata lock blocks all later statements on its table.
-pub const SESSION_SETTINGS: &str = "SET SESSION lock_wait_timeout = 5, wait_timeout = 7200";
+pub(crate) const SESSION_SETTINGS: &str = "SET SESSION lock_wait_timeout = 5, wait_timeout = 7200";
 
 /// The errors for a table that does not exist.
-pub const MISSING_TABLE: [u16; 2] = [ER_NO_SUCH_TABLE, ER_BAD_DB_ERROR];
+pub(crate) const MISSING_TABLE: [u16; 2] = [ER_NO_SUCH_TABLE, ER_BAD_DB_ERROR];
 /// The errors for a missing privilege: on a database, a table, a column, the server or a routine.
-pub const ACCESS_DENIED: [u16; 5] = [
+pub(crate) const ACCESS_DENIED: [u16; 5] = [
     ER_DBACCESS_DENIED_ERROR,
     ER_TABLEACCESS_DENIED_ERROR,
     ER_COLUMNACCESS_DENIED_ERROR,
@@ -49,12 +49,12 @@ pub const ACCESS_DENIED: [u16; 5] = [
 ];
 
 /// Returns the statement that must precede DDL, because `replicate-do-db` on a replica goes by the default database.
-pub fn use_sql(schema: &str) -> String {
+pub(crate) fn use_sql(schema: &str) -> String {
     format!("USE {}", quote_identifier(schema))
 }
 
 /// A connection whose errors name its server. A cancelled or timed-out query closes it.
-pub struct Link {
+pub(crate) struct Link {
     pub server: Server,
     /// The id of the connection in the process list.
     pub id: u32,
@@ -64,7 +64,7 @@ pub struct Link {
 
 impl Link {
     /// Connects, and reads the server's identity.
-    pub async fn open(server: &Server) -> Result<(Self, ServerInfo), Failure> {
+    pub(crate) async fn open(server: &Server) -> Result<(Self, ServerInfo), Failure> {
         let name =
             if server.key.is_empty() { "the target".to_owned() } else { format!("source {}", server.key) };
         let conn = connection::connect(&server.endpoint, server.scope(), &name).await?;
@@ -89,7 +89,7 @@ impl Link {
     }
 
     /// Runs `work` with a timeout. `action` completes the message "cannot ... on SERVER".
-    pub async fn call<T>(
+    pub(crate) async fn call<T>(
         &self,
         action: &str,
         work: impl for<'c> FnOnce(&'c mut Conn) -> BoxFuture<'c, mysql_async::Result<T>>,
@@ -108,12 +108,12 @@ impl Link {
     }
 
     /// Runs statements in one request, up to the first error.
-    pub async fn execute(&self, action: &str, statements: &[String]) -> Result<(), Failure> {
+    pub(crate) async fn execute(&self, action: &str, statements: &[String]) -> Result<(), Failure> {
         self.execute_tolerating(action, statements, &[]).await.map(drop)
     }
 
     /// Like [`Self::execute`], but continues after the `tolerated` error numbers. Returns whether none occurred.
-    pub async fn execute_tolerating(
+    pub(crate) async fn execute_tolerating(
         &self,
         action: &str,
         statements: &[String],
@@ -134,7 +134,7 @@ impl Link {
     }
 
     /// Runs statements in one request. Returns how many have succeeded, and the error of the next one.
-    pub async fn execute_until_error(
+    pub(crate) async fn execute_until_error(
         &self,
         action: &str,
         statements: Vec<String>,
@@ -149,7 +149,7 @@ impl Link {
     }
 
     /// Like [`Self::rows`], but the `tolerated` error numbers give no rows.
-    pub async fn rows_unless<T: FromRow + Send + 'static>(
+    pub(crate) async fn rows_unless<T: FromRow + Send + 'static>(
         &self,
         action: &str,
         sql: impl Into<String>,
@@ -167,7 +167,7 @@ impl Link {
         .await
     }
 
-    pub async fn rows<T: FromRow + Send + 'static>(
+    pub(crate) async fn rows<T: FromRow + Send + 'static>(
         &self,
         action: &str,
         sql: impl Into<String>,
@@ -176,15 +176,15 @@ impl Link {
     }
 
     /// Closes the connection, which releases its locks.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         self.conn.lock().await.take();
     }
 
-    pub fn rejection(&self, action: &str, error: ServerError) -> Failure {
+    pub(crate) fn rejection(&self, action: &str, error: ServerError) -> Failure {
         self.failure(action, format_mysql_error(&Error::Server(error)))
     }
 
-    pub fn failure(&self, action: &str, cause: impl std::fmt::Display) -> Failure {
+    pub(crate) fn failure(&self, action: &str, cause: impl std::fmt::Display) -> Failure {
         Failure::new(Code::CutoverFailed, format!("cannot {action} on {}", self.server))
             .scope(self.server.scope())
             .cause(cause)
@@ -205,7 +205,7 @@ impl Link {
 }
 
 /// The locked connections to one server.
-pub struct Gate {
+pub(crate) struct Gate {
     pub info: ServerInfo,
     /// Opens and closes the server. Its statements are short, so that a timeout of the switch rarely interrupts one.
     pub main: Link,
@@ -215,7 +215,7 @@ pub struct Gate {
 
 impl Gate {
     /// Connects to a server, and disconnects any other coordinator of `task`.
-    pub async fn take(server: &Server, task: &str) -> Result<Self, Failure> {
+    pub(crate) async fn take(server: &Server, task: &str) -> Result<Self, Failure> {
         let open = |number: usize| async move {
             let (link, info) = Link::open(server).await?;
             if let Some(problem) = check_user_locks(server, &info) {
@@ -243,39 +243,39 @@ impl Gate {
     }
 
     /// Returns whether no connection is known to be lost.
-    pub fn is_intact(&mut self) -> bool {
+    pub(crate) fn is_intact(&mut self) -> bool {
         self.pool.iter_mut().chain([&mut self.main]).all(|link| link.conn.get_mut().is_some())
     }
 
     /// Closes all connections.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         for link in self.pool.iter().chain([&self.main]) {
             link.close().await;
         }
     }
 
     /// Returns the statements without which the values in `information_schema.TABLES` can be a day old.
-    pub fn current_statistics_sql(&self) -> Vec<String> {
+    pub(crate) fn current_statistics_sql(&self) -> Vec<String> {
         let caches = self.info.flavor == Flavor::MySql && self.info.version_at_least([8, 0]);
         if caches { vec!["SET SESSION information_schema_stats_expiry = 0".to_owned()] } else { Vec::new() }
     }
 
-    pub fn key(&self) -> &str {
+    pub(crate) fn key(&self) -> &str {
         &self.main.server.key
     }
 
     /// Fails if the server has restarted, or if another coordinator has taken the gate.
-    pub async fn verify(&self) -> Result<(), Failure> {
+    pub(crate) async fn verify(&self) -> Result<(), Failure> {
         self.main.call("use the coordinator's connection", |conn| Box::pin(conn.ping())).await
     }
 
-    pub async fn binlog_end(&self) -> Result<Position, Failure> {
+    pub(crate) async fn binlog_end(&self) -> Result<Position, Failure> {
         binlog_end(&self.main, &self.info).await
     }
 }
 
 /// Returns a blocker if a setting of the server forbids the user locks of a gate.
-pub fn check_user_locks(server: &Server, info: &ServerInfo) -> Option<Problem> {
+pub(crate) fn check_user_locks(server: &Server, info: &ServerInfo) -> Option<Problem> {
     if !info.forbids_explicit_locks() {
         return None;
     }
@@ -290,7 +290,7 @@ pub fn check_user_locks(server: &Server, info: &ServerInfo) -> Option<Problem> {
 }
 
 /// Reads the end of a server's binlog.
-pub async fn binlog_end(link: &Link, info: &ServerInfo) -> Result<Position, Failure> {
+pub(crate) async fn binlog_end(link: &Link, info: &ServerInfo) -> Result<Position, Failure> {
     let action = "read the binlog position";
     let info = info.clone();
     let end =

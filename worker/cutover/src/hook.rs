@@ -20,7 +20,7 @@ const MAX_LOGGED_BYTES: u64 = 4096;
 
 /// The hook's first argument.
 #[derive(Clone, Copy)]
-pub enum HookEvent {
+pub(crate) enum HookEvent {
     StopWrites,
     ResumeWrites,
     Switched,
@@ -37,7 +37,7 @@ impl HookEvent {
 }
 
 /// Returns the worker's hook. Fails if there is none, or if it is not an executable file.
-pub fn locate_hook(worker: &WorkerConfig) -> Result<&Path, Failure> {
+pub(crate) fn locate_hook(worker: &WorkerConfig) -> Result<&Path, Failure> {
     let failure = |problem: String| {
         Failure::new(Code::CutoverHookFailed, format!("worker {}: {problem}", worker.name))
             .workaround("Set `cutover-hook` to an executable file in the configuration of every worker, and restart them.")
@@ -54,7 +54,7 @@ pub fn locate_hook(worker: &WorkerConfig) -> Result<&Path, Failure> {
 
 /// Runs the hook for the source `server`, or for each source if that is the target.
 /// A failure for one source does not skip the others.
-pub async fn run_hook(
+pub(crate) async fn run_hook(
     worker: &WorkerConfig,
     topology: &Topology,
     server: &str,

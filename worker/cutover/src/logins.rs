@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Returns `None` if a grant table is not readable. The checks of the privileges report that, with all else that is missing.
-pub async fn read_logins_if_allowed(
+pub(crate) async fn read_logins_if_allowed(
     link: &Link,
     objects: Vec<TableName>,
     staying: Vec<TableName>,
@@ -27,7 +27,7 @@ pub async fn read_logins_if_allowed(
 }
 
 /// Returns whether an entry of `--admin`, `user` or `user@host` with optional quotes, names `account`.
-pub fn names_account(admin: &str, account: &Account) -> bool {
+pub(crate) fn names_account(admin: &str, account: &Account) -> bool {
     let unquote = |part: &str| part.trim_matches(['\'', '"', '`']).to_owned();
     let with_host = admin.rsplit_once('@').is_some_and(|(user, host)| {
         unquote(user) == account.user && unquote(host).eq_ignore_ascii_case(&account.host)
@@ -35,6 +35,6 @@ pub fn names_account(admin: &str, account: &Account) -> bool {
     with_host || unquote(admin) == account.user
 }
 
-pub fn is_admin(topology: &Topology, account: &Account) -> bool {
+pub(crate) fn is_admin(topology: &Topology, account: &Account) -> bool {
     topology.options.admins.iter().any(|admin| names_account(admin, account))
 }

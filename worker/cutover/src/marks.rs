@@ -64,7 +64,7 @@ impl ServerMarks {
 }
 
 /// Reads all servers of a task, and compares their marks with the masters' record.
-pub async fn read_marks(assigned: &AssignedCutover) -> CutoverMarks {
+pub(crate) async fn read_marks(assigned: &AssignedCutover) -> CutoverMarks {
     let plan = Plan::parse(assigned.record.as_ref().map_or("", |record| &record.plan));
     let (topology, plan) = match Topology::parse(assigned).and_then(|topology| Ok((topology, plan?))) {
         Ok(parsed) => parsed,

@@ -13,7 +13,7 @@ const SERIAL_ATTEMPTS: usize = 3;
 const BATCH_SIZE: usize = 16;
 
 #[derive(Clone)]
-pub struct NamedScript {
+pub(crate) struct NamedScript {
     /// The words that complete "cannot ..." if the script fails.
     pub action: String,
     pub script: DdlScript,
@@ -23,7 +23,7 @@ pub struct NamedScript {
 ///
 /// MySQL 8 also locks the tables that foreign keys relate to an altered table, so two of our statements can deadlock. The
 /// server rolls one of them back, and its connection continues after the others have finished.
-pub async fn run_in_parallel(
+pub(crate) async fn run_in_parallel(
     gate: &Gate,
     groups: Vec<Vec<NamedScript>>,
     tolerated: &'static [u16],
@@ -47,7 +47,7 @@ pub async fn run_in_parallel(
 }
 
 /// Runs scripts in order on one connection.
-pub async fn run_in_order(
+pub(crate) async fn run_in_order(
     link: &Link,
     mut scripts: Vec<NamedScript>,
     tolerated: &'static [u16],

@@ -23,7 +23,7 @@ use super::{
 /// The plan of the latest switch, and what remains of the last one that passed the point of no return.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The switch that the following fields describe, up to `reverse`.
     pub switch_id: u64,
     /// By server key.
@@ -50,7 +50,7 @@ pub struct Plan {
 /// The changes on one server.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ServerPlan {
+pub(crate) struct ServerPlan {
     /// The unlocked accounts that closing locks.
     pub lock: BTreeSet<Account>,
     /// The accounts that opening unlocks. On the new side these include accounts that were locked before the switch.
@@ -78,7 +78,7 @@ pub struct ServerPlan {
 
 /// The server that the checklist has seen at an address, and the role that it has accepted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct CheckedServer {
+pub(crate) struct CheckedServer {
     identity: String,
     /// The part of the identity that survives a restart on another host.
     instance: String,
@@ -96,7 +96,7 @@ enum LaterFormat {
 
 /// The strictest of the read-only variables that a server has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReadOnly {
+pub(crate) enum ReadOnly {
     #[serde(rename = "read_only")]
     Plain,
     #[serde(rename = "super_read_only")]
@@ -105,7 +105,7 @@ pub enum ReadOnly {
 
 impl Plan {
     /// Parses a record's plan, which is empty before the task's first switch is prepared.
-    pub fn parse(json: &str) -> Result<Self, Failure> {
+    pub(crate) fn parse(json: &str) -> Result<Self, Failure> {
         if let Ok(LaterFormat::Second(plan)) = serde_json::from_str(json) {
             return Ok(plan);
         }
@@ -114,7 +114,7 @@ impl Plan {
         })
     }
 
-    pub fn to_json(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         let mut servers = self.servers.values().chain(self.idle.values());
         let needs_second_format = servers.any(|server| server.barrier.is_some() || server.is_abandoned);
         if needs_second_format {
@@ -124,7 +124,7 @@ impl Plan {
     }
 
     /// Returns the start of the next switch's plan, with what remains of the earlier switches.
-    pub fn successor(&self, switch_id: u64) -> Self {
+    pub(crate) fn successor(&self, switch_id: u64) -> Self {
         // A switch that was undone has opened nothing, so the plans of the switch before it still apply.
         let has_switched = self.switch_id == self.idle_switch_id;
         let mut opened = if has_switched { self.servers.clone() } else { self.opened.clone() };
@@ -140,7 +140,12 @@ impl Plan {
     }
 
     /// Returns whether the address of `server` has been pointed to the other side, as a hook does with the application's name.
-    pub fn leads_to_other_side(&self, topology: &Topology, server: &Server, info: &ServerInfo) -> bool {
+    pub(crate) fn leads_to_other_side(
+        &self,
+        topology: &Topology,
+        server: &Server,
+        info: &ServerInfo,
+    ) -> bool {
         let identity = info.server().text;
         let was_there = |server: &Server| {
             self.server(&server.key).checked.is_some_and(|checked| checked.identity == identity)
@@ -150,12 +155,12 @@ impl Plan {
     }
 
     /// Returns the changes on the server `key`.
-    pub fn server(&self, key: &str) -> ServerPlan {
+    pub(crate) fn server(&self, key: &str) -> ServerPlan {
         self.servers.get(key).cloned().unwrap_or_default()
     }
 
     /// Describes each server's changes for clients.
-    pub fn to_wire(&self, topology: &Topology) -> Vec<pb::CutoverServer> {
+    pub(crate) fn to_wire(&self, topology: &Topology) -> Vec<pb::CutoverServer> {
         let describe = |server: &Server| {
             let plan = self.server(&server.key);
             pb::CutoverServer {
@@ -171,7 +176,7 @@ impl Plan {
     }
 
     /// Hashes the statements that reopen the old side, which the operator sees before the switch.
-    pub fn digest(&self, topology: &Topology) -> String {
+    pub(crate) fn digest(&self, topology: &Topology) -> String {
         let old_side = self.to_wire(topology).into_iter().filter(|server| server.old_side);
         let statements: Vec<String> = old_side.map(|server| server.open_sql.join(";")).collect();
         format!("{:016x}", xxh3_64(statements.join("\n").as_bytes()))
@@ -180,7 +185,7 @@ impl Plan {
 
 impl ServerPlan {
     /// Returns a plan without changes.
-    pub fn for_server(info: &ServerInfo) -> Self {
+    pub(crate) fn for_server(info: &ServerInfo) -> Self {
         let checked = CheckedServer {
             identity: info.server().text,
             instance: info.server().instance(),
@@ -191,13 +196,13 @@ impl ServerPlan {
     }
 
     /// Returns whether the address has moved to this server since the checklist.
-    pub fn is_for_other_than(&self, info: &ServerInfo) -> bool {
+    pub(crate) fn is_for_other_than(&self, info: &ServerInfo) -> bool {
         !info.is_tidb()
             && self.checked.as_ref().is_some_and(|checked| checked.instance != info.server().instance())
     }
 
     /// Adapts the plan to the server that its address leads to now. Unlike the other changes, variables are not replicated.
-    pub fn on(self, info: &ServerInfo) -> Self {
+    pub(crate) fn on(self, info: &ServerInfo) -> Self {
         if self.is_for_other_than(info) {
             Self { read_only: None, lax_settings: BTreeMap::new(), ..self }
         } else {
@@ -206,7 +211,7 @@ impl ServerPlan {
     }
 
     /// Returns whether somebody else has made the server a replica or read-only since the checklist.
-    pub fn is_demoted(&self, info: &ServerInfo) -> bool {
+    pub(crate) fn is_demoted(&self, info: &ServerInfo) -> bool {
         let Some(checked) = &self.checked else { return false };
         let has_moved = self.is_for_other_than(info);
 
@@ -216,16 +221,16 @@ impl ServerPlan {
         (follows && !checked.was_follower) || (info.is_read_only() && !may_be_read_only)
     }
 
-    pub fn lock_sql(&self) -> Vec<String> {
+    pub(crate) fn lock_sql(&self) -> Vec<String> {
         self.alter_accounts_sql(&self.lock, "LOCK")
     }
 
     /// Returns the statements that undo [`Self::lock_sql`].
-    pub fn unlock_sql(&self) -> Vec<String> {
+    pub(crate) fn unlock_sql(&self) -> Vec<String> {
         self.alter_accounts_sql(&self.lock, "UNLOCK")
     }
 
-    pub fn read_only_sql(&self) -> Vec<String> {
+    pub(crate) fn read_only_sql(&self) -> Vec<String> {
         match self.read_only {
             Some(ReadOnly::Super) => vec!["SET GLOBAL super_read_only = ON".to_owned()],
             Some(ReadOnly::Plain) => vec!["SET GLOBAL read_only = ON".to_owned()],
@@ -234,7 +239,7 @@ impl ServerPlan {
     }
 
     /// Returns the statements after which the task's account can write to the closed server.
-    pub fn admit_replication_sql(&self) -> Vec<String> {
+    pub(crate) fn admit_replication_sql(&self) -> Vec<String> {
         if self.read_only == Some(ReadOnly::Super) {
             vec!["SET GLOBAL super_read_only = OFF".to_owned()]
         } else {
@@ -244,7 +249,7 @@ impl ServerPlan {
 
     /// Returns the statements that admit the application. Clearing `read_only` also clears `super_read_only`, which
     /// would reject ALTER USER.
-    pub fn open_sql(&self) -> Vec<String> {
+    pub(crate) fn open_sql(&self) -> Vec<String> {
         let mut statements = Vec::new();
         if self.read_only.is_some() {
             statements.push("SET GLOBAL read_only = OFF".to_owned());
@@ -257,14 +262,14 @@ impl ServerPlan {
     }
 
     /// Surrounds `statements` with the settings under which they, and all earlier commits, survive a crash.
-    pub fn durably(&self, statements: Vec<String>) -> Vec<String> {
+    pub(crate) fn durably(&self, statements: Vec<String>) -> Vec<String> {
         let strict = self.lax_settings.keys().map(|name| format!("SET GLOBAL {name} = 1"));
         let lax = self.lax_settings.iter().map(|(name, value)| format!("SET GLOBAL {name} = {value}"));
         strict.chain(statements).chain(lax).collect()
     }
 
     /// Returns the statements with which an operator opens the server.
-    pub fn manual_open_sql(&self) -> Vec<String> {
+    pub(crate) fn manual_open_sql(&self) -> Vec<String> {
         let mut statements = self.open_sql();
         let mut previous_settings = None;
         for event in &self.events {
@@ -283,18 +288,18 @@ impl ServerPlan {
     }
 
     /// Describes the closing for the audit log.
-    pub fn closing_changes(&self) -> Vec<String> {
+    pub(crate) fn closing_changes(&self) -> Vec<String> {
         let barrier = self.barrier.iter().map(Barrier::close_sql).collect();
         [self.event_changes("DISABLE"), self.durably(self.lock_sql()), barrier, self.read_only_sql()].concat()
     }
 
     /// Describes the opening for the audit log.
-    pub fn opening_changes(&self) -> Vec<String> {
+    pub(crate) fn opening_changes(&self) -> Vec<String> {
         [self.durably(self.open_sql()), self.event_changes("ENABLE")].concat()
     }
 
     /// Returns the statements that LOCK or UNLOCK `accounts`.
-    pub fn alter_accounts_sql(&self, accounts: &BTreeSet<Account>, verb: &str) -> Vec<String> {
+    pub(crate) fn alter_accounts_sql(&self, accounts: &BTreeSet<Account>, verb: &str) -> Vec<String> {
         let mut by_clause: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for account in accounts {
             let clause =

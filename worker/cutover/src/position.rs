@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A position in the binlog of one server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
+pub(crate) struct Position {
     pub server: String,
     pub file: String,
     pub pos: u64,
@@ -14,12 +14,12 @@ pub struct Position {
 }
 
 impl Position {
-    pub fn in_binlog(&self) -> BinlogPosition {
+    pub(crate) fn in_binlog(&self) -> BinlogPosition {
         BinlogPosition::new(&self.file, self.pos)
     }
 
     /// Returns another position on the same server, whose GTID set is unknown.
-    pub fn moved_to(&self, position: &BinlogPosition) -> Self {
+    pub(crate) fn moved_to(&self, position: &BinlogPosition) -> Self {
         Self {
             server: self.server.clone(),
             file: position.file.clone(),
@@ -28,7 +28,7 @@ impl Position {
         }
     }
 
-    pub fn to_wire(&self) -> pb::CutoverPosition {
+    pub(crate) fn to_wire(&self) -> pb::CutoverPosition {
         let Self { server, file, pos, gtid } = self.clone();
         pb::CutoverPosition { file, pos, gtid, server }
     }

@@ -22,7 +22,7 @@ type Name = (String, String);
 /// these rules name the databases and tables that exist at the switch.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ReverseRules {
+pub(crate) struct ReverseRules {
     /// The target's databases whose new tables are replicated too, each with its name on the source.
     pub databases: BTreeMap<String, String>,
     /// The tables of those databases that do not come from this source, or that stay on it.
@@ -40,7 +40,7 @@ pub struct ReverseRules {
 impl ReverseRules {
     /// Inverts `tables`, which maps target names to source names. `databases` maps the target's databases that receive
     /// all new tables of one source database, and `existing` lists the names that either side uses.
-    pub fn invert(
+    pub(crate) fn invert(
         tables: &BTreeMap<TableName, TableName>,
         mut databases: BTreeMap<String, String>,
         existing: &[TableName],
@@ -66,7 +66,7 @@ impl ReverseRules {
     }
 
     /// Returns the target's databases in which only the existing tables are replicated.
-    pub fn partial_databases(&self) -> BTreeSet<&String> {
+    pub(crate) fn partial_databases(&self) -> BTreeSet<&String> {
         self.tables
             .iter()
             .map(|((schema, _), _)| schema)
@@ -75,7 +75,7 @@ impl ReverseRules {
     }
 
     /// Returns a name that a rule would read as a pattern, if there is one.
-    pub fn name_with_wildcards(&self) -> Option<&String> {
+    pub(crate) fn name_with_wildcards(&self) -> Option<&String> {
         let tables = self.ignored.iter().chain(self.tables.iter().map(|(target, _)| target));
         let mut names = self.databases.keys().chain(tables.flat_map(|(schema, table)| [schema, table]));
         names.find(|name| name.starts_with('~') || name.contains(['*', '?', '[']))
@@ -130,7 +130,7 @@ impl ReverseRules {
 }
 
 /// Returns the files of the task that reverses `forward` from the target's position `start`.
-pub fn reverse_files(
+pub(crate) fn reverse_files(
     topology: &Topology,
     forward: &Channel,
     rules: &ReverseRules,

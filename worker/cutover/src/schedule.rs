@@ -47,7 +47,7 @@ impl Interval {
 
 /// The schedule of an event, as of the moment at which it was read.
 #[derive(Debug, Default)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     pub definer: Account,
     pub enabled: bool,
     /// The event runs once, and has done so.
@@ -61,7 +61,7 @@ pub struct Schedule {
 
 impl Schedule {
     /// Reads the schedules of all visible events.
-    pub async fn read_all(link: &Link) -> Result<BTreeMap<TableName, Self>, Failure> {
+    pub(crate) async fn read_all(link: &Link) -> Result<BTreeMap<TableName, Self>, Failure> {
         type Columns = (String, String, String, bool, bool, String, String, i64, i64, i64);
         let rows: Vec<Columns> = link
             .rows_unless("read the schedules of the events", SCHEDULES_SQL, &[ER_EVENTS_DB_ERROR])
@@ -91,13 +91,13 @@ impl Schedule {
     }
 
     /// Returns whether the event runs once, and its time has passed.
-    pub fn is_past(&self) -> bool {
+    pub(crate) fn is_past(&self) -> bool {
         self.interval.is_none() && self.age_micros >= 0
     }
 
     /// Returns the time until the next execution of an event that recurs at least `min_interval` apart. Returns `None` for
     /// other events, and may do so if that time is more than a month.
-    pub fn due_in(&self, min_interval: Duration) -> Option<Duration> {
+    pub(crate) fn due_in(&self, min_interval: Duration) -> Option<Duration> {
         let age = self.age_micros.unsigned_abs();
         let micros = match self.interval? {
             Interval::Seconds(seconds) if seconds < min_interval.as_secs() => return None,

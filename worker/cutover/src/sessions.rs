@@ -13,18 +13,18 @@ use tokio::time::{Instant, sleep};
 use super::gate::{ACCESS_DENIED, Link, SESSION_SETTINGS};
 
 /// How long a stored program, a login or a prepared XA transaction may take to complete.
-pub const GRACE: Duration = Duration::from_millis(200);
+pub(crate) const GRACE: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A lock wait timeout and a deadlock.
-pub const LOCK_CONFLICTS: [u16; 2] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK];
+pub(crate) const LOCK_CONFLICTS: [u16; 2] = [ER_LOCK_WAIT_TIMEOUT, ER_LOCK_DEADLOCK];
 /// How long a running event may take to complete before the pause begins.
 const EVENT_GRACE: Duration = Duration::from_secs(2);
 
 /// A session that tries the application's statements holds a user lock with this name and its connection id.
-pub const TRIAL_LOCK_PREFIX: &str = "raft-dm.trial.";
+pub(crate) const TRIAL_LOCK_PREFIX: &str = "raft-dm.trial.";
 
 /// A row of the process list.
-pub struct Session {
+pub(crate) struct Session {
     pub id: u64,
     pub user: String,
     pub database: String,
@@ -32,7 +32,7 @@ pub struct Session {
 }
 
 /// Lists the other client sessions and the running events. Without PROCESS, these are only the account's own.
-pub async fn list_sessions(link: &Link) -> Result<Vec<Session>, Failure> {
+pub(crate) async fn list_sessions(link: &Link) -> Result<Vec<Session>, Failure> {
     // The trials of a concurrent checklist must not look like an application that uses the task's account.
     let sql = format!(
         "SELECT ID, IFNULL(USER, ''), IF(IS_USED_LOCK(CONCAT('{TRIAL_LOCK_PREFIX}', ID)), '', IFNULL(DB, '')), \
@@ -48,7 +48,7 @@ pub async fn list_sessions(link: &Link) -> Result<Vec<Session>, Failure> {
 
 /// Identifies the sessions that may write to the migrated tables. The process list shows user names, not accounts.
 #[derive(Default)]
-pub struct WriterSessions {
+pub(crate) struct WriterSessions {
     pub users: BTreeSet<String>,
     /// If an anonymous account can write: all user names of the server. Any other name belongs to that account.
     pub named_users: Option<BTreeSet<String>>,
@@ -64,7 +64,7 @@ pub struct WriterSessions {
 impl WriterSessions {
     /// Kills the writers' sessions and waits until they are gone. The caller must apply a timeout, because a large
     /// transaction takes long to roll back.
-    pub async fn disconnect(&self, link: &Link) -> Result<(), Failure> {
+    pub(crate) async fn disconnect(&self, link: &Link) -> Result<(), Failure> {
         // Without writers, the account may lack the privilege to kill. The check of the binlog detects a running event.
         if self.users.is_empty() {
             return Ok(());
@@ -103,7 +103,12 @@ impl WriterSessions {
 
     /// Kills the sessions that hold a row lock for which the connection `waiter` waits. Without the privileges for that, they
     /// can take until the switch times out.
-    pub async fn kill_blockers(&self, link: &Link, server: &ServerInfo, waiter: u32) -> Result<(), Failure> {
+    pub(crate) async fn kill_blockers(
+        &self,
+        link: &Link,
+        server: &ServerInfo,
+        waiter: u32,
+    ) -> Result<(), Failure> {
         let action = "end the transactions that have written";
         let (waits, id) = if server.is_mysql_since([8]) {
             ("performance_schema.data_lock_waits", "engine_transaction_id")
@@ -140,7 +145,7 @@ impl WriterSessions {
 }
 
 /// Gives the running executions of `events` a moment to complete. The new side would not repeat an interrupted one.
-pub async fn wait_for_events(link: &Link, events: &[EventState]) -> Result<(), Failure> {
+pub(crate) async fn wait_for_events(link: &Link, events: &[EventState]) -> Result<(), Failure> {
     let runs_event = |session: &Session| {
         session.command == "Connect" && events.iter().any(|event| event.definer.user == session.user)
     };
@@ -154,7 +159,11 @@ pub async fn wait_for_events(link: &Link, events: &[EventState]) -> Result<(), F
 
 /// Runs statements that queue all later writes while they wait for earlier ones. Returns false if they gave up after a
 /// second.
-pub async fn try_blocking(link: &Link, action: &str, statements: Vec<String>) -> Result<bool, Failure> {
+pub(crate) async fn try_blocking(
+    link: &Link,
+    action: &str,
+    statements: Vec<String>,
+) -> Result<bool, Failure> {
     if statements.is_empty() {
         return Ok(true);
     }
@@ -166,7 +175,7 @@ pub async fn try_blocking(link: &Link, action: &str, statements: Vec<String>) ->
 
 /// Waits for the transactions that have written to `tables`, and blocks new ones until [`unlock_tables`]. Returns
 /// false if a transaction stays open.
-pub async fn lock_tables(link: &Link, tables: &[TableName]) -> Result<bool, Failure> {
+pub(crate) async fn lock_tables(link: &Link, tables: &[TableName]) -> Result<bool, Failure> {
     if tables.is_empty() {
         return Ok(true);
     }
@@ -175,12 +184,12 @@ pub async fn lock_tables(link: &Link, tables: &[TableName]) -> Result<bool, Fail
     try_blocking(link, "wait for open transactions", vec![format!("LOCK TABLES {}", locks.join(", "))]).await
 }
 
-pub async fn unlock_tables(link: &Link) -> Result<(), Failure> {
+pub(crate) async fn unlock_tables(link: &Link) -> Result<(), Failure> {
     link.execute("unlock the tables", &["UNLOCK TABLES".to_owned()]).await
 }
 
 /// Returns the ids of the XA transactions that stay prepared throughout a short wait.
-pub async fn undecided_xa(link: &Link) -> Result<Vec<String>, Failure> {
+pub(crate) async fn undecided_xa(link: &Link) -> Result<Vec<String>, Failure> {
     let read_prepared = || async {
         let rows: Vec<Row> = link.rows("list the prepared XA transactions", "XA RECOVER").await?;
         let id = |row: &Row| {

@@ -13,18 +13,18 @@ const XA_PREPARE: &str = "Com_xa_prepare";
 
 /// The values of status counters, by name.
 #[derive(PartialEq)]
-pub struct StatementCounts {
+pub(crate) struct StatementCounts {
     by_name: BTreeMap<String, u64>,
 }
 
 impl StatementCounts {
     /// Counts all sessions' statements about accounts and stored objects.
-    pub async fn read(link: &Link) -> Result<Self, Failure> {
+    pub(crate) async fn read(link: &Link) -> Result<Self, Failure> {
         Self::show(link, "GLOBAL", CATALOG_STATEMENTS).await
     }
 
     /// Counts all sessions' statements that can change the definition of a table.
-    pub async fn read_table_changes(link: &Link) -> Result<Self, Failure> {
+    pub(crate) async fn read_table_changes(link: &Link) -> Result<Self, Failure> {
         Self::show(link, "GLOBAL", TABLE_STATEMENTS).await
     }
 
@@ -34,19 +34,19 @@ impl StatementCounts {
     }
 
     /// Leaves out the statements of one connection.
-    pub async fn subtract_session(&mut self, link: &Link) -> Result<(), Failure> {
+    pub(crate) async fn subtract_session(&mut self, link: &Link) -> Result<(), Failure> {
         for (name, own) in Self::show(link, "SESSION", CATALOG_STATEMENTS).await?.by_name {
             self.by_name.entry(name).and_modify(|count| *count = count.saturating_sub(own));
         }
         Ok(())
     }
 
-    pub fn has_prepared_xa(&self) -> bool {
+    pub(crate) fn has_prepared_xa(&self) -> bool {
         self.by_name.get(XA_PREPARE).is_some_and(|count| *count > 0)
     }
 
     /// Returns a statement about accounts or stored objects, such as `CREATE USER`, that has run since `before`.
-    pub fn catalog_change_since(&self, before: &Self, ignored: &[&str]) -> Option<String> {
+    pub(crate) fn catalog_change_since(&self, before: &Self, ignored: &[&str]) -> Option<String> {
         let mut counts =
             self.by_name.iter().filter(|(name, _)| *name != XA_PREPARE && !ignored.contains(&name.as_str()));
         let (name, _) = counts.find(|(name, count)| before.by_name.get(*name) != Some(count))?;

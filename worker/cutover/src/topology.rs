@@ -14,7 +14,7 @@ use dm_worker_db::{failure::Failure, problem::Problem};
 use dm_worker_objects::Tolerance;
 
 /// The key of the task's target. The key of a source is its id.
-pub const TARGET: &str = "";
+pub(crate) const TARGET: &str = "";
 
 /// The role of a server in one switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,18 +27,18 @@ pub enum Side {
 
 /// A source or the target of the task.
 #[derive(Clone)]
-pub struct Server {
+pub(crate) struct Server {
     pub key: String,
     pub endpoint: Endpoint,
     pub side: Side,
 }
 
 impl Server {
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         format!("{}:{}", self.endpoint.host, self.endpoint.port)
     }
 
-    pub fn scope(&self) -> Scope {
+    pub(crate) fn scope(&self) -> Scope {
         if self.key == TARGET { Scope::Downstream } else { Scope::Upstream }
     }
 }
@@ -53,7 +53,7 @@ impl fmt::Display for Server {
 }
 
 /// The subtask that replicates between one source and the target, in one direction.
-pub struct Channel {
+pub(crate) struct Channel {
     /// The id of that source.
     pub key: String,
     /// The key of the server that the subtask reads.
@@ -67,7 +67,7 @@ pub struct Channel {
 
 impl Channel {
     /// Adapts a line about the subtask to its direction, and to the command that has created it.
-    pub fn adapt_line(&self, line: Problem) -> Problem {
+    pub(crate) fn adapt_line(&self, line: Problem) -> Problem {
         let line = line.for_task(&self.subtask);
         Problem {
             message: self.name_hosts(&line.message),
@@ -77,7 +77,7 @@ impl Channel {
     }
 
     /// Works like [`Self::name_hosts`] for advice.
-    pub fn name_hosts_in_advice(&self, advice: Advice) -> Advice {
+    pub(crate) fn name_hosts_in_advice(&self, advice: Advice) -> Advice {
         if self.from == TARGET {
             HostNames::new(&self.source.from, &self.subtask.target).apply_to_advice(&advice)
         } else {
@@ -86,7 +86,7 @@ impl Channel {
     }
 
     /// Replaces "the source" and "the target" in a message of a reverse task, in which they are swapped.
-    pub fn name_hosts(&self, text: &str) -> String {
+    pub(crate) fn name_hosts(&self, text: &str) -> String {
         if self.from == TARGET {
             HostNames::new(&self.source.from, &self.subtask.target).apply(text)
         } else {
@@ -97,7 +97,7 @@ impl Channel {
 
 /// The parsed files of a cutover.
 #[derive(Default)]
-pub struct Topology {
+pub(crate) struct Topology {
     pub cutover: pb::Cutover,
     pub options: pb::CutoverOptions,
     /// The sources in the order of their ids, then the target.
@@ -110,7 +110,7 @@ pub struct Topology {
 }
 
 impl Topology {
-    pub fn parse(assigned: &AssignedCutover) -> Result<Self, Failure> {
+    pub(crate) fn parse(assigned: &AssignedCutover) -> Result<Self, Failure> {
         let cutover = assigned.record.as_ref().and_then(|record| record.cutover.clone()).unwrap_or_default();
         let options = cutover.options.clone().unwrap_or_default();
         let forward = parse_channels(&assigned.forward, false)?;
@@ -137,47 +137,47 @@ impl Topology {
     }
 
     /// Returns the subtasks from the old side to the new side.
-    pub fn channels(&self) -> &[Channel] {
+    pub(crate) fn channels(&self) -> &[Channel] {
         if self.options.back { &self.reverse } else { &self.forward }
     }
 
     /// Returns the subtasks of either direction that read the server `key`.
-    pub fn channels_from(&self, key: &str) -> Vec<&Channel> {
+    pub(crate) fn channels_from(&self, key: &str) -> Vec<&Channel> {
         self.forward.iter().chain(&self.reverse).filter(|channel| channel.from == key).collect()
     }
 
     /// Returns the subtasks of either direction that write to the server `key`.
-    pub fn channels_to(&self, key: &str) -> Vec<&Channel> {
+    pub(crate) fn channels_to(&self, key: &str) -> Vec<&Channel> {
         self.forward.iter().chain(&self.reverse).filter(|channel| channel.to == key).collect()
     }
 
     /// Returns the names of the tasks of both directions.
-    pub fn tasks(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = &String> {
         [&self.cutover.task].into_iter().chain(&self.cutover.reverse_tasks)
     }
 
     /// Returns the name of a side with its addresses, such as "target (db2:3306)".
-    pub fn name_with_hosts(&self, side: Side) -> String {
+    pub(crate) fn name_with_hosts(&self, side: Side) -> String {
         let addresses = Vec::from_iter(self.servers_of(side).into_iter().map(Server::address));
         format!("{} ({})", self.name_of(side), format_name_list(&addresses))
     }
 
-    pub fn servers_of(&self, side: Side) -> Vec<&Server> {
+    pub(crate) fn servers_of(&self, side: Side) -> Vec<&Server> {
         self.servers.iter().filter(|server| server.side == side).collect()
     }
 
     /// Returns whether the task migrates this kind of object.
-    pub fn selects(&self, group: ObjectGroup) -> bool {
+    pub(crate) fn selects(&self, group: ObjectGroup) -> bool {
         self.forward.iter().any(|channel| channel.subtask.objects.contains(&group))
     }
 
     /// Returns whether `migrate --objects all` asks for the privileges that stored programs need, before it can see any.
-    pub fn anticipates_programs(&self) -> bool {
+    pub(crate) fn anticipates_programs(&self) -> bool {
         self.is_before_copy && self.selects(ObjectGroup::Accounts) && self.selects(ObjectGroup::Triggers)
     }
 
     /// Returns which objects the new side may lack.
-    pub fn tolerance(&self) -> Tolerance {
+    pub(crate) fn tolerance(&self) -> Tolerance {
         if self.options.allows(Risk::Objects) {
             Tolerance::AllObjects
         } else if self.options.back {
@@ -188,13 +188,13 @@ impl Topology {
     }
 
     /// Returns "source" or "target", for messages.
-    pub fn name_of(&self, side: Side) -> &'static str {
+    pub(crate) fn name_of(&self, side: Side) -> &'static str {
         let target_side = if self.options.back { Side::Old } else { Side::New };
         if side == target_side { "target" } else { "source" }
     }
 
     /// Returns the database of the meta tables, which is the same on both sides.
-    pub fn meta_schema(&self) -> &str {
+    pub(crate) fn meta_schema(&self) -> &str {
         self.forward.first().map_or("", |channel| &channel.subtask.meta_schema)
     }
 }

@@ -47,18 +47,18 @@ enum Waiting {
 }
 
 /// Returns whether DDL can request a lock without ever disturbing a transaction. Galera's DDL aborts its rivals.
-pub fn has_nowait(gate: &Gate) -> bool {
+pub(crate) fn has_nowait(gate: &Gate) -> bool {
     gate.info.is_mariadb() && gate.info.version_at_least([10, 3]) && gate.info.cluster().is_none()
 }
 
 /// The statements that remain to be run, by the table whose exclusive metadata lock they need.
 #[derive(Clone, Default)]
-pub struct TriggerWork {
+pub(crate) struct TriggerWork {
     statements: BTreeMap<TableName, Vec<String>>,
 }
 
 impl TriggerWork {
-    pub fn add(&mut self, table: &TableName, statement: String) {
+    pub(crate) fn add(&mut self, table: &TableName, statement: String) {
         self.statements.entry(table.clone()).or_default().push(statement);
     }
 
@@ -69,20 +69,20 @@ impl TriggerWork {
         }
     }
 
-    pub fn merge(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         self.statements.extend(other.statements);
     }
 
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.statements.is_empty()
     }
 
-    pub fn tables(&self) -> Vec<TableName> {
+    pub(crate) fn tables(&self) -> Vec<TableName> {
         self.statements.keys().cloned().collect()
     }
 
     /// Splits off the work for the tables that were written last. Only their writers can be rolled back.
-    pub async fn take_written(&mut self, gate: &Gate) -> Result<Self, Failure> {
+    pub(crate) async fn take_written(&mut self, gate: &Gate) -> Result<Self, Failure> {
         let link = &gate.pool[0];
         let mut written = Vec::new();
         link.execute(ACTION, &gate.current_statistics_sql()).await?;
@@ -110,7 +110,7 @@ impl TriggerWork {
     }
 
     /// Runs the statements of the tables that no transaction uses, with retries if those are harmless.
-    pub async fn run_when_free(&mut self, gate: &Gate) -> Result<(), Failure> {
+    pub(crate) async fn run_when_free(&mut self, gate: &Gate) -> Result<(), Failure> {
         self.run_if_free(gate).await?;
         let started = Instant::now();
         while has_nowait(gate) && !self.is_done() && started.elapsed() < RETRY_TIME {
@@ -121,7 +121,7 @@ impl TriggerWork {
     }
 
     /// Runs the statements of the tables that no transaction uses at this moment.
-    pub async fn run_if_free(&mut self, gate: &Gate) -> Result<(), Failure> {
+    pub(crate) async fn run_if_free(&mut self, gate: &Gate) -> Result<(), Failure> {
         if has_nowait(gate) || self.is_done() {
             return self.run(gate, Waiting::Never).await;
         }
@@ -137,7 +137,7 @@ impl TriggerWork {
     }
 
     /// Waits a second for each table, and starts again for as long as that completes tables.
-    pub async fn run_waiting(&mut self, gate: &Gate) -> Result<(), Failure> {
+    pub(crate) async fn run_waiting(&mut self, gate: &Gate) -> Result<(), Failure> {
         let mut tables_before = usize::MAX;
         while !self.is_done() && self.statements.len() < tables_before {
             tables_before = self.statements.len();

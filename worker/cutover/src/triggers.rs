@@ -23,7 +23,7 @@ use crate::parallel_ddl::{NamedScript, run_in_order, run_in_parallel};
 const SAVED_PER_REQUEST: usize = 16;
 
 /// Creates and verifies triggers, those of different tables concurrently. A table's triggers fire in the order of their creation.
-pub async fn create_triggers(gate: &Gate, triggers: &[Trigger]) -> Result<(), Failure> {
+pub(crate) async fn create_triggers(gate: &Gate, triggers: &[Trigger]) -> Result<(), Failure> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for trigger in triggers {
         let action = format!("create trigger {}", qualified_name(trigger));
@@ -48,7 +48,7 @@ async fn find_changed_triggers(
 }
 
 /// Drops those of the named triggers that exist.
-pub async fn drop_triggers(link: &Link, names: Vec<TableName>) -> Result<(), Failure> {
+pub(crate) async fn drop_triggers(link: &Link, names: Vec<TableName>) -> Result<(), Failure> {
     let script = |name: TableName| NamedScript {
         action: format!("drop trigger {name}"),
         script: DdlScript::new(&name.schema, [format!("DROP TRIGGER IF EXISTS {name}")]),
@@ -56,12 +56,15 @@ pub async fn drop_triggers(link: &Link, names: Vec<TableName>) -> Result<(), Fai
     run_in_order(link, names.into_iter().map(script).collect(), &[ER_BAD_DB_ERROR]).await
 }
 
-pub fn qualified_name(trigger: &Trigger) -> TableName {
+pub(crate) fn qualified_name(trigger: &Trigger) -> TableName {
     TableName::new(&trigger.table.schema, &trigger.name)
 }
 
 /// Lists the tables that the cutover's tasks replicate from the server.
-pub async fn list_migrated_tables(link: &Link, topology: &Topology) -> Result<Vec<TableName>, Failure> {
+pub(crate) async fn list_migrated_tables(
+    link: &Link,
+    topology: &Topology,
+) -> Result<Vec<TableName>, Failure> {
     let channels = topology.channels_from(&link.server.key);
     let mut tables = link.call("list the tables", |conn| Box::pin(catalog::list_user_tables(conn))).await?;
     for channel in &channels {
@@ -85,7 +88,7 @@ async fn read_triggers_of(link: &Link, tables: BTreeSet<TableName>) -> Result<Ve
 
 /// The result of creating the saved triggers again.
 #[derive(Default)]
-pub struct RestoredTriggers {
+pub(crate) struct RestoredTriggers {
     pub count: usize,
     /// The triggers that replicated DDL has left without their table or column, or that the server has stored with
     /// other clauses.
@@ -93,7 +96,7 @@ pub struct RestoredTriggers {
 }
 
 /// The triggers that one switch has removed from one server.
-pub struct SavedTriggers<'a> {
+pub(crate) struct SavedTriggers<'a> {
     link: &'a Link,
     topology: &'a Topology,
     switch_id: u64,
@@ -101,13 +104,13 @@ pub struct SavedTriggers<'a> {
 }
 
 impl<'a> SavedTriggers<'a> {
-    pub fn new(link: &'a Link, topology: &'a Topology, switch_id: u64) -> Self {
+    pub(crate) fn new(link: &'a Link, topology: &'a Topology, switch_id: u64) -> Self {
         let table = TableName::new(topology.meta_schema(), MetaTable::Triggers.name(&topology.cutover.task));
         Self { link, topology, switch_id, table }
     }
 
     /// Returns the saved triggers in the order of their creation.
-    pub async fn read(&self) -> Result<Vec<Trigger>, Failure> {
+    pub(crate) async fn read(&self) -> Result<Vec<Trigger>, Failure> {
         let action = format!("read the saved triggers from {}", self.table);
         let sql = format!(
             "SELECT `definition` FROM {} WHERE `source_id` = {} AND `switch_id` = {} ORDER BY `ordinal`",
@@ -122,7 +125,7 @@ impl<'a> SavedTriggers<'a> {
     }
 
     /// Saves and then drops the triggers of the migrated tables, and returns their number. `durably` wraps the commit.
-    pub async fn save_and_drop(
+    pub(crate) async fn save_and_drop(
         &self,
         durably: impl FnOnce(Vec<String>) -> Vec<String>,
     ) -> Result<usize, Failure> {
@@ -172,7 +175,7 @@ impl<'a> SavedTriggers<'a> {
     }
 
     /// Creates the saved triggers again.
-    pub async fn restore(&self) -> Result<RestoredTriggers, Failure> {
+    pub(crate) async fn restore(&self) -> Result<RestoredTriggers, Failure> {
         let triggers = self.read().await?;
         let mut obsolete = Vec::new();
         let count = triggers.len();

@@ -16,7 +16,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Forwards bytes in both directions until the driver (`client`) or the server closes its connection, and
 /// then closes the other connection.
-pub async fn forward_until_closed(mut client: UnixStream, server: impl AsyncRead + AsyncWrite + Unpin) {
+pub(crate) async fn forward_until_closed(
+    mut client: UnixStream,
+    server: impl AsyncRead + AsyncWrite + Unpin,
+) {
     let (from_client, mut to_client) = client.split();
     let (from_server, mut to_server) = split(server);
     let mut from_server = BufReader::with_capacity(BUFFER_BYTES, from_server);

@@ -13,10 +13,10 @@ const MAX_PACKET_BYTES: usize = 1 << 20;
 
 /// The first payload byte of the server's packets during the connection phase.
 pub(crate) mod answer {
-    pub const OK: u8 = 0x00;
-    pub const MORE: u8 = 0x01;
-    pub const SWITCH: u8 = 0xFE;
-    pub const ERR: u8 = 0xFF;
+    pub(crate) const OK: u8 = 0x00;
+    pub(crate) const MORE: u8 = 0x01;
+    pub(crate) const SWITCH: u8 = 0xFE;
+    pub(crate) const ERR: u8 = 0xFF;
 }
 
 /// Reads one packet and returns it with its 4-byte header.

@@ -9,7 +9,7 @@ const NONCE_BYTES: usize = 32;
 
 /// Appends a NUL, which the driver strips again, to the nonce of a request to switch to `ed25519` or
 /// `parsec`. Returns whether the request names one of these plugins.
-pub fn terminate_signature_nonce(switch: &mut Vec<u8>) -> bool {
+pub(crate) fn terminate_signature_nonce(switch: &mut Vec<u8>) -> bool {
     // The plugin's name follows the byte that marks the packet as a switch.
     let Some(nonce) = PLUGINS.iter().find_map(|plugin| switch.get(HEADER_BYTES + 1..)?.strip_prefix(*plugin))
     else {

@@ -21,14 +21,14 @@ use super::{
 const MAX_CONCURRENT_INSPECTIONS: usize = 2;
 
 /// The state of the target at a script's first difference. The statements are safe only while it is unchanged.
-pub struct ScriptGuard {
+pub(crate) struct ScriptGuard {
     pub row_requests: u64,
     /// The serial number of the verification records, which DDL that removes rows advances.
     pub serial: u64,
 }
 
 /// One attempt to run a diff. After a failure, a new attempt resumes from the stored progress.
-pub struct DiffContext {
+pub(crate) struct DiffContext {
     pub desired: DesiredDiff,
     /// Whether the task has started the comparison itself, so that no user has agreed to its repairs.
     pub is_healing: bool,
@@ -52,7 +52,12 @@ pub struct DiffContext {
 }
 
 impl DiffContext {
-    pub fn new(desired: DesiredDiff, servers: Servers, progress: Progress, writer: DiffWriter) -> Self {
+    pub(crate) fn new(
+        desired: DesiredDiff,
+        servers: Servers,
+        progress: Progress,
+        writer: DiffWriter,
+    ) -> Self {
         let subtask = &servers.context.subtask;
         let connections = subtask.diff.connections;
         let max_readers = if subtask.adapts_readers { subtask.max_readers() } else { connections };
@@ -61,12 +66,12 @@ impl DiffContext {
     }
 
     /// Creates the context of a comparison that the task has started to heal a table.
-    pub fn for_healing(desired: DesiredDiff, servers: Servers, writer: DiffWriter) -> Self {
+    pub(crate) fn for_healing(desired: DesiredDiff, servers: Servers, writer: DiffWriter) -> Self {
         Self { is_healing: true, ..Self::new(desired, servers, Progress::unreported(), writer) }
     }
 
     /// Creates the context of the background verification, which reads over one connection to each server.
-    pub fn for_background(servers: Servers, pacer: Arc<Pacer>) -> Self {
+    pub(crate) fn for_background(servers: Servers, pacer: Arc<Pacer>) -> Self {
         let sources = servers.sources.iter().map(|source| source.config.source_id.clone()).collect();
         let desired = DesiredDiff { sources, ..DesiredDiff::default() };
         let readers = ReaderCount::new(1, 1);
@@ -95,7 +100,7 @@ impl DiffContext {
     }
 
     /// Waits for the connection that writes to the target.
-    pub async fn writer(&self) -> Result<MutexGuard<'_, DiffWriter>, Failure> {
+    pub(crate) async fn writer(&self) -> Result<MutexGuard<'_, DiffWriter>, Failure> {
         match &self.writer {
             Some(writer) => Ok(writer.lock().await),
             None => Err(Failure::internal("the background verification must not write to the target")),
@@ -103,7 +108,7 @@ impl DiffContext {
     }
 
     /// Waits until the limits allow the next read. The caller must hold no snapshot.
-    pub async fn wait_for_turn(&self) {
+    pub(crate) async fn wait_for_turn(&self) {
         let limits = self.servers.throttle.wait();
         match &self.pacer {
             Some(pacer) => pacer.pause(limits).await,
@@ -112,7 +117,7 @@ impl DiffContext {
     }
 
     /// Waits until the task has caught up, and returns the changes of these sources that are still in transit.
-    pub async fn unsettled_changes(&self, sources: &[usize]) -> TableResult<Unsettled> {
+    pub(crate) async fn unsettled_changes(&self, sources: &[usize]) -> TableResult<Unsettled> {
         let _permit = acquire(&self.readers).await?;
         let mut sessions = self.servers.sessions(sources).await?;
         let mut pair = Box::pin(Pair::open(&self.servers, &self.pairs, &mut sessions)).await?;
@@ -122,12 +127,12 @@ impl DiffContext {
     }
 
     /// Returns the number of connections that may read rows on each server.
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.servers.throttle.readers.lock().get()
     }
 
     /// Adds and removes the permits of `readers`, according to the throughput.
-    pub async fn adapt_connections(&self) -> Result<Infallible, Failure> {
+    pub(crate) async fn adapt_connections(&self) -> Result<Infallible, Failure> {
         let Servers { context, throttle, .. } = &self.servers;
         loop {
             let before = self.connections();
@@ -148,7 +153,7 @@ impl DiffContext {
 }
 
 /// Waits for a permit of one of the context's semaphores.
-pub async fn acquire(semaphore: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Failure> {
+pub(crate) async fn acquire(semaphore: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Failure> {
     Arc::clone(semaphore)
         .acquire_owned()
         .await
@@ -156,7 +161,7 @@ pub async fn acquire(semaphore: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit,
 }
 
 /// Runs `work` as a separate async task, so that it can use another core. Dropping the future aborts the task.
-pub fn spawn<T: Send + 'static>(
+pub(crate) fn spawn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> impl Future<Output = Result<T, Failure>> + Send + 'static {
     use tracing::Instrument;

@@ -6,7 +6,7 @@ use dm_worker_db::failure::Failure;
 
 /// An event that ends the current comparison of a table.
 #[derive(Debug)]
-pub enum Interruption {
+pub(crate) enum Interruption {
     /// The whole diff must be resumed or given up, for example because a server is unreachable.
     Failed(Failure),
     /// A server has rejected a query. The cause may be DDL, so the table is planned again a few times.
@@ -24,10 +24,10 @@ impl From<Failure> for Interruption {
 }
 
 /// The result of work on one table.
-pub type TableResult<T> = Result<T, Interruption>;
+pub(crate) type TableResult<T> = Result<T, Interruption>;
 
 /// Fails if a cutover has put the target in charge. Its extra and different rows are then the application's.
-pub async fn ensure_not_sealed(writer: &mut DiffWriter, task: &str) -> Result<(), Failure> {
+pub(crate) async fn ensure_not_sealed(writer: &mut DiffWriter, task: &str) -> Result<(), Failure> {
     if !writer.is_sealed().await.map_err(|error| classify_target_error(&error))? {
         return Ok(());
     }

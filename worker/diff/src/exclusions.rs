@@ -22,7 +22,7 @@ const MAX_UNCHUNKED_BYTES: u64 = 4 * CHUNK_BYTES;
 const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::target(std::time::Duration::from_secs(30));
 
 /// Returns the state of a task whose file turns the verification off.
-pub fn turned_off(subtask: &SubtaskConfig) -> BackgroundState {
+pub(crate) fn turned_off(subtask: &SubtaskConfig) -> BackgroundState {
     off_by_choice(subtask, "the task's configuration turns it off")
 }
 
@@ -40,7 +40,9 @@ fn setting_advice(subtask: &SubtaskConfig) -> &'static str {
 }
 
 /// Returns the state of a task that must not be verified at all, or `None` if it may be.
-pub async fn find_task_exclusion(context: &SubtaskContext) -> Result<Option<BackgroundState>, Failure> {
+pub(crate) async fn find_task_exclusion(
+    context: &SubtaskContext,
+) -> Result<Option<BackgroundState>, Failure> {
     let subtask = &context.subtask;
     if context.identity.grants.lacks_select() {
         return Ok(Some(BackgroundState::Off {
@@ -87,7 +89,7 @@ async fn may_truncate_queries(servers: &Servers) -> Result<bool, Failure> {
 }
 
 /// Fails if the background verification, with its default settings, could disturb the application by reading a table.
-pub async fn exclude_harmful_read(diff: &DiffContext, plan: &TablePlan) -> TableResult<()> {
+pub(crate) async fn exclude_harmful_read(diff: &DiffContext, plan: &TablePlan) -> TableResult<()> {
     let subtask = &diff.servers.context.subtask;
     if diff.pacer.is_none() || subtask.diff.background != BackgroundShare::Default {
         return Ok(());

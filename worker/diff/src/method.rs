@@ -36,23 +36,23 @@ struct Measurements {
 }
 
 /// Decides for each chunk how it is surveyed.
-pub struct MethodChooser {
+pub(crate) struct MethodChooser {
     configured: DiffMethod,
     measured: Mutex<Measurements>,
 }
 
 impl MethodChooser {
-    pub fn new(configured: DiffMethod) -> Self {
+    pub(crate) fn new(configured: DiffMethod) -> Self {
         Self { configured, measured: Mutex::default() }
     }
 
     /// Returns whether the first measurement is missing. Chunks are small until then, in case the link is slow.
-    pub fn is_measuring(&self) -> bool {
+    pub(crate) fn is_measuring(&self) -> bool {
         self.configured == DiffMethod::Auto && self.measured.lock().rows.rate().is_none()
     }
 
     /// Returns whether the next chunk should be surveyed by checksums.
-    pub fn use_checksums(&self) -> bool {
+    pub(crate) fn use_checksums(&self) -> bool {
         if self.configured != DiffMethod::Auto {
             return self.configured == DiffMethod::Checksum;
         }
@@ -68,7 +68,7 @@ impl MethodChooser {
     }
 
     /// Records the duration of a survey. For checksums that disagreed, it includes reading the rows afterwards.
-    pub fn record(&self, tried_checksums: bool, bytes: u64, duration: Duration) {
+    pub(crate) fn record(&self, tried_checksums: bool, bytes: u64, duration: Duration) {
         const DECAY: f64 = 0.75;
         if bytes >= MIN_MEASURED_BYTES {
             let mut measured = self.measured.lock();

@@ -16,7 +16,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns a summary in which only the fields about objects are set.
-pub async fn compare_objects(context: &SubtaskContext) -> Result<DiffProgress, Failure> {
+pub(crate) async fn compare_objects(context: &SubtaskContext) -> Result<DiffProgress, Failure> {
     let switched = context.desired.borrow().as_ref().is_some_and(|desired| desired.switched);
     let compare = || diff_objects(&context.source, &context.subtask, switched);
     let (mut objects, mut differences) = compare().await?;

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// Measures the work, and follows it with a proportional pause. All time between two pauses counts as work, including
 /// the time in which a query waits.
-pub struct Pacer {
+pub(crate) struct Pacer {
     /// The share of a subtask that has its servers to itself, in thousandths.
     per_mille: u32,
     state: Mutex<State>,
@@ -22,26 +22,26 @@ struct State {
 }
 
 impl Pacer {
-    pub fn new(per_mille: u32) -> Self {
+    pub(crate) fn new(per_mille: u32) -> Self {
         let state =
             State { subtasks: 1, working_since: None, resume_at: Instant::now(), elapsed: Duration::ZERO };
         Self { per_mille, state: Mutex::new(state) }
     }
 
     /// Sets how many subtasks divide the share.
-    pub fn divide_among(&self, subtasks: u32) {
+    pub(crate) fn divide_among(&self, subtasks: u32) {
         self.state.lock().subtasks = subtasks.max(1);
     }
 
     /// Waits for the pause and then for `other_limits`. The work continues when this returns.
-    pub async fn pause(&self, other_limits: impl Future<Output = ()>) {
+    pub(crate) async fn pause(&self, other_limits: impl Future<Output = ()>) {
         sleep_until(self.stop_working()).await;
         other_limits.await;
         self.state.lock().working_since = Some(Instant::now());
     }
 
     /// Ends the current work, if any, and returns when its pause ends.
-    pub fn stop_working(&self) -> Instant {
+    pub(crate) fn stop_working(&self) -> Instant {
         let mut state = self.state.lock();
         if let Some(since) = state.working_since.take() {
             let with_pause = since.elapsed() * state.subtasks * 1000 / self.per_mille;
@@ -52,7 +52,7 @@ impl Pacer {
     }
 
     /// Returns the duration of the work and its pauses since the last call.
-    pub fn take_elapsed(&self) -> Duration {
+    pub(crate) fn take_elapsed(&self) -> Duration {
         std::mem::take(&mut self.state.lock().elapsed)
     }
 }

@@ -33,7 +33,7 @@ const END_ITEM: &str = "end";
 
 /// The progress or the result of one target table. It is stored in `<task>_diff`, so its tags must never change.
 #[derive(Clone, PartialEq, Message)]
-pub struct TableRecord {
+pub(crate) struct TableRecord {
     #[prost(string, tag = "1")]
     schema: String,
     #[prost(string, tag = "2")]
@@ -82,7 +82,7 @@ pub struct TableRecord {
 
 impl TableRecord {
     /// Creates the record of a table whose comparison has not begun.
-    pub fn pending(servers: &Servers, group: &TableGroup) -> Self {
+    pub(crate) fn pending(servers: &Servers, group: &TableGroup) -> Self {
         let own = group.shards.iter().filter(|shard| shard.source == servers.own);
         let report = DiffTable {
             table: plain_name(&group.target),
@@ -99,12 +99,12 @@ impl TableRecord {
         }
     }
 
-    pub fn name(&self) -> TableName {
+    pub(crate) fn name(&self) -> TableName {
         TableName::new(&self.schema, &self.table)
     }
 
     /// Returns the table's result, or `None` if its comparison has not ended.
-    pub fn outcome(&self) -> Option<Outcome> {
+    pub(crate) fn outcome(&self) -> Option<Outcome> {
         let DiffTable { missing, extra, different, not_compared, reason, .. } = &self.report;
         // A table that the target lacks has had no walk.
         let has_equal_rows =
@@ -120,7 +120,7 @@ impl TableRecord {
     }
 
     /// Returns the table's result for the ledger, or its differences so far if its comparison has not ended.
-    pub fn to_result(&self, outcome: Outcome) -> TableResult {
+    pub(crate) fn to_result(&self, outcome: Outcome) -> TableResult {
         let report = &self.report;
         let digests = self.digests.unwrap_or_default();
         let difference = Difference {
@@ -153,7 +153,7 @@ impl TableRecord {
     }
 
     /// Discards the cursor and the results, except for the repairs.
-    pub fn restart(&mut self, serial: u64) {
+    pub(crate) fn restart(&mut self, serial: u64) {
         let DiffTable { table, source_tables, sources, estimated_rows, repaired, .. } =
             std::mem::take(&mut self.report);
         self.report =
@@ -172,7 +172,7 @@ impl TableRecord {
     }
 
     /// Adds the results of a chunk, except for its repairs.
-    pub fn add(&mut self, findings: &Findings) {
+    pub(crate) fn add(&mut self, findings: &Findings) {
         let total = &mut self.report;
         let chunk = &findings.report;
 
@@ -199,7 +199,7 @@ impl TableRecord {
     }
 
     /// Sets the final state. `incomplete` is the reason why a part of the table was not compared, if there is one.
-    pub fn conclude(&mut self, incomplete: Option<String>) {
+    pub(crate) fn conclude(&mut self, incomplete: Option<String>) {
         let report = &mut self.report;
         let differs =
             report.missing + report.extra + report.different > 0 || !report.definition_differences.is_empty();
@@ -246,7 +246,7 @@ struct State {
 
 /// The changes since the progress was last stored.
 #[derive(Default)]
-pub struct ProgressChanges {
+pub(crate) struct ProgressChanges {
     /// The encoded records by their names. `None` deletes a record.
     pub items: Vec<(String, Option<Vec<u8>>)>,
     /// The results of the tables that have finished.
@@ -254,19 +254,22 @@ pub struct ProgressChanges {
 }
 
 /// The records of all tables of a diff.
-pub struct Progress {
+pub(crate) struct Progress {
     status: Arc<SubtaskStatus>,
     state: Mutex<State>,
 }
 
 impl Progress {
     /// Creates records that no report includes.
-    pub fn unreported() -> Self {
+    pub(crate) fn unreported() -> Self {
         Self { status: Arc::new(SubtaskStatus::new("", "", Default::default())), state: Mutex::default() }
     }
 
     /// Decodes the stored records and shows them in the status. Also returns when the diff finished, if it has.
-    pub fn restore(status: Arc<SubtaskStatus>, stored: Vec<Vec<u8>>) -> Result<(Self, Option<u64>), Failure> {
+    pub(crate) fn restore(
+        status: Arc<SubtaskStatus>,
+        stored: Vec<Vec<u8>>,
+    ) -> Result<(Self, Option<u64>), Failure> {
         let progress = Self { status, state: Mutex::default() };
         progress.status.diff.clear_tables();
 
@@ -289,12 +292,12 @@ impl Progress {
         Ok((progress, finished_at_ms))
     }
 
-    pub fn get(&self, table: &TableName) -> Option<TableRecord> {
+    pub(crate) fn get(&self, table: &TableName) -> Option<TableRecord> {
         self.state.lock().records.get(table).cloned()
     }
 
     /// Shows a record in the status, without storing it.
-    pub fn show(&self, mut record: TableRecord) {
+    pub(crate) fn show(&self, mut record: TableRecord) {
         let name = record.name();
         let mut state = self.state.lock();
         state.forget(&name);
@@ -311,7 +314,7 @@ impl Progress {
     }
 
     /// Shows the result for the objects other than tables. It is stored when the diff finishes.
-    pub fn show_objects(&self, result: DiffProgress) {
+    pub(crate) fn show_objects(&self, result: DiffProgress) {
         self.status.diff.update(|summary| {
             summary.objects = result.objects;
             summary.objects_different = result.objects_different;
@@ -322,13 +325,13 @@ impl Progress {
     }
 
     /// Shows a record in the status, and includes it in the next [`Self::take_changes`].
-    pub fn update(&self, record: &TableRecord) {
+    pub(crate) fn update(&self, record: &TableRecord) {
         self.show(record.clone());
         self.state.lock().unsaved.insert(record.name());
     }
 
     /// Removes the tables for which `keep` returns `false`.
-    pub fn retain(&self, keep: impl Fn(&TableName) -> bool) {
+    pub(crate) fn retain(&self, keep: impl Fn(&TableName) -> bool) {
         let mut state = self.state.lock();
         for name in Vec::from_iter(state.records.keys().filter(|name| !keep(name)).cloned()) {
             state.forget(&name);
@@ -338,7 +341,7 @@ impl Progress {
     }
 
     /// Returns the changes to store, which mark the diff as finished if `finished_at_ms` is set.
-    pub fn take_changes(&self, finished_at_ms: Option<u64>) -> ProgressChanges {
+    pub(crate) fn take_changes(&self, finished_at_ms: Option<u64>) -> ProgressChanges {
         let mut changes = ProgressChanges::default();
         let mut state = self.state.lock();
         for table in std::mem::take(&mut state.unsaved) {

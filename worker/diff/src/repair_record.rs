@@ -21,8 +21,8 @@ use tracing::warn;
 
 use crate::loaded_subtask::LoadedSubtask;
 
-pub const DELETED: &str = "deleted";
-pub const OVERWRITTEN: &str = "overwritten";
+pub(crate) const DELETED: &str = "deleted";
+pub(crate) const OVERWRITTEN: &str = "overwritten";
 
 /// The oldest rows of a source are removed beyond these limits.
 const MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -41,13 +41,13 @@ const TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(60));
 const NOW_MS: &str = "ROUND(UNIX_TIMESTAMP(NOW(3)) * 1000)";
 
 /// Returns the size up to which a row is recorded whole. A server builds no string beyond its `max_allowed_packet`.
-pub fn max_row_bytes(context: &SubtaskContext, max_allowed_packet: usize) -> usize {
+pub(crate) fn max_row_bytes(context: &SubtaskContext, max_allowed_packet: usize) -> usize {
     let limit = if context.profile.ddl == DdlTracking::Jobs { MAX_ROW_BYTES_ON_TIDB } else { MAX_ROW_BYTES };
     limit.min(max_allowed_packet / 4)
 }
 
 /// Returns the statement that records one row of `table`. `values` and `condition` are expressions for that row.
-pub fn insert_sql(
+pub(crate) fn insert_sql(
     context: &SubtaskContext,
     table: &TableName,
     action: &str,
@@ -67,13 +67,13 @@ pub fn insert_sql(
 
 /// Keeps the record ready for the statements of one repair.
 #[derive(Default)]
-pub struct RecordUpkeep {
+pub(crate) struct RecordUpkeep {
     pruned_at: Mutex<Option<Instant>>,
 }
 
 impl RecordUpkeep {
     /// Creates the table, and keeps the record within its limits while the repair adds to it.
-    pub async fn prepare(&self, context: &SubtaskContext) -> Result<(), Failure> {
+    pub(crate) async fn prepare(&self, context: &SubtaskContext) -> Result<(), Failure> {
         let mut pruned_at = self.pruned_at.lock().await;
         if pruned_at.is_some_and(|at| at.elapsed() < PRUNE_INTERVAL_OF_REPAIR) {
             return Ok(());
@@ -100,7 +100,7 @@ impl RecordUpkeep {
 }
 
 /// Removes the rows that have become too old, for as long as the subtask exists.
-pub async fn prune_periodically(loaded: watch::Receiver<Option<Arc<LoadedSubtask>>>) -> Infallible {
+pub(crate) async fn prune_periodically(loaded: watch::Receiver<Option<Arc<LoadedSubtask>>>) -> Infallible {
     loop {
         tokio::time::sleep(PRUNE_INTERVAL).await;
         let Some(loaded) = loaded.borrow().clone() else { continue };

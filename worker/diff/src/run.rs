@@ -44,7 +44,7 @@ const HEALING_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs or resumes a diff, and returns when it finished. For a stopped diff, only restores the results, and returns
 /// `None` unless it had finished.
-pub async fn run_diff(
+pub(crate) async fn run_diff(
     context: &SubtaskContext,
     desired: &DesiredDiff,
     source_files: &BTreeMap<String, String>,
@@ -234,7 +234,7 @@ async fn pending_tables(
 }
 
 /// Compares a batch of tables: the small and equal ones together, and the others one by one.
-pub async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup>) -> Result<(), Failure> {
+pub(crate) async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup>) -> Result<(), Failure> {
     let began_at_ms = verification::unix_time_ms();
     let serial = verification::current_serial(&diff.servers.context).await?;
     let mut surveyed = match Box::pin(plan_and_survey(&diff, &groups)).await {

@@ -20,7 +20,7 @@ use super::{
 };
 
 /// A source of the task. The task's other sources are read only for merged tables.
-pub struct Source {
+pub(crate) struct Source {
     pub config: Arc<SourceConfig>,
     pub subtask: SubtaskConfig,
     pub rules: Rules,
@@ -44,7 +44,7 @@ impl Source {
 }
 
 /// The target and the sources of a task.
-pub struct Servers {
+pub(crate) struct Servers {
     pub context: SubtaskContext,
     pub target: Server,
     /// The sources, sorted by id so that all workers agree on their order.
@@ -58,7 +58,10 @@ pub struct Servers {
 
 impl Servers {
     /// Creates the handles without connecting. `source_files` has the configurations of the task's other sources.
-    pub fn new(context: &SubtaskContext, source_files: &BTreeMap<String, String>) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        context: &SubtaskContext,
+        source_files: &BTreeMap<String, String>,
+    ) -> Result<Self, Failure> {
         let mut sources =
             vec![Source::new(context, Arc::clone(&context.source), (*context.subtask).clone())?];
         let mut unknown_sources = Vec::new();
@@ -84,12 +87,12 @@ impl Servers {
     }
 
     /// Returns the source with this index, or the target for `None`.
-    pub fn server(&self, source: Option<usize>) -> &Server {
+    pub(crate) fn server(&self, source: Option<usize>) -> &Server {
         source.map_or(&self.target, |index| &self.sources[index].server)
     }
 
     /// Returns a connection to the target and to each of the sources with these indexes.
-    pub async fn sessions(&self, sources: &[usize]) -> Result<Sessions<'_>, Failure> {
+    pub(crate) async fn sessions(&self, sources: &[usize]) -> Result<Sessions<'_>, Failure> {
         let opening: Vec<_> = sources.iter().map(|index| self.sources[*index].server.session()).collect();
         let (target, opened) = tokio::try_join!(self.target.session(), try_join_all(opening))?;
         Ok(Sessions { target, sources: sources.iter().copied().zip(opened).collect() })
@@ -97,7 +100,7 @@ impl Servers {
 }
 
 /// The connections on which one chunk is read.
-pub struct Sessions<'a> {
+pub(crate) struct Sessions<'a> {
     pub target: Session<'a>,
     /// The connections to the sources, by their index in [`Servers::sources`].
     pub sources: BTreeMap<usize, Session<'a>>,
@@ -105,13 +108,13 @@ pub struct Sessions<'a> {
 
 impl<'a> Sessions<'a> {
     /// Returns each connection with the index of its source, or with `None` for the target.
-    pub fn all(&mut self) -> Vec<(Option<usize>, &mut Session<'a>)> {
+    pub(crate) fn all(&mut self) -> Vec<(Option<usize>, &mut Session<'a>)> {
         let sources = self.sources.iter_mut().map(|(index, session)| (Some(*index), session));
         sources.chain([(None, &mut self.target)]).collect()
     }
 
     /// Closes the open snapshots, and returns the connections for reuse.
-    pub async fn close(mut self) -> TableResult<()> {
+    pub(crate) async fn close(mut self) -> TableResult<()> {
         let closing: Vec<_> = self.all().into_iter().map(|(_, session)| session.end_snapshot()).collect();
         try_join_all(closing).await.map(drop)
     }

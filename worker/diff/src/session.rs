@@ -28,10 +28,10 @@ const BATCH_BYTES: u64 = 1 << 20;
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 
 /// The values of a selected row, as the server sent them.
-pub type Values = Vec<Option<Vec<u8>>>;
+pub(crate) type Values = Vec<Option<Vec<u8>>>;
 
 /// A source or the target, with its idle connections.
-pub struct Server {
+pub(crate) struct Server {
     endpoint: Endpoint,
     scope: Scope,
     /// The server's name in messages.
@@ -42,12 +42,12 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(endpoint: Endpoint, scope: Scope, description: String) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, scope: Scope, description: String) -> Self {
         Self { endpoint, scope, description, identity: Mutex::default(), idle: Mutex::default() }
     }
 
     /// Returns an idle or a new connection.
-    pub async fn session(&self) -> Result<Session<'_>, Failure> {
+    pub(crate) async fn session(&self) -> Result<Session<'_>, Failure> {
         let idle = self.idle.lock().pop();
         let conn = match idle {
             Some(conn) => conn,
@@ -57,7 +57,7 @@ impl Server {
     }
 
     /// Connects if necessary, and returns the server's description.
-    pub async fn identity(&self) -> Result<ServerInfo, Failure> {
+    pub(crate) async fn identity(&self) -> Result<ServerInfo, Failure> {
         if self.identity.lock().is_none() {
             drop(self.session().await?);
         }
@@ -82,13 +82,13 @@ impl Server {
     }
 
     /// Returns whether the server can truncate scans. The server must have had a session.
-    pub fn truncates_scans(&self) -> bool {
+    pub(crate) fn truncates_scans(&self) -> bool {
         self.identity.lock().as_ref().is_some_and(ServerInfo::truncates_scans)
     }
 
     /// Returns whether a statement is waiting for an exclusive metadata lock on one of `tables`. A new read then
     /// queues behind that statement, which an account can observe without the PROCESS privilege.
-    pub async fn has_waiting_ddl(&self, tables: &[&TableName]) -> TableResult<bool> {
+    pub(crate) async fn has_waiting_ddl(&self, tables: &[&TableName]) -> TableResult<bool> {
         let mut statements = vec!["SET SESSION lock_wait_timeout = 1".to_owned()];
         statements.extend(tables.iter().map(|table| format!("SELECT HIGH_PRIORITY 1 FROM {table} LIMIT 0")));
         statements.push("SET SESSION lock_wait_timeout = DEFAULT".to_owned());
@@ -104,12 +104,15 @@ impl Server {
     }
 
     /// Returns the timeout for a query on this server.
-    pub fn timeout(&self) -> QueryTimeout {
+    pub(crate) fn timeout(&self) -> QueryTimeout {
         QueryTimeout::new(self.scope, READ_TIMEOUT)
     }
 
     /// Awaits a response with a timeout, and classifies its error.
-    pub async fn receive<T>(&self, response: impl Future<Output = mysql_async::Result<T>>) -> TableResult<T> {
+    pub(crate) async fn receive<T>(
+        &self,
+        response: impl Future<Output = mysql_async::Result<T>>,
+    ) -> TableResult<T> {
         match tokio::time::timeout(READ_TIMEOUT, response).await {
             Ok(result) => result.map_err(|error| self.classify(&error)),
             Err(_) => Err(self.timeout().expired(format!("cannot read from {}", self.description)).into()),
@@ -117,7 +120,7 @@ impl Server {
     }
 
     /// Tells an error that concerns one table from an error that concerns the server.
-    pub fn classify(&self, error: &mysql_async::Error) -> Interruption {
+    pub(crate) fn classify(&self, error: &mysql_async::Error) -> Interruption {
         let failure = from_mysql(error, self.scope, format!("cannot read from {}", self.description));
         match error {
             mysql_async::Error::Server(e)
@@ -135,14 +138,14 @@ impl Server {
 }
 
 /// Returns the retryable failure for a source whose address leads to another server than before.
-pub fn source_changed_error(description: &str) -> Failure {
+pub(crate) fn source_changed_error(description: &str) -> Failure {
     Failure::new(Code::DiffFailed, format!("the address of {description} leads to different servers"))
         .workaround("No action is needed after a failover. Otherwise check the address in the source file.")
         .retry_policy(RetryPolicy::Retry)
 }
 
 /// A borrowed connection. Dropping it during a query or a snapshot closes the socket, which releases its locks.
-pub struct Session<'a> {
+pub(crate) struct Session<'a> {
     pub server: &'a Server,
     conn: Option<Conn>,
     is_busy: bool,
@@ -151,7 +154,7 @@ pub struct Session<'a> {
 
 impl Session<'_> {
     /// Returns the driver's connection. It is not reused unless [`Self::end_use`] follows.
-    pub fn begin_use(&mut self) -> Result<&mut Conn, Failure> {
+    pub(crate) fn begin_use(&mut self) -> Result<&mut Conn, Failure> {
         self.is_busy = true;
         self.conn
             .as_mut()
@@ -159,12 +162,12 @@ impl Session<'_> {
     }
 
     /// Records that all results have been read.
-    pub fn end_use(&mut self) {
+    pub(crate) fn end_use(&mut self) {
         self.is_busy = false;
     }
 
     /// Runs statements with small results in one round trip, and returns the rows of each.
-    pub async fn query(&mut self, statements: &[String]) -> TableResult<Vec<Vec<Row>>> {
+    pub(crate) async fn query(&mut self, statements: &[String]) -> TableResult<Vec<Vec<Row>>> {
         let server = self.server;
         let replies = server.receive(dm_dial::query_until_error(self.begin_use()?, statements)).await?;
         self.end_use();
@@ -172,7 +175,7 @@ impl Session<'_> {
     }
 
     /// Opens a snapshot between two lists of queries, all in one round trip. Returns the rows of each query.
-    pub async fn begin_snapshot(
+    pub(crate) async fn begin_snapshot(
         &mut self,
         before: &[String],
         after: &[String],
@@ -185,7 +188,7 @@ impl Session<'_> {
     }
 
     /// Closes the snapshot, if one is open, which releases its metadata locks.
-    pub async fn end_snapshot(&mut self) -> TableResult<()> {
+    pub(crate) async fn end_snapshot(&mut self) -> TableResult<()> {
         if self.in_snapshot {
             self.query(&["COMMIT".to_owned()]).await?;
             self.in_snapshot = false;
@@ -195,7 +198,7 @@ impl Session<'_> {
 
     /// Runs queries in few round trips, and passes each row to `on_row` with the index of its query. Waits for
     /// `throttle`, if given, between batches of rows. Returns the size of the values.
-    pub async fn stream(
+    pub(crate) async fn stream(
         &mut self,
         queries: &[String],
         throttle: Option<&Throttle>,
@@ -215,7 +218,7 @@ impl Session<'_> {
     }
 
     /// Opens a snapshot, unless one is open.
-    pub async fn ensure_snapshot(&mut self) -> TableResult<()> {
+    pub(crate) async fn ensure_snapshot(&mut self) -> TableResult<()> {
         if !self.in_snapshot {
             self.begin_snapshot(&[], &[]).await?;
         }

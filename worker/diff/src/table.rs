@@ -31,7 +31,7 @@ const MAX_REPAIR_PASSES: u32 = 3;
 const CHUNKS_AHEAD: usize = 8;
 
 /// The comparison of one table, from its stored progress to its result.
-pub struct TableRun {
+pub(crate) struct TableRun {
     diff: Arc<DiffContext>,
     group: TableGroup,
     mode: DiffMode,
@@ -42,7 +42,7 @@ pub struct TableRun {
 }
 
 impl TableRun {
-    pub fn new(diff: Arc<DiffContext>, group: TableGroup, mode: DiffMode) -> Self {
+    pub(crate) fn new(diff: Arc<DiffContext>, group: TableGroup, mode: DiffMode) -> Self {
         let record =
             diff.progress.get(&group.target).unwrap_or_else(|| TableRecord::pending(&diff.servers, &group));
         let has_repaired = mode == DiffMode::DiffRepair && record.walks_hash != 0;
@@ -51,7 +51,7 @@ impl TableRun {
 
     /// Records the result of a table whose `rows` a survey has found equal. `serial` and `began_at_ms` are from before
     /// that survey.
-    pub fn finish_as_equal(mut self, plan: &TablePlan, serial: u64, began_at_ms: u64, rows: u64) {
+    pub(crate) fn finish_as_equal(mut self, plan: &TablePlan, serial: u64, began_at_ms: u64, rows: u64) {
         self.record.restart(serial);
         self.record.began_at_ms = began_at_ms;
         self.record.report.rows = rows;
@@ -59,7 +59,7 @@ impl TableRun {
     }
 
     /// Compares the table, starting with `plan` if it is given, and records the result.
-    pub async fn run(mut self, mut plan: Option<TablePlan>) -> Result<(), Failure> {
+    pub(crate) async fn run(mut self, mut plan: Option<TablePlan>) -> Result<(), Failure> {
         let mut interruptions = 0;
         let mut rejections = 0;
         let mut most_rows = 0;

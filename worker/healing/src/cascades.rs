@@ -27,7 +27,7 @@ struct Cascade {
 }
 
 /// The effect of the backlog on one target table.
-pub struct PendingCascades {
+pub(crate) struct PendingCascades {
     table: TableName,
     /// The foreign keys of the table and of its ancestors.
     cascades: Vec<Cascade>,
@@ -42,7 +42,7 @@ pub struct PendingCascades {
 
 impl PendingCascades {
     /// Reads the foreign keys of `table` and of its ancestors from the target.
-    pub async fn new(registry: &mut TableRegistry, table: &TableName) -> Result<Self, Failure> {
+    pub(crate) async fn new(registry: &mut TableRegistry, table: &TableName) -> Result<Self, Failure> {
         let mut cascades: Vec<Cascade> = Vec::new();
         let mut seen = BTreeSet::from([table.folded()]);
         let mut unread = vec![table.clone()];
@@ -81,7 +81,7 @@ impl PendingCascades {
 
     /// Records an unapplied event of table `source`, which is routed to `target`. `is_counted` means that the count of the
     /// source's rows includes its transaction.
-    pub async fn observe(
+    pub(crate) async fn observe(
         &mut self,
         registry: &mut TableRegistry,
         source: &TableName,
@@ -173,7 +173,7 @@ impl PendingCascades {
     }
 
     /// Returns how many rows the cascades remove at most, or `None` if that is unknown.
-    pub async fn count_removed_rows(&self, context: &SubtaskContext) -> Result<Option<u64>, Failure> {
+    pub(crate) async fn count_removed_rows(&self, context: &SubtaskContext) -> Result<Option<u64>, Failure> {
         if !self.has_deletes {
             return Ok(Some(0));
         }

@@ -4,7 +4,7 @@ use dm_worker_core::verification::Suspicion;
 use dm_worker_db::failure::{Failure, RetryPolicy, TableFault};
 
 /// The task stops if a table still differs after this many repairs and rebuilds.
-pub const MAX_ATTEMPTS: u32 = 2;
+pub(crate) const MAX_ATTEMPTS: u32 = 2;
 /// A repair holds the stream and writes single rows. Beyond both of these limits, a copy disturbs less.
 const MAX_REPAIRED_ROWS: u64 = 10_000;
 const MAX_REPAIRED_PERCENT: u64 = 10;
@@ -26,7 +26,7 @@ const ROW_ERRORS_AFTER_DDL: [Code; 4] =
     [Code::DatabaseExecute, Code::ValueTruncated, Code::TargetTableMissing, Code::ValueNotRepresentable];
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Remedy {
+pub(crate) enum Remedy {
     Repair,
     Rebuild,
     /// The table has rows of another client.
@@ -35,7 +35,7 @@ pub enum Remedy {
 }
 
 /// Chooses how to make the rows of a table equal.
-pub fn remedy_for_rows(suspicion: &Suspicion, report: &DiffTable, may_rebuild: bool) -> Remedy {
+pub(crate) fn remedy_for_rows(suspicion: &Suspicion, report: &DiffTable, may_rebuild: bool) -> Remedy {
     let wrong = report.missing + report.extra + report.different;
     let is_extensive = wrong > MAX_REPAIRED_ROWS && wrong * 100 > report.rows * MAX_REPAIRED_PERCENT;
 
@@ -51,7 +51,7 @@ pub fn remedy_for_rows(suspicion: &Suspicion, report: &DiffTable, may_rebuild: b
 }
 
 /// Returns whether rebuilding a table with this `suspicion` can get the task past a failure.
-pub fn rebuild_resolves(failure: &Failure, fault: TableFault, suspicion: Option<&Suspicion>) -> bool {
+pub(crate) fn rebuild_resolves(failure: &Failure, fault: TableFault, suspicion: Option<&Suspicion>) -> bool {
     if failure.retry_policy != RetryPolicy::Manual || failure.lacks_privilege() {
         return false;
     }

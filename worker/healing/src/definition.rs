@@ -20,7 +20,7 @@ use dm_worker_core::{
 use dm_worker_db::failure::Failure;
 
 /// The table that the target creates from a source table's definition.
-pub struct ExpectedTable {
+pub(crate) struct ExpectedTable {
     model: TableModel,
     printed: String,
     is_renamed: bool,
@@ -28,7 +28,7 @@ pub struct ExpectedTable {
 
 impl ExpectedTable {
     /// Fails with [`Code::DefinitionRejected`] if the target cannot create the table.
-    pub async fn create(
+    pub(crate) async fn create(
         context: &SubtaskContext,
         source: &TableName,
         target: &TableName,
@@ -67,13 +67,17 @@ impl ExpectedTable {
     }
 
     /// Returns whether a table that the target has printed has nothing that this one lacks, and lacks nothing.
-    pub fn is_identical(&self, context: &SubtaskContext, actual: &PrintedDefinition) -> bool {
+    pub(crate) fn is_identical(&self, context: &SubtaskContext, actual: &PrintedDefinition) -> bool {
         let expected = printed_definition(context, &self.printed, &self.model.name);
         actual.change_since(&expected.fingerprint).is_none()
     }
 
     /// Describes the first difference from a table that the target has printed.
-    pub fn deviation(&self, context: &SubtaskContext, actual_sql: &str) -> Result<Option<String>, Failure> {
+    pub(crate) fn deviation(
+        &self,
+        context: &SubtaskContext,
+        actual_sql: &str,
+    ) -> Result<Option<String>, Failure> {
         let expected = &self.model;
         let actual = &parse_printed(context, actual_sql, &expected.name)?;
         let pair = DefinitionPair {

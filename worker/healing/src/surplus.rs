@@ -31,7 +31,7 @@ const MAX_COUNTED_ROWS: u64 = 1_000_000;
 const COUNT_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60));
 
 /// The result of a count.
-pub enum Surplus {
+pub(crate) enum Surplus {
     /// The target certainly has this many rows beyond those of the source.
     Rows(u64),
     /// An unapplied DDL statement removes rows of the table without logging them.
@@ -41,7 +41,7 @@ pub enum Surplus {
 }
 
 /// Counts the rows that `target` has beyond those of `source`.
-pub async fn count_surplus_rows(
+pub(crate) async fn count_surplus_rows(
     context: &SubtaskContext,
     registry: &mut TableRegistry,
     executed: &ExecutedSet,
@@ -118,7 +118,7 @@ pub async fn count_surplus_rows(
 }
 
 /// Counts the rows of a target table, up to [`MAX_COUNTED_ROWS`].
-pub async fn count_target_rows(context: &SubtaskContext, table: &TableName) -> Result<u64, Failure> {
+pub(crate) async fn count_target_rows(context: &SubtaskContext, table: &TableName) -> Result<u64, Failure> {
     TargetCatalog::new(context).count_rows(table, MAX_COUNTED_ROWS).await
 }
 

@@ -24,7 +24,7 @@ use crate::{
     stall::StallWatch,
 };
 
-pub struct Load<'a> {
+pub(crate) struct Load<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub rules: &'a Rules,
@@ -46,7 +46,7 @@ pub struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    pub fn new(
+    pub(crate) fn new(
         ledger: &'a Ledger<'a>,
         rules: &'a Rules,
         throttle: &'a Throttle,
@@ -81,7 +81,7 @@ impl<'a> Load<'a> {
     }
 
     /// Returns a copier for tables that exist on the target.
-    pub fn copier<'c>(&'c self, lock: &'c ReadLock, ending: &'c CancellationToken) -> Copier<'c> {
+    pub(crate) fn copier<'c>(&'c self, lock: &'c ReadLock, ending: &'c CancellationToken) -> Copier<'c> {
         let Self { context, attachment, rules, ledger, max_packet, is_resumed, .. } = *self;
         // The tables exist, so no reader has to wait for one.
         let (_, created_tables) = watch::channel(usize::MAX);
@@ -104,14 +104,14 @@ impl<'a> Load<'a> {
 
     /// Returns false if this attempt creates all tables, and without foreign keys. To list the keys, the target may
     /// have to open every table.
-    pub fn may_have_foreign_keys(&self) -> bool {
+    pub(crate) fn may_have_foreign_keys(&self) -> bool {
         let state = self.ledger.lock();
         let may_have_key =
             |table: &TableState| !table.entry.created_by_load || table.entry.create.contains("FOREIGN KEY");
         self.is_resumed || state.header.is_live || state.tables.values().any(may_have_key)
     }
 
-    pub fn announce_snapshot(&self, snapshot: &Snapshot) {
+    pub(crate) fn announce_snapshot(&self, snapshot: &Snapshot) {
         let BinlogLocation { position, gtids } = &snapshot.location;
         let readers = snapshot.conns.len();
         info!(file = %position.file, pos = position.pos, gtid = %gtids, method = snapshot.method, readers, "snapshot opened");
@@ -119,12 +119,12 @@ impl<'a> Load<'a> {
     }
 
     /// Keeps the throttle and its status current until a probe fails.
-    pub async fn watch_servers(&self) -> Failure {
+    pub(crate) async fn watch_servers(&self) -> Failure {
         self.throttle.pause_while_overloaded(|reason| self.ledger.progress.set_throttled(reason)).await
     }
 
     /// Records the incomplete tables whose existing rows take precedence over the copied rows.
-    pub async fn report_keeping_tables(&self) -> Result<(), Failure> {
+    pub(crate) async fn report_keeping_tables(&self) -> Result<(), Failure> {
         let keeps = |table: &TableState| keeps_target_rows(self.context) && !table.entry.may_empty;
         let targets = {
             let state = self.ledger.lock();
@@ -145,7 +145,7 @@ impl<'a> Load<'a> {
     }
 
     /// Runs the steps that follow the last row. No later attempt would repeat them for a finished load.
-    pub async fn complete_target(&self) -> Result<(), Failure> {
+    pub(crate) async fn complete_target(&self) -> Result<(), Failure> {
         let tables = self.ledger.lock().tables.keys().cloned().collect();
         refresh_statistics(self.context, &Rules::for_attempt(self.context)?.loading_only(tables)).await;
 

@@ -19,7 +19,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
 /// A binlog connection that is never read. While the source is sending a file, it purges neither that file
 /// nor a later one.
 #[derive(Default)]
-pub struct BinlogHold {
+pub(crate) struct BinlogHold {
     stream: Option<BinlogClient>,
 }
 
@@ -27,7 +27,7 @@ impl BinlogHold {
     /// Keeps the source from purging its binlog from `since` onwards, unless `since` belongs to another
     /// server or the task does not replicate. An error is only logged: if the binlog is then purged, the load
     /// detects that and stops.
-    pub async fn open(context: &SubtaskContext, since: &ServerLocation) -> Self {
+    pub(crate) async fn open(context: &SubtaskContext, since: &ServerLocation) -> Self {
         let mut hold = Self::default();
         // A position of another server cannot be held, and a task without replication needs no binlog.
         if !context.identity.has_binlog_of(&since.server) || !context.subtask.task_mode.syncs() {
@@ -62,7 +62,7 @@ impl BinlogHold {
     }
 
     /// Replaces the connection periodically. A connection that is never read does not notice that it was killed.
-    pub async fn renew_periodically(
+    pub(crate) async fn renew_periodically(
         &mut self,
         context: &SubtaskContext,
         since: &ServerLocation,
@@ -78,7 +78,7 @@ impl BinlogHold {
 
     /// Releases the hold. Call this when replication is about to start, or when the binlog is no longer
     /// needed.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         if let Some(stream) = self.stream {
             stream.close().await;
         }

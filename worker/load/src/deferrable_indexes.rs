@@ -11,14 +11,14 @@ fn is_deferrable(key: &Key, model: &TableModel) -> bool {
 }
 
 /// Returns the name of the deferrable index that a line of `SHOW CREATE TABLE` defines, if any.
-pub fn deferrable_index_name<'m>(line: &str, model: &'m TableModel) -> Option<&'m str> {
+pub(crate) fn deferrable_index_name<'m>(line: &str, model: &'m TableModel) -> Option<&'m str> {
     let key = line.strip_prefix("  KEY ")?;
     let matches_line = |k: &&Key| key.starts_with(&(quote_identifier(&k.name) + " "));
     model.keys.iter().filter(|k| is_deferrable(k, model)).find(matches_line).map(|k| k.name.as_str())
 }
 
 /// Removes the deferrable indexes from the output of `SHOW CREATE TABLE`.
-pub fn without_deferred_indexes(create: &str, model: &TableModel) -> String {
+pub(crate) fn without_deferred_indexes(create: &str, model: &TableModel) -> String {
     let mut kept: Vec<&str> = Vec::new();
     let mut is_in_column_list = true;
     for line in create.lines().filter(|line| deferrable_index_name(line, model).is_none()) {
@@ -34,7 +34,7 @@ pub fn without_deferred_indexes(create: &str, model: &TableModel) -> String {
     kept.join("\n")
 }
 
-pub fn has_deferrable_indexes(model: &TableModel) -> bool {
+pub(crate) fn has_deferrable_indexes(model: &TableModel) -> bool {
     model.foreign_keys.is_empty() && model.keys.iter().any(|key| is_deferrable(key, model))
 }
 

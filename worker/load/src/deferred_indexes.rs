@@ -43,7 +43,7 @@ const READERS_PER_BUILD: usize = 4;
 
 /// Marks in the manifest the tables whose secondary indexes are deferred. Such a table is not small, is
 /// created by the load, has no other writer, and is not part of any foreign key.
-pub async fn choose_deferred_indexes(
+pub(crate) async fn choose_deferred_indexes(
     context: &SubtaskContext,
     plan: &LoadPlan,
     entries: &mut [ManifestTable],
@@ -78,7 +78,7 @@ pub async fn choose_deferred_indexes(
 }
 
 /// Adds the deferred indexes to the target tables.
-pub struct IndexBuilder<'a> {
+pub(crate) struct IndexBuilder<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub rules: &'a Rules,
@@ -88,7 +88,7 @@ pub struct IndexBuilder<'a> {
     pub running: watch::Sender<BTreeMap<TableName, RunningBuild>>,
 }
 
-pub struct RunningBuild {
+pub(crate) struct RunningBuild {
     /// Identifies the build's connection.
     slot: usize,
     target: TableName,
@@ -106,7 +106,7 @@ enum BuildOutcome {
 impl IndexBuilder<'_> {
     /// Adds the indexes of each table as soon as it is complete. After `stop` is cancelled, returns once no complete table
     /// lacks indexes.
-    pub async fn run(&self, stop: &CancellationToken) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, stop: &CancellationToken) -> Result<(), Failure> {
         let builders = (0..max_builds(self.context.subtask.max_readers() as usize))
             .map(|_| Box::pin(self.run_builder(stop)));
         try_join_all(builders).await.map(drop)
@@ -124,7 +124,7 @@ impl IndexBuilder<'_> {
     }
 
     /// Adds the missing indexes of the tables that are `selected`, or waits for their running builds.
-    pub async fn build(&self, selected: impl Fn(&TableState) -> bool) -> Result<(), Failure> {
+    pub(crate) async fn build(&self, selected: impl Fn(&TableState) -> bool) -> Result<(), Failure> {
         let mut running = self.running.subscribe();
         while self.ledger.lock().tables.values().any(|table| table.lacks_indexes && selected(table)) {
             if !self.build_batch(&selected).await? {
@@ -136,7 +136,7 @@ impl IndexBuilder<'_> {
     }
 
     /// Waits for the build of a source table, unless the build can log the event's rows.
-    pub async fn admit_rows(&self, table: &TableName, rows: &RowsEvent<'_>) -> Result<(), Failure> {
+    pub(crate) async fn admit_rows(&self, table: &TableName, rows: &RowsEvent<'_>) -> Result<(), Failure> {
         // The closure returns false, because the waiters need not hear of a change of the log.
         let mut fits = true;
         self.running.send_if_modified(|running| {

@@ -15,7 +15,7 @@ use dm_worker_db::{catalog::Occupancy, failure::Failure};
 use crate::{errors::ddl_error, manifest::ManifestTable, target_queries::target_occupancies};
 
 /// Returns the facts that the manifest has about a table.
-pub fn stored_facts(entry: &ManifestTable) -> TableFacts {
+pub(crate) fn stored_facts(entry: &ManifestTable) -> TableFacts {
     let mut facts = TableFacts::new(&entry.target());
     facts.add_if(!entry.may_empty, Obstacle::RowsBeforeLoad);
     facts
@@ -47,7 +47,7 @@ fn permits<A: Action>(facts: &[TableFacts]) -> Vec<Result<Permit<A>, Obstacle>> 
 }
 
 /// Returns for each table of the load the permit to empty it, or the obstacle.
-pub async fn emptying_permits(
+pub(crate) async fn emptying_permits(
     context: &SubtaskContext,
     entries: &[ManifestTable],
 ) -> Result<Vec<Result<Permit<Empty>, Obstacle>>, Failure> {
@@ -56,7 +56,7 @@ pub async fn emptying_permits(
 
 /// Returns for each table of the load the permit to drop it, or the obstacle. `sources` has the definitions from which
 /// the tables were created, as far as the ledger may have no record of them.
-pub async fn dropping_permits(
+pub(crate) async fn dropping_permits(
     context: &SubtaskContext,
     entries: &[ManifestTable],
     sources: &[Option<StoredTable>],
@@ -79,7 +79,7 @@ pub async fn dropping_permits(
 }
 
 /// Truncates a table, after all batches have been applied.
-pub async fn truncate_table(
+pub(crate) async fn truncate_table(
     context: &SubtaskContext,
     attachment: &Attachment,
     permit: &Permit<Empty>,
@@ -90,7 +90,7 @@ pub async fn truncate_table(
 }
 
 /// Drops a table, so that it can be created with another definition.
-pub async fn drop_table(
+pub(crate) async fn drop_table(
     context: &SubtaskContext,
     attachment: &Attachment,
     permit: &Permit<DropTable>,

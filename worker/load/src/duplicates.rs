@@ -15,13 +15,16 @@ const KEPT_ROWS_REASON: &str =
     "`on-duplicate-logical: ignore` kept any target row that had the key of a source row";
 
 /// Returns whether a target row takes precedence over a loaded row with the same key.
-pub fn keeps_target_rows(context: &SubtaskContext) -> bool {
+pub(crate) fn keeps_target_rows(context: &SubtaskContext) -> bool {
     context.subtask.loader.on_duplicate == OnDuplicate::Ignore
 }
 
 /// Records that the tables which keep their rows need a diff. The record precedes the first row, so that it survives
 /// a crash.
-pub async fn report_keeping_tables(context: &SubtaskContext, targets: Vec<TableName>) -> Result<(), Failure> {
+pub(crate) async fn report_keeping_tables(
+    context: &SubtaskContext,
+    targets: Vec<TableName>,
+) -> Result<(), Failure> {
     let mut risks = Vec::new();
     for target in targets {
         warn!(table = %target, "keeping the target's rows that have the key of a source row");
@@ -35,7 +38,7 @@ pub async fn report_keeping_tables(context: &SubtaskContext, targets: Vec<TableN
 }
 
 /// Names `on-duplicate-logical` in the workaround if the load has stopped at a duplicate key.
-pub fn with_duplicate_advice(
+pub(crate) fn with_duplicate_advice(
     context: &SubtaskContext,
     failure: Failure,
     error: Option<&TargetError>,

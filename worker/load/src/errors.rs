@@ -12,13 +12,13 @@ use dm_worker_scan::CONCURRENT_DDL_WORKAROUND;
 use crate::manifest::ManifestTable;
 
 /// Converts an error of the target attachment into a failure of this subtask.
-pub fn target_error(context: &SubtaskContext, error: &TargetError) -> Failure {
+pub(crate) fn target_error(context: &SubtaskContext, error: &TargetError) -> Failure {
     target_failure(&context.process, &context.task, &context.source_id, error)
 }
 
 /// Converts the error of a DDL statement into a failure with `message`, which names the object. For errors other than
 /// a rejected statement, the original message is appended.
-pub fn ddl_error(context: &SubtaskContext, error: &TargetError, message: String) -> Failure {
+pub(crate) fn ddl_error(context: &SubtaskContext, error: &TargetError, message: String) -> Failure {
     let mut failure = target_error(context, error);
     if !matches!(error, TargetError::Sql { .. }) {
         return failure.context(message);
@@ -31,7 +31,7 @@ pub fn ddl_error(context: &SubtaskContext, error: &TargetError, message: String)
 }
 
 /// Returns the failure for an interrupted load whose task has been given different rules.
-pub fn rules_changed_error(context: &SubtaskContext) -> Failure {
+pub(crate) fn rules_changed_error(context: &SubtaskContext) -> Failure {
     let SubtaskContext { task, source_id: source, .. } = context;
     let message = format!(
         "cannot resume the load of task {task} from source {source}: its block-allow-list, routes, \
@@ -44,7 +44,7 @@ pub fn rules_changed_error(context: &SubtaskContext) -> Failure {
 }
 
 /// Returns the failure for a non-empty target table without a key. A load would duplicate its rows silently.
-pub fn keyless_table_not_empty_error(target: &TableName) -> Failure {
+pub(crate) fn keyless_table_not_empty_error(target: &TableName) -> Failure {
     Failure::new(
         Code::LoadFailed,
         format!(
@@ -59,14 +59,14 @@ pub fn keyless_table_not_empty_error(target: &TableName) -> Failure {
 }
 
 /// Returns the failure for a table whose progress cannot be read.
-pub fn missing_chunks_error(table: &TableName) -> Failure {
+pub(crate) fn missing_chunks_error(table: &TableName) -> Failure {
     let message =
         format!("chunk records for the load of table {table} are missing from the target's meta schema");
     Failure::new(Code::CheckpointBroken, message).reload_workaround(reload_instructions())
 }
 
 /// Returns the failure for a table that would have to be emptied, but may contain rows of another origin.
-pub fn shared_table_error(context: &SubtaskContext, entry: &ManifestTable, reason: &str) -> Failure {
+pub(crate) fn shared_table_error(context: &SubtaskContext, entry: &ManifestTable, reason: &str) -> Failure {
     let SubtaskContext { task, source_id: source, .. } = context;
     let message = format!(
         "cannot continue the load of task {task} from source {source}: {} must be copied again because {reason}, and \
@@ -79,7 +79,7 @@ pub fn shared_table_error(context: &SubtaskContext, entry: &ManifestTable, reaso
 }
 
 /// Returns the failure for a table of the load that must be emptied or dropped, although `obstacle` forbids that.
-pub fn protected_table_error(entry: &ManifestTable, verb: &str, obstacle: &Obstacle) -> Failure {
+pub(crate) fn protected_table_error(entry: &ManifestTable, verb: &str, obstacle: &Obstacle) -> Failure {
     let target = entry.target();
     let message = format!(
         "cannot copy {} again: target table {target} is protected, because {obstacle}",
@@ -91,7 +91,7 @@ pub fn protected_table_error(entry: &ManifestTable, verb: &str, obstacle: &Obsta
 }
 
 /// Returns the failure for a snapshot that cannot be renewed, and that has exceeded `max-history-length`.
-pub fn history_too_long_error() -> Failure {
+pub(crate) fn history_too_long_error() -> Failure {
     Failure::new(
         Code::LoadFailed,
         "the source's InnoDB history list is longer than \
@@ -106,7 +106,7 @@ pub fn history_too_long_error() -> Failure {
 }
 
 /// Returns the failure of a copy that needs a single snapshot, and has closed it for a waiting statement.
-pub fn gave_way_error() -> Failure {
+pub(crate) fn gave_way_error() -> Failure {
     Failure::new(
         Code::LoadFailed,
         "the copy has closed its snapshot, because a statement on the \

@@ -117,11 +117,11 @@ async fn read_manifest(context: &SubtaskContext) -> Result<Option<LoadManifest>,
 }
 
 /// Notes which other tasks have written so far. Call it before checking which tables are empty.
-pub struct EarlierWrites(Vec<OtherRun>);
+pub(crate) struct EarlierWrites(Vec<OtherRun>);
 
 impl EarlierWrites {
     /// Reads the runs whose rules can write to one of `targets`.
-    pub async fn read(context: &SubtaskContext, targets: &[&TableName]) -> Self {
+    pub(crate) async fn read(context: &SubtaskContext, targets: &[&TableName]) -> Self {
         match Box::pin(read_other_runs(context, Some(targets))).await {
             Ok(runs) => Self(runs),
             // The load can proceed without this knowledge, and then treats those tasks as writers.
@@ -133,7 +133,7 @@ impl EarlierWrites {
     }
 
     /// Records in `ended` that nothing of these writes remains in the `empty` tables, as after a rehearsal.
-    pub fn end_for(&self, empty: &[&TableName], ended: &mut EndedRuns) {
+    pub(crate) fn end_for(&self, empty: &[&TableName], ended: &mut EndedRuns) {
         for run in &self.0 {
             let emptied = empty.iter().map(|table| table.folded()).filter(|table| run.tables.contains(table));
             for table in emptied {
@@ -144,7 +144,10 @@ impl EarlierWrites {
 }
 
 /// Removes tables that the user has dropped or emptied from the records of earlier cutovers.
-pub async fn release_switched_tables(context: &SubtaskContext, empty: &[&TableName]) -> Result<(), Failure> {
+pub(crate) async fn release_switched_tables(
+    context: &SubtaskContext,
+    empty: &[&TableName],
+) -> Result<(), Failure> {
     let mut conn = context.target_connection.clone();
     let releasing = async {
         let records = SwitchedTables::read_all(&mut conn, &context.subtask.meta_schema).await?;
@@ -231,7 +234,7 @@ async fn read_other_runs(
 
 /// Lists the sources that have written to the target but are no longer part of the task, each with its last
 /// epoch and attempt.
-pub async fn list_removed_sources(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
+pub(crate) async fn list_removed_sources(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
     Ok(read_removed_sources(context).await?.into_iter().map(|source| source.last_run).collect())
 }
 

@@ -24,7 +24,7 @@ use crate::chunk_id::ChunkId;
 
 /// The snapshots and tables of a load. The serialised field names are part of the stored format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct LoadManifest {
+pub(crate) struct LoadManifest {
     /// Whether the chunks record key ranges. Earlier releases recorded conditions, see [`crate::prepare`].
     #[serde(default)]
     pub has_ranges: bool,
@@ -67,22 +67,22 @@ pub struct LoadManifest {
 }
 
 /// Maps the progress of another task to its quoted and folded target tables that a load has found empty at that progress.
-pub type EndedRuns = BTreeMap<String, BTreeSet<String>>;
+pub(crate) type EndedRuns = BTreeMap<String, BTreeSet<String>>;
 
 /// The effect of a DDL statement on the names of the tables. It is valid only if the transaction is in the executed set.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct PendingMoves {
+pub(crate) struct PendingMoves {
     pub transaction: String,
     /// The name of each table before and after the statement. A dropped table has no name afterwards.
     pub names: Vec<(StoredName, Option<StoredName>)>,
 }
 
 /// A database and a table.
-pub type StoredName = (String, String);
+pub(crate) type StoredName = (String, String);
 
 /// The position of a snapshot from which chunks were read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct SnapshotPoint {
+pub(crate) struct SnapshotPoint {
     pub point: ServerLocation,
     /// Whether the source logged full row images at the time. Only then can later changes be replayed over
     /// rows that already contain them.
@@ -95,7 +95,7 @@ pub struct SnapshotPoint {
 
 impl SnapshotPoint {
     /// Records a position on the subtask's current source server. The GTIDs are used only in GTID mode.
-    pub fn new(context: &SubtaskContext, at: &BinlogLocation) -> Self {
+    pub(crate) fn new(context: &SubtaskContext, at: &BinlogLocation) -> Self {
         let mut at = at.clone();
         let unused_gtids = if context.gtid_mode() { String::new() } else { std::mem::take(&mut at.gtids) };
         let point = ServerLocation { server: context.identity.unique_id(), at };
@@ -105,7 +105,7 @@ impl SnapshotPoint {
 
 /// One source table of the load.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct ManifestTable {
+pub(crate) struct ManifestTable {
     pub schema: String,
     pub table: String,
     pub target_schema: String,
@@ -169,28 +169,28 @@ pub struct ManifestTable {
 }
 
 impl ManifestTable {
-    pub fn new(source: &TableName, target: &TableName) -> Self {
+    pub(crate) fn new(source: &TableName, target: &TableName) -> Self {
         let mut entry = Self::default();
         entry.set_names(source, target);
         entry
     }
 
-    pub fn set_names(&mut self, source: &TableName, target: &TableName) {
+    pub(crate) fn set_names(&mut self, source: &TableName, target: &TableName) {
         self.schema.clone_from(&source.schema);
         self.table.clone_from(&source.table);
         self.target_schema.clone_from(&target.schema);
         self.target_table.clone_from(&target.table);
     }
 
-    pub fn source(&self) -> TableName {
+    pub(crate) fn source(&self) -> TableName {
         TableName::new(&self.schema, &self.table)
     }
 
-    pub fn target(&self) -> TableName {
+    pub(crate) fn target(&self) -> TableName {
         TableName::new(&self.target_schema, &self.target_table)
     }
 
-    pub fn chunk_ids(&self) -> Range<u64> {
+    pub(crate) fn chunk_ids(&self) -> Range<u64> {
         match self.copy_id {
             0 => self.first_chunk..self.end_chunk,
             id => ChunkId::range_of_copies(id..=id),
@@ -199,44 +199,44 @@ impl ManifestTable {
 
     /// Returns whether rows may be written again, because they can only overwrite this table's own rows or
     /// rows that the load may replace, or because duplicates are skipped.
-    pub fn may_overwrite(&self) -> bool {
+    pub(crate) fn may_overwrite(&self) -> bool {
         self.may_empty || self.replaces || self.keeps_rows
     }
 
     /// Returns the table's part of `chunks`, which are sorted by ID.
-    pub fn own_chunks<'c>(&self, chunks: &'c [ChunkState]) -> &'c [ChunkState] {
+    pub(crate) fn own_chunks<'c>(&self, chunks: &'c [ChunkState]) -> &'c [ChunkState] {
         let ids = self.chunk_ids();
         let before = |id: u64| chunks.partition_point(|state| state.chunk.id < id);
         &chunks[before(ids.start)..before(ids.end)]
     }
 
-    pub fn size(&self) -> TableSize {
+    pub(crate) fn size(&self) -> TableSize {
         TableSize { name: self.source(), rows: self.rows, row_bytes: self.row_bytes }
     }
 }
 
 impl LoadManifest {
     /// Returns the quoted target tables of this load and of earlier loads that may hold rows of another origin.
-    pub fn all_shared_targets(&self) -> BTreeSet<String> {
+    pub(crate) fn all_shared_targets(&self) -> BTreeSet<String> {
         let own = self.tables.iter().filter(|entry| !entry.may_empty).map(|entry| entry.target().quoted());
         own.chain(self.shared_targets.iter().cloned()).collect()
     }
 
     /// Decodes a stored manifest, which may be compressed.
-    pub fn parse(bytes: &[u8]) -> Result<Self, Failure> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Failure> {
         let text = decompress_if_needed(bytes).map_err(invalid_manifest_error)?;
         serde_json::from_slice(&text).map_err(invalid_manifest_error)
     }
 
     /// Serialises the manifest, and compresses it if the target's `max_packet` requires that.
-    pub fn encode(&self, max_packet: usize) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn encode(&self, max_packet: usize) -> Result<Vec<u8>, Failure> {
         let text = serde_json::to_vec(self).map_err(|e| Failure::internal(e.to_string()))?;
         Ok(compress_if_large(text, max_packet))
     }
 
     /// Records the binlog position at the end of the copy. Tables that changed while they were read may
     /// contain changes up to that position.
-    pub fn record_copy_end(&mut self, point: SnapshotPoint) {
+    pub(crate) fn record_copy_end(&mut self, point: SnapshotPoint) {
         let end = self.snapshots.len();
         self.snapshots.push(point);
         for table in &mut self.tables {
@@ -247,7 +247,7 @@ impl LoadManifest {
     }
 
     /// Repeats [`Self::record_copy_end`] for a finished load. Only the checkpoint's `windows` store that position.
-    pub fn restore_copy_end(&mut self, windows: &str) -> Result<(), Failure> {
+    pub(crate) fn restore_copy_end(&mut self, windows: &str) -> Result<(), Failure> {
         if let Some(AppliedBefore::Loaded(loaded)) = AppliedBefore::parse(windows)?.pop()
             && let Some(point) = loaded.points.into_iter().nth(self.snapshots.len())
         {
@@ -258,7 +258,7 @@ impl LoadManifest {
 
     /// Returns the checkpoint text that tells replication which changes each table already contains. The text
     /// is empty if replication starts at the only snapshot.
-    pub fn applied_before_text(&self) -> String {
+    pub(crate) fn applied_before_text(&self) -> String {
         let rules = self.added.clone().zip(self.rules.clone());
         let added = rules.map(|(added, newer)| AddedRules { former: added.rules, newer });
 
@@ -284,14 +284,14 @@ impl LoadManifest {
 
 /// Returns whether the source logs full row images. MariaDB's `FULL_NODUP` does not count, because it omits
 /// columns.
-pub fn logs_full_row_images(context: &SubtaskContext) -> bool {
+pub(crate) fn logs_full_row_images(context: &SubtaskContext) -> bool {
     let identity = &context.identity;
     identity.variable("binlog_row_image").eq_ignore_ascii_case("FULL")
         && identity.variable("binlog_row_value_options").is_empty()
 }
 
 /// Returns the failure for a load manifest that is damaged or has an unknown format.
-pub fn invalid_manifest_error(error: impl std::fmt::Display) -> Failure {
+pub(crate) fn invalid_manifest_error(error: impl std::fmt::Display) -> Failure {
     Failure::new(
         Code::CheckpointBroken,
         "cannot parse the manifest of the interrupted load in the target's meta schema",

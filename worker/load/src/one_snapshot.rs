@@ -79,7 +79,7 @@ async fn can_follow_binlog(load: &Load<'_>, conn: &mut Conn) -> Result<bool, Fai
 }
 
 /// Copies the tables and finishes the load. Returns false if the load must continue in rounds instead.
-pub async fn copy_from_one_snapshot(load: &Load<'_>) -> Result<bool, Failure> {
+pub(crate) async fn copy_from_one_snapshot(load: &Load<'_>) -> Result<bool, Failure> {
     let Load { context, ledger, rules, .. } = *load;
     let mut conn = connect_for_scan(&context.source).await?;
     let is_planned = !ledger.lock().header.snapshots.is_empty();

@@ -24,7 +24,7 @@ use crate::attempt::Load;
 impl Load<'_> {
     /// Returns the failure that has healing rebuild those source `tables` that it may. Healing marks a table that it
     /// refuses, so no table is requested twice.
-    pub async fn request_rebuild(
+    pub(crate) async fn request_rebuild(
         &self,
         tables: &[TableName],
         reason: &str,
@@ -54,7 +54,7 @@ impl Load<'_> {
     }
 
     /// Adds the remedy to the failure of a row change that the target has rejected because its parent is not copied yet.
-    pub async fn explain_missing_parent(&self, failure: Failure) -> Failure {
+    pub(crate) async fn explain_missing_parent(&self, failure: Failure) -> Failure {
         let lacks_parent =
             matches!(self.attachment.failure(), Some(TargetError::Sql { code: ER_NO_REFERENCED_ROW_2, .. }));
         if !lacks_parent
@@ -88,7 +88,7 @@ impl Load<'_> {
 }
 
 /// Returns the advice to add source `tables` to the load.
-pub fn reload_advice(tables: &[TableName]) -> String {
+pub(crate) fn reload_advice(tables: &[TableName]) -> String {
     let names = Vec::from_iter(tables.iter().map(|table| format!("{}.{}", table.schema, table.table)));
     format!(
         "To copy them again too, run `dmctl reload --tables {} --yes`, then `resume-task`.",

@@ -12,7 +12,7 @@ use dm_worker_db::failure::Failure;
 use super::plan::LoadTable;
 
 /// The source tables that may write to each target table, according to the rules.
-pub struct TargetWriters {
+pub(crate) struct TargetWriters {
     others: Vec<Rules>,
     /// This source's migrated tables, by their lower-case target name.
     own: HashMap<TableName, Vec<TableName>>,
@@ -21,7 +21,10 @@ pub struct TargetWriters {
 impl TargetWriters {
     /// Combines this source's `migrated` tables, as (source, target) pairs, with the rules of the task's
     /// other sources.
-    pub fn new(context: &SubtaskContext, migrated: Vec<(TableName, TableName)>) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        context: &SubtaskContext,
+        migrated: Vec<(TableName, TableName)>,
+    ) -> Result<Self, Failure> {
         let mut own: HashMap<_, Vec<_>> = HashMap::new();
         for (source, target) in migrated {
             own.entry(target.folded()).or_default().push(source);
@@ -32,14 +35,14 @@ impl TargetWriters {
     }
 
     /// Returns the facts that these writers establish about `target`.
-    pub fn facts(&self, source: &TableName, target: &TableName) -> TableFacts {
+    pub(crate) fn facts(&self, source: &TableName, target: &TableName) -> TableFacts {
         let mut facts = TableFacts::new(target);
         facts.add_if(!self.is_sole_writer(source, target), Obstacle::SeveralWriters);
         facts
     }
 
     /// Returns whether `source` is the only table of the task that can write to `target`.
-    pub fn is_sole_writer(&self, source: &TableName, target: &TableName) -> bool {
+    pub(crate) fn is_sole_writer(&self, source: &TableName, target: &TableName) -> bool {
         !self.others.iter().any(|rules| rules.may_write_to(target))
             && self.own.get(&target.folded()).is_none_or(|own| own.iter().all(|name| name == source))
     }
@@ -51,7 +54,7 @@ impl TargetWriters {
 /// Both tables must have an identifying key, the target must have no additional stored data, and each of its
 /// unique keys must also be unique on the source. `created_by_load` means that the target's definition is the
 /// load's translation of the source's.
-pub fn is_replace_safe(source: &TableModel, target: &TableModel, created_by_load: bool) -> bool {
+pub(crate) fn is_replace_safe(source: &TableModel, target: &TableModel, created_by_load: bool) -> bool {
     let same_values = |name: &str| {
         created_by_load
             || source.column(name).zip(target.column(name)).is_some_and(|(a, b)| {
@@ -81,7 +84,7 @@ pub fn is_replace_safe(source: &TableModel, target: &TableModel, created_by_load
 }
 
 /// Decides whether the load may replace rows that the target has from a previous run of the task.
-pub struct ExistingRows<'a> {
+pub(crate) struct ExistingRows<'a> {
     rules: &'a Rules,
     dialect: Dialect,
     /// Removed sources may have written to any table.
@@ -89,12 +92,12 @@ pub struct ExistingRows<'a> {
 }
 
 impl<'a> ExistingRows<'a> {
-    pub fn new(rules: &'a Rules, dialect: Dialect, removed_sources: &[String]) -> Self {
+    pub(crate) fn new(rules: &'a Rules, dialect: Dialect, removed_sources: &[String]) -> Self {
         Self { rules, dialect, has_removed_sources: !removed_sources.is_empty() }
     }
 
     /// Returns the permit to replace rows if each row of `table` can only replace its own earlier copy.
-    pub async fn replace_permit(
+    pub(crate) async fn replace_permit(
         &self,
         table: &LoadTable,
         writers: &TargetWriters,

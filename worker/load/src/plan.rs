@@ -30,14 +30,14 @@ use crate::{
 const SHARE_ALL_TABLES_LIMIT: usize = 100;
 const TINY_TABLE_ROWS: u64 = 100;
 /// The maximum number of tiny tables that one request writes.
-pub const GROUP_TABLES: usize = 25;
+pub(crate) const GROUP_TABLES: usize = 25;
 const LONG_ROW_BYTES: u64 = 1024;
 /// The number of target table definitions that are read in one round trip.
-pub const PREFETCH_TABLES: usize = 100;
+pub(crate) const PREFETCH_TABLES: usize = 100;
 
 /// The databases and tables that are created or copied together, in order.
 #[derive(Default)]
-pub struct LoadPlan {
+pub(crate) struct LoadPlan {
     pub databases: DatabaseList,
     pub tables: Vec<LoadTable>,
 }
@@ -46,7 +46,7 @@ impl LoadPlan {
     /// Locks the tables of `copied`, each with its target name, and reads their definitions in the snapshot.
     ///
     /// All connections may read the large tables, or every table if the load's `total_tables` are few.
-    pub async fn from_snapshot(
+    pub(crate) async fn from_snapshot(
         snapshot: &mut Snapshot,
         rules: &Rules,
         copied: &[(TableSize, TableName)],
@@ -65,7 +65,7 @@ impl LoadPlan {
     ///
     /// Any other table stays with the connection that opened it, because for each statement the server
     /// searches all tables that the connection holds.
-    pub async fn share_tables(
+    pub(crate) async fn share_tables(
         &mut self,
         snapshot: &mut Snapshot,
         is_shared: impl Fn(&LoadTable) -> bool,
@@ -80,7 +80,7 @@ impl LoadPlan {
     }
 
     /// Gives each table its unfinished chunks, and the way in which its rows are written.
-    pub fn assign_chunks(&mut self, ledger: &Ledger<'_>) -> Result<(), Failure> {
+    pub(crate) fn assign_chunks(&mut self, ledger: &Ledger<'_>) -> Result<(), Failure> {
         let mut state = ledger.lock();
         for table in &mut self.tables {
             let TableState { entry, ranges, progress_index, .. } = &*state.table_mut(&table.source)?;
@@ -117,7 +117,7 @@ impl LoadPlan {
     }
 
     /// Returns the tables' target names, in plan order.
-    pub fn targets(&self) -> Vec<&TableName> {
+    pub(crate) fn targets(&self) -> Vec<&TableName> {
         self.tables.iter().map(|t| &t.target).collect()
     }
 }
@@ -152,7 +152,7 @@ async fn read_tables(
 
 /// A key range or dump file that remains to be read.
 #[derive(Default)]
-pub struct Chunk {
+pub(crate) struct Chunk {
     /// An ID that is unique within the source.
     pub id: u64,
     /// The ` WHERE ...` clause of the key range, or the name of the dump file.
@@ -168,7 +168,7 @@ pub struct Chunk {
 }
 
 /// One source table of the load.
-pub struct LoadTable {
+pub(crate) struct LoadTable {
     pub source: TableName,
     pub target: TableName,
     pub definition: TableDefinition,
@@ -207,7 +207,7 @@ pub struct LoadTable {
 
 impl LoadTable {
     /// Creates a table without chunks and without size estimates.
-    pub fn new(source: TableName, target: TableName, definition: TableDefinition) -> Self {
+    pub(crate) fn new(source: TableName, target: TableName, definition: TableDefinition) -> Self {
         Self {
             source,
             target,
@@ -233,13 +233,13 @@ impl LoadTable {
     }
 
     /// Returns the key in whose order the rows are read, so that the copy can stop after any batch.
-    pub fn order(&self) -> Option<&SplitKey> {
+    pub(crate) fn order(&self) -> Option<&SplitKey> {
         self.key.as_ref().filter(|key| key.is_ordered)
     }
 
     /// Reads a table's definition from the snapshot, and assigns the table to the first reader. `conn` holds the
     /// table's metadata lock until the snapshot closes.
-    pub async fn read(
+    pub(crate) async fn read(
         conn: &mut Conn,
         fingerprints: &TableFingerprints,
         rules: &Rules,
@@ -258,7 +258,7 @@ impl LoadTable {
     }
 
     /// Reads a table's definition outside a snapshot, in order to create the table.
-    pub async fn describe(
+    pub(crate) async fn describe(
         conn: &mut Conn,
         rules: &Rules,
         size: &TableSize,
@@ -288,13 +288,13 @@ impl LoadTable {
     }
 
     /// Returns the parsed definition of the source table.
-    pub fn model(&self) -> &TableModel {
+    pub(crate) fn model(&self) -> &TableModel {
         &self.definition.model
     }
 
     /// Returns whether the table is one of many, and has so few rows that it may share a request with other tables.
     /// An index build could overtake such a request.
-    pub fn is_tiny(&self) -> bool {
+    pub(crate) fn is_tiny(&self) -> bool {
         self.reader.is_some()
             && self.is_small
             && self.rows_estimate <= TINY_TABLE_ROWS
@@ -303,13 +303,13 @@ impl LoadTable {
 
     /// Returns whether the rows are so long that `INSERT` is faster than `LOAD DATA`, which servers parse
     /// byte by byte.
-    pub fn has_long_rows(&self) -> bool {
+    pub(crate) fn has_long_rows(&self) -> bool {
         // The statistics of a small table count its empty pages, too.
         self.row_bytes >= LONG_ROW_BYTES && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
     }
 
     /// Returns the permit to write the table's rows with REPLACE, if they are to be written so.
-    pub fn replacing(&self, setting: OnDuplicate) -> Option<Permit<Replace>> {
+    pub(crate) fn replacing(&self, setting: OnDuplicate) -> Option<Permit<Replace>> {
         if self.replace_permit.is_some() {
             return self.replace_permit.clone();
         }
@@ -321,7 +321,7 @@ impl LoadTable {
     }
 
     /// Returns the chunk records to store on the target.
-    pub fn chunk_records(&self) -> impl Iterator<Item = LoadChunk> {
+    pub(crate) fn chunk_records(&self) -> impl Iterator<Item = LoadChunk> {
         self.chunks.iter().map(|chunk| LoadChunk {
             id: chunk.id,
             schema: self.source.schema.clone(),
@@ -332,10 +332,10 @@ impl LoadTable {
 }
 
 /// The plan indexes of the tables that no connection has taken, grouped by [`LoadTable::reader`].
-pub struct TableQueue(HashMap<Option<usize>, VecDeque<usize>>);
+pub(crate) struct TableQueue(HashMap<Option<usize>, VecDeque<usize>>);
 
 impl TableQueue {
-    pub fn new(tables: &[LoadTable]) -> Self {
+    pub(crate) fn new(tables: &[LoadTable]) -> Self {
         let mut queues: HashMap<_, VecDeque<_>> = HashMap::new();
         for (plan_index, table) in tables.iter().enumerate() {
             queues.entry(table.reader).or_default().push_back(plan_index);
@@ -344,7 +344,7 @@ impl TableQueue {
     }
 
     /// Returns the reader's own queue or the shared queue, whichever starts with the earlier table.
-    pub fn queue_for(&mut self, reader: usize) -> &mut VecDeque<usize> {
+    pub(crate) fn queue_for(&mut self, reader: usize) -> &mut VecDeque<usize> {
         let first = |owner: &Option<usize>| {
             self.0.get(owner).and_then(VecDeque::front).copied().unwrap_or(usize::MAX)
         };
@@ -352,20 +352,20 @@ impl TableQueue {
         self.0.entry(owner).or_default()
     }
 
-    pub fn retain(&mut self, keeps: impl Fn(&usize) -> bool) {
+    pub(crate) fn retain(&mut self, keeps: impl Fn(&usize) -> bool) {
         for queue in self.0.values_mut() {
             queue.retain(&keeps);
         }
     }
 
     /// Removes and returns the plan index of the first table that this reader may read.
-    pub fn pop(&mut self, reader: usize) -> Option<usize> {
+    pub(crate) fn pop(&mut self, reader: usize) -> Option<usize> {
         self.queue_for(reader).pop_front()
     }
 }
 
 /// Returns the failure for a table or value that cannot be written to the target table.
-pub fn table_write_error(table: &LoadTable, error: &WriteError) -> Failure {
+pub(crate) fn table_write_error(table: &LoadTable, error: &WriteError) -> Failure {
     if matches!(error, WriteError::DoesNotFit(_) | WriteError::Extracted { .. }) {
         return dm_worker_core::tables::unwritable_table_error(&table.source, &table.target, error.clone());
     }

@@ -20,7 +20,7 @@ const MAX_STORED_BYTES: usize = 128 << 10;
 
 impl LoadPlan {
     /// Concurrently splits the large tables, and stores their chunks. With a `deadline`, a later round splits the rest.
-    pub async fn split_tables(
+    pub(crate) async fn split_tables(
         &mut self,
         snapshot: &mut Snapshot,
         ledger: &Ledger<'_>,
@@ -55,7 +55,7 @@ impl LoadPlan {
     }
 
     /// Splits off only the empty range above each table's highest key.
-    pub async fn split_off_ends(
+    pub(crate) async fn split_off_ends(
         &mut self,
         snapshot: &mut Snapshot,
         ledger: &Ledger<'_>,

@@ -9,7 +9,7 @@ use crate::ledger::LedgerState;
 const MAX_RESTARTS: u32 = 3;
 
 #[derive(Default)]
-pub struct StallWatch {
+pub(crate) struct StallWatch {
     /// The cause to report if no progress follows. It is `None` during steps that copy no rows by their nature.
     obstacle: Mutex<Option<String>>,
     /// The last sum of batches and committed rows, and when it was first seen.
@@ -18,17 +18,17 @@ pub struct StallWatch {
 
 impl StallWatch {
     /// Sets a cause that completes a sentence after "because".
-    pub fn set_obstacle(&self, cause: impl Into<String>) {
+    pub(crate) fn set_obstacle(&self, cause: impl Into<String>) {
         *self.obstacle.lock() = Some(cause.into());
     }
 
-    pub fn clear_obstacle(&self) {
+    pub(crate) fn clear_obstacle(&self) {
         *self.obstacle.lock() = None;
     }
 
     /// Returns why the load is stalled, if it is. `throttled` names an exceeded limit. A wait for the rate that the user has
     /// chosen is no stall.
-    pub fn check(
+    pub(crate) fn check(
         &self,
         state: &LedgerState,
         committed_rows: u64,

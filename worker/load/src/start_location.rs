@@ -14,7 +14,7 @@ use super::manifest::{LoadManifest, ManifestTable};
 
 /// Reports the location of the load's first snapshot, because a later one would lose changes. A task without
 /// replication gets a warning if tables may contain later changes.
-pub fn report_start_location(context: &SubtaskContext, manifest: &LoadManifest) {
+pub(crate) fn report_start_location(context: &SubtaskContext, manifest: &LoadManifest) {
     let Some((first, later)) = manifest.snapshots.split_first() else { return };
     let mut start = first.point.at.clone();
     if start.gtids.is_empty() {

@@ -11,11 +11,11 @@ use dm_worker_db::{
 };
 
 /// The timeout for a query about all tables of the load on the target.
-pub const TARGET_SCAN_TIMEOUT: QueryTimeout =
+pub(crate) const TARGET_SCAN_TIMEOUT: QueryTimeout =
     QueryTimeout::target(Duration::from_secs(600)).with_code(Code::LoadFailed);
 
 /// Checks for each target table whether it exists and contains rows. The results are in the order of `tables`.
-pub async fn target_occupancies(
+pub(crate) async fn target_occupancies(
     context: &SubtaskContext,
     tables: &[&TableName],
 ) -> Result<Vec<Occupancy>, Failure> {

@@ -30,7 +30,7 @@ use super::{
 };
 use crate::accounts::copy_accounts;
 
-pub const WRITE_ERROR: &str = "cannot update the views and stored programs of the target";
+pub(crate) const WRITE_ERROR: &str = "cannot update the views and stored programs of the target";
 /// A waiting DDL statement blocks the object's other users. The server ends the session of a frozen worker, and
 /// so releases its lock.
 const SESSION_SQL: &str = "SET SESSION lock_wait_timeout = 2, wait_timeout = 120";
@@ -38,13 +38,13 @@ const LOCK_TIMEOUT_SECONDS: u32 = 150;
 const WRITES_PER_BATCH: usize = 64;
 
 /// What the objects need at one point of a reconciliation, and the problems that are known by then.
-pub struct Reconciliation {
+pub(crate) struct Reconciliation {
     pub comparison: Comparison,
     pub problems: Vec<Problem>,
 }
 
 /// The only session that may change the objects of a task on its target.
-pub struct ObjectWriter<'a> {
+pub(crate) struct ObjectWriter<'a> {
     config: &'a SourceConfig,
     subtask: &'a SubtaskConfig,
     source: Conn,
@@ -54,7 +54,7 @@ pub struct ObjectWriter<'a> {
 impl<'a> ObjectWriter<'a> {
     /// Connects, and waits for the writers of the task's other sources and of its cutover. The source is read
     /// only under this lock, so an earlier definition never overwrites a later one.
-    pub async fn open(config: &'a SourceConfig, subtask: &'a SubtaskConfig) -> Result<Self, Failure> {
+    pub(crate) async fn open(config: &'a SourceConfig, subtask: &'a SubtaskConfig) -> Result<Self, Failure> {
         let mut target = connect_target(subtask).await?;
 
         let id = xxh3_64(format!("{}\0{}", subtask.meta_schema, subtask.task).as_bytes());
@@ -73,13 +73,19 @@ impl<'a> ObjectWriter<'a> {
 
     /// Makes the accounts and the objects of `groups` current, except for triggers. Returns what the objects
     /// need afterwards, and the problems that remain.
-    pub async fn reconcile(&mut self, groups: &BTreeSet<ObjectGroup>) -> Result<Reconciliation, Failure> {
+    pub(crate) async fn reconcile(
+        &mut self,
+        groups: &BTreeSet<ObjectGroup>,
+    ) -> Result<Reconciliation, Failure> {
         let compared = self.compare(groups).await?;
         Box::pin(self.apply(compared, groups)).await
     }
 
     /// The first half of [`Self::reconcile`]: copies the accounts, and only reads the other objects.
-    pub async fn compare(&mut self, groups: &BTreeSet<ObjectGroup>) -> Result<Reconciliation, Failure> {
+    pub(crate) async fn compare(
+        &mut self,
+        groups: &BTreeSet<ObjectGroup>,
+    ) -> Result<Reconciliation, Failure> {
         let account_problems = Box::pin(self.copy_accounts()).await?;
         let comparison =
             Box::pin(Comparison::read(&mut self.source, &mut self.target, self.subtask, groups)).await?;
@@ -87,7 +93,7 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// The second half of [`Self::reconcile`].
-    pub async fn apply(
+    pub(crate) async fn apply(
         &mut self,
         compared: Reconciliation,
         groups: &BTreeSet<ObjectGroup>,
@@ -309,7 +315,7 @@ impl<'a> ObjectWriter<'a> {
 
 /// Puts each view after the views that it selects from. Routines are already first,
 /// and a server resolves their names only when they run.
-pub fn in_dependency_order(writes: Vec<&PendingWrite>) -> Vec<&PendingWrite> {
+pub(crate) fn in_dependency_order(writes: Vec<&PendingWrite>) -> Vec<&PendingWrite> {
     let mut ordered = Vec::new();
     let mut views = Vec::new();
     for write in writes {

@@ -18,7 +18,7 @@ const CHARSET_ATTRIBUTES: [&str; 8] =
 const OPERAND_BOUNDS: [&str; 9] = ["SELECT", "FROM", "JOIN", "ON", "WHERE", "AND", "OR", "BY", "HAVING"];
 
 /// The source's defaults that differ on the target.
-pub struct LostDefaults<'a> {
+pub(crate) struct LostDefaults<'a> {
     pub utf8mb4: Option<&'a str>,
     pub database: Option<&'a str>,
     /// A literal without an introducer has the `utf8mb4` default.
@@ -29,7 +29,7 @@ pub struct LostDefaults<'a> {
 
 impl LostDefaults<'_> {
     /// Returns the body of an object with these defaults spelled out.
-    pub fn make_explicit(&self, body: &str, tokens: &[Token<'_>], is_routine: bool) -> String {
+    pub(crate) fn make_explicit(&self, body: &str, tokens: &[Token<'_>], is_routine: bool) -> String {
         let mut edits = Vec::new();
         let after = |token: &Token<'_>, text: String| (token.end..token.end, text);
 

@@ -26,10 +26,10 @@ use super::{
     verdict::{History, Verdict},
 };
 
-pub const FOREIGN_ORIGIN: &str = "was not created by the task";
+pub(crate) const FOREIGN_ORIGIN: &str = "was not created by the task";
 
 /// The result of a comparison.
-pub struct Comparison {
+pub(crate) struct Comparison {
     pub target: ServerInfo,
     /// The objects by kind, with triggers in their firing order.
     pub objects: Vec<ComparedObject>,
@@ -50,7 +50,7 @@ pub struct Comparison {
 
 impl Comparison {
     /// Compares the objects of `groups`.
-    pub async fn read(
+    pub(crate) async fn read(
         source: &mut Conn,
         target: &mut Conn,
         subtask: &SubtaskConfig,
@@ -132,14 +132,14 @@ impl Comparison {
     }
 
     /// Returns a problem unless the accounts exist whose privileges the objects use.
-    pub fn missing_definers(&self) -> Option<Problem> {
+    pub(crate) fn missing_definers(&self) -> Option<Problem> {
         let wanted =
             self.migrated.iter().map(|object| &object.wanted).filter(|wanted| wanted.runs_as_definer());
         self.accounts.check_existence(&self.target, &wanted.map(|wanted| wanted.definer.clone()).collect())
     }
 
     /// Returns the objects to create or replace.
-    pub fn writes(&self) -> Vec<&PendingWrite> {
+    pub(crate) fn writes(&self) -> Vec<&PendingWrite> {
         let writes = self.objects.iter().filter_map(|object| match &object.need {
             Need::Write(write) => Some(&**write),
             _ => None,
@@ -148,7 +148,7 @@ impl Comparison {
     }
 
     /// Returns the missing privileges, and then the objects that cannot be migrated.
-    pub fn problems(&self, subtask: &SubtaskConfig) -> Vec<Problem> {
+    pub(crate) fn problems(&self, subtask: &SubtaskConfig) -> Vec<Problem> {
         let mut problems: Vec<Problem> = self.hidden.values().cloned().collect();
         let pending: Vec<&Definition> = self.writes().into_iter().map(|write| &write.wanted).collect();
         problems.extend(check_creation(&self.target, &self.accounts, subtask, &pending));

@@ -22,7 +22,7 @@ use super::{
 };
 
 /// Applies the task's `definers`.
-pub fn map_definer(mapping: &DefinerMap, definer: &Account) -> Account {
+pub(crate) fn map_definer(mapping: &DefinerMap, definer: &Account) -> Account {
     let find = |host: &str| mapping.get(&format!("{}@{host}", definer.user));
     let mut mapped = find(&definer.host.to_lowercase());
     // A role of MariaDB is written without a host.
@@ -33,7 +33,7 @@ pub fn map_definer(mapping: &DefinerMap, definer: &Account) -> Account {
 }
 
 /// Appends the advice to replace `definers` by `substitute`.
-pub fn advise_mapping<'a>(
+pub(crate) fn advise_mapping<'a>(
     problem: Problem,
     definers: impl IntoIterator<Item = &'a Account>,
     substitute: &Account,
@@ -58,7 +58,7 @@ pub fn advise_mapping<'a>(
 }
 
 /// The accounts of the target, as far as the task's account can see them.
-pub struct TargetAccounts {
+pub(crate) struct TargetAccounts {
     pub own: Account,
     existing: Option<BTreeSet<Account>>,
     with_system_user: Option<BTreeSet<Account>>,
@@ -66,7 +66,7 @@ pub struct TargetAccounts {
 
 impl TargetAccounts {
     /// Reads the grant tables only if one of the `definers` is another account.
-    pub async fn read(conn: &mut Conn, target: &ServerInfo, definers: &[Account]) -> Result<Self> {
+    pub(crate) async fn read(conn: &mut Conn, target: &ServerInfo, definers: &[Account]) -> Result<Self> {
         let own = Account::parse(&conn.query::<String, _>("SELECT CURRENT_USER()").await?.concat());
         let mut accounts = Self { own, existing: None, with_system_user: None };
 
@@ -85,7 +85,7 @@ impl TargetAccounts {
     }
 
     /// Returns the target's name of a definer. A role has no host on MariaDB, and the host `%` on MySQL.
-    pub fn translate(&self, definer: Account, source: &ServerInfo, target: &ServerInfo) -> Account {
+    pub(crate) fn translate(&self, definer: Account, source: &ServerInfo, target: &ServerInfo) -> Account {
         let role = Account::new(&definer.user, "");
         match (source.is_mariadb(), target.is_mariadb(), definer.host.as_str()) {
             (true, false, "") => Account::new(definer.user, "%"),
@@ -103,7 +103,11 @@ impl TargetAccounts {
     }
 
     /// Returns a problem unless the target's account may create objects for these other accounts.
-    pub fn check_privilege(&self, target: &ServerInfo, mut definers: BTreeSet<&Account>) -> Option<Problem> {
+    pub(crate) fn check_privilege(
+        &self,
+        target: &ServerInfo,
+        mut definers: BTreeSet<&Account>,
+    ) -> Option<Problem> {
         let mut missing = target.missing_globally(Capability::SetDefiner);
         let is_withheld = target.withholder(Capability::SetDefiner).is_some();
         if !target.is_tidb() && definers.iter().any(|definer| self.has_system_user(definer)) {
@@ -144,7 +148,11 @@ impl TargetAccounts {
 
     /// Returns a problem unless the definers exist. A server accepts an object without its definer, but every use then
     /// fails, and so does every write to the table of such a trigger.
-    pub fn check_existence(&self, target: &ServerInfo, definers: &BTreeSet<Account>) -> Option<Problem> {
+    pub(crate) fn check_existence(
+        &self,
+        target: &ServerInfo,
+        definers: &BTreeSet<Account>,
+    ) -> Option<Problem> {
         let missing = BTreeSet::from_iter(
             definers.iter().filter(|definer| **definer != self.own && self.has(definer) != Some(true)),
         );

@@ -23,7 +23,7 @@ use crate::account::Account;
 /// The serialised form of a [`TableName`].
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "TableName")]
-pub struct StoredName {
+pub(crate) struct StoredName {
     schema: String,
     table: String,
 }
@@ -241,7 +241,7 @@ impl Definition {
 }
 
 /// Quotes a definer in a way that every `sql_mode` accepts. A role of MariaDB has no host.
-pub fn definer_sql(definer: &Account) -> String {
+pub(crate) fn definer_sql(definer: &Account) -> String {
     match definer.host.as_str() {
         "" => quote_identifier(&definer.user),
         host => format!("{}@{}", quote_identifier(&definer.user), quote_identifier(host)),

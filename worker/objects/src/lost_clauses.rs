@@ -27,7 +27,7 @@ fn header_words(definition: &Definition) -> Vec<&str> {
 }
 
 /// Returns the rejection of `wanted` if the server has `stored` it with another header.
-pub fn compare_headers(wanted: &Definition, stored: &Definition) -> Option<Rejection> {
+pub(crate) fn compare_headers(wanted: &Definition, stored: &Definition) -> Option<Rejection> {
     let wanted = header_words(wanted).join(" ");
     let stored = header_words(stored).join(" ");
     let unquoted = |header: &str| header.replace(['`', '"'], "").to_lowercase();
@@ -42,7 +42,10 @@ pub fn compare_headers(wanted: &Definition, stored: &Definition) -> Option<Rejec
 
 /// Reads back objects that were just created, and returns a rejection for each whose header has changed. Plain headers
 /// need no query, so they add nothing to the pause of a switch.
-pub async fn find_lost_clauses(conn: &mut Conn, created: &[&Definition]) -> Result<Vec<Option<Rejection>>> {
+pub(crate) async fn find_lost_clauses(
+    conn: &mut Conn,
+    created: &[&Definition],
+) -> Result<Vec<Option<Rejection>>> {
     let mut listed = Vec::new();
     for definition in created {
         if header_words(definition).iter().any(|word| !PLAIN_WORDS.contains(word)) {

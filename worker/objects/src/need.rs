@@ -7,7 +7,7 @@ use super::{
 };
 
 /// What an object of the source needs on the target.
-pub enum Need {
+pub(crate) enum Need {
     /// The object is current. The record says so.
     Nothing(Record),
     Write(Box<PendingWrite>),
@@ -23,7 +23,7 @@ pub enum Need {
 
 /// An object to create or replace.
 #[derive(Clone)]
-pub struct PendingWrite {
+pub(crate) struct PendingWrite {
     pub wanted: Definition,
     /// Has the fingerprint of the copy to replace, and the last rejection of the same definition.
     pub record: Record,
@@ -32,7 +32,7 @@ pub struct PendingWrite {
 }
 
 /// An object of the source, under its name on the target.
-pub struct ComparedObject {
+pub(crate) struct ComparedObject {
     pub key: ObjectKey,
     pub exists: bool,
     pub need: Need,

@@ -11,7 +11,7 @@ const CONNECTIVES: [&str; 2] = ["OF", "OR"];
 
 /// The parts of a CREATE statement, with the meaning of the fields of `Definition`.
 #[derive(Debug, PartialEq)]
-pub struct PrintedParts {
+pub(crate) struct PrintedParts {
     pub before_definer: String,
     pub after_definer: String,
     /// The clauses between a trigger's name and `ON`.
@@ -21,7 +21,7 @@ pub struct PrintedParts {
 
 impl PrintedParts {
     /// Returns `None` if the statement lacks a part that every object of this kind has.
-    pub fn parse(kind: ObjectKind, text: &str, tokens: &[Token<'_>]) -> Option<Self> {
+    pub(crate) fn parse(kind: ObjectKind, text: &str, tokens: &[Token<'_>]) -> Option<Self> {
         let keywords: Vec<&str> = kind.keyword().split(' ').collect();
         let keyword = find_words(tokens, &keywords)?;
         let (before_definer, after_definer) = split_at_definer(&tokens[..keyword])?;

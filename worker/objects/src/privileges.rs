@@ -24,7 +24,7 @@ use super::{
 };
 
 /// The errors for a table or a column that the account may not read.
-pub const ACCESS_DENIED: [u16; 3] =
+pub(crate) const ACCESS_DENIED: [u16; 3] =
     [ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR, ER_COLUMNACCESS_DENIED_ERROR];
 
 /// Returns the statement that lets the account read the definitions of a group.
@@ -39,7 +39,7 @@ fn read_grant(server: &ServerInfo, group: ObjectGroup, schema: &str) -> String {
 }
 
 /// Describes an object that is listed, but whose definition the server did not return.
-pub fn unreadable(server: &ServerInfo, scope: Scope, key: &ObjectKey, reason: &str) -> Problem {
+pub(crate) fn unreadable(server: &ServerInfo, scope: Scope, key: &ObjectKey, reason: &str) -> Problem {
     // The view is broken, or uses tables of a hidden database. The grant below would be advised for ever.
     if scope == Scope::Upstream
         && key.kind == ObjectKind::View
@@ -51,7 +51,7 @@ pub fn unreadable(server: &ServerInfo, scope: Scope, key: &ObjectKey, reason: &s
 }
 
 /// Returns a problem unless the grants prove that the source lists all migrated objects of a group.
-pub fn hidden_on_source(source: &ServerInfo, routes: &Routes, group: ObjectGroup) -> Option<Problem> {
+pub(crate) fn hidden_on_source(source: &ServerInfo, routes: &Routes, group: ObjectGroup) -> Option<Problem> {
     /// Represents any name that no filter mentions.
     const ANY_NAME: &str = "\u{1}";
     let grants = &source.grants;
@@ -82,7 +82,7 @@ pub fn hidden_on_source(source: &ServerInfo, routes: &Routes, group: ObjectGroup
 }
 
 /// Returns what the target's account lacks to create these objects and to read them back.
-pub fn check_creation(
+pub(crate) fn check_creation(
     target: &ServerInfo,
     accounts: &TargetAccounts,
     subtask: &SubtaskConfig,
@@ -134,7 +134,7 @@ fn missing_database_grants(
 }
 
 /// Returns what creating an object needs on its database.
-pub fn creation_capability(kind: ObjectKind) -> Capability {
+pub(crate) fn creation_capability(kind: ObjectKind) -> Capability {
     match kind {
         ObjectKind::View => Capability::CreateViews,
         ObjectKind::Event => Capability::ManageEvents,

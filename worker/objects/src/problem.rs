@@ -23,8 +23,8 @@ use super::{definition::ObjectKey, kind::ObjectKind};
 /// The name in `ignore-checking-items`.
 pub const ITEM: &str = "other_objects";
 /// The names of lines in the checklist.
-pub const OBJECTS: &str = "objects";
-pub const PRIVILEGES: &str = "privileges";
+pub(crate) const OBJECTS: &str = "objects";
+pub(crate) const PRIVILEGES: &str = "privileges";
 
 /// A syntax error quotes the body from here on, and a body may hold secrets.
 const SYNTAX_ERROR_EXCERPT: &str = " near '";
@@ -38,14 +38,15 @@ const DENIED: [u16; 6] = [
     ER_PROCACCESS_DENIED_ERROR,
 ];
 /// The errors that `log_bin_trust_function_creators` prevents.
-pub const UNTRUSTED_CREATOR: [u16; 2] = [ER_BINLOG_UNSAFE_ROUTINE, ER_BINLOG_CREATE_ROUTINE_NEED_SUPER];
+pub(crate) const UNTRUSTED_CREATOR: [u16; 2] =
+    [ER_BINLOG_UNSAFE_ROUTINE, ER_BINLOG_CREATE_ROUTINE_NEED_SUPER];
 const MAX_MESSAGE_CHARS: usize = 500;
 /// The number of problems that are described one by one.
 const MAX_PROBLEMS: usize = 20;
 
 /// The error with which the target has rejected a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rejection {
+pub(crate) struct Rejection {
     /// `ER_NOT_SUPPORTED_YET` also records that an object has no translation, or has lost a clause.
     pub code: u16,
     pub message: String,
@@ -69,23 +70,23 @@ impl From<ServerError> for Rejection {
 
 impl Rejection {
     /// Separates the server's error for one statement from the failure of the connection.
-    pub fn of(outcome: Result<()>) -> Result<Option<Self>> {
+    pub(crate) fn of(outcome: Result<()>) -> Result<Option<Self>> {
         match outcome {
             Err(Error::Server(error)) => Ok(Some(error.into())),
             outcome => outcome.map(|()| None),
         }
     }
 
-    pub fn is_permanent(&self) -> bool {
+    pub(crate) fn is_permanent(&self) -> bool {
         classify_server_error(self.code, &self.message) == ServerErrorClass::Permanent
     }
 
     /// Returns whether neither a privilege, nor a setting, nor a retry would make the target accept the definition.
-    pub fn concerns_definition(&self) -> bool {
+    pub(crate) fn concerns_definition(&self) -> bool {
         self.is_permanent() && !DENIED.contains(&self.code) && !UNTRUSTED_CREATOR.contains(&self.code)
     }
 
-    pub fn problem(&self, key: &ObjectKey) -> Problem {
+    pub(crate) fn problem(&self, key: &ObjectKey) -> Problem {
         let message = format!("the target rejects {key}: Error {}: {}", self.code, self.message);
         let advice = match self.code {
             code if DENIED.contains(&code) => {
@@ -125,7 +126,7 @@ fn needs_manual_work(key: &ObjectKey, message: String) -> Problem {
 }
 
 /// Returns the instruction for proceeding without the objects that cannot be migrated. A cutover replaces it.
-pub fn ignore_advice() -> Advice {
+pub(crate) fn ignore_advice() -> Advice {
     Advice::from("add `other_objects` to the task's `ignore-checking-items`").marked(Mark::IgnoreObjects)
 }
 
@@ -136,12 +137,12 @@ fn ignorable(key: &ObjectKey, message: String, advice: impl Fn(Advice) -> Advice
     Problem { flag_advice, ..Problem::blocker(OBJECTS, message, advice(ignore_advice())) }
 }
 
-pub fn untranslatable(key: &ObjectKey, reason: &str) -> Problem {
+pub(crate) fn untranslatable(key: &ObjectKey, reason: &str) -> Problem {
     needs_manual_work(key, format!("{key} cannot be migrated: {reason}"))
 }
 
 /// Describes an object that the task must not overwrite. `origin` completes "it".
-pub fn occupied(key: &ObjectKey, origin: &str) -> Problem {
+pub(crate) fn occupied(key: &ObjectKey, origin: &str) -> Problem {
     let message = format!("{key} on the target differs from the source's, and it {origin}");
     ignorable(key, message, |ignore| {
         Advice::from("To keep it, ") + ignore + ". To get this source's, drop it on the target."
@@ -150,7 +151,7 @@ pub fn occupied(key: &ObjectKey, origin: &str) -> Problem {
 }
 
 /// Describes missing privileges, with the statements that grant them.
-pub fn lacking(scope: Scope, what: &str, grants: impl IntoIterator<Item = String>) -> Problem {
+pub(crate) fn lacking(scope: Scope, what: &str, grants: impl IntoIterator<Item = String>) -> Problem {
     let server = server_role(scope);
     let message = format!("the task's account on the {server} cannot {what}");
     Problem::blocker(PRIVILEGES, message, Advice::pointing_to_sql(format!("Run this SQL on the {server}.")))
@@ -158,7 +159,7 @@ pub fn lacking(scope: Scope, what: &str, grants: impl IntoIterator<Item = String
 }
 
 /// Keeps the most severe problems, and counts the others.
-pub fn abbreviate(mut problems: Vec<Problem>) -> Vec<Problem> {
+pub(crate) fn abbreviate(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems.sort_by_key(|problem| !problem.is_blocker());
     if problems.len() > MAX_PROBLEMS {
         let message = format!("further problems with objects: {}", problems.len() - MAX_PROBLEMS);
@@ -169,11 +170,11 @@ pub fn abbreviate(mut problems: Vec<Problem>) -> Vec<Problem> {
 }
 
 /// Converts a problem into an error or a finding.
-pub fn to_failure(problem: &Problem) -> Failure {
+pub(crate) fn to_failure(problem: &Problem) -> Failure {
     problem.to_failure(Code::ObjectNotMigrated)
 }
 
 /// Converts a failed step into a problem.
-pub fn from_failure(failure: &Failure) -> Problem {
+pub(crate) fn from_failure(failure: &Failure) -> Problem {
     Problem::from_failure(OBJECTS, failure)
 }

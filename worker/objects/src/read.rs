@@ -37,7 +37,7 @@ const MAX_STATEMENTS_PER_REQUEST: usize = 200;
 
 /// An object as `information_schema` lists it.
 #[derive(Clone, Debug)]
-pub struct ListedObject {
+pub(crate) struct ListedObject {
     pub key: ObjectKey,
     pub definer: Account,
     pub firing: Option<Firing>,
@@ -46,7 +46,7 @@ pub struct ListedObject {
 
 impl ListedObject {
     /// Describes an object that was created from `definition`.
-    pub fn of(definition: &Definition) -> Self {
+    pub(crate) fn of(definition: &Definition) -> Self {
         Self {
             key: definition.key.clone(),
             definer: definition.definer.clone(),
@@ -57,7 +57,7 @@ impl ListedObject {
 }
 
 /// A definition, or the reason why the server did not return it.
-pub type ShownDefinition = std::result::Result<Definition, String>;
+pub(crate) type ShownDefinition = std::result::Result<Definition, String>;
 
 /// Returns the query for the objects of a group, without the name of the database at its end.
 fn listing_sql(group: ObjectGroup) -> Option<&'static str> {
@@ -84,7 +84,7 @@ fn listing_sql(group: ObjectGroup) -> Option<&'static str> {
 }
 
 /// Lists the visible objects of some groups in some databases. Triggers are in the order in which they fire.
-pub async fn list_objects(
+pub(crate) async fn list_objects(
     conn: &mut Conn,
     groups: &BTreeSet<ObjectGroup>,
     schemas: &BTreeSet<String>,
@@ -134,7 +134,7 @@ pub async fn list_objects(
 
 /// Reads the definitions of the listed objects that still exist. To read views, the session must have no
 /// default database, because the server would omit that database from the names in a view.
-pub async fn show_definitions(
+pub(crate) async fn show_definitions(
     conn: &mut Conn,
     listed: Vec<ListedObject>,
 ) -> Result<Vec<(ListedObject, ShownDefinition)>> {

@@ -16,7 +16,7 @@ const ROWS_PER_STATEMENT: usize = 200;
 
 /// The last attempt of one source to migrate an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub(crate) struct Record {
     pub source_id: String,
     /// The object on the target.
     pub key: ObjectKey,
@@ -35,13 +35,16 @@ fn table_of(subtask: &SubtaskConfig) -> TableName {
 }
 
 /// Reads the records of all sources of a task from its target.
-pub async fn read_records(target: &mut impl BatchQuery, subtask: &SubtaskConfig) -> Result<Vec<Record>> {
+pub(crate) async fn read_records(
+    target: &mut impl BatchQuery,
+    subtask: &SubtaskConfig,
+) -> Result<Vec<Record>> {
     read_table(target, &table_of(subtask)).await
 }
 
 /// Reads the records of the tasks that have written to the source. After a switch, these show which objects on
 /// the target are the originals of the source's objects.
-pub async fn read_opposite_records(source: &mut Conn, subtask: &SubtaskConfig) -> Result<Vec<Record>> {
+pub(crate) async fn read_opposite_records(source: &mut Conn, subtask: &SubtaskConfig) -> Result<Vec<Record>> {
     let sql = format!(
         "SELECT TABLE_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME LIKE '%objects' \
          AND COLUMN_NAME = 'wanted_hash' AND PRIVILEGES LIKE '%select%'",
@@ -70,7 +73,7 @@ async fn read_table(server: &mut impl BatchQuery, table: &TableName) -> Result<V
 }
 
 /// Creates the table unless it exists.
-pub async fn create_table(target: &mut Conn, subtask: &SubtaskConfig) -> Result<()> {
+pub(crate) async fn create_table(target: &mut Conn, subtask: &SubtaskConfig) -> Result<()> {
     let sql = format!(
         "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) NOT NULL, `kind` VARCHAR(16) NOT NULL, \
          `schema_name` VARCHAR(64) NOT NULL, `object_name` VARCHAR(64) NOT NULL, `source_hash` VARCHAR(32) NOT NULL, \
@@ -83,7 +86,11 @@ pub async fn create_table(target: &mut Conn, subtask: &SubtaskConfig) -> Result<
 }
 
 /// Inserts or replaces records.
-pub async fn store_records(target: &mut Conn, subtask: &SubtaskConfig, records: &[Record]) -> Result<()> {
+pub(crate) async fn store_records(
+    target: &mut Conn,
+    subtask: &SubtaskConfig,
+    records: &[Record],
+) -> Result<()> {
     for batch in records.chunks(ROWS_PER_STATEMENT) {
         let rows = Vec::from_iter(batch.iter().map(row_sql)).join(", ");
         target.query_drop(format!("REPLACE INTO {} ({COLUMNS}) VALUES {rows}", table_of(subtask))).await?;
@@ -103,7 +110,7 @@ fn key_sql(source_id: &str, key: &ObjectKey) -> String {
 }
 
 /// Deletes the subtask's record of an object.
-pub async fn delete_record(target: &mut Conn, subtask: &SubtaskConfig, key: &ObjectKey) -> Result<()> {
+pub(crate) async fn delete_record(target: &mut Conn, subtask: &SubtaskConfig, key: &ObjectKey) -> Result<()> {
     let table = table_of(subtask);
     let key = key_sql(&subtask.source_id, key);
     let sql =

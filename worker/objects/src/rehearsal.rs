@@ -32,7 +32,7 @@ const SCRATCH_PREFIX: &str = "raft_dm_trial_";
 const AMBIGUOUS_NAME: [u16; 2] = [ER_NON_UNIQ_ERROR, ER_NONUNIQ_TABLE];
 
 /// The result of trying one definition on the target.
-pub enum Outcome {
+pub(crate) enum Outcome {
     Accepted,
     Rejected(Rejection),
     Untried,

@@ -25,7 +25,7 @@ struct RoutineGrant {
 }
 
 /// Replaces an object, after the server has accepted its definition and its grants under another name.
-pub async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Definition) -> Result<()> {
+pub(crate) async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Definition) -> Result<()> {
     let key = &wanted.key;
     let is_atomic = key.kind == ObjectKind::View;
     // MariaDB keeps the grants itself.
@@ -51,7 +51,7 @@ pub async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Defin
 }
 
 /// Drops an object unless it or its database is already gone.
-pub async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Result<()> {
+pub(crate) async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Result<()> {
     let is_package = matches!(key.kind, ObjectKind::Package | ObjectKind::PackageBody);
     if is_package {
         target.query_drop("SET sql_mode = 'ORACLE'").await?;

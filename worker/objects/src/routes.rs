@@ -12,14 +12,14 @@ use dm_worker_db::failure::Failure;
 use super::{definition::Definition, kind::ObjectKind, read::ListedObject};
 
 /// A name of one or more parts that are separated by dots.
-pub struct DottedName {
+pub(crate) struct DottedName {
     pub parts: Vec<String>,
     /// The index of the first token.
     pub first: usize,
 }
 
 /// Returns every identifier of a text together with its qualifiers. Keywords count as identifiers.
-pub fn dotted_names(tokens: &[Token<'_>]) -> Vec<DottedName> {
+pub(crate) fn dotted_names(tokens: &[Token<'_>]) -> Vec<DottedName> {
     let mut names: Vec<DottedName> = Vec::new();
     for (index, token) in tokens.iter().enumerate() {
         let Some(part) = token.identifier() else { continue };
@@ -48,25 +48,25 @@ pub fn mentions_database(text: &str, schema: &str) -> bool {
 }
 
 /// Returns whether an entry of `exclude-objects` names an object. Servers ignore the case of most object names.
-pub fn names_object(entry: &str, name: &TableName) -> bool {
+pub(crate) fn names_object(entry: &str, name: &TableName) -> bool {
     let object = entry.strip_prefix(&name.schema).and_then(|rest| rest.strip_prefix('.'));
     object.is_some_and(|object| object.to_lowercase() == name.table.to_lowercase())
 }
 
 /// Returns a name in lower case.
-pub fn folded(schema: &str, table: &str) -> TableName {
+pub(crate) fn folded(schema: &str, table: &str) -> TableName {
     TableName::new(schema.to_lowercase(), table.to_lowercase())
 }
 
 /// The name of an object on the target.
-pub struct RoutedName {
+pub(crate) struct RoutedName {
     pub name: TableName,
     /// The table of a trigger.
     pub table: Option<String>,
 }
 
 /// Where the source's databases, tables and views are on the target.
-pub struct Routes {
+pub(crate) struct Routes {
     pub rules: Rules,
     /// The target database for the routines and events of each migrated database.
     homes: BTreeMap<String, String>,
@@ -78,7 +78,7 @@ pub struct Routes {
 
 impl Routes {
     /// Routes the source's databases, and its tables and views.
-    pub fn new(rules: Rules, schemas: Vec<String>, names: Vec<TableName>) -> Result<Self, Failure> {
+    pub(crate) fn new(rules: Rules, schemas: Vec<String>, names: Vec<TableName>) -> Result<Self, Failure> {
         let mut homes = BTreeMap::new();
         for schema in schemas {
             let database = TableName::schema_only(&schema);
@@ -103,23 +103,23 @@ impl Routes {
         Ok(Self { rules, homes, tables, spellings })
     }
 
-    pub fn source_schemas(&self) -> BTreeSet<String> {
+    pub(crate) fn source_schemas(&self) -> BTreeSet<String> {
         self.homes.keys().cloned().collect()
     }
 
-    pub fn target_schemas(&self) -> BTreeSet<&String> {
+    pub(crate) fn target_schemas(&self) -> BTreeSet<&String> {
         self.homes.values().chain(self.tables.values().flatten().map(|name| &name.schema)).collect()
     }
 
     /// Returns the source names of the migrated tables and views of a database.
-    pub fn migrated_tables(&self, schema: &str) -> Vec<&TableName> {
+    pub(crate) fn migrated_tables(&self, schema: &str) -> Vec<&TableName> {
         let tables = self.tables.range(TableName::schema_only(schema)..);
         let tables = tables.take_while(|(name, _)| name.schema == schema);
         tables.filter(|(_, target)| target.is_some()).map(|(name, _)| name).collect()
     }
 
     /// Returns the target name of an object and of a trigger's table, or `None` if the task excludes the object.
-    pub fn target_of(&self, object: &ListedObject) -> Result<Option<RoutedName>, Failure> {
+    pub(crate) fn target_of(&self, object: &ListedObject) -> Result<Option<RoutedName>, Failure> {
         let name = &object.key.name;
         if let Some(firing) = &object.firing {
             // A trigger follows its table into that table's database.
@@ -140,7 +140,7 @@ impl Routes {
 
     /// Returns a view's body with the target's names. A server prints every table with its database. A renamed
     /// table gets its previous name as an alias, so that references to its columns stay valid.
-    pub fn route_view(&self, view: &Definition, target_schema: &str) -> String {
+    pub(crate) fn route_view(&self, view: &Definition, target_schema: &str) -> String {
         let tokens = view.tokens();
         let mut body = view.body.clone();
 
@@ -181,7 +181,7 @@ impl Routes {
 
     /// Returns a table or database that a stored program names, and that the same text would not reach from
     /// `target_schema`. A body is not rewritten, because a name in it can also be a column or a variable.
-    pub fn misdirected_name(&self, program: &Definition, target_schema: &str) -> Option<TableName> {
+    pub(crate) fn misdirected_name(&self, program: &Definition, target_schema: &str) -> Option<TableName> {
         let mut moved = self.homes.iter().filter(|(schema, home)| schema != home);
         if let Some((schema, _)) = moved.find(|(schema, _)| mentions_database(&program.body, schema)) {
             return Some(TableName::schema_only(schema));
@@ -195,7 +195,7 @@ impl Routes {
     }
 
     /// Returns a table of a migrated database that a stored program names and the task excludes.
-    pub fn excluded_table(&self, program: &Definition) -> Option<&TableName> {
+    pub(crate) fn excluded_table(&self, program: &Definition) -> Option<&TableName> {
         let mut names = self.named_tables(program).into_iter().map(|(name, _)| name);
         names.find(|name| self.tables.get(name) == Some(&None))
     }
@@ -228,7 +228,7 @@ impl Routes {
 }
 
 /// Returns whether a table or a sequence follows these tokens of a printed view.
-pub fn expects_table(before: &[Token<'_>]) -> bool {
+pub(crate) fn expects_table(before: &[Token<'_>]) -> bool {
     const KEYWORDS: [&str; 6] = ["FROM", "JOIN", "STRAIGHT_JOIN", "NEXTVAL", "LASTVAL", "SETVAL"];
     let previous = before.iter().rfind(|token| !token.is_punct('('));
     previous.is_some_and(|token| KEYWORDS.iter().any(|word| token.is_word(word)))

@@ -5,7 +5,7 @@ use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use serde::{Deserialize, Serialize};
 
 /// Maps every byte to a character and back, so it preserves text that is invalid in its character set.
-pub const RAW_BYTES: &Encoding = WINDOWS_1252;
+pub(crate) const RAW_BYTES: &Encoding = WINDOWS_1252;
 const VARIABLES: [&str; 4] = ["sql_mode", "character_set_client", "collation_connection", "time_zone"];
 
 /// The settings of the session that created an object.

@@ -18,7 +18,7 @@ use super::{
 };
 
 /// The objects of the source that the task's filters select.
-pub struct SourceObjects {
+pub(crate) struct SourceObjects {
     pub facts: ServerInfo,
     pub routes: Routes,
     pub listed: Vec<ListedObject>,
@@ -29,7 +29,7 @@ pub struct SourceObjects {
 }
 
 impl SourceObjects {
-    pub async fn list(
+    pub(crate) async fn list(
         source: &mut Conn,
         subtask: &SubtaskConfig,
         groups: &BTreeSet<ObjectGroup>,
@@ -67,12 +67,15 @@ impl SourceObjects {
     }
 
     /// Returns an object's names on both sides. Either excludes it, so that a reverse task can have the same list.
-    pub fn both_names<'a>(&'a self, key: &'a ObjectKey) -> [&'a TableName; 2] {
+    pub(crate) fn both_names<'a>(&'a self, key: &'a ObjectKey) -> [&'a TableName; 2] {
         [&key.name, &self.names[key].name]
     }
 
     /// Returns the definers of the selected objects of all groups.
-    pub async fn definers(source: &mut Conn, subtask: &SubtaskConfig) -> Result<BTreeSet<Account>, Failure> {
+    pub(crate) async fn definers(
+        source: &mut Conn,
+        subtask: &SubtaskConfig,
+    ) -> Result<BTreeSet<Account>, Failure> {
         let objects = Box::pin(Self::list(source, subtask, &ObjectGroup::ALL.into())).await?;
         let definers =
             objects.listed.into_iter().map(|object| map_definer(&subtask.definers, &object.definer));
@@ -80,13 +83,13 @@ impl SourceObjects {
     }
 
     /// Returns the name under which the target stores a listed object.
-    pub fn target_key(&self, key: &ObjectKey, target: &ServerInfo) -> ObjectKey {
+    pub(crate) fn target_key(&self, key: &ObjectKey, target: &ServerInfo) -> ObjectKey {
         let TableName { schema, table } = &self.names[key].name;
         let table = if key.kind == ObjectKind::View { target.stored_name(table) } else { table.clone() };
         ObjectKey { kind: key.kind, name: TableName::new(target.stored_name(schema), table) }
     }
 
-    pub fn target_schemas(&self, target: &ServerInfo) -> BTreeSet<String> {
+    pub(crate) fn target_schemas(&self, target: &ServerInfo) -> BTreeSet<String> {
         let schemas = self.routes.target_schemas().into_iter();
         schemas
             .chain(self.names.values().map(|routed| &routed.name.schema))

@@ -24,7 +24,7 @@ const ALREADY_EXISTS: [u16; 3] = [ER_TABLE_EXISTS_ERROR, ER_SP_ALREADY_EXISTS, E
 
 /// Finds the substitutes that the user has created before the task could try the originals. A server checks a definition
 /// before it checks the name, so a CREATE that is bound to fail shows whether the server would accept the definition.
-pub async fn recognise_substitutes(
+pub(crate) async fn recognise_substitutes(
     subtask: &SubtaskConfig,
     target: &ServerInfo,
     objects: &mut [ComparedObject],
@@ -66,7 +66,7 @@ pub async fn recognise_substitutes(
     Ok(())
 }
 
-pub fn substituted(key: &ObjectKey) -> Problem {
+pub(crate) fn substituted(key: &ObjectKey) -> Problem {
     let message =
         format!("{key} cannot be copied, and the target has a substitute that the task has not created");
     Problem::warning(OBJECTS, message, "Check that it does the same as the source's.").into_consequence()

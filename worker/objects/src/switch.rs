@@ -229,14 +229,14 @@ fn untried_failure(trigger: &Trigger) -> Failure {
 
 /// The state of the objects in the groups that the task selects.
 #[derive(Default)]
-pub struct Review {
+pub(crate) struct Review {
     count: usize,
     pub problems: Vec<Problem>,
     /// The triggers that the task's account may be unable to create.
     endangered: Vec<String>,
 }
 
-pub async fn review_selected(
+pub(crate) async fn review_selected(
     source: &mut Conn,
     target: &mut Conn,
     subtask: &SubtaskConfig,

@@ -23,7 +23,7 @@ const ESSENTIAL_MODES: [&str; 3] = ["ORACLE", "EMPTY_STRING_IS_NULL", "SIMULTANE
 const UTF8MB4_DEFAULT_SQL: &str = "SELECT COLLATION(CONVERT('' USING utf8mb4))";
 
 /// The source's collations on which its objects depend without naming them.
-pub struct SourceDefaults {
+pub(crate) struct SourceDefaults {
     modes: BTreeSet<String>,
     /// The default collation of utf8mb4, if an object names that character set.
     utf8mb4: Option<String>,
@@ -31,7 +31,7 @@ pub struct SourceDefaults {
 }
 
 impl SourceDefaults {
-    pub async fn read(
+    pub(crate) async fn read(
         source: &mut Conn,
         routes: &Routes,
         shown: &[(ListedObject, ShownDefinition)],
@@ -52,7 +52,7 @@ impl SourceDefaults {
 }
 
 /// What the target supports.
-pub struct Translator<'a> {
+pub(crate) struct Translator<'a> {
     routes: &'a Routes,
     source: &'a ServerInfo,
     target: &'a ServerInfo,
@@ -65,7 +65,7 @@ pub struct Translator<'a> {
 
 impl<'a> Translator<'a> {
     /// Queries the target's collations, and tests which of the source's modes it accepts.
-    pub async fn probe(
+    pub(crate) async fn probe(
         conn: &mut Conn,
         routes: &'a Routes,
         source: &'a ServerInfo,
@@ -100,7 +100,7 @@ impl<'a> Translator<'a> {
 
     /// Returns the definition that the target needs, or the reason why there is none. `routed_schema` is the
     /// database of `key` as the routes spell it, and `table` is a trigger's table on the target.
-    pub fn translate(
+    pub(crate) fn translate(
         &self,
         original: &Definition,
         key: &ObjectKey,
@@ -197,7 +197,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Returns warnings about a stored program that may behave differently although its text is the same.
-    pub fn caveats(&self, original: &Definition, key: &ObjectKey) -> Vec<Problem> {
+    pub(crate) fn caveats(&self, original: &Definition, key: &ObjectKey) -> Vec<Problem> {
         let mut warnings = Vec::new();
         if key.kind == ObjectKind::View {
             return warnings;

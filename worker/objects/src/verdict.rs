@@ -3,7 +3,7 @@ use super::records::Record;
 
 /// The relation between the source's object and the object of the same name on the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     Current,
     /// The target has an earlier or modified copy, which the task may replace.
     Outdated,
@@ -16,7 +16,7 @@ pub enum Verdict {
 }
 
 /// The records that concern one object on the target.
-pub struct History<'a> {
+pub(crate) struct History<'a> {
     pub own: Option<&'a Record>,
     /// The records of the task's other sources.
     pub others: Vec<&'a Record>,
@@ -26,13 +26,13 @@ pub struct History<'a> {
 
 impl History<'_> {
     /// Returns whether the task may replace or drop the object, whose fingerprint is `actual`.
-    pub fn owns(&self, actual: &str) -> bool {
+    pub(crate) fn owns(&self, actual: &str) -> bool {
         self.own.is_some_and(|own| own.rejection.is_none() || own.target_hash == actual)
             || self.opposite.is_some_and(|opposite| opposite.rejection.is_none())
     }
 
     /// Compares the fingerprints of the source's definition, of its translation, and of the target's definition.
-    pub fn judge(&self, source: &str, wanted: &str, actual: &str) -> Verdict {
+    pub(crate) fn judge(&self, source: &str, wanted: &str, actual: &str) -> Verdict {
         let created = |record: &Record| record.rejection.is_none() && record.target_hash == actual;
         let is_copy = self.own.iter().chain(&self.others).any(|r| created(r) && r.wanted_hash == wanted);
         let is_original = self.opposite.is_some_and(|r| r.rejection.is_none() && r.target_hash == source);

@@ -14,7 +14,7 @@ const DETERMINISTIC: &str = "\n    DETERMINISTIC\n";
 const NOT_DETERMINISTIC: &str = "\n    NOT DETERMINISTIC READS SQL DATA\n";
 
 /// Changes a scratch function so that no CREATE VIEW calls it.
-pub fn prevent_early_calls(function: &mut Definition) {
+pub(crate) fn prevent_early_calls(function: &mut Definition) {
     // The list of parameters is printed as its author has typed it, and may have such a line in a comment.
     let tokens = function.tokens();
     let mut cursor = Cursor::new(&tokens);
@@ -26,7 +26,10 @@ pub fn prevent_early_calls(function: &mut Definition) {
 /// Tries views that may reach the target's own functions, by preparing their CREATE statements. The session is read-only
 /// meanwhile, because the server calls some functions even for PREPARE. Returns the server's error for each view.
 /// `ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION` means that a function could write, and says nothing about the view.
-pub async fn prepare_views(conn: &mut Conn, views: &[&Definition]) -> Result<Vec<Option<ServerError>>> {
+pub(crate) async fn prepare_views(
+    conn: &mut Conn,
+    views: &[&Definition],
+) -> Result<Vec<Option<ServerError>>> {
     if views.is_empty() {
         return Ok(Vec::new());
     }

@@ -34,7 +34,7 @@ pub(crate) struct LogFile {
 
 impl RelayDir {
     /// Creates the relay directory if necessary and locks it. Fails if it is in use or has a newer format.
-    pub fn open(path: &Path) -> Result<Self, RelayError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, RelayError> {
         // Only the owner gets access, because the files contain the source's rows.
         let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
         created.map_err(RelayError::io("create", path))?;
@@ -51,16 +51,16 @@ impl RelayDir {
     }
 
     /// Returns whether `path` has ever been used as a relay directory.
-    pub fn is_relay_dir(path: &Path) -> bool {
+    pub(crate) fn is_relay_dir(path: &Path) -> bool {
         path.join(LOCK_FILE).is_file()
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Returns the subdirectories that are listed in the index file and exist on disk, oldest first.
-    pub fn list_subdirs(&self) -> Result<Vec<String>, RelayError> {
+    pub(crate) fn list_subdirs(&self) -> Result<Vec<String>, RelayError> {
         let path = self.path.join(INDEX_FILE);
         let text = match fs::read_to_string(&path) {
             Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -72,7 +72,7 @@ impl RelayDir {
 
     /// Creates the next numbered subdirectory for the binlog of `server`, adds it to the index file and
     /// returns its name.
-    pub fn create_subdir(&self, server: &str) -> Result<String, RelayError> {
+    pub(crate) fn create_subdir(&self, server: &str) -> Result<String, RelayError> {
         let _guard = self.index.lock();
         let mut subdirs = self.list_subdirs()?;
         let number = subdirs.last().map_or(0, |last| file_number(last)) + 1;
@@ -91,7 +91,7 @@ impl RelayDir {
     }
 
     /// Removes a subdirectory from the index file, and then deletes it with its contents.
-    pub fn remove_subdir(&self, subdir: &str) -> Result<(), RelayError> {
+    pub(crate) fn remove_subdir(&self, subdir: &str) -> Result<(), RelayError> {
         let _guard = self.index.lock();
         let mut subdirs = self.list_subdirs()?;
         subdirs.retain(|h| h != subdir);
@@ -107,7 +107,7 @@ impl RelayDir {
     }
 
     /// Returns the binlog files of a subdirectory, oldest first.
-    pub fn list_files(&self, subdir: &str) -> Result<Vec<LogFile>, RelayError> {
+    pub(crate) fn list_files(&self, subdir: &str) -> Result<Vec<LogFile>, RelayError> {
         list_binlog_files(&self.path.join(subdir))
     }
 }

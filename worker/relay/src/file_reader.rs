@@ -41,28 +41,28 @@ impl NextPart {
 
 impl BinlogFileReader {
     /// Opens a binlog file at `pos`, which must be the start of an event or the end of the file.
-    pub fn open(path: &Path, pos: u64) -> Result<Self, RelayError> {
+    pub(crate) fn open(path: &Path, pos: u64) -> Result<Self, RelayError> {
         let file = File::open(path).map_err(RelayError::io("open", path))?;
         let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default().to_owned();
         Ok(Self { file, name, pos, buffer: BytesMut::new(), unread_event_bytes: 0 })
     }
 
     /// Returns the offset of the next event or part.
-    pub fn pos(&self) -> u64 {
+    pub(crate) fn pos(&self) -> u64 {
         self.pos
     }
 
-    pub fn file_size(&self) -> Result<u64, RelayError> {
+    pub(crate) fn file_size(&self) -> Result<u64, RelayError> {
         self.file.metadata().map(|m| m.len()).map_err(RelayError::io("read", Path::new(&self.name)))
     }
 
     /// Returns whether further parts of the last event follow.
-    pub fn is_inside_event(&self) -> bool {
+    pub(crate) fn is_inside_event(&self) -> bool {
         self.unread_event_bytes > 0
     }
 
     /// Returns the next event or part if all of it is in the buffer. Does not read from disk.
-    pub fn take_buffered(&mut self) -> Result<Option<Bytes>, RelayError> {
+    pub(crate) fn take_buffered(&mut self) -> Result<Option<Bytes>, RelayError> {
         let Some(NextPart { size, rest }) = self.next_part_size()? else { return Ok(None) };
         if self.buffer.len() < size {
             return Ok(None);
@@ -98,7 +98,7 @@ impl BinlogFileReader {
 
     /// Reads more of the file into the buffer, but not beyond offset `end`. Returns `false` if nothing is
     /// left to read.
-    pub fn fill_buffer(&mut self, end: u64) -> Result<bool, RelayError> {
+    pub(crate) fn fill_buffer(&mut self, end: u64) -> Result<bool, RelayError> {
         let buffered = self.buffer.len();
         let at = self.pos + buffered as u64;
         let missing = self.next_part_size()?.map_or(0, |next| next.size.saturating_sub(buffered) as u64);
@@ -114,7 +114,7 @@ impl BinlogFileReader {
     }
 
     /// Returns the next event or part, or `None` if it does not end by offset `end`.
-    pub fn next_event(&mut self, end: u64) -> Result<Option<Bytes>, RelayError> {
+    pub(crate) fn next_event(&mut self, end: u64) -> Result<Option<Bytes>, RelayError> {
         loop {
             if let Some(event) = self.take_buffered()? {
                 return Ok(Some(event));

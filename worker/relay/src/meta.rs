@@ -28,7 +28,7 @@ pub(crate) struct RelayMeta {
 impl RelayMeta {
     /// Reads the `relay.meta` of a subdirectory. Returns `None` if it is missing or corrupt: the origin of
     /// the binlog files is then unknown, so they must be fetched from the source again.
-    pub fn read(dir: &Path) -> Result<Option<Self>, RelayError> {
+    pub(crate) fn read(dir: &Path) -> Result<Option<Self>, RelayError> {
         let Some(text) = read_meta_text(dir)? else { return Ok(None) };
         let meta = toml::from_str(&text).inspect_err(|error| {
             warn!(folder = %dir.display(), %error, "relay.meta is corrupt; restarting the relay log in a new subdirectory");
@@ -37,7 +37,7 @@ impl RelayMeta {
     }
 
     /// Atomically replaces the `relay.meta` in `dir`.
-    pub fn write(&self, dir: &Path) -> Result<(), RelayError> {
+    pub(crate) fn write(&self, dir: &Path) -> Result<(), RelayError> {
         let path = dir.join(META_FILE);
         let text = toml::to_string(self)
             .map_err(|e| RelayError::Corrupt(format!("cannot serialise {META_FILE}: {e}")))?;

@@ -11,12 +11,12 @@ pub(crate) struct EventVerifier {
 
 impl EventVerifier {
     /// Returns whether further parts of the last event must follow.
-    pub fn is_inside_event(&self) -> bool {
+    pub(crate) fn is_inside_event(&self) -> bool {
         self.incomplete.is_some()
     }
 
     /// Consumes an event or a part of one. Returns the event's header, and its hash if the event is complete and valid.
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         decoder: &Decoder,
         part: &[u8],
@@ -37,7 +37,7 @@ impl EventVerifier {
 
     /// Consumes the event or the part that `file` has at offset `start`, and adopts the checksum algorithm of a format
     /// description.
-    pub fn push_stored(
+    pub(crate) fn push_stored(
         &mut self,
         decoder: &mut Decoder,
         part: &[u8],

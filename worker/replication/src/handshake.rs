@@ -6,13 +6,13 @@ use crate::error::{ReplicationError, ReplicationErrorKind};
 
 /// Capability bits of the protocol (`CLIENT_*`).
 mod capability {
-    pub const LONG_PASSWORD: u32 = 1;
-    pub const LONG_FLAG: u32 = 4;
-    pub const PROTOCOL_41: u32 = 0x200;
-    pub const TRANSACTIONS: u32 = 0x2000;
-    pub const SECURE_CONNECTION: u32 = 0x8000;
-    pub const PLUGIN_AUTH: u32 = 0x8_0000;
-    pub const PLUGIN_AUTH_LENENC: u32 = 0x20_0000;
+    pub(super) const LONG_PASSWORD: u32 = 1;
+    pub(super) const LONG_FLAG: u32 = 4;
+    pub(super) const PROTOCOL_41: u32 = 0x200;
+    pub(super) const TRANSACTIONS: u32 = 0x2000;
+    pub(super) const SECURE_CONNECTION: u32 = 0x8000;
+    pub(super) const PLUGIN_AUTH: u32 = 0x8_0000;
+    pub(super) const PLUGIN_AUTH_LENENC: u32 = 0x20_0000;
 }
 
 /// Collation `utf8mb4_general_ci`, known to both servers.

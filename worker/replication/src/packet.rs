@@ -11,11 +11,11 @@ use crate::{error::ReplicationError, handshake::ServerHandshake, socket::Socket}
 
 /// The first byte of the server's packets.
 pub(crate) mod status {
-    pub const OK: u8 = 0x00;
-    pub const AUTH_MORE_DATA: u8 = 0x01;
-    pub const AUTH_SWITCH: u8 = 0xFE;
-    pub const EOF: u8 = 0xFE;
-    pub const ERR: u8 = 0xFF;
+    pub(crate) const OK: u8 = 0x00;
+    pub(crate) const AUTH_MORE_DATA: u8 = 0x01;
+    pub(crate) const AUTH_SWITCH: u8 = 0xFE;
+    pub(crate) const EOF: u8 = 0xFE;
+    pub(crate) const ERR: u8 = 0xFF;
 }
 
 /// Returns whether a payload is an EOF packet. Only data that is longer can start with the same byte.

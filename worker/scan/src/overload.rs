@@ -23,7 +23,7 @@ const REPLICA_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(3
 
 /// An exceeded limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Overload {
+pub(crate) enum Overload {
     History,
     SourceThreads,
     TargetLatency,
@@ -52,7 +52,7 @@ impl fmt::Display for Overload {
 }
 
 /// Probes the servers of one subtask. It connects only for the limits that the task sets.
-pub struct OverloadProbe<'a> {
+pub(crate) struct OverloadProbe<'a> {
     context: &'a SubtaskContext,
     source: SharedConnection,
     /// The discovered replicas that accept the target's account.
@@ -64,7 +64,7 @@ pub struct OverloadProbe<'a> {
 }
 
 impl<'a> OverloadProbe<'a> {
-    pub fn new(context: &'a SubtaskContext) -> Self {
+    pub(crate) fn new(context: &'a SubtaskContext) -> Self {
         let source = SharedConnection::new(context.source.from.clone());
         Self {
             context,
@@ -75,7 +75,7 @@ impl<'a> OverloadProbe<'a> {
         }
     }
 
-    pub async fn find_overload(&mut self, readers: u64) -> Result<Option<Overload>, Failure> {
+    pub(crate) async fn find_overload(&mut self, readers: u64) -> Result<Option<Overload>, Failure> {
         let subtask = &self.context.subtask;
         let limits = &subtask.loader;
 

@@ -118,7 +118,7 @@ impl RowQuery<'_> {
 ///
 /// The hint keeps MySQL's `max_execution_time` from aborting the scan. `HIGH_PRIORITY` lets the scan overtake
 /// pending writes to a non-transactional table, which may be waiting for this worker's own lock.
-pub fn select_modifiers(flavor: Flavor) -> &'static str {
+pub(crate) fn select_modifiers(flavor: Flavor) -> &'static str {
     match flavor {
         Flavor::MySql => "/*+ MAX_EXECUTION_TIME(0) */ HIGH_PRIORITY ",
         Flavor::MariaDb => "HIGH_PRIORITY ",

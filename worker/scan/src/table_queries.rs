@@ -29,7 +29,7 @@ pub async fn list_tables(conn: &mut Conn) -> Result<Vec<TableSize>, Failure> {
 ///
 /// Reads up to `rows` rows. A table that was created after the snapshot is detected only if `rows` is at
 /// least 1.
-pub async fn lock_definition(conn: &mut Conn, source: &TableName, rows: u8) -> Result<(), Failure> {
+pub(crate) async fn lock_definition(conn: &mut Conn, source: &TableName, rows: u8) -> Result<(), Failure> {
     open_table(conn, source, &rows.to_string()).await.map(drop)
 }
 
@@ -74,7 +74,7 @@ pub async fn show_create(conn: &mut Conn, kind: &str, quoted_name: &str) -> Resu
 
 /// Converts the error of a query about a definition into a failure. A missing object was dropped after it was
 /// listed, so the failure is retryable: the next attempt lists the tables again.
-pub fn definition_query_error(error: &mysql_async::Error, message: &str) -> Failure {
+pub(crate) fn definition_query_error(error: &mysql_async::Error, message: &str) -> Failure {
     let failure = from_mysql(error, Scope::Upstream, message);
     if is_missing_object(error) { failure.retry_policy(RetryPolicy::Retry) } else { failure }
 }

@@ -20,7 +20,7 @@ use super::routed_tables;
 const MAX_STATEMENTS: usize = 20;
 
 /// Returns the advice for the account on the server that `scope` names, or `None` if it has the usual privileges.
-pub async fn advise(
+pub(super) async fn advise(
     scope: Scope,
     source: &Arc<SourceConfig>,
     subtask: &SubtaskConfig,

@@ -24,7 +24,7 @@ const ADVICE_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(5)
 const ADVICE_ERROR: &str = "cannot build the statement that fixes the error";
 
 /// Advises the CREATE TABLE or ALTER TABLE statement if the definition of a target table has caused `failure`.
-pub async fn with_table_statement(failure: Failure, context: &SubtaskContext) -> Failure {
+pub(crate) async fn with_table_statement(failure: Failure, context: &SubtaskContext) -> Failure {
     let Some(Repair::Table { target, defect, tracked }) = manual_repair(&failure) else { return failure };
     let advice = Box::pin(table::advise(context, target, defect, tracked.as_deref()));
     let advice = ADVICE_TIMEOUT.run(ADVICE_ERROR, advice).await;
@@ -32,7 +32,7 @@ pub async fn with_table_statement(failure: Failure, context: &SubtaskContext) ->
 }
 
 /// Advises the GRANT statements if a missing privilege has caused `failure`.
-pub async fn with_grant_statements(
+pub(crate) async fn with_grant_statements(
     failure: Failure,
     source: &Arc<SourceConfig>,
     subtask: &SubtaskConfig,

@@ -41,7 +41,7 @@ struct FailedTable<'a> {
 
 /// Returns the advice for the target table with the quoted name `target`, or `None` if its definition does not show the
 /// defect. `tracked` is the source's definition at the failed position.
-pub async fn advise(
+pub(super) async fn advise(
     context: &SubtaskContext,
     target: &str,
     defect: &TableDefect,

@@ -38,7 +38,7 @@ const WAIT_STEP: Duration = Duration::from_millis(5);
 
 /// Polls the end of the source's binlog, periodically and on request, while a subtask is in the sync unit.
 /// Runs until `cancel` fires or the process shuts down.
-pub async fn watch_binlog_end(
+pub(super) async fn watch_binlog_end(
     process: Arc<Process>,
     source_id: String,
     mut config: watch::Receiver<Arc<str>>,

@@ -12,7 +12,7 @@ use super::source_actors::SourceActors;
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Owns every bound source of this process.
-pub struct SourceManager {
+pub(crate) struct SourceManager {
     process: Arc<Process>,
     assignment: watch::Receiver<Option<Arc<Assignment>>>,
     bound: BTreeMap<String, SourceActors>,
@@ -21,12 +21,12 @@ pub struct SourceManager {
 }
 
 impl SourceManager {
-    pub fn new(process: Arc<Process>, assignment: watch::Receiver<Option<Arc<Assignment>>>) -> Self {
+    pub(crate) fn new(process: Arc<Process>, assignment: watch::Receiver<Option<Arc<Assignment>>>) -> Self {
         Self { process, assignment, bound: BTreeMap::new(), leaving: BTreeMap::new(), masters_lost: false }
     }
 
     /// Reconciles until the process shuts down, then waits for all sources to drain.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut tick = tokio::time::interval(RECONCILE_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let shutdown = self.process.shutdown.clone();

@@ -3,4 +3,4 @@ mod binlog_end;
 mod manager;
 mod source_actors;
 
-pub use manager::SourceManager;
+pub(crate) use manager::SourceManager;

@@ -57,7 +57,7 @@ impl<T> Actor<Option<T>> {
 }
 
 /// Distributes a source's assignment to its subtasks, its cutovers, its relay log and its binlog poller.
-pub struct SourceActors {
+pub(super) struct SourceActors {
     process: Arc<Process>,
     source_id: String,
     subtasks: BTreeMap<String, Actor<Option<DesiredSubtask>>>,
@@ -68,7 +68,7 @@ pub struct SourceActors {
 }
 
 impl SourceActors {
-    pub fn new(process: Arc<Process>, source_id: &str) -> Self {
+    pub(super) fn new(process: Arc<Process>, source_id: &str) -> Self {
         Self {
             process,
             source_id: source_id.to_owned(),
@@ -80,7 +80,7 @@ impl SourceActors {
     }
 
     /// Applies the source's assignment: starts, updates and stops actors, and removes those that have exited.
-    pub fn update(&mut self, wanted: &BoundSource) {
+    pub(super) fn update(&mut self, wanted: &BoundSource) {
         self.process.statuses.set_source(&self.source_id, wanted.epoch);
 
         for subtask in &wanted.subtasks {
@@ -192,7 +192,7 @@ impl SourceActors {
     }
 
     /// Tells all actors to exit, because the source is no longer bound to this worker.
-    pub fn withdraw(&self) {
+    pub(super) fn withdraw(&self) {
         for subtask in self.subtasks.values() {
             subtask.withdraw();
         }
@@ -208,7 +208,7 @@ impl SourceActors {
     }
 
     /// Returns whether every actor has exited and closed its connections.
-    pub fn is_released(&self) -> bool {
+    pub(super) fn is_released(&self) -> bool {
         self.subtasks.values().all(|actor| actor.join.is_finished())
             && self.cutovers.values().all(|actor| actor.join.is_finished())
             && self.relay.as_ref().is_none_or(|actor| actor.join.is_finished())
@@ -216,7 +216,7 @@ impl SourceActors {
     }
 
     /// Waits for every actor to exit. Each actor applies its own stop timeout.
-    pub async fn join(self) {
+    pub(super) async fn join(self) {
         let subtasks = self.subtasks.into_values().map(|actor| actor.join);
         let relay = self.relay.map(|actor| actor.join);
         let binlog_end = self.binlog_end.map(|(actor, _)| actor.join);

@@ -40,7 +40,7 @@ const GLOBAL_MODES: [&str; 6] = [
 
 /// Returns the sessions at the end of the chain of row lock waits that starts at `waiter`. Killing a session that only
 /// waits in the same queue would not help.
-pub async fn row_lock_holders(conn: &mut Conn, waiter: u64) -> Result<BTreeSet<u64>> {
+pub(super) async fn row_lock_holders(conn: &mut Conn, waiter: u64) -> Result<BTreeSet<u64>> {
     for [table, requesting, blocking] in ROW_WAIT_TABLES {
         let sql = format!(
             "SELECT DISTINCT r.trx_mysql_thread_id, b.trx_mysql_thread_id FROM {table} w \
@@ -95,7 +95,7 @@ async fn read_metadata_locks(conn: &mut Conn) -> Result<Vec<MetadataLock>> {
 
 /// Returns the sessions that hold the metadata lock on `object` for which `waiter` waits. Corrects `object` if the server
 /// names another one, such as the parent table of a foreign key.
-pub async fn metadata_lock_holders(
+pub(super) async fn metadata_lock_holders(
     conn: &mut Conn,
     sessions: &BTreeMap<u64, Session>,
     waiter: u64,

@@ -28,19 +28,19 @@ const ENABLE_INSTRUMENT_SQL: &str = "UPDATE performance_schema.setup_instruments
 
 /// A connection with an overdue request.
 #[derive(Clone)]
-pub struct Waiter {
+pub(super) struct Waiter {
     pub connection: ConnectionActivity,
     pub request: PendingRequest,
 }
 
 impl Waiter {
-    pub fn is_pending(&self) -> bool {
+    pub(super) fn is_pending(&self) -> bool {
         self.connection.pending().is_some_and(|request| request.since == self.request.since)
     }
 }
 
 /// Returns the first of `waiters` that another client's lock blocks. `own` has the ids of the subtask's connections.
-pub async fn find_lock_wait(
+pub(super) async fn find_lock_wait(
     desired: &DesiredSubtask,
     source_id: &str,
     waiters: &[Waiter],

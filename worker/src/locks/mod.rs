@@ -6,4 +6,4 @@ mod inspect;
 mod sessions;
 mod watch;
 
-pub use watch::watch_locks;
+pub(crate) use watch::watch_locks;

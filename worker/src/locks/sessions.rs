@@ -15,7 +15,7 @@ const TRANSACTIONS_SQL: &str = "SELECT trx_mysql_thread_id, \
 
 /// A lock that a session's state can name.
 #[derive(Debug, Clone, Copy)]
-pub struct NamedLock {
+pub(super) struct NamedLock {
     pub name: &'static str,
     /// Whether the lock covers the whole server.
     pub is_global: bool,
@@ -33,7 +33,7 @@ const NAMED_LOCKS: [NamedLock; 7] = [
 
 /// An open InnoDB transaction.
 #[derive(Debug, Clone, Copy)]
-pub struct OpenTransaction {
+pub(super) struct OpenTransaction {
     pub seconds: u64,
     pub has_locks: bool,
     pub is_waiting: bool,
@@ -41,7 +41,7 @@ pub struct OpenTransaction {
 
 /// A row of the process list.
 #[derive(Debug)]
-pub struct Session {
+pub(super) struct Session {
     pub id: u64,
     /// `user@host`, without the client's port.
     pub account: String,
@@ -56,26 +56,26 @@ pub struct Session {
 
 impl Session {
     /// Returns the lock that the session's state names. No state names a row lock.
-    pub fn named_lock(&self) -> Option<NamedLock> {
+    pub(super) fn named_lock(&self) -> Option<NamedLock> {
         let awaited = self.state.strip_prefix("Waiting for ")?;
         NAMED_LOCKS.into_iter().find(|lock| lock.name == awaited)
     }
 
-    pub fn is_waiting(&self) -> bool {
+    pub(super) fn is_waiting(&self) -> bool {
         self.named_lock().is_some() || self.transaction.is_some_and(|transaction| transaction.is_waiting)
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.command == "Sleep"
     }
 
     /// Returns whether the statement is one of those with which the task writes rows.
-    pub fn writes_rows(&self) -> bool {
+    pub(super) fn writes_rows(&self) -> bool {
         ["INSERT", "REPLACE", "UPDATE", "DELETE", "LOAD"].iter().any(|verb| self.statement.starts_with(verb))
     }
 
     /// Returns the first qualified name in the statement, with its backticks.
-    pub fn table(&self) -> Option<&str> {
+    pub(super) fn table(&self) -> Option<&str> {
         let mut quoted = false;
         let mut words = self.statement.split(|c| {
             if c == '`' {
@@ -87,7 +87,7 @@ impl Session {
     }
 
     /// Describes the session as one that blocks `waiter`.
-    pub fn to_blocking(&self, waiter: &Self) -> BlockingSession {
+    pub(super) fn to_blocking(&self, waiter: &Self) -> BlockingSession {
         let activity = match (self.is_idle(), self.transaction) {
             (true, Some(_)) => "idle in a transaction",
             (true, None) => "idle",
@@ -104,7 +104,7 @@ impl Session {
 }
 
 /// Reads the process list. Without the PROCESS privilege, it has only the sessions of the same account.
-pub async fn read_sessions(conn: &mut Conn) -> Result<BTreeMap<u64, Session>> {
+pub(super) async fn read_sessions(conn: &mut Conn) -> Result<BTreeMap<u64, Session>> {
     type SessionRow = (u64, String, String, String, u64, String, Vec<u8>);
     let rows: Vec<SessionRow> = conn.query_rows(SESSIONS_SQL.to_owned()).await?;
     let session = |(id, user, host, command, seconds, state, statement): SessionRow| {
@@ -116,7 +116,7 @@ pub async fn read_sessions(conn: &mut Conn) -> Result<BTreeMap<u64, Session>> {
 }
 
 /// Adds the open transactions to `sessions`, if the account can read them.
-pub async fn add_transactions(conn: &mut Conn, sessions: &mut BTreeMap<u64, Session>) -> Result<()> {
+pub(super) async fn add_transactions(conn: &mut Conn, sessions: &mut BTreeMap<u64, Session>) -> Result<()> {
     let rows = query_if_allowed::<(u64, u64, bool, bool)>(conn, TRANSACTIONS_SQL).await?;
     for (id, seconds, has_locks, is_waiting) in rows.unwrap_or_default() {
         if let Some(session) = sessions.get_mut(&id) {
@@ -127,7 +127,7 @@ pub async fn add_transactions(conn: &mut Conn, sessions: &mut BTreeMap<u64, Sess
 }
 
 /// Runs a query on a table that this server may lack or this account may not read. Returns `None` in both cases.
-pub async fn query_if_allowed<T: FromRow>(conn: &mut Conn, sql: &str) -> Result<Option<Vec<T>>> {
+pub(super) async fn query_if_allowed<T: FromRow>(conn: &mut Conn, sql: &str) -> Result<Option<Vec<T>>> {
     match conn.query_batch(&[sql.to_owned()]).await {
         Err(Error::Server(error)) => {
             debug!(%error, sql, "the target does not show this information about locks");

@@ -38,7 +38,7 @@ impl ReportedWait {
 }
 
 /// Keeps the lock wait in `status` current.
-pub async fn watch_locks(
+pub(crate) async fn watch_locks(
     status: Arc<SubtaskStatus>,
     desired: watch::Receiver<Option<DesiredSubtask>>,
 ) -> Infallible {

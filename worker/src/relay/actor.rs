@@ -22,7 +22,7 @@ use super::{
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Owns the only writer of the log.
-pub struct RelayActor {
+pub(crate) struct RelayActor {
     pub(super) process: Arc<Process>,
     pub(super) source_id: String,
     pub(super) status: Arc<RelayStatus>,
@@ -32,7 +32,7 @@ pub struct RelayActor {
 }
 
 impl RelayActor {
-    pub fn new(
+    pub(crate) fn new(
         process: Arc<Process>,
         source_id: &str,
         desired: watch::Receiver<Option<DesiredRelay>>,
@@ -43,7 +43,7 @@ impl RelayActor {
 
     /// Writes and purges the relay log until the desired state is withdrawn or the process shuts down. No
     /// write is in progress afterwards.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let process = Arc::clone(&self.process);
         let source_id = self.source_id.clone();
         let status = Arc::clone(&self.status);

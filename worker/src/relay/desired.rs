@@ -8,7 +8,7 @@ use dm_proto::{
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DesiredRelay {
+pub(crate) struct DesiredRelay {
     config: Arc<str>,
     /// `None` means that the source's configuration decides.
     stage: Option<Stage>,
@@ -16,7 +16,7 @@ pub struct DesiredRelay {
 }
 
 impl DesiredRelay {
-    pub fn from_bound_source(source: &BoundSource) -> Self {
+    pub(crate) fn from_bound_source(source: &BoundSource) -> Self {
         let relay = source.relay.unwrap_or_default();
         Self {
             config: source.config.as_str().into(),
@@ -25,12 +25,12 @@ impl DesiredRelay {
         }
     }
 
-    pub fn config(&self) -> &str {
+    pub(crate) fn config(&self) -> &str {
         &self.config
     }
 
     /// Parses the source's configuration and returns it with the effective stage of the relay log.
-    pub fn resolve(&self) -> Result<(Stage, Arc<SourceConfig>), Error> {
+    pub(crate) fn resolve(&self) -> Result<(Stage, Arc<SourceConfig>), Error> {
         let source = SourceConfig::parse(&self.config)?;
         let configured = if source.relay.enable { Stage::Running } else { Stage::Stopped };
         Ok((self.stage.unwrap_or(configured), Arc::new(source)))

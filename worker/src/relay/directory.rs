@@ -8,7 +8,7 @@ use dm_relay::{RelayError, remove_abandoned};
 const ABANDONED_LOG_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns the directory of a source's relay log. The worker's `relay-dir` overrides the source's.
-pub fn relay_directory(settings: &WorkerConfig, relay: &RelayConfig, source_id: &str) -> PathBuf {
+pub(super) fn relay_directory(settings: &WorkerConfig, relay: &RelayConfig, source_id: &str) -> PathBuf {
     let base = match (&settings.relay_dir, &relay.dir) {
         (None, Some(dir)) => dir.join(as_file_name(&settings.name)),
         _ => worker_relay_root(settings),
@@ -27,7 +27,7 @@ fn worker_relay_root(settings: &WorkerConfig) -> PathBuf {
 
 /// Deletes the relay logs of sources that are not in `bound`, once their retention has expired. Performs
 /// blocking I/O.
-pub fn remove_abandoned_logs(settings: &WorkerConfig, bound: &[String]) -> Result<(), RelayError> {
+pub(super) fn remove_abandoned_logs(settings: &WorkerConfig, bound: &[String]) -> Result<(), RelayError> {
     let names: Vec<String> = bound.iter().map(|id| as_file_name(id)).collect();
     remove_abandoned(&worker_relay_root(settings), &names, ABANDONED_LOG_RETENTION)
 }

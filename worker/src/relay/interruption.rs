@@ -6,7 +6,7 @@ use dm_worker_db::failure::{Failure, RetryPolicy};
 
 /// Determines how the relay log recovers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InterruptionKind {
+pub(super) enum InterruptionKind {
     /// The failure's retry policy applies.
     Other,
     /// The source's binlog does not continue the stored events, so the log restarts in a new directory.
@@ -17,7 +17,7 @@ pub enum InterruptionKind {
 
 /// An error that ended the stream into the relay log.
 #[derive(Debug)]
-pub struct Interruption {
+pub(super) struct Interruption {
     pub kind: InterruptionKind,
     pub failure: Failure,
 }
@@ -30,7 +30,7 @@ impl From<Failure> for Interruption {
 
 impl Interruption {
     /// Creates the error for a source whose binlog does not continue the stored events.
-    pub fn diverged(cause: impl std::fmt::Display) -> Self {
+    pub(super) fn diverged(cause: impl std::fmt::Display) -> Self {
         let failure = Failure::new(
             Code::RelayRead,
             "cannot resume the relay log: the source's binlog no longer contains the relay log's last event",
@@ -44,7 +44,7 @@ impl Interruption {
     }
 
     /// Classifies an error of the relay log's storage and counts it in `metrics`.
-    pub fn from_relay_error(error: &RelayError, metrics: &SourceRelayMetrics) -> Self {
+    pub(super) fn from_relay_error(error: &RelayError, metrics: &SourceRelayMetrics) -> Self {
         let (kind, code, summary) = match error {
             RelayError::Diverged(_) => return Self::diverged(error),
             RelayError::NewerFormat { .. } => {

@@ -12,6 +12,6 @@ mod shared_writer;
 mod start_position;
 mod watch;
 
-pub use actor::RelayActor;
-pub use desired::DesiredRelay;
-pub use retention::purge_on_request;
+pub(crate) use actor::RelayActor;
+pub(crate) use desired::DesiredRelay;
+pub(crate) use retention::purge_on_request;

@@ -49,7 +49,10 @@ fn needed_positions(process: &Process, source_id: &str) -> Result<Vec<StartAt>, 
 }
 
 /// Handles `purge-relay`: deletes the relay log files before the requested one that no subtask needs.
-pub async fn purge_on_request(process: &Process, order: &PurgeRelayOrder) -> Result<PurgeSummary, Failure> {
+pub(crate) async fn purge_on_request(
+    process: &Process,
+    order: &PurgeRelayOrder,
+) -> Result<PurgeSummary, Failure> {
     let source = &order.source_id;
     let log = process.statuses.relay(source).and_then(|relay| relay.log()).ok_or_else(|| {
         Failure::new(
@@ -74,7 +77,7 @@ pub async fn purge_on_request(process: &Process, order: &PurgeRelayOrder) -> Res
 
 /// Periodically deletes relay log files that no subtask needs, if they have expired or the disk is low on
 /// space. Also deletes the expired logs of sources that have left this worker. Never returns.
-pub async fn purge_periodically(
+pub(super) async fn purge_periodically(
     process: &Process,
     source_id: &str,
     status: &RelayStatus,

@@ -14,14 +14,14 @@ use super::interruption::Interruption;
 /// A handle to the relay log's only writer. A started operation runs to completion even if its caller is
 /// cancelled, and later operations wait for it.
 #[derive(Clone)]
-pub struct SharedWriter {
+pub(super) struct SharedWriter {
     /// `None` after [`Self::close`].
     writer: Arc<Mutex<Option<RelayWriter>>>,
     metrics: Arc<SourceRelayMetrics>,
 }
 
 /// The result of [`SharedWriter::write`].
-pub struct WrittenEvents {
+pub(super) struct WrittenEvents {
     /// Whether the stream is confirmed to continue the stored events.
     pub is_verified: bool,
     pub heartbeats: usize,
@@ -29,7 +29,7 @@ pub struct WrittenEvents {
 
 impl SharedWriter {
     /// Opens the writer at the end of the events that are stored for `server`.
-    pub async fn open(
+    pub(super) async fn open(
         log: Arc<RelayLog>,
         server: String,
         uuid: String,
@@ -41,7 +41,7 @@ impl SharedWriter {
     }
 
     /// Runs `work` on a blocking thread with exclusive access to the writer. Fails if the writer is closed.
-    pub async fn with<T: Send + 'static>(
+    pub(super) async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut RelayWriter) -> T + Send + 'static,
     ) -> Result<T, Interruption> {
@@ -54,7 +54,7 @@ impl SharedWriter {
 
     /// Waits for a write in progress, updates `relay.meta`, and rejects all later work. That includes a write that was
     /// cancelled before its thread started, which would otherwise tell readers that the log still grows.
-    pub async fn close(self) -> Result<(), Interruption> {
+    pub(super) async fn close(self) -> Result<(), Interruption> {
         let writer = Arc::clone(&self.writer);
         let take = move || writer.lock().take();
         let written = blocking(move || take().map_or(Ok(()), |mut writer| writer.write_meta())).await?;
@@ -62,7 +62,7 @@ impl SharedWriter {
     }
 
     /// Writes events, or parts of them, durably.
-    pub async fn write(&self, parts: Vec<Bytes>) -> Result<WrittenEvents, Interruption> {
+    pub(super) async fn write(&self, parts: Vec<Bytes>) -> Result<WrittenEvents, Interruption> {
         let metrics = Arc::clone(&self.metrics);
         let written = self.with(move |writer| {
             let began = Instant::now();

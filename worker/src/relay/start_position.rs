@@ -25,7 +25,7 @@ const FIND_FILE_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs
 
 /// Returns the start of the oldest existing binlog file that a subtask needs. Falls back to the configured
 /// relay start, and then to the source's newest file.
-pub async fn choose_start_position(
+pub(super) async fn choose_start_position(
     process: &Process,
     source_id: &str,
     source: &Arc<SourceConfig>,

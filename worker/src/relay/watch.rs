@@ -15,7 +15,7 @@ const MAX_STALLED_POLLS: u32 = 5;
 
 /// Publishes the source's binlog position until the stream stalls or the position moves backwards, and then
 /// returns an error. A dump thread can keep reading a file after the binlog was reset.
-pub async fn watch_source(
+pub(super) async fn watch_source(
     source: &Arc<SourceConfig>,
     status: &RelayStatus,
     metrics: &SourceRelayMetrics,

@@ -20,7 +20,7 @@ use crate::{binding::SourceManager, server};
 /// How long a graceful shutdown waits for the subtasks to drain.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The hard limit for a graceful shutdown, even if a step hangs. It exceeds the sum of the steps' timeouts.
-pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a stopping worker stays available to a new leader. This time is a part of [`DRAIN_TIMEOUT`].
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the final report may take to reach the leader.
@@ -29,7 +29,7 @@ const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const AUTHORITY_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Opens the data directory and the port, and runs the worker until `stop` is cancelled.
-pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Result<()> {
+pub(super) async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Result<()> {
     let security =
         Security::for_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
     let authority = AuthorityStore::open(&settings.data_dir)

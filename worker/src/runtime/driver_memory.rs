@@ -14,7 +14,7 @@ const BUFFER_CAP_BYTES: &str = "0";
 ///
 /// # Errors
 /// Fails if the program cannot be executed. The driver then uses its default limit.
-pub fn limit_driver_memory() -> io::Result<()> {
+pub(super) fn limit_driver_memory() -> io::Result<()> {
     if env::var_os(BUFFER_CAP_VARIABLE).is_some() {
         return Ok(());
     }

@@ -14,7 +14,7 @@ use super::registration::{known_masters, leads_cluster};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until no source is bound to this worker, or until no master is running. The caller bounds the wait.
-pub async fn wait_for_handover(process: &Process) {
+pub(super) async fn wait_for_handover(process: &Process) {
     if process.assignments().borrow().iter().all(|assignment| assignment.sources.is_empty()) {
         return;
     }

@@ -27,14 +27,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
      registration of worker {name:?}: {answer}, Workaround: Check that no other worker uses this worker's \
      name or advertise-addr."
 )]
-pub struct RegistrationRejected {
+pub(super) struct RegistrationRejected {
     name: String,
     answer: String,
 }
 
 /// Registers the worker, and again whenever the leader is silent: the worker may have been removed (`offline-member`)
 /// during a partition, or its cluster may have been recovered. Returns only if the worker is rejected.
-pub async fn stay_registered(process: &Arc<Process>) -> Result<(), RegistrationRejected> {
+pub(super) async fn stay_registered(process: &Arc<Process>) -> Result<(), RegistrationRejected> {
     loop {
         let mut failures = 0;
         let mut attempt_start = Instant::now();
@@ -54,7 +54,7 @@ pub async fn stay_registered(process: &Arc<Process>) -> Result<(), RegistrationR
 }
 
 /// Returns the masters in `join`, and those that the last leader has named.
-pub fn known_masters(process: &Process) -> Vec<String> {
+pub(super) fn known_masters(process: &Process) -> Vec<String> {
     let mut addresses = process.settings.join.clone();
     addresses.extend(
         process.authority.masters().into_iter().filter(|master| !process.settings.join.contains(master)),
@@ -99,7 +99,7 @@ async fn try_register(process: &Process, failures: u32) -> Result<bool, Registra
     Ok(false)
 }
 
-pub fn leads_cluster(status: &GetMasterStatusResponse, cluster_id: &str) -> bool {
+pub(super) fn leads_cluster(status: &GetMasterStatusResponse, cluster_id: &str) -> bool {
     status.cluster_id == cluster_id && status.has_leader && !status.retired
 }
 

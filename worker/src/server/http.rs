@@ -12,7 +12,7 @@ use dm_worker_core::context::Process;
 use serde_json::json;
 
 /// Returns the worker's HTTP routes.
-pub fn router(process: Arc<Process>) -> Router {
+pub(super) fn router(process: Arc<Process>) -> Router {
     Router::new()
         .route("/metrics", get(metrics))
         .route("/status", get(status))

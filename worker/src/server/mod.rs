@@ -4,4 +4,4 @@ mod serve;
 mod session;
 mod worker_api;
 
-pub use serve::{serve, wait_for_sessions_to_close};
+pub(crate) use serve::{serve, wait_for_sessions_to_close};

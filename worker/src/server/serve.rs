@@ -15,7 +15,7 @@ use super::{http, session::SessionService, worker_api::WorkerService};
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// Serves gRPC and HTTP on `listener` until `process.closed` is cancelled.
-pub async fn serve<L>(process: Arc<Process>, listener: L)
+pub(crate) async fn serve<L>(process: Arc<Process>, listener: L)
 where
     L: Listener,
     L::Addr: Into<Peer>,
@@ -46,7 +46,7 @@ fn required_role(path: &str) -> Role {
 }
 
 /// Waits up to `time_limit` for all gRPC sessions with leaders to send their final report and close.
-pub async fn wait_for_sessions_to_close(process: &Process, time_limit: Duration) {
+pub(crate) async fn wait_for_sessions_to_close(process: &Process, time_limit: Duration) {
     let mut sessions = process.sessions.subscribe();
     // After a timeout, the leader sees a closed stream and a refused connection instead.
     let _ = tokio::time::timeout(time_limit, sessions.wait_for(|open| *open == 0)).await;

@@ -31,12 +31,12 @@ const URGENT_DEBOUNCE: Duration = Duration::from_millis(1);
 /// reconnects.
 const OUTBOX_CAPACITY: usize = 64;
 
-pub struct SessionService {
+pub(super) struct SessionService {
     process: Arc<Process>,
 }
 
 impl SessionService {
-    pub fn new(process: Arc<Process>) -> Self {
+    pub(super) fn new(process: Arc<Process>) -> Self {
         Self { process }
     }
 }

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, async_trait};
 const BINLOG_END_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A read-only service. Commands go to the masters.
-pub struct WorkerService {
+pub(super) struct WorkerService {
     pub process: Arc<Process>,
 }
 

@@ -50,7 +50,7 @@ struct RunningAttempt {
 }
 
 /// Runs the attempts of one subtask, one at a time.
-pub struct SubtaskActor {
+pub(crate) struct SubtaskActor {
     process: Arc<Process>,
     source_id: String,
     task: String,
@@ -65,7 +65,7 @@ pub struct SubtaskActor {
 }
 
 impl SubtaskActor {
-    pub fn new(
+    pub(crate) fn new(
         process: Arc<Process>,
         source_id: &str,
         task: &str,
@@ -90,7 +90,7 @@ impl SubtaskActor {
 
     /// Reconciles until the task is stopped, the desired state is withdrawn or the process shuts down, and
     /// then releases the subtask.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let diffs = supervise_diffs(
             self.source_id.clone(),
             Arc::clone(&self.status),

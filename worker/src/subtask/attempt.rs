@@ -41,7 +41,7 @@ use super::{
 use crate::advice;
 
 /// The inputs of one attempt.
-pub struct Attempt {
+pub(super) struct Attempt {
     pub process: Arc<Process>,
     pub source_id: String,
     pub task: String,
@@ -58,7 +58,7 @@ pub struct Attempt {
 }
 
 /// The parsed configuration files of an attempt.
-pub struct Configs {
+pub(super) struct Configs {
     pub source: Arc<SourceConfig>,
     pub task: TaskConfig,
     pub subtask: Arc<SubtaskConfig>,
@@ -82,7 +82,7 @@ impl SelectedUnit {
 
 impl Attempt {
     /// Runs the units until the work is finished, drained or failed.
-    pub async fn run(self) -> Result<UnitEnd, Failure> {
+    pub(super) async fn run(self) -> Result<UnitEnd, Failure> {
         match Box::pin(self.run_units()).await {
             Err(failure) if failure.repair.is_some() => {
                 let Configs { source, subtask, .. } = self.parse_configs()?;
@@ -299,7 +299,7 @@ impl Attempt {
     }
 
     /// Takes over the target to show or change a stored table definition. No unit may be running.
-    pub async fn handle_definition_request(
+    pub(super) async fn handle_definition_request(
         self,
         request: DefinitionRequest,
     ) -> Result<DefinitionResponse, Failure> {
@@ -312,7 +312,7 @@ impl Attempt {
     }
 
     /// Finds the tables that a reload would empty. It only reads, so a unit may be running.
-    pub async fn plan_reload(
+    pub(super) async fn plan_reload(
         &self,
         request: &DefinitionRequest,
     ) -> Result<(SubtaskContext, Reload), Failure> {
@@ -322,7 +322,11 @@ impl Attempt {
     }
 
     /// Takes over the target to record a reload, which the next attempt executes. No unit may be running.
-    pub async fn record_reload(&self, context: &SubtaskContext, reload: &Reload) -> Result<(), Failure> {
+    pub(super) async fn record_reload(
+        &self,
+        context: &SubtaskContext,
+        reload: &Reload,
+    ) -> Result<(), Failure> {
         let (attachment, resume) = self.take_over_main_stream(context).await?;
         let recorded = reload.record(context, &attachment, &resume).await;
         if recorded.is_ok() {

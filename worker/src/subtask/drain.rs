@@ -15,7 +15,10 @@ use dm_worker_db::failure::Failure;
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// Returns `request` when the running attempt has applied its position. Never returns without a request.
-pub async fn wait_until_applied(status: &SubtaskStatus, request: Option<DrainRequest>) -> DrainRequest {
+pub(super) async fn wait_until_applied(
+    status: &SubtaskStatus,
+    request: Option<DrainRequest>,
+) -> DrainRequest {
     let Some(request) = request else { return std::future::pending().await };
     let Some(end) = &request.position else { return std::future::pending().await };
 
@@ -42,7 +45,7 @@ pub async fn wait_until_applied(status: &SubtaskStatus, request: Option<DrainReq
 }
 
 /// Returns the failure of a subtask whose target has the seal of a switch that these masters do not know.
-pub fn sealed_failure(SubtaskConfig { meta_schema, task, source_id, .. }: &SubtaskConfig) -> Failure {
+pub(super) fn sealed_failure(SubtaskConfig { meta_schema, task, source_id, .. }: &SubtaskConfig) -> Failure {
     let message = format!(
         "task {task} has been switched according to its checkpoint, so the application may be writing to the target"
     );

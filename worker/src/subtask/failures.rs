@@ -13,7 +13,7 @@ const HEALTHY_RUN_TIME: Duration = Duration::from_secs(60);
 
 /// The condition for the next attempt.
 #[derive(Debug, Clone, PartialEq)]
-pub enum RetryCondition {
+pub(super) enum RetryCondition {
     /// The backoff ends at this time.
     Time(Instant),
     /// The operator resumes the task, or the configuration differs from this one.
@@ -27,7 +27,7 @@ pub enum RetryCondition {
 impl RetryCondition {
     /// Returns whether the condition is met. It never is for `Confirmation`, which the actor awaits
     /// separately.
-    pub fn is_met(&self, desired: &DesiredSubtask, now: Instant) -> bool {
+    pub(super) fn is_met(&self, desired: &DesiredSubtask, now: Instant) -> bool {
         match self {
             Self::Time(at) => now >= *at,
             Self::Resume(previous) => {
@@ -41,7 +41,7 @@ impl RetryCondition {
 
 /// Counts consecutive failures.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct FailureHistory {
+pub(super) struct FailureHistory {
     last: Option<Failure>,
     identical: u32,
     backoff: Backoff,
@@ -49,12 +49,12 @@ pub struct FailureHistory {
 
 impl FailureHistory {
     /// Returns whether a failure has been recorded.
-    pub fn any(&self) -> bool {
+    pub(super) fn any(&self) -> bool {
         self.last.is_some()
     }
 
     /// Records a failure. Returns the condition for the retry and the stage to report until then.
-    pub fn add(
+    pub(super) fn add(
         &mut self,
         failure: &Failure,
         ran_for: Duration,

@@ -20,7 +20,7 @@ const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks the target for triggers and events, and returns the watch that repeats the guards while the unit
 /// runs. Returns `None` in a simulation, whose servers have no catalog.
-pub async fn start_watch(
+pub(super) async fn start_watch(
     context: &SubtaskContext,
     replicates_binlog: bool,
 ) -> Result<Option<GuardWatch<'_>>, Failure> {
@@ -36,7 +36,7 @@ pub async fn start_watch(
 /// Runs a unit, and checks the guards during the run and once after it. If a guard finds a hazard, drains the
 /// unit and returns the hazard as the error. While a sync unit runs, keeps the views, routines and accounts current,
 /// heals tables and verifies them in the background.
-pub async fn run_with_guards(
+pub(super) async fn run_with_guards(
     context: &SubtaskContext,
     mut watch: GuardWatch<'_>,
     mut running: impl Future<Output = Result<UnitEnd, Failure>> + Unpin,

@@ -9,4 +9,4 @@ mod server_settings;
 mod state;
 mod takeovers;
 
-pub use actor::SubtaskActor;
+pub(crate) use actor::SubtaskActor;

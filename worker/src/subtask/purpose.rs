@@ -4,7 +4,7 @@ use dm_worker_core::desired::DesiredSubtask;
 use dm_worker_db::failure::RetryPolicy;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub(super) enum Purpose {
     /// Run the load and sync units.
     Units,
     /// Only take over the target, so that no previous worker or attempt can write.
@@ -15,7 +15,7 @@ impl Purpose {
     /// Returns the kind of attempt that `desired` requires, or `None` if nothing needs to run. `taken_over`
     /// is the epoch of this worker's last takeover, and `unsettled` means that its commits may still be in
     /// flight.
-    pub fn required_for(desired: &DesiredSubtask, taken_over: u64, unsettled: bool) -> Option<Self> {
+    pub(super) fn required_for(desired: &DesiredSubtask, taken_over: u64, unsettled: bool) -> Option<Self> {
         let runs_diff = desired.diff.as_ref().is_some_and(|diff| !diff.stopped);
         match desired.stage {
             // The subtask's last writer has drained, and its source may be shut down. A diff needs the takeover.
@@ -32,7 +32,7 @@ impl Purpose {
 
     /// Adjusts a failure's retry `policy` for this kind of attempt. The fencing of a stopping task never
     /// waits for the operator, and units do not retry forever if automatic resume is disabled.
-    pub fn adjust_retry_policy(
+    pub(super) fn adjust_retry_policy(
         self,
         policy: RetryPolicy,
         is_stopping: bool,

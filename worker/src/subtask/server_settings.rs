@@ -13,7 +13,7 @@ const SERVER_SETTINGS: &str = "server_settings";
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reports the wrong settings as findings until they are corrected.
-pub async fn report_server_settings(context: &SubtaskContext) {
+pub(super) async fn report_server_settings(context: &SubtaskContext) {
     loop {
         match find_wrong_settings(context).await {
             Ok(findings) => {

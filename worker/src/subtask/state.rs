@@ -13,7 +13,7 @@ use super::{
 
 /// The state of a subtask on this worker. `A` is the handle of a running attempt.
 #[derive(Debug, PartialEq)]
-pub enum State<A> {
+pub(super) enum State<A> {
     /// No attempt has been made for the desired state.
     New,
     /// Nothing has to run.
@@ -30,7 +30,7 @@ pub enum State<A> {
 
 /// The parameters of an attempt.
 #[derive(Debug, Clone, PartialEq)]
-pub struct AttemptPlan {
+pub(super) struct AttemptPlan {
     pub purpose: Purpose,
     pub desired: DesiredSubtask,
     /// The failures of the preceding attempts.
@@ -40,7 +40,7 @@ pub struct AttemptPlan {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Waiting {
+pub(super) struct Waiting {
     purpose: Purpose,
     failures: FailureHistory,
     pub until: RetryCondition,
@@ -51,7 +51,12 @@ pub struct Waiting {
 impl<A> State<A> {
     /// Plans the next attempt. Returns `None` if one is running, the retry condition is not met, or the work
     /// is finished.
-    pub fn plan(&self, desired: &DesiredSubtask, purpose: Purpose, now: Instant) -> Option<AttemptPlan> {
+    pub(super) fn plan(
+        &self,
+        desired: &DesiredSubtask,
+        purpose: Purpose,
+        now: Instant,
+    ) -> Option<AttemptPlan> {
         let is_stopping = desired.stage == Stage::Stopped;
         let failures = match self {
             Self::New | Self::Paused => FailureHistory::default(),
@@ -97,7 +102,7 @@ impl<A> State<A> {
     }
 
     /// Enters the paused state, but remembers if the subtask has finished.
-    pub fn pause(&mut self) {
+    pub(super) fn pause(&mut self) {
         match self {
             Self::Finished { paused, .. } => *paused = true,
             state => *state = Self::Paused,
@@ -107,13 +112,13 @@ impl<A> State<A> {
 
 impl AttemptPlan {
     /// Returns whether the attempt can continue unchanged under a new desired state and purpose.
-    pub fn is_valid_for(&self, desired: &DesiredSubtask, purpose: Option<Purpose>) -> bool {
+    pub(super) fn is_valid_for(&self, desired: &DesiredSubtask, purpose: Option<Purpose>) -> bool {
         purpose == Some(self.purpose) && desired.allows_same_attempt(&self.desired)
     }
 
     /// Returns the waiting state after this attempt has failed. Returns `None` to give up, if the task is
     /// being stopped and its target cannot be taken over.
-    pub fn after_failure(
+    pub(super) fn after_failure(
         mut self,
         failure: &Failure,
         ran_for: Duration,
@@ -141,7 +146,7 @@ impl AttemptPlan {
 
 impl Waiting {
     /// Returns whether the subtask is reported as paused but retries automatically.
-    pub fn resumes_automatically(&self) -> bool {
+    pub(super) fn resumes_automatically(&self) -> bool {
         self.stage == Stage::Paused && matches!(self.until, RetryCondition::Time(_))
     }
 }

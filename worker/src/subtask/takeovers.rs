@@ -31,12 +31,12 @@ struct LastTakeover {
 
 /// The takeovers of a subtask. The actor owns the history, and each attempt adds to it.
 #[derive(Default)]
-pub struct TakeoverHistory(Mutex<State>);
+pub(super) struct TakeoverHistory(Mutex<State>);
 
 impl TakeoverHistory {
     /// Records a successful takeover, which has fenced all previous workers and attempts. Clears any record
     /// that another cluster had taken over.
-    pub fn add(&self, spec: TargetSpec, attachment: &Attachment) {
+    pub(super) fn add(&self, spec: TargetSpec, attachment: &Attachment) {
         let mut state = self.lock();
         state.epoch = state.epoch.max(spec.epoch);
         state.lost_to = None;
@@ -44,18 +44,18 @@ impl TakeoverHistory {
     }
 
     /// Returns the record of the commits that the target has acknowledged to this process.
-    pub fn witness(&self) -> CommitWitness {
+    pub(super) fn witness(&self) -> CommitWitness {
         self.lock().witness.clone()
     }
 
     /// Returns the highest epoch in which this process has taken over, or 0.
-    pub fn epoch(&self) -> u64 {
+    pub(super) fn epoch(&self) -> u64 {
         self.lock().epoch
     }
 
     /// Returns the parameters of the last takeover if its connections were not closed gracefully. A commit
     /// may then still be in flight, and another takeover must fence it.
-    pub fn unsettled(&self) -> Option<TargetSpec> {
+    pub(super) fn unsettled(&self) -> Option<TargetSpec> {
         let state = self.lock();
         let last = state.last.as_ref().filter(|last| !last.closed_gracefully.load(Ordering::Acquire));
         last.map(|last| last.spec.clone())
@@ -63,13 +63,13 @@ impl TakeoverHistory {
 
     /// Records that no further fencing is needed, because nothing was sent since the last takeover or the
     /// worker has given up.
-    pub fn settle(&self) {
+    pub(super) fn settle(&self) {
         self.lock().last = None;
     }
 
     /// Records that another cluster has taken over the target, so this worker has nothing left to fence. Only
     /// a resume after `resume_serial` permits taking the target back.
-    pub fn record_lost_to(&self, cluster: &str, resume_serial: u64) {
+    pub(super) fn record_lost_to(&self, cluster: &str, resume_serial: u64) {
         let mut state = self.lock();
         state.lost_to = Some(LostTarget { cluster: cluster.to_owned(), resume_serial });
         // That takeover has fenced every commit in flight.
@@ -79,7 +79,7 @@ impl TakeoverHistory {
     /// Returns the cluster from which the target may be taken back, if the operator has resumed the task
     /// since it was lost. Retries and restarts do not count, or two clusters would keep taking the target
     /// from each other.
-    pub fn reclaimable_cluster(&self, resume_serial: u64) -> Option<String> {
+    pub(super) fn reclaimable_cluster(&self, resume_serial: u64) -> Option<String> {
         let state = self.lock();
         let lost = state.lost_to.as_ref()?;
         if resume_serial > lost.resume_serial { Some(lost.cluster.clone()) } else { None }

@@ -30,7 +30,7 @@ struct RunningTableEvents {
 
 /// Owns the open batch and the table definitions of one attempt, and passes changed definitions on to the
 /// checkpoint and the masters.
-pub struct ApplyState<'a> {
+pub(crate) struct ApplyState<'a> {
     context: &'a SubtaskContext,
     target: SyncTarget<'a>,
     checkpoint: &'a CheckpointWriter<'a>,
@@ -47,7 +47,7 @@ pub struct ApplyState<'a> {
 }
 
 impl<'a> ApplyState<'a> {
-    pub fn new(
+    pub(crate) fn new(
         context: &'a SubtaskContext,
         target: SyncTarget<'a>,
         checkpoint: &'a CheckpointWriter<'a>,
@@ -68,39 +68,39 @@ impl<'a> ApplyState<'a> {
         }
     }
 
-    pub fn target(&self) -> SyncTarget<'a> {
+    pub(crate) fn target(&self) -> SyncTarget<'a> {
         self.target
     }
 
     /// Returns the source's table definitions at the current binlog position, with the task's rules.
-    pub fn catalog(&self) -> &SchemaTracker {
+    pub(crate) fn catalog(&self) -> &SchemaTracker {
         &self.tables.tracker
     }
 
-    pub fn tables_mut(&mut self) -> &mut TableRegistry {
+    pub(crate) fn tables_mut(&mut self) -> &mut TableRegistry {
         &mut self.tables
     }
 
-    pub fn into_tables(self) -> TableRegistry {
+    pub(crate) fn into_tables(self) -> TableRegistry {
         self.tables
     }
 
-    pub fn batcher_mut(&mut self) -> &mut Batcher<'a> {
+    pub(crate) fn batcher_mut(&mut self) -> &mut Batcher<'a> {
         &mut self.batcher
     }
 
     /// Returns whether transactions have been collected but not yet submitted to the target.
-    pub fn has_open_batch(&self) -> bool {
+    pub(crate) fn has_open_batch(&self) -> bool {
         !self.batcher.is_empty()
     }
 
     /// Submits the open batch to the target without waiting for its commit.
-    pub async fn flush(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn flush(&mut self) -> Result<(), Failure> {
         self.batcher.flush().await
     }
 
     /// Submits the open batch and waits until the target has applied every batch.
-    pub async fn drain(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn drain(&mut self) -> Result<(), Failure> {
         self.batcher.flush().await?;
         let _wait = if self.has_concurrent_ddl() { Some(self.begin_ddl_wait()) } else { None };
         self.target.drain().await
@@ -111,19 +111,19 @@ impl<'a> ApplyState<'a> {
     }
 
     /// Submits the open batch and waits until the target has applied every change to one table.
-    pub async fn drain_table(&mut self, table_id: u64) -> Result<(), Failure> {
+    pub(crate) async fn drain_table(&mut self, table_id: u64) -> Result<(), Failure> {
         self.batcher.flush().await?;
         self.target.drain_tables(&[table_id]).await
     }
 
     /// Returns whether a concurrent DDL statement has started whose new definitions are not in effect yet.
-    pub fn has_concurrent_ddl(&self) -> bool {
+    pub(crate) fn has_concurrent_ddl(&self) -> bool {
         self.tables.has_running_ddl()
     }
 
     /// Waits for the concurrent DDL statement, if there is one, and puts its new definitions into effect. The open
     /// batch is submitted first, so that it does not have to wait.
-    pub async fn wait_for_concurrent_ddl(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn wait_for_concurrent_ddl(&mut self) -> Result<(), Failure> {
         if self.has_concurrent_ddl() {
             self.batcher.flush().await?;
             let _wait = self.begin_ddl_wait();
@@ -134,7 +134,7 @@ impl<'a> ApplyState<'a> {
     }
 
     /// Puts the new definitions of the concurrent DDL statement into effect if the target has finished it.
-    pub async fn poll_concurrent_ddl(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn poll_concurrent_ddl(&mut self) -> Result<(), Failure> {
         if !self.has_concurrent_ddl() || self.target.is_ddl_running() {
             return Ok(());
         }
@@ -146,7 +146,7 @@ impl<'a> ApplyState<'a> {
 
     /// Writes a checkpoint with the definitions from before and after a DDL statement. After a crash, the executed
     /// set decides which of the two are valid.
-    pub async fn record_ddl_intent(&mut self, pending: &PendingDdl) -> Result<(), Failure> {
+    pub(crate) async fn record_ddl_intent(&mut self, pending: &PendingDdl) -> Result<(), Failure> {
         let mut stored = self.tables.to_stored();
         stored.pending = Some(pending.clone());
         self.checkpoint.store_definitions(stored).await;
@@ -154,7 +154,7 @@ impl<'a> ApplyState<'a> {
     }
 
     /// Marks the changes that others have made to the tables of `steps`, before the steps hide them.
-    pub async fn begin_alteration(&mut self, steps: &[DdlStep]) -> Result<(), Failure> {
+    pub(crate) async fn begin_alteration(&mut self, steps: &[DdlStep]) -> Result<(), Failure> {
         // The result of an operator's statement is the user's work, which the next comparison then finds.
         if steps.iter().any(|step| is_operator_step(step.ordinal)) {
             return Ok(());
@@ -187,12 +187,12 @@ impl<'a> ApplyState<'a> {
     }
 
     /// Records the definitions that the steps of [`Self::begin_alteration`] have left.
-    pub async fn finish_alteration(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn finish_alteration(&mut self) -> Result<(), Failure> {
         Box::pin(std::mem::take(&mut self.alteration).finish(self.context)).await
     }
 
     /// Stores what the next DDL statement does to the rows of target tables. [`Self::finish_ddl`] completes the record.
-    pub async fn begin_table_events(&mut self, events: &[TableEvent]) -> Result<(), Failure> {
+    pub(crate) async fn begin_table_events(&mut self, events: &[TableEvent]) -> Result<(), Failure> {
         if !events.is_empty() {
             let effects = verification::begin_events(self.context, events).await?;
             self.table_events = Some(RunningTableEvents { events: events.to_vec(), effects });
@@ -202,7 +202,7 @@ impl<'a> ApplyState<'a> {
 
     /// Stages the definitions after a DDL statement for the next checkpoint, and reports the statement as
     /// finished, so that other shards may run their DDL.
-    pub async fn finish_ddl(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn finish_ddl(&mut self) -> Result<(), Failure> {
         if let Some(RunningTableEvents { events, effects }) = self.table_events.take() {
             verification::finish_events(&self.context.status, effects);
             self.tables.forget_removed_targets(&events);
@@ -224,7 +224,7 @@ impl<'a> ApplyState<'a> {
 
     /// Adds the table list and the definitions to the next checkpoint if they have changed. Returns whether the
     /// definitions have changed.
-    pub async fn stage_changed_definitions(&mut self) -> bool {
+    pub(crate) async fn stage_changed_definitions(&mut self) -> bool {
         self.stage_changed_table_list().await;
         let Some(definitions) = self.tables.take_changed() else { return false };
         self.checkpoint.store_definitions(definitions).await;
@@ -232,19 +232,19 @@ impl<'a> ApplyState<'a> {
     }
 
     /// Adds the table list, which the task's other sources read, to the next checkpoint if it has changed.
-    pub async fn stage_changed_table_list(&mut self) {
+    pub(crate) async fn stage_changed_table_list(&mut self) {
         if let Some(names) = self.tables.tracker.listed.take_changed() {
             self.checkpoint.store_listed(names).await;
         }
     }
 
     /// Reports this source's shards to the masters, with the DDL statement that blocks the stream, if any.
-    pub fn publish_shards(&mut self, ddl: Option<ShardDdl>) -> Result<(), Failure> {
+    pub(crate) fn publish_shards(&mut self, ddl: Option<ShardDdl>) -> Result<(), Failure> {
         self.shards.publish(&self.tables.tracker, ddl)
     }
 
     /// Reports the shards again once the stream has reached the position at which their definitions were read.
-    pub fn refresh_shard_report(&mut self) -> Result<(), Failure> {
+    pub(crate) fn refresh_shard_report(&mut self) -> Result<(), Failure> {
         if !self.shards.is_outdated() || self.has_concurrent_ddl() {
             return Ok(());
         }

@@ -10,7 +10,7 @@ use dm_worker_db::failure::Failure;
 
 /// Returns a table's stored definition as a CREATE TABLE statement on one line. The original text is used
 /// unless the table has changed since.
-pub fn format_stored_definition(stored: &StoredTables, name: &TableName) -> Result<String, Failure> {
+pub(crate) fn format_stored_definition(stored: &StoredTables, name: &TableName) -> Result<String, Failure> {
     let Some(table) = stored.tables.iter().find(|t| t.name() == *name) else {
         return Err(Failure::new(
             Code::TargetTableMissing,
@@ -36,7 +36,7 @@ pub fn format_stored_definition(stored: &StoredTables, name: &TableName) -> Resu
 
 /// Checks that the user's text is exactly one CREATE TABLE statement for table `name`. Returns the reason if
 /// it is not.
-pub fn check_single_create_table(create: &str, name: &TableName) -> Result<(), String> {
+pub(crate) fn check_single_create_table(create: &str, name: &TableName) -> Result<(), String> {
     let statements = parse(create, SqlMode::default(), &name.schema).map_err(|e| e.to_string())?;
     let Some(statement) = statements.first() else { return Err("the text is empty".to_owned()) };
     match (statement.kind, statement.subject()) {

@@ -29,7 +29,7 @@ struct XaPeriod {
 }
 
 /// Serves the requests of the subtask's [`ApplyGate`](dm_worker_core::context::ApplyGate) during one attempt.
-pub struct HoldPoint<'a> {
+pub(crate) struct HoldPoint<'a> {
     context: &'a SubtaskContext,
     requests: watch::Receiver<Option<Arc<HoldRequest>>>,
     /// The position up to which the source has sent or omitted complete transactions, as of the last idle moment.
@@ -39,31 +39,31 @@ pub struct HoldPoint<'a> {
 }
 
 impl<'a> HoldPoint<'a> {
-    pub fn new(context: &'a SubtaskContext) -> Self {
+    pub(crate) fn new(context: &'a SubtaskContext) -> Self {
         let requests = context.apply_gate.requests();
         Self { context, requests, idle_position: BinlogPosition::default(), recent_xa: VecDeque::new() }
     }
 
     /// Waits until a hold begins, changes or ends.
-    pub async fn changed(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         // The wait cannot fail, because the context owns the sender.
         let _ = self.requests.changed().await;
     }
 
     /// Records that every transaction before `position` has been submitted.
-    pub fn record_idle_position(&mut self, position: &BinlogPosition) {
+    pub(crate) fn record_idle_position(&mut self, position: &BinlogPosition) {
         if *position > self.idle_position {
             self.idle_position.clone_from(position);
         }
     }
 
-    pub fn idle_position(&self) -> &BinlogPosition {
+    pub(crate) fn idle_position(&self) -> &BinlogPosition {
         &self.idle_position
     }
 
     /// Confirms a hold while no event is ready, if the stream has reached the requested snapshot. `position` is the
     /// stream's position, unless it is within a transaction.
-    pub async fn confirm_while_idle(
+    pub(crate) async fn confirm_while_idle(
         &mut self,
         state: &mut ApplyState<'_>,
         position: Option<&BinlogPosition>,
@@ -79,7 +79,7 @@ impl<'a> HoldPoint<'a> {
     }
 
     /// Waits while a hold excludes `next`, the transaction that is about to be applied.
-    pub async fn wait_before(
+    pub(crate) async fn wait_before(
         &mut self,
         next: &Transaction,
         state: &mut ApplyState<'_>,

@@ -12,14 +12,14 @@ use tracing::info;
 const OPERATOR_STEP: u32 = 1 << 30;
 
 /// The pending binlog operators, according to the leader's latest assignment.
-pub struct PendingOperators<'a> {
+pub(crate) struct PendingOperators<'a> {
     context: &'a SubtaskContext,
     desired: watch::Receiver<Option<DesiredSubtask>>,
     list: Arc<[ErrorOperator]>,
 }
 
 impl<'a> PendingOperators<'a> {
-    pub fn new(context: &'a SubtaskContext) -> Self {
+    pub(crate) fn new(context: &'a SubtaskContext) -> Self {
         let mut operators = Self { context, desired: context.desired.clone(), list: Arc::default() };
         operators.reload();
         operators
@@ -36,7 +36,7 @@ impl<'a> PendingOperators<'a> {
 
     /// Returns the new list of binlog operators if the assignment has changed. It is cheap enough to call for
     /// every event.
-    pub fn refresh(&mut self) -> Option<&Arc<[ErrorOperator]>> {
+    pub(crate) fn refresh(&mut self) -> Option<&Arc<[ErrorOperator]>> {
         if !self.desired.has_changed().unwrap_or(false) {
             return None;
         }
@@ -45,7 +45,7 @@ impl<'a> PendingOperators<'a> {
     }
 
     /// Returns the new list if the assignment has changed, and leaves the change for [`Self::refresh`] to report.
-    pub fn peek_changed(&self) -> Option<Arc<[ErrorOperator]>> {
+    pub(crate) fn peek_changed(&self) -> Option<Arc<[ErrorOperator]>> {
         let desired = self.desired.borrow();
         if !desired.has_changed() {
             return None;
@@ -54,12 +54,12 @@ impl<'a> PendingOperators<'a> {
     }
 
     /// Returns the binlog operators as of the last refresh.
-    pub fn list(&self) -> &Arc<[ErrorOperator]> {
+    pub(crate) fn list(&self) -> &Arc<[ErrorOperator]> {
         &self.list
     }
 
     /// Reports to the leader that a binlog operator can be deleted, and logs the reason once.
-    pub fn mark_consumed(&self, operator: &ErrorOperator, reason: &str) {
+    pub(crate) fn mark_consumed(&self, operator: &ErrorOperator, reason: &str) {
         if self.context.status.has_operator_done(operator.id) {
             return;
         }
@@ -73,7 +73,7 @@ impl<'a> PendingOperators<'a> {
 
     /// Consumes the binlog operators whose GTIDs are in the executed set. The source does not send those
     /// transactions again.
-    pub fn consume_executed(&self, executed: &ExecutedSet) {
+    pub(crate) fn consume_executed(&self, executed: &ExecutedSet) {
         for operator in self.list.iter().filter(|o| !o.gtid.is_empty()) {
             if executed.contains_text(&operator.gtid) {
                 self.mark_consumed(operator, "its transaction is applied");
@@ -86,7 +86,7 @@ impl<'a> PendingOperators<'a> {
     ///
     /// Two kinds are kept: the one that has just `matched`, and those at the positions of `unfinished`
     /// transactions, which the next attempt would read again.
-    pub fn consume_passed<'p>(
+    pub(crate) fn consume_passed<'p>(
         &self,
         end: &BinlogPosition,
         matched: Option<&ErrorOperator>,
@@ -104,18 +104,18 @@ impl<'a> PendingOperators<'a> {
 
 /// Returns the step ordinal for the statement with index `number` of a binlog operator. It is greater than
 /// the ordinals of the event's own steps, and differs between binlog operators.
-pub fn operator_step_ordinal(operator: &ErrorOperator, number: usize) -> u32 {
+pub(crate) fn operator_step_ordinal(operator: &ErrorOperator, number: usize) -> u32 {
     let id = u32::try_from(operator.id & 0x3F_FFFF).unwrap_or(0);
     OPERATOR_STEP | (id << 8) | u32::try_from(number.min(255)).unwrap_or(255)
 }
 
 /// Returns whether a step ordinal belongs to a statement of any binlog operator.
-pub fn is_operator_step(ordinal: u32) -> bool {
+pub(crate) fn is_operator_step(ordinal: u32) -> bool {
     ordinal & OPERATOR_STEP != 0
 }
 
 /// Returns whether the step ordinal of a DDL record belongs to a statement of this binlog operator.
-pub fn is_step_of_operator(operator: &ErrorOperator, recorded_ordinal: u32) -> bool {
+pub(crate) fn is_step_of_operator(operator: &ErrorOperator, recorded_ordinal: u32) -> bool {
     recorded_ordinal >> 8 == operator_step_ordinal(operator, 0) >> 8
 }
 

@@ -71,7 +71,7 @@ struct BlockedTransaction {
 }
 
 /// Reads and applies the binlog during one attempt of the sync unit.
-pub struct Pipeline<'a> {
+pub(crate) struct Pipeline<'a> {
     context: &'a SubtaskContext,
     metrics: &'a SubtaskSyncMetrics,
     target: SyncTarget<'a>,
@@ -119,7 +119,7 @@ pub struct Pipeline<'a> {
 }
 
 impl<'a> Pipeline<'a> {
-    pub fn new(
+    pub(crate) fn new(
         context: &'a SubtaskContext,
         metrics: &'a SubtaskSyncMetrics,
         target: SyncTarget<'a>,
@@ -184,7 +184,7 @@ impl<'a> Pipeline<'a> {
 
     /// Applies the binlog until an error occurs, `context.drain` is cancelled or a GTID is out of order. Submits
     /// all earlier transactions to the target before it returns.
-    pub async fn run(
+    pub(crate) async fn run(
         &mut self,
         reader: &mut BinlogReader,
         load: Option<&'a dyn OnlineLoad>,
@@ -245,7 +245,7 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Releases everything but the table definitions.
-    pub fn into_tables(self) -> TableRegistry {
+    pub(crate) fn into_tables(self) -> TableRegistry {
         self.state.into_tables()
     }
 

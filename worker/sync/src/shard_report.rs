@@ -18,7 +18,7 @@ use crate::target::SyncTarget;
 const MAX_FINDINGS: usize = 20;
 
 /// Publishes the definitions of this source's shards in the subtask's status.
-pub struct ShardReporter<'a> {
+pub(crate) struct ShardReporter<'a> {
     context: &'a SubtaskContext,
     target: SyncTarget<'a>,
     /// The position from which all definitions that the last report has withheld are valid. They were read from the
@@ -29,12 +29,12 @@ pub struct ShardReporter<'a> {
 }
 
 impl<'a> ShardReporter<'a> {
-    pub fn new(context: &'a SubtaskContext, target: SyncTarget<'a>) -> Self {
+    pub(crate) fn new(context: &'a SubtaskContext, target: SyncTarget<'a>) -> Self {
         Self { context, target, withheld_until: None, pauses: Vec::new() }
     }
 
     /// Reports all shards, and the DDL statement that blocks the stream. Does nothing unless the task merges shards.
-    pub fn publish(&mut self, catalog: &SchemaTracker, ddl: Option<ShardDdl>) -> Result<(), Failure> {
+    pub(crate) fn publish(&mut self, catalog: &SchemaTracker, ddl: Option<ShardDdl>) -> Result<(), Failure> {
         if !catalog.merges_shards {
             return Ok(());
         }
@@ -51,7 +51,7 @@ impl<'a> ShardReporter<'a> {
     }
 
     /// Returns whether the stream has caught up with the definitions that the last report has withheld.
-    pub fn is_outdated(&self) -> bool {
+    pub(crate) fn is_outdated(&self) -> bool {
         let (_, applied) = self.context.status.sync.positions();
         self.withheld_until.as_ref().is_some_and(|until| applied >= *until)
     }
@@ -147,7 +147,11 @@ fn reported_definition(stored: &StoredTable) -> String {
 
 /// Returns whether a definition was read from the source at a position that the stream has not reached, so
 /// that the next rows may still use an older definition.
-pub fn is_ahead_of_stream(stored: &StoredTable, applied: &BinlogPosition, executed: &ExecutedSet) -> bool {
+pub(crate) fn is_ahead_of_stream(
+    stored: &StoredTable,
+    applied: &BinlogPosition,
+    executed: &ExecutedSet,
+) -> bool {
     let known = BinlogPosition { file: stored.known_file.clone(), pos: stored.known_pos };
     if known.file.is_empty() || *applied >= known {
         return false;

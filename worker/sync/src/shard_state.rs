@@ -4,7 +4,7 @@ use dm_worker_core::checkpoint::StoredTable;
 use dm_worker_db::failure::Failure;
 
 /// Returns the merge state that is stored with a shard's definition, or an empty state.
-pub fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
+pub(crate) fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
     let merge = stored.map(|stored| stored.merge.clone()).unwrap_or_default();
     // An unknown time counts as the most recent one.
     let when = |column: &String| merge.left_when.get(column).copied().unwrap_or(u64::MAX);
@@ -19,7 +19,7 @@ pub fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
 }
 
 /// Replaces the merge state that is stored with a shard's definition.
-pub fn store_merge_state(table: &mut StoredTable, state: ShardMergeState) {
+pub(crate) fn store_merge_state(table: &mut StoredTable, state: ShardMergeState) {
     let merge = &mut table.merge;
     merge.left = state.dropped_columns.keys().cloned().collect();
     merge.loose = state.unreliable_columns;
@@ -30,7 +30,7 @@ pub fn store_merge_state(table: &mut StoredTable, state: ShardMergeState) {
 }
 
 /// Makes a shard that writes to the staging column `staging` write to `column`.
-pub fn end_staging(shard: &mut StoredTable, staging: &str, column: &str) -> Result<(), Failure> {
+pub(crate) fn end_staging(shard: &mut StoredTable, staging: &str, column: &str) -> Result<(), Failure> {
     let mut state = stored_merge_state(Some(shard));
     state.end_staging(staging, column, &shard.model()?);
     store_merge_state(shard, state);

@@ -19,7 +19,7 @@ fn must_not_skip(failure: &Failure) -> bool {
 /// Adds the transaction's position to a failure that its event has caused. Unless [`must_not_skip`] applies,
 /// also adds the commands that skip or replace the transaction to the workaround. Returns other failures,
 /// such as a lost connection, unchanged.
-pub fn with_stop_point(
+pub(crate) fn with_stop_point(
     failure: Failure,
     context: &SubtaskContext,
     at: &BinlogPosition,
@@ -39,7 +39,7 @@ pub fn with_stop_point(
 }
 
 /// Stores the transaction in the failure's stop point, and adds to the workaround what a skip would discard.
-pub fn with_failed_transaction(
+pub(crate) fn with_failed_transaction(
     mut failure: Failure,
     context: &SubtaskContext,
     failed: FailedTransaction,

@@ -11,13 +11,13 @@ use dm_worker_db::failure::Failure;
 
 /// This attempt's connections to the target.
 #[derive(Clone, Copy)]
-pub struct SyncTarget<'a> {
+pub(crate) struct SyncTarget<'a> {
     attachment: &'a Attachment,
     context: &'a SubtaskContext,
 }
 
 impl<'a> SyncTarget<'a> {
-    pub fn new(attachment: &'a Attachment, context: &'a SubtaskContext) -> Self {
+    pub(crate) fn new(attachment: &'a Attachment, context: &'a SubtaskContext) -> Self {
         Self { attachment, context }
     }
 
@@ -27,57 +27,57 @@ impl<'a> SyncTarget<'a> {
     }
 
     /// Returns the set of all transactions that the target has applied.
-    pub fn executed(&self) -> ExecutedSet {
+    pub(crate) fn executed(&self) -> ExecutedSet {
         self.attachment.executed()
     }
 
     /// Returns the applied transactions before the first gap in the executed set.
-    pub fn low_watermark(&self) -> ExecutedSet {
+    pub(crate) fn low_watermark(&self) -> ExecutedSet {
         self.attachment.low_watermark()
     }
 
     /// Sets the encoded replication-loop marker that is written before the DDL of a transaction.
-    pub fn set_ddl_origins(&self, txn: &TxnId, origins: Vec<u8>) {
+    pub(crate) fn set_ddl_origins(&self, txn: &TxnId, origins: Vec<u8>) {
         self.attachment.set_ddl_origins(txn, origins);
     }
 
     /// Returns the maximum size of a request to the target, in bytes.
-    pub fn max_packet(&self) -> usize {
+    pub(crate) fn max_packet(&self) -> usize {
         self.attachment.max_packet()
     }
 
     /// Returns the network latency to the target, by which batches are sized.
-    pub fn distance(&self) -> RoundTripTime {
+    pub(crate) fn distance(&self) -> RoundTripTime {
         self.attachment.round_trip_time()
     }
 
     /// Returns the size up to which a batch may be enlarged at the target's current speed.
-    pub fn rows_per_request(&self) -> u64 {
+    pub(crate) fn rows_per_request(&self) -> u64 {
         self.attachment.rows_per_request()
     }
 
     /// Queues a batch of rows for a lane, without waiting for its commit.
-    pub async fn submit(&self, batch: Batch) -> Result<(), Failure> {
+    pub(crate) async fn submit(&self, batch: Batch) -> Result<(), Failure> {
         self.attachment.submit(batch).await.map_err(|e| self.convert_error(&e))
     }
 
     /// Returns those of `tokens` that a batch in flight has, or `None` if batches may not overlap.
-    pub fn tokens_in_flight(&self, tokens: impl Iterator<Item = u64>) -> Option<Vec<u64>> {
+    pub(crate) fn tokens_in_flight(&self, tokens: impl Iterator<Item = u64>) -> Option<Vec<u64>> {
         self.attachment.tokens_in_flight(tokens)
     }
 
     /// Returns whether a batch with this many row changes should have queries for the read-ahead.
-    pub fn wants_reads(&self, rows: u64) -> bool {
+    pub(crate) fn wants_reads(&self, rows: u64) -> bool {
         self.attachment.wants_reads(rows)
     }
 
     /// Returns the number of row changes whose pages can be read ahead, or `None` if no pages are read ahead.
-    pub fn max_read_ahead_rows(&self) -> Option<u64> {
+    pub(crate) fn max_read_ahead_rows(&self) -> Option<u64> {
         self.attachment.max_read_ahead_rows()
     }
 
     /// Reports that no table is replicated until the target has executed `sql`.
-    pub fn begin_ddl_wait(&self, sql: &str) -> StreamWait<'a> {
+    pub(crate) fn begin_ddl_wait(&self, sql: &str) -> StreamWait<'a> {
         self.context
             .status
             .stall
@@ -85,75 +85,75 @@ impl<'a> SyncTarget<'a> {
     }
 
     /// Waits until a lane has nothing to do.
-    pub async fn wait_for_idle_lane(&self) {
+    pub(crate) async fn wait_for_idle_lane(&self) {
         self.attachment.wait_for_idle_lane().await;
     }
 
     /// Waits until fewer than `batches` batches are queued or being applied.
-    pub async fn wait_for_in_flight_below(&self, batches: u64) {
+    pub(crate) async fn wait_for_in_flight_below(&self, batches: u64) {
         self.attachment.wait_for_in_flight_below(batches).await;
     }
 
     /// Waits until all submitted batches are applied.
-    pub async fn drain(&self) -> Result<(), Failure> {
+    pub(crate) async fn drain(&self) -> Result<(), Failure> {
         self.attachment.drain().await.map_err(|e| self.convert_error(&e))
     }
 
     /// Waits until all submitted batches are applied, but not for a concurrent DDL statement.
-    pub async fn drain_rows(&self) -> Result<(), Failure> {
+    pub(crate) async fn drain_rows(&self) -> Result<(), Failure> {
         self.attachment.wait_for_in_flight_below(1).await;
         self.attachment.failure().map_or(Ok(()), |error| Err(self.convert_error(&error)))
     }
 
     /// Waits until the submitted changes of the tables with these ids are applied.
-    pub async fn drain_tables(&self, tables: &[u64]) -> Result<(), Failure> {
+    pub(crate) async fn drain_tables(&self, tables: &[u64]) -> Result<(), Failure> {
         self.attachment.drain_tables(tables).await.map_err(|e| self.convert_error(&e))
     }
 
     /// Executes a DDL step that blocks the rows of all tables, and waits for it.
-    pub async fn execute_ddl(&self, step: DdlStep) -> Result<(), Failure> {
+    pub(crate) async fn execute_ddl(&self, step: DdlStep) -> Result<(), Failure> {
         let _wait = self.begin_ddl_wait(&String::from_utf8_lossy(&step.sql));
         self.attachment.execute_ddl(step).await.map_err(|e| self.convert_error(&e))
     }
 
     /// Starts a DDL statement during which the rows of other tables continue to be applied.
-    pub async fn start_concurrent_ddl(&self, ddl: ConcurrentDdl) -> Result<(), Failure> {
+    pub(crate) async fn start_concurrent_ddl(&self, ddl: ConcurrentDdl) -> Result<(), Failure> {
         self.attachment.begin_ddl(ddl).await.map_err(|e| self.convert_error(&e))
     }
 
     /// Returns whether the target is still executing a concurrent DDL statement.
-    pub fn is_ddl_running(&self) -> bool {
+    pub(crate) fn is_ddl_running(&self) -> bool {
         self.attachment.has_ddl()
     }
 
     /// Waits until the target has finished the concurrent DDL statement.
-    pub async fn wait_for_ddl(&self) -> Result<(), Failure> {
+    pub(crate) async fn wait_for_ddl(&self) -> Result<(), Failure> {
         self.attachment.wait_for_ddl().await.map_err(|e| self.convert_error(&e))
     }
 
     /// Adds a transaction to the executed set without applying it.
-    pub async fn skip_transaction(&self, txn: &TxnId) -> Result<(), Failure> {
+    pub(crate) async fn skip_transaction(&self, txn: &TxnId) -> Result<(), Failure> {
         self.attachment.skip(txn).await.map_err(|e| self.convert_error(&e))
     }
 
     /// Leaves a gap in the executed set for a transaction that begins at `start` and is applied later.
-    pub fn hold_transaction(&self, txn: &TxnId, start: &BinlogPosition) -> Result<(), Failure> {
+    pub(crate) fn hold_transaction(&self, txn: &TxnId, start: &BinlogPosition) -> Result<(), Failure> {
         self.attachment.mark_hole(txn, start).map_err(|e| self.convert_error(&e))
     }
 
     /// Advances the file position from which the stream would resume, although no transaction ends there.
     /// Returns `false` while an earlier transaction is still in flight.
-    pub fn advance_resume_position(&self, position: &BinlogPosition) -> bool {
+    pub(crate) fn advance_resume_position(&self, position: &BinlogPosition) -> bool {
         self.attachment.advance_position(position)
     }
 
-    pub async fn write_checkpoint(&self, update: CheckpointUpdate) -> Result<(), Failure> {
+    pub(crate) async fn write_checkpoint(&self, update: CheckpointUpdate) -> Result<(), Failure> {
         self.attachment.checkpoint(update).await.map_err(|e| self.convert_error(&e))
     }
 }
 
 /// Appends a position or a statement to a failure's message, so that the message still starts with what has failed.
-pub fn with_detail(mut failure: Failure, detail: &str) -> Failure {
+pub(crate) fn with_detail(mut failure: Failure, detail: &str) -> Failure {
     failure.error.message = format!("{}, {detail}", failure.error.message);
     failure
 }

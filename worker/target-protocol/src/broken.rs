@@ -2,6 +2,7 @@
 
 /// The switches of the test-only feature `broken`. All are off in the product.
 #[derive(Debug, Clone, Copy, Default)]
+#[cfg_attr(not(feature = "broken"), expect(unreachable_pub, reason = "only tests can set the switches"))]
 pub struct Broken {
     /// The fence ignores epoch and attempt.
     pub no_epoch: bool,

@@ -8,7 +8,7 @@ const DISTRICTS: u32 = 10;
 const CUSTOMERS: u32 = 300;
 
 /// Returns the statements that create the tables, with `items` rows of stock in each warehouse.
-pub fn schema(items: u32) -> Vec<String> {
+pub(super) fn schema(items: u32) -> Vec<String> {
     let districts = WAREHOUSES * DISTRICTS;
     let district = format!("i % {WAREHOUSES}, i DIV {WAREHOUSES} % {DISTRICTS}");
     vec![
@@ -42,7 +42,7 @@ pub fn schema(items: u32) -> Vec<String> {
 }
 
 /// Returns a random transaction. `step` is the number of a new order.
-pub fn transaction(step: u32, items: u32, rng: &mut StdRng) -> String {
+pub(super) fn transaction(step: u32, items: u32, rng: &mut StdRng) -> String {
     let w = rng.random_range(0..WAREHOUSES);
     let d = rng.random_range(0..DISTRICTS);
     let c = rng.random_range(0..CUSTOMERS);

@@ -7,7 +7,7 @@ use super::order_entry;
 use crate::bench::table::Goal;
 
 /// The rows of the largest table.
-pub const MAX_ROWS: u32 = 400_000;
+pub(super) const MAX_ROWS: u32 = 400_000;
 
 /// A workload of `dm-chaos bench-workloads`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -29,12 +29,12 @@ pub enum Application {
 }
 
 /// Joins the texts of `numbers` with commas.
-pub fn list(numbers: Range<u32>, text: impl FnMut(u32) -> String) -> String {
+pub(super) fn list(numbers: Range<u32>, text: impl FnMut(u32) -> String) -> String {
     numbers.map(text).collect::<Vec<_>>().join(",")
 }
 
 /// Returns the statements that create a table, and fill it with `values` for each `i` below `rows`.
-pub fn filled_table(name: &str, columns: &str, values: &str, rows: u32) -> String {
+pub(super) fn filled_table(name: &str, columns: &str, values: &str, rows: u32) -> String {
     format!(
         "CREATE TABLE {name} ({columns}); INSERT INTO {name} SELECT {values} FROM numbers WHERE i < {rows}"
     )

@@ -14,7 +14,7 @@ const KILL_GOALS: Goals = [None, Some(5000)];
 const NO_GOALS: Goals = [None, None];
 
 #[derive(Default)]
-pub struct Figures {
+pub(super) struct Figures {
     pub observed_pauses: Vec<Duration>,
     pub reported_pauses: Vec<Duration>,
     pub commands: Vec<Duration>,
@@ -28,7 +28,7 @@ pub struct Figures {
 }
 
 impl Figures {
-    pub fn add_timeline(&mut self, timeline: &[CutoverEvent]) {
+    pub(super) fn add_timeline(&mut self, timeline: &[CutoverEvent]) {
         for (previous, event) in timeline.iter().zip(timeline.iter().skip(1)) {
             let time = Duration::from_millis(event.at_ms.saturating_sub(previous.at_ms));
             // Both directions share a row, and the later sentences contain counts.
@@ -41,7 +41,7 @@ impl Figures {
         }
     }
 
-    pub fn print(&self, Options { tps, tables, triggers, servers, .. }: &Options) {
+    pub(super) fn print(&self, Options { tps, tables, triggers, servers, .. }: &Options) {
         println!("\n{} and {}, {tables} tables, {triggers} triggers", servers.source, servers.target);
         if !self.writing_time.is_zero() {
             let rate = self.writes as f64 / self.writing_time.as_secs_f64();

@@ -13,14 +13,14 @@ use crate::{
     deployment::Deployment,
 };
 
-pub const SCHEMA: &str = "shop";
+pub(super) const SCHEMA: &str = "shop";
 /// A table with a trigger and without writes, so that a lock on it blocks a switch but not replication.
-pub const IDLE_TABLE: &str = "idle";
+pub(super) const IDLE_TABLE: &str = "idle";
 const CONNECTIONS: u32 = 4;
 const RECONNECT_DELAY: Duration = Duration::from_millis(10);
 
 /// Creates the application's account, tables and triggers.
-pub async fn install(server: &Database, options: &Options) -> Result<()> {
+pub(super) async fn install(server: &Database, options: &Options) -> Result<()> {
     let mut statements = vec![
         format!("CREATE DATABASE {SCHEMA}"),
         format!("USE {SCHEMA}"),
@@ -37,7 +37,7 @@ pub async fn install(server: &Database, options: &Options) -> Result<()> {
 }
 
 /// Starts the application on the source.
-pub async fn start(deployment: &Deployment, options: &Options) -> Result<Writers> {
+pub(super) async fn start(deployment: &Deployment, options: &Options) -> Result<Writers> {
     let servers = Side::BOTH.map(|side| side.server(deployment)).map(|s| s.opts_for("app", s.password()));
     let mut writers = Vec::new();
     for number in 0..CONNECTIONS {
@@ -52,7 +52,7 @@ pub async fn start(deployment: &Deployment, options: &Options) -> Result<Writers
 }
 
 /// Fails unless `server` has every acknowledged write.
-pub async fn verify(server: &Database, options: &Options, acknowledged: &[WriteId]) -> Result<()> {
+pub(super) async fn verify(server: &Database, options: &Options, acknowledged: &[WriteId]) -> Result<()> {
     let (mut conn, mut found) = (server.conn().await?, HashSet::new());
     for table in 0..options.tables {
         found.extend(conn.query::<u64, _>(format!("SELECT token FROM {SCHEMA}.t{table}")).await?);

@@ -24,18 +24,18 @@ const WORKER: &str = "w1";
 
 /// The numbers of missing, extra and different rows that were planted in the first table.
 type Damage = [u64; 3];
-pub const NO_DAMAGE: Damage = [0; 3];
+pub(super) const NO_DAMAGE: Damage = [0; 3];
 
 /// Whether the tables have their primary key and secondary index.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Keys {
+pub(super) enum Keys {
     Kept,
     Dropped,
 }
 
 /// The measurements of one `dmctl diff` command.
 #[derive(Clone, Copy)]
-pub struct DiffMeasurement {
+pub(super) struct DiffMeasurement {
     pub time: Duration,
     /// The worker's peak resident memory.
     pub peak_mib: u64,
@@ -44,14 +44,14 @@ pub struct DiffMeasurement {
 }
 
 /// Two servers with the same sysbench tables, and a synced task between them.
-pub struct LoadedTask {
+pub(super) struct LoadedTask {
     migration: Migration,
     tables: Vec<Table>,
 }
 
 impl LoadedTask {
     /// Starts the servers and a cluster, and loads `count` tables of `rows` rows each over direct connections.
-    pub async fn load(options: &Options, count: u32, rows: u32, keys: Keys) -> Result<Self> {
+    pub(super) async fn load(options: &Options, count: u32, rows: u32, keys: Keys) -> Result<Self> {
         let (from, to) = options.servers.pair();
         println!("{from} to {to}: loading {count} tables of {rows} rows");
         let setting = Setting { distance: None, default_servers: options.default_servers };
@@ -108,13 +108,13 @@ impl LoadedTask {
     }
 
     /// Makes the task and the baseline reach the target through `proxy`.
-    pub async fn connect_through(&mut self, proxy: &Proxy) -> Result<()> {
+    pub(super) async fn connect_through(&mut self, proxy: &Proxy) -> Result<()> {
         self.migration.task.target_port = proxy.port();
         self.restart().await
     }
 
     /// Starts a proxy to the target.
-    pub async fn start_proxy(&self) -> Result<Proxy> {
+    pub(super) async fn start_proxy(&self) -> Result<Proxy> {
         let proxy = Proxy::start(self.migration.target.port()).await?;
         // Only connections that are opened after this call get the large window that a distant link needs.
         proxy.set_round_trip(Duration::ZERO);
@@ -122,7 +122,7 @@ impl LoadedTask {
     }
 
     /// Changes the first table's rows that match `condition` on the target. A second call restores them.
-    pub async fn toggle_rows(&self, condition: &str) -> Result<()> {
+    pub(super) async fn toggle_rows(&self, condition: &str) -> Result<()> {
         let name = self.tables.first().context("no table")?.qualified_name();
         let update = format!("UPDATE {name} SET pad = REVERSE(pad) WHERE {condition}");
         self.migration.target.run(&["SET sql_log_bin = 0", &update]).await
@@ -130,14 +130,14 @@ impl LoadedTask {
 
     /// Warms both servers' caches with a diff that must find one changed row, so that a diff that compares
     /// nothing cannot pass.
-    pub async fn warm_up(&self) -> Result<()> {
+    pub(super) async fn warm_up(&self) -> Result<()> {
         self.toggle_rows("id = 1").await?;
         self.measure_diff("warm-up with one changed row", [0, 0, 1]).await?;
         self.toggle_rows("id = 1").await
     }
 
     /// Times the whole `dmctl diff` command. Fails unless it finds exactly `damage`.
-    pub async fn measure_diff(&self, label: &str, damage: Damage) -> Result<DiffMeasurement> {
+    pub(super) async fn measure_diff(&self, label: &str, damage: Damage) -> Result<DiffMeasurement> {
         let cluster = &self.migration.cluster;
         let command = DiffCommand::new(cluster, TIMEOUT)?;
         let pid = cluster.member(WORKER)?.pid()?;
@@ -154,7 +154,7 @@ impl LoadedTask {
     }
 
     /// Times the baseline over the task's link to the target.
-    pub async fn measure_select(&self, label: &str) -> Result<Duration> {
+    pub(super) async fn measure_select(&self, label: &str) -> Result<Duration> {
         let target =
             OptsBuilder::from_opts(self.migration.target.opts()).tcp_port(self.migration.task.target_port);
         let servers = [self.migration.source.opts(), target.into()];

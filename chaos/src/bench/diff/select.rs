@@ -12,11 +12,11 @@ use tokio::task::JoinSet;
 use crate::bench::load::shape::Table;
 
 /// The number of connections to each server, for the baseline and for the diff.
-pub const CONNECTIONS: u32 = 4;
+pub(super) const CONNECTIONS: u32 = 4;
 
 /// Times `SELECT *` of all tables on both servers concurrently, including the time to connect. The tables must be
 /// of one size and their number a multiple of [`CONNECTIONS`], so that all connections stay busy.
-pub async fn time_select_all(servers: [Opts; 2], tables: &[Table]) -> Result<Duration> {
+pub(super) async fn time_select_all(servers: [Opts; 2], tables: &[Table]) -> Result<Duration> {
     let began = Instant::now();
     let mut readers = JoinSet::new();
     for server in servers {

@@ -21,7 +21,7 @@ use crate::bench::setting::Setting;
 
 const TURNS: u32 = 12;
 
-pub async fn run(options: &Options) -> Result<()> {
+pub(super) async fn run(options: &Options) -> Result<()> {
     let (from, to) = options.servers.pair();
     let source = start_source(options).await?;
     let target = Database::start(to, Setting::default().server(to, "1G")).await?;

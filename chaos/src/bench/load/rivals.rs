@@ -28,7 +28,7 @@ pub enum Rival {
 }
 
 /// The inputs of one copy by another tool.
-pub struct RivalCopy<'a> {
+pub(super) struct RivalCopy<'a> {
     pub source: &'a Database,
     pub target: &'a Database,
     /// The port of the target, or of the proxy in front of it.
@@ -40,7 +40,7 @@ pub struct RivalCopy<'a> {
 
 impl RivalCopy<'_> {
     /// Exports the input files if `rival` needs them. This step is not timed.
-    pub async fn prepare(&self, rival: Rival) -> Result<()> {
+    pub(super) async fn prepare(&self, rival: Rival) -> Result<()> {
         for (table, from, file) in self.files().filter(|_| rival == Rival::PreparedFiles) {
             let sql = format!(
                 "SELECT * FROM {} WHERE id > {from} AND id <= {}",
@@ -57,7 +57,7 @@ impl RivalCopy<'_> {
     }
 
     /// Copies all tables with `rival`.
-    pub async fn run(&self, rival: Rival) -> Result<()> {
+    pub(super) async fn run(&self, rival: Rival) -> Result<()> {
         if rival == Rival::PreparedFiles {
             return self.load_files().await;
         }
@@ -123,7 +123,7 @@ impl RivalCopy<'_> {
 }
 
 /// Returns the command line with which mydumper or myloader connects.
-pub fn mydumper_command(program: &str, database: &Database, port: u16, threads: u32) -> Command {
+pub(super) fn mydumper_command(program: &str, database: &Database, port: u16, threads: u32) -> Command {
     let mut command = Command::new(program);
     command.args(["-h", "127.0.0.1", "-P", &port.to_string(), "-u", "root", "-p", database.password()]);
     command.args(["-t", &threads.to_string()]);
@@ -138,7 +138,7 @@ fn mariadb_client(database: &Database, port: u16) -> Command {
 }
 
 /// Runs `command` to completion. A failure includes `description` and the command's stderr.
-pub async fn run_command(mut command: Command, description: &str) -> Result<()> {
+pub(super) async fn run_command(mut command: Command, description: &str) -> Result<()> {
     let running = command
         .kill_on_drop(true)
         .stderr(std::process::Stdio::piped())

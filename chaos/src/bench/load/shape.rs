@@ -63,7 +63,7 @@ const KEYED: TableTemplate = (
 );
 
 /// One table; its ids count from 1.
-pub struct Table {
+pub(crate) struct Table {
     pub schema: String,
     pub name: String,
     pub rows: u32,
@@ -71,11 +71,11 @@ pub struct Table {
 }
 
 impl Table {
-    pub fn qualified_name(&self) -> String {
+    pub(crate) fn qualified_name(&self) -> String {
         format!("{}.{}", self.schema, self.name)
     }
 
-    pub async fn create(&self, conn: &mut Conn) -> Result<()> {
+    pub(crate) async fn create(&self, conn: &mut Conn) -> Result<()> {
         conn.query_drop(format!("CREATE DATABASE IF NOT EXISTS {}", self.schema)).await?;
         let (name, columns) = (self.qualified_name(), self.kind.0);
         Ok(conn
@@ -129,13 +129,13 @@ impl Shape {
 }
 
 /// Returns the distinct databases of `tables`.
-pub fn schemas(tables: &[Table]) -> Vec<&str> {
+pub(crate) fn schemas(tables: &[Table]) -> Vec<&str> {
     let mut schemas: Vec<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
     schemas.dedup();
     schemas
 }
 
 /// Creates and fills the tables on the source, two at a time.
-pub async fn fill(source: &Database, tables: &[Table]) -> Result<()> {
+pub(crate) async fn fill(source: &Database, tables: &[Table]) -> Result<()> {
     stream::iter(tables).map(Ok).try_for_each_concurrent(2, |table| table.fill(source)).await
 }

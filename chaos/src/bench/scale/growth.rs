@@ -26,7 +26,7 @@ const ROWS: [&str; 7] = [
 ];
 
 /// Prints a table for these programs, and one for those in each of the `others` directories.
-pub async fn run(others: &[PathBuf]) -> Result<()> {
+pub(super) async fn run(others: &[PathBuf]) -> Result<()> {
     for programs in std::iter::once(None).chain(others.iter().cloned().map(Some)) {
         let small = measure(programs.clone(), SOURCES / 10).await?;
         let large = measure(programs.clone(), SOURCES).await?;

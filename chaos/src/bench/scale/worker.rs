@@ -33,7 +33,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The total traffic between all workers and the leader.
 #[derive(Default)]
-pub struct Traffic {
+pub(super) struct Traffic {
     pub bytes: AtomicU64,
     pub messages: AtomicU64,
 }
@@ -63,7 +63,7 @@ struct Service {
 }
 
 /// One simulated process.
-pub struct Worker {
+pub(super) struct Worker {
     service: Service,
     address: String,
     runtime: Option<Runtime>,
@@ -71,7 +71,7 @@ pub struct Worker {
 
 impl Worker {
     /// Starts a simulated worker on a free port.
-    pub fn start(name: &str, incarnation: u64, traffic: Arc<Traffic>) -> Result<Self> {
+    pub(super) fn start(name: &str, incarnation: u64, traffic: Arc<Traffic>) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let service = Service {
             name: name.to_owned(),
@@ -95,7 +95,7 @@ impl Worker {
     }
 
     /// Registers the worker with the masters.
-    pub async fn register(&self, master: &mut MasterClient<Channel>) -> Result<()> {
+    pub(super) async fn register(&self, master: &mut MasterClient<Channel>) -> Result<()> {
         let name = self.service.name.clone();
         let mut request = Request::new(RegisterWorkerRequest { name, address: self.address.clone() });
         let incarnation = self.service.incarnation.to_string().parse()?;
@@ -106,12 +106,12 @@ impl Worker {
     }
 
     /// Returns the number of sources assigned to the worker.
-    pub fn source_count(&self) -> usize {
+    pub(super) fn source_count(&self) -> usize {
         self.service.state().assignment.sources.len()
     }
 
     /// Freezes or resumes the worker, like SIGSTOP and SIGCONT.
-    pub fn freeze(&self, frozen: bool) {
+    pub(super) fn freeze(&self, frozen: bool) {
         self.service.frozen.store(frozen, Ordering::Relaxed);
     }
 }

@@ -23,16 +23,16 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 const REQUEST_INTERVAL_MS: std::ops::Range<u64> = 10..200;
 
 /// The prefix of the ids of the sources that these clients create.
-pub const PREFIX: &str = "operators-";
+pub(super) const PREFIX: &str = "operators-";
 
 /// Returns the id of the source with this number.
-pub fn source_id(number: u64) -> String {
+pub(super) fn source_id(number: u64) -> String {
     format!("{PREFIX}{number}")
 }
 
 /// The object whose existence the clients change and read.
 #[derive(Clone)]
-pub enum Register {
+pub(crate) enum Register {
     /// A source that no task uses.
     Source(SourceFile),
     /// A document whose name starts with this text. It needs no database account, and affects no worker.
@@ -40,7 +40,7 @@ pub enum Register {
 }
 
 /// A client that sends each request to a random master.
-pub struct Client {
+pub(super) struct Client {
     masters: Vec<MasterClient<Channel>>,
     register: Register,
     random: StdRng,
@@ -57,7 +57,7 @@ enum RequestOutcome {
 }
 
 impl Client {
-    pub fn new(
+    pub(super) fn new(
         security: &Security,
         masters: &str,
         register: Register,
@@ -67,13 +67,13 @@ impl Client {
         Ok(Self { masters: masters::clients(security, masters, REQUEST_TIMEOUT)?, register, random, shared })
     }
 
-    pub async fn sleep_randomly(&mut self) {
+    pub(super) async fn sleep_randomly(&mut self) {
         let pause = self.random.random_range(REQUEST_INTERVAL_MS);
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
 
     /// Creates, removes or reads the current source, at random.
-    pub async fn send_random_request(&mut self) {
+    pub(super) async fn send_random_request(&mut self) {
         let number = self.shared.current.load(Ordering::Acquire);
         let op = match self.random.random_range(0..10) {
             0..4 => SourceOp::ShowSource,
@@ -84,7 +84,7 @@ impl Client {
     }
 
     /// Reads the source a last time, and removes it if it exists.
-    pub async fn remove_source(&mut self, number: u64) -> Result<()> {
+    pub(super) async fn remove_source(&mut self, number: u64) -> Result<()> {
         let client = tokio::sync::Mutex::new(self);
         wait_until(HEALTHY_TIMEOUT, &format!("{} to be removed", source_id(number)), async || {
             let mut client = client.lock().await;

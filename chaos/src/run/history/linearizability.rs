@@ -3,14 +3,14 @@ use std::collections::HashSet;
 
 /// A write to the register, or a read with its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub(super) enum Action {
     Set(bool),
     Saw(bool),
 }
 
 /// One operation of a client. All times come from the same clock.
 #[derive(Debug, Clone, Copy)]
-pub struct Operation {
+pub(super) struct Operation {
     pub action: Action,
     pub begun: u64,
     /// `None` if no response arrived. The operation may then take effect at any later time, or never.
@@ -19,7 +19,7 @@ pub struct Operation {
 
 /// Returns whether the operations have a valid order in which each takes effect between its start and its
 /// end. The register is initially false.
-pub fn is_linearizable(operations: &[Operation]) -> bool {
+pub(super) fn is_linearizable(operations: &[Operation]) -> bool {
     let mut tried = HashSet::new();
     let mut open = vec![(vec![false; operations.len()], false)];
     while let Some((done, register)) = open.pop() {
@@ -45,7 +45,7 @@ pub fn is_linearizable(operations: &[Operation]) -> bool {
 
 /// Returns the last `limit` operations of the shortest prefix of the history that is not linearizable,
 /// ordered by response time.
-pub fn last_before_contradiction(operations: &[Operation], limit: usize) -> Vec<Operation> {
+pub(super) fn last_before_contradiction(operations: &[Operation], limit: usize) -> Vec<Operation> {
     let mut answers: Vec<u64> = operations.iter().filter_map(|o| o.ended).collect();
     answers.sort_unstable();
     // Reconstruct the history at `moment`, when later responses were still pending.

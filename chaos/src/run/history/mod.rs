@@ -28,36 +28,36 @@ use self::{
     shared::HistoryRecorder,
 };
 use super::timeouts::HEALTHY_TIMEOUT;
-pub use client::Register;
+pub(crate) use client::Register;
 
-pub use tasks::{SIDE_TASK, TaskOperators, create_table};
+pub(crate) use tasks::{SIDE_TASK, TaskOperators, create_table};
 
 const CLIENTS: usize = 3;
 const OPERATIONS_PER_FINDING: usize = 12;
 
 /// Operators hold the read lock during a request. An incident that loses commands by design holds the write lock, and
 /// so does maintenance during which a source must stay on its worker.
-pub type OperatorGate = Arc<tokio::sync::RwLock<()>>;
+pub(crate) type OperatorGate = Arc<tokio::sync::RwLock<()>>;
 
 /// Returns whether `source` was created by the simulated operators. No task uses such a source.
-pub fn is_operator_source(source: &str) -> bool {
+pub(crate) fn is_operator_source(source: &str) -> bool {
     source.starts_with(client::PREFIX)
 }
 
 /// Clients that write and read a [`Register`] through all masters.
-pub struct Operators {
+pub(crate) struct Operators {
     stop: CancellationToken,
     clients: Vec<AbortOnDropHandle<Client>>,
     shared: Arc<HistoryRecorder>,
 }
 
 /// The clients' operations, by source number.
-pub struct History {
+pub(crate) struct History {
     operations: BTreeMap<u64, Vec<Operation>>,
 }
 
 impl Operators {
-    pub fn start(
+    pub(crate) fn start(
         security: &Security,
         masters: &str,
         register: &Register,
@@ -88,7 +88,7 @@ impl Operators {
     }
 
     /// Stops the clients, removes every source that they used, and returns their history.
-    pub async fn stop(self) -> Result<History> {
+    pub(crate) async fn stop(self) -> Result<History> {
         self.stop.cancel();
         let clients = within(HEALTHY_TIMEOUT, "stop the operators", try_join_all(self.clients)).await?;
         if let Some(mut client) = clients.into_iter().next() {
@@ -104,14 +104,14 @@ impl Operators {
 
 impl History {
     /// Returns the numbers of operations with and without a response.
-    pub fn counts(&self) -> (usize, usize) {
+    pub(crate) fn counts(&self) -> (usize, usize) {
         let all = self.operations.values().flatten();
         let answered = all.clone().filter(|o| o.ended.is_some()).count();
         (answered, all.count() - answered)
     }
 
     /// Returns a finding for each source whose history is not linearizable.
-    pub fn findings(&self) -> Vec<String> {
+    pub(crate) fn findings(&self) -> Vec<String> {
         let wrong = self.operations.iter().filter(|(_, operations)| !is_linearizable(operations));
         wrong
             .map(|(number, operations)| {

@@ -16,7 +16,7 @@ use super::{OperatorGate, transfers::Transfers};
 use crate::run::{masters, timeouts::HEALTHY_TIMEOUT};
 
 /// The name of that task, and of the schema that it migrates.
-pub const SIDE_TASK: &str = "aside";
+pub(crate) const SIDE_TASK: &str = "aside";
 /// Allows for the pre-check that `start-task` runs.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a request without a response may still take effect, because a master was frozen. Masters time out
@@ -29,14 +29,14 @@ const INSERT_INTERVAL: Duration = Duration::from_millis(25);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates the side task's schema and table on the source.
-pub async fn create_table(source: &mut Conn) -> Result<()> {
+pub(crate) async fn create_table(source: &mut Conn) -> Result<()> {
     source.query_drop(format!("CREATE DATABASE {SIDE_TASK}")).await?;
     let sql = format!("CREATE TABLE {SIDE_TASK}.notes (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY)");
     Ok(source.query_drop(sql).await?)
 }
 
 #[derive(Debug, Default)]
-pub struct OperatorResults {
+pub(crate) struct OperatorResults {
     /// How many times a paused or stopped task was checked for writes.
     pub silences: u64,
     /// How many times a source was transferred.
@@ -46,7 +46,7 @@ pub struct OperatorResults {
 
 /// The operators who control the side task and transfer sources, and the side task's writer. All stop when
 /// this value is dropped.
-pub struct TaskOperators {
+pub(crate) struct TaskOperators {
     stop: CancellationToken,
     operator: AbortOnDropHandle<Result<OperatorResults>>,
     writer: AbortOnDropHandle<()>,
@@ -56,7 +56,7 @@ pub struct TaskOperators {
 impl TaskOperators {
     /// Starts the operators and the writer. `yaml` configures the side task, which must be running. `members`
     /// are the cluster's sources and workers.
-    pub fn start(
+    pub(crate) fn start(
         masters: &str,
         yaml: String,
         (source, target): (Opts, Opts),
@@ -85,7 +85,7 @@ impl TaskOperators {
     }
 
     /// Stops the operators and the writer, and leaves the side task running.
-    pub async fn stop(self) -> Result<OperatorResults> {
+    pub(crate) async fn stop(self) -> Result<OperatorResults> {
         self.stop.cancel();
         within(HEALTHY_TIMEOUT, "stop the side task's writer", self.writer).await?;
         let transfers = self.transfers.stop().await?;

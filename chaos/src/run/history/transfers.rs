@@ -17,14 +17,14 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 const TRANSFER_INTERVAL_MS: std::ops::Range<u64> = 2000..8000;
 
 /// The handle of the operator, which stops when it is dropped.
-pub struct Transfers {
+pub(super) struct Transfers {
     stop: CancellationToken,
     operator: AbortOnDropHandle<u64>,
 }
 
 impl Transfers {
     /// Starts transferring random `sources` to random `workers`, through random masters.
-    pub fn start(
+    pub(super) fn start(
         masters: &str,
         (sources, workers): (Vec<String>, Vec<String>),
         gate: OperatorGate,
@@ -41,7 +41,7 @@ impl Transfers {
     }
 
     /// Stops the operator and returns the number of successful transfers.
-    pub async fn stop(self) -> Result<u64> {
+    pub(super) async fn stop(self) -> Result<u64> {
         self.stop.cancel();
         within(TRANSFER_TIMEOUT + HEALTHY_TIMEOUT, "stop the source transfers", self.operator).await
     }

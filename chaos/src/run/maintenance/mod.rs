@@ -24,7 +24,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The procedure of a `maintenance-…` fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Procedure {
+pub(super) enum Procedure {
     RestartSources(Change),
     RestartTarget(Change),
     LateReplica,
@@ -35,7 +35,7 @@ pub enum Procedure {
 }
 
 impl Procedure {
-    pub fn of(fault: Fault) -> Option<Self> {
+    pub(super) fn of(fault: Fault) -> Option<Self> {
         Some(match fault {
             Fault::MaintenanceSourcePort => Self::RestartSources(Change::Port),
             Fault::MaintenanceSourceBinlogName => Self::RestartSources(Change::BinlogName),
@@ -56,7 +56,7 @@ impl Procedure {
 }
 
 /// Runs one procedure on the system under test.
-pub struct Maintenance<'a> {
+pub(super) struct Maintenance<'a> {
     pub system: &'a mut System,
     pub load: &'a WriteLoad,
     pub timeline: &'a Timeline,
@@ -64,14 +64,14 @@ pub struct Maintenance<'a> {
 }
 
 /// When a procedure has ended, and how much later the first new row has reached the target.
-pub struct Recovery {
+pub(super) struct Recovery {
     pub healed: Instant,
     pub first_row: Duration,
 }
 
 impl Maintenance<'_> {
     /// Runs the procedure, and waits until all sources replicate again. Fails if the task stops for a user.
-    pub async fn run(mut self, procedure: Procedure) -> Result<Recovery> {
+    pub(super) async fn run(mut self, procedure: Procedure) -> Result<Recovery> {
         match procedure {
             Procedure::RestartSources(change) => self.restart_sources(change).await?,
             Procedure::RestartTarget(change) => self.restart_target(change).await?,

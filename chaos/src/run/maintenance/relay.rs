@@ -19,7 +19,7 @@ const ROWS_PER_FILE: u64 = 20;
 
 /// The damage to one closed file of the relay log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RelayDamage {
+pub(crate) enum RelayDamage {
     Removed,
     Truncated,
     ChangedByte,

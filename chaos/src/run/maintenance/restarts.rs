@@ -8,7 +8,7 @@ use crate::run::binlogs::tasks_of;
 
 /// The setting that a restart changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum Change {
     /// The address of the workers leads to the new port, as the mapped port of a container does.
     Port,
     BinlogName,

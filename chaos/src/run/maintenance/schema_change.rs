@@ -11,9 +11,9 @@ use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use super::Maintenance;
 use crate::run::{system::SourceServer, timeouts::HEALTHY_TIMEOUT};
 
-pub const TABLE: &str = "products";
+pub(crate) const TABLE: &str = "products";
 
-pub const TOOL: &str = "pt-online-schema-change";
+pub(crate) const TOOL: &str = "pt-online-schema-change";
 const OUTPUT_FILE: &str = "output";
 const ROWS: u32 = 1000;
 const MAX_INTERRUPTIONS: usize = 2;
@@ -21,7 +21,7 @@ const MAX_INTERRUPTIONS: usize = 2;
 const DEADLOCK: u16 = 1213;
 
 /// Creates the schema with its one table.
-pub async fn create_table(source: &mut Conn, schema: &str) -> Result<()> {
+pub(crate) async fn create_table(source: &mut Conn, schema: &str) -> Result<()> {
     let rows = Vec::from_iter((0..ROWS).map(|id| format!("({id}, 0)"))).join(", ");
     let sql = format!(
         "CREATE DATABASE {schema}; \

@@ -60,7 +60,7 @@ impl Axis {
 }
 
 /// Returns the charts of the lag and of the throughput.
-pub fn charts(report: &Report) -> String {
+pub(super) fn charts(report: &Report) -> String {
     let sources = report.inventory.components.iter().filter(|component| component.role == "source");
     let mut lags = Vec::new();
     let mut rates = Vec::new();

@@ -27,7 +27,7 @@ fn time(seconds: Option<f64>) -> Cell {
 }
 
 /// Returns the report as an HTML document.
-pub fn page(report: &Report) -> String {
+pub(super) fn page(report: &Report) -> String {
     let verdict = report.verdict();
     let date = report.date.replace('T', " ").replace('Z', " UTC");
     let duration = report.events.last().map_or(0.0, |event| event.at);

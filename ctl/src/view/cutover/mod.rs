@@ -4,8 +4,8 @@
 mod plan;
 mod status;
 
-pub use plan::{render_checklist, render_cleanup, render_finish_plan, render_switch_plan};
-pub use status::{
+pub(crate) use plan::{render_checklist, render_cleanup, render_finish_plan, render_switch_plan};
+pub(crate) use status::{
     describe_switch, render_foreign_writes, render_outcome, render_status, render_update, summarise,
     summarise_marks,
 };

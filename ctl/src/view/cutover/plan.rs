@@ -10,7 +10,7 @@ use dm_proto::pb::{
 };
 
 /// Renders the blockers, the warnings, and what has passed. Unless the output is `verbose`, that takes one line.
-pub fn render_checklist(checks: &[CutoverCheck], verbose: bool, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_checklist(checks: &[CutoverCheck], verbose: bool, screen: &Screen) -> Vec<Line> {
     let is_shown = |check: &&CutoverCheck| {
         verbose || check.is_consequence || check.state() != CutoverCheckState::CutoverCheckPassed
     };
@@ -50,7 +50,7 @@ fn render_check(check: &CutoverCheck, screen: &Screen) -> Vec<Line> {
 }
 
 /// Renders the checklist, the accounts, the SQL that reopens the old side, and the consequences of a switch.
-pub fn render_switch_plan(plan: &OperateCutoverResponse, verbose: bool, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_switch_plan(plan: &OperateCutoverResponse, verbose: bool, screen: &Screen) -> Vec<Line> {
     let options = plan.options.clone().unwrap_or_default();
     let heading = format!(
         "Keep this SQL. It reopens the {} if the cluster is lost before the {} is opened:",
@@ -126,7 +126,7 @@ fn render_consequences(options: &CutoverOptions, screen: &Screen) -> Vec<Line> {
 }
 
 /// Renders the consequences of `--finish`.
-pub fn render_finish_plan(cutover: &Cutover, force: bool, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_finish_plan(cutover: &Cutover, force: bool, screen: &Screen) -> Vec<Line> {
     let idle = side_name(!cutover.target_in_charge());
     let effect = if force {
         "With --force, no database is changed: locked accounts stay locked, removed triggers are not \
@@ -143,7 +143,7 @@ pub fn render_finish_plan(cutover: &Cutover, force: bool, screen: &Screen) -> Ve
 }
 
 /// Renders the SQL that remains after `--finish`: that of the `checks`, and the lines that restore `settings`.
-pub fn render_cleanup(checks: &[CutoverCheck], settings: &[String], screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_cleanup(checks: &[CutoverCheck], settings: &[String], screen: &Screen) -> Vec<Line> {
     let mut lines = Vec::new();
     for check in checks {
         lines.push(Line::default());

@@ -15,7 +15,7 @@ use dm_proto::pb::{
 };
 
 /// Renders a change of the running cutover of `task`.
-pub fn render_update(update: &CutoverUpdate<'_>, task: &str, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_update(update: &CutoverUpdate<'_>, task: &str, screen: &Screen) -> Vec<Line> {
     match update {
         CutoverUpdate::Event(event) => render_event(event, screen),
         CutoverUpdate::Error(error) => render_error("Retrying", error, task, screen),
@@ -56,7 +56,7 @@ fn render_error(title: &str, error: &ProcessError, task: &str, screen: &Screen) 
 }
 
 /// Renders `--status`. The outcome comes last, so that it stays on the screen.
-pub fn render_status(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_status(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
     let Some(cutover) = &report.cutover else { return Vec::new() };
     let mut timeline: Vec<_> =
         cutover.timeline.iter().flat_map(|event| render_event(event, screen)).collect();
@@ -100,7 +100,7 @@ fn render_manual_sql(cutover: &Cutover, screen: &Screen) -> Vec<Line> {
 }
 
 /// Returns how a switch has ended, also if the cutover has been finished since.
-pub fn describe_switch(cutover: &Cutover) -> String {
+pub(crate) fn describe_switch(cutover: &Cutover) -> String {
     let task = &cutover.task;
     if !cutover.has_switched() {
         format!("The switch of task {task} was undone.")
@@ -112,7 +112,7 @@ pub fn describe_switch(cutover: &Cutover) -> String {
 }
 
 /// Returns the stage and the side in charge as sentences.
-pub fn summarise(task: &str, cutover: &Cutover) -> String {
+pub(crate) fn summarise(task: &str, cutover: &Cutover) -> String {
     let stage = match cutover.stage() {
         CutoverNone => format!("Task {task} has had no cutover."),
         CutoverSwitched | CutoverUndone => describe_switch(cutover),
@@ -129,7 +129,7 @@ pub fn summarise(task: &str, cutover: &Cutover) -> String {
 }
 
 /// Returns the side in charge according to the servers, whose marks do not confirm the record of restored masters.
-pub fn summarise_marks(task: &str, marks: &CutoverMarks) -> String {
+pub(crate) fn summarise_marks(task: &str, marks: &CutoverMarks) -> String {
     let side = match marks.in_charge() {
         MarkedSide::MarkedSource => "According to the marks on the servers, the source is in charge.",
         MarkedSide::MarkedTarget => "According to the marks on the servers, the target is in charge.",
@@ -149,7 +149,7 @@ fn render_marks(task: &str, marks: &CutoverMarks, screen: &Screen) -> Vec<Line> 
 }
 
 /// Renders the side in charge, the pause, the positions, foreign writes and the next commands.
-pub fn render_outcome(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_outcome(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
     let Some(cutover) = &report.cutover else { return Vec::new() };
     if let Some(marks) = &report.marks {
         return render_marks(&report.task, marks, screen);
@@ -182,7 +182,7 @@ pub fn render_outcome(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
 }
 
 /// Renders each write on the idle side as a finding.
-pub fn render_foreign_writes(writes: &[ForeignWrite], now_ms: u64, screen: &Screen) -> Vec<Line> {
+pub(crate) fn render_foreign_writes(writes: &[ForeignWrite], now_ms: u64, screen: &Screen) -> Vec<Line> {
     let error = Code::ForeignWrite.error("");
     let render = |(n, write): (usize, &ForeignWrite)| {
         let summary = match write.tables.as_slice() {

@@ -37,7 +37,7 @@ const PLAN_COLUMNS: [Column; 4] = [
 
 /// Renders the tables, their differences, the summary, `message` and the next commands. The summary comes
 /// late so that it stays on the screen.
-pub fn render_diff(report: &DiffReport, message: &str, screen: &Screen) -> String {
+pub(crate) fn render_diff(report: &DiffReport, message: &str, screen: &Screen) -> String {
     let mut tables: Vec<&DiffTable> = report.response.tables.iter().collect();
     tables.sort_by_key(|t| (attention_rank(t), Reverse(t.differing_rows() + t.repaired), t.notes.is_empty()));
     let rows = tables.iter().take(MAX_LISTED_TABLES).map(|table| result_row(table, screen));
@@ -57,7 +57,7 @@ pub fn render_diff(report: &DiffReport, message: &str, screen: &Screen) -> Strin
 }
 
 /// Renders the number of rows that a repair would insert, update and delete.
-pub fn render_repair_plan(report: &DiffReport, screen: &Screen) -> String {
+pub(crate) fn render_repair_plan(report: &DiffReport, screen: &Screen) -> String {
     let mut tables: Vec<&DiffTable> = report.repairable_tables().collect();
     // Deletions come first, because the source has no copy of those rows.
     tables.sort_by_key(|table| Reverse((table.extra, table.differing_rows())));

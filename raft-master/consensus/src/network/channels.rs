@@ -16,7 +16,7 @@ use crate::Member;
 /// The traffic that a connection carries. Separate connections keep a snapshot's flow control from delaying
 /// heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     /// Log entries, votes, admission.
     Log,
     /// Heartbeats.
@@ -26,13 +26,13 @@ pub enum Purpose {
 }
 
 /// The connect timeout, unless the lease is longer.
-pub const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of cached connections. It keeps connections to outdated addresses from accumulating.
 const MAX_OPEN_CHANNELS: usize = 128;
 
 /// The open connections, and the addresses of the members.
 #[derive(Debug)]
-pub struct Channels {
+pub(crate) struct Channels {
     security: Security,
     connect_timeout: Duration,
     open: Mutex<HashMap<(String, Purpose), Channel>>,
@@ -44,7 +44,7 @@ pub struct Channels {
 
 impl Channels {
     /// Creates an empty connection cache.
-    pub fn new(security: Security, lease: Duration) -> Self {
+    pub(crate) fn new(security: Security, lease: Duration) -> Self {
         let connect_timeout = MIN_CONNECT_TIMEOUT.max(lease);
         Self {
             security,
@@ -56,7 +56,7 @@ impl Channels {
     }
 
     /// Updates the addresses from a new membership.
-    pub fn set_members(&self, members: &[Member]) {
+    pub(crate) fn set_members(&self, members: &[Member]) {
         let mut addresses = self.addresses.lock();
         *addresses = members.iter().map(|member| (member.id, member.peer_addr.clone())).collect();
         // A changed address in the membership supersedes a discovered address.
@@ -65,13 +65,13 @@ impl Channels {
     }
 
     /// Records that member `id`, which the membership lists at `from`, was found at `to`.
-    pub fn record_move(&self, id: u64, from: &str, to: &str) {
+    pub(crate) fn record_move(&self, id: u64, from: &str, to: &str) {
         let mut moved = self.moved.lock();
         moved.insert(id, (from.to_owned(), to.to_owned()));
     }
 
     /// Returns the current address of a member, if it is in the newest membership.
-    pub fn address(&self, id: u64) -> Option<String> {
+    pub(crate) fn address(&self, id: u64) -> Option<String> {
         let known = self.addresses.lock().get(&id).cloned()?;
         let moved = self.moved.lock();
         let found = moved.get(&id).filter(|(from, _)| *from == known);
@@ -80,14 +80,14 @@ impl Channels {
 
     /// Closes the connections to `addr`, so that the next request resolves the name again. A connection that was opened
     /// while DNS was outdated leads to the wrong process, and stays healthy for ever.
-    pub fn close(&self, addr: &str) {
+    pub(crate) fn close(&self, addr: &str) {
         if Safeguard::Reconnect.is_enabled() {
             self.open.lock().retain(|(open, _), _| open != addr);
         }
     }
 
     /// Closes the connections to `addr` if `status` may come from another member, cluster or service.
-    pub fn close_after(&self, addr: &str, status: &Status) {
+    pub(crate) fn close_after(&self, addr: &str, status: &Status) {
         if matches!(
             status.code(),
             Code::FailedPrecondition | Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied
@@ -97,7 +97,7 @@ impl Channels {
     }
 
     /// Returns the channel to `addr`. It connects on first use and reconnects after a failure.
-    pub fn get(&self, addr: &str, purpose: Purpose) -> Result<Channel, tonic::transport::Error> {
+    pub(crate) fn get(&self, addr: &str, purpose: Purpose) -> Result<Channel, tonic::transport::Error> {
         let mut open = self.open.lock();
         let key = (addr.to_owned(), purpose);
         if let Some(channel) = open.get(&key) {
@@ -123,7 +123,7 @@ impl Channels {
 }
 
 /// Creates a peer service client on `channel`, with the message size limits set.
-pub fn peer_client(channel: Channel) -> PeerClient<Channel> {
+pub(crate) fn peer_client(channel: Channel) -> PeerClient<Channel> {
     PeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
 }
 

@@ -23,7 +23,7 @@ use crate::{
 
 /// Creates peer clients for openraft.
 #[derive(Debug, Clone)]
-pub struct NetworkFactory {
+pub(crate) struct NetworkFactory {
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
     pub log_guard: Arc<LogGuard>,
@@ -62,7 +62,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 
 /// A client for one member and one kind of traffic.
 #[derive(Debug)]
-pub struct Client {
+pub(crate) struct Client {
     factory: NetworkFactory,
     target: u64,
     name: String,

@@ -8,7 +8,7 @@ use super::{Channels, Purpose, peer_client};
 use crate::identity::Identity;
 
 /// Queries the identity of the member at `addr`, and whether its membership contains this member.
-pub async fn hello(
+pub(crate) async fn hello(
     identity: &Identity,
     channels: &Channels,
     addr: &str,
@@ -18,7 +18,7 @@ pub async fn hello(
 }
 
 /// Like [`hello`], but also requests the member's health.
-pub async fn hello_with_health(
+pub(crate) async fn hello_with_health(
     identity: &Identity,
     channels: &Channels,
     addr: &str,

@@ -14,7 +14,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The results of this member's Raft requests, by member id.
 #[derive(Debug, Default)]
-pub struct PeerProgress {
+pub(crate) struct PeerProgress {
     peers: Mutex<BTreeMap<u64, PeerRecord>>,
     reversions: AtomicU64,
 }
@@ -28,7 +28,7 @@ struct PeerRecord {
 }
 
 impl PeerProgress {
-    pub fn record_failure(&self, id: u64, master: &str, address: &str, error: &str) {
+    pub(crate) fn record_failure(&self, id: u64, master: &str, address: &str, error: &str) {
         let is_due = self.update(id, |peer| {
             let is_due = peer.failure_logged_at.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL);
             if is_due {
@@ -42,7 +42,7 @@ impl PeerProgress {
         }
     }
 
-    pub fn record_success(&self, id: u64, master: &str) {
+    pub(crate) fn record_success(&self, id: u64, master: &str) {
         let was_failing = self.update(id, |peer| {
             let was_failing = peer.is_logged_as_failing;
             peer.is_logged_as_failing = false;
@@ -54,17 +54,17 @@ impl PeerProgress {
     }
 
     /// Returns whether the peer has acknowledged entry `index` to the leader of `term`.
-    pub fn has_acknowledged(&self, id: u64, term: u64, index: u64) -> bool {
+    pub(crate) fn has_acknowledged(&self, id: u64, term: u64, index: u64) -> bool {
         let acknowledged = self.update(id, |peer| peer.acknowledged);
         acknowledged.is_some_and(|(last_term, last_index)| last_term == term && last_index >= index)
     }
 
-    pub fn record_acknowledged(&self, id: u64, term: u64, index: u64) {
+    pub(crate) fn record_acknowledged(&self, id: u64, term: u64, index: u64) {
         self.update(id, |peer| peer.acknowledged = peer.acknowledged.max(Some((term, index))));
     }
 
     /// Records that the peer lacks an entry that it had acknowledged.
-    pub fn record_reversion(&self, id: u64, master: &str) {
+    pub(crate) fn record_reversion(&self, id: u64, master: &str) {
         if let Some((_, index)) = self.update(id, |peer| peer.acknowledged.take()) {
             self.reversions.fetch_add(1, Ordering::Relaxed);
             tracing::warn!(
@@ -75,7 +75,7 @@ impl PeerProgress {
         }
     }
 
-    pub fn reversions(&self) -> u64 {
+    pub(crate) fn reversions(&self) -> u64 {
         self.reversions.load(Ordering::Relaxed)
     }
 

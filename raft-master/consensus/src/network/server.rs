@@ -40,7 +40,7 @@ use crate::{
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The peer service of one member.
-pub struct PeerService<M: Machine> {
+pub(crate) struct PeerService<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
@@ -58,7 +58,7 @@ pub struct PeerService<M: Machine> {
 }
 
 /// Serves peer requests until `stop`, then gives running requests one second to finish.
-pub async fn serve<M: Machine, I>(
+pub(crate) async fn serve<M: Machine, I>(
     incoming: impl Stream<Item = io::Result<I>>,
     service: PeerService<M>,
     security: Security,

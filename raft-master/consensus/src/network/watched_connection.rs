@@ -13,7 +13,7 @@ use tokio::{
 use tonic::transport::server::Connected;
 
 /// Notifies `closed` when the server drops the connection, which is the first sign that a peer has exited.
-pub struct WatchedConnection<I> {
+pub(crate) struct WatchedConnection<I> {
     pub connection: I,
     pub closed: Arc<Notify>,
 }

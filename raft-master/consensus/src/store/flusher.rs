@@ -25,7 +25,7 @@ const QUEUE_CAPACITY: usize = 16 * 1024;
 const MAX_GROUP_SIZE: usize = 1024;
 
 /// A request that completes once all earlier writes are durable.
-pub enum Job {
+pub(super) enum Job {
     /// Entries up to `tail` were written.
     Append { callback: IOFlushed<TypeConfig>, tail: LogId },
     /// Something other than entries was written.
@@ -35,7 +35,7 @@ pub enum Job {
 }
 
 /// The files and handles that the flush thread uses.
-pub struct FlushContext {
+pub(super) struct FlushContext {
     pub db: sled::Db,
     /// A second handle to sled's file, because sled's own flush does not reach the disk on Linux.
     pub file: File,
@@ -46,7 +46,7 @@ pub struct FlushContext {
 
 impl FlushContext {
     /// Makes everything written so far durable.
-    pub fn flush(&self) -> io::Result<()> {
+    pub(super) fn flush(&self) -> io::Result<()> {
         let flush = || self.db.flush();
         match catch_unwind(AssertUnwindSafe(flush)) {
             Ok(result) => result.map_err(io::Error::other)?,
@@ -56,7 +56,7 @@ impl FlushContext {
     }
 
     /// Locks the sentinel file.
-    pub fn sentinel(&self) -> MutexGuard<'_, Sentinel> {
+    pub(super) fn sentinel(&self) -> MutexGuard<'_, Sentinel> {
         self.sentinel.lock()
     }
 
@@ -118,13 +118,13 @@ impl FlushContext {
 
 /// A handle to the flush thread.
 #[derive(Debug)]
-pub struct Flusher {
+pub(super) struct Flusher {
     jobs: mpsc::SyncSender<Job>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Flusher {
-    pub fn start(durable: FlushContext) -> io::Result<Self> {
+    pub(super) fn start(durable: FlushContext) -> io::Result<Self> {
         let (sender, jobs) = mpsc::sync_channel(QUEUE_CAPACITY);
         let thread =
             std::thread::Builder::new().name("raft-flush".into()).spawn(move || durable.run(&jobs))?;
@@ -132,21 +132,21 @@ impl Flusher {
     }
 
     /// Queues a job; never blocks.
-    pub fn submit(&self, job: Job) -> io::Result<()> {
+    pub(super) fn submit(&self, job: Job) -> io::Result<()> {
         self.jobs.try_send(job).map_err(|_| {
             io::Error::other("the flush thread of the Raft log has stopped, or its queue is full")
         })
     }
 
     /// Waits until everything written so far is durable.
-    pub async fn sync(&self) -> io::Result<()> {
+    pub(super) async fn sync(&self) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
         self.submit(Job::Sync(done))?;
         wait.await.map_err(|_| io::Error::other("the flush thread of the Raft log has stopped"))?
     }
 
     /// Stops the thread after the queued jobs. Blocks for as long as the disk does.
-    pub fn stop(&self) {
+    pub(super) fn stop(&self) {
         let thread = self.thread.lock().take();
         if let Some(thread) = thread {
             // Sending blocks while the queue is full. An error means that the thread has already exited.

@@ -18,7 +18,7 @@ use crate::{
 const PART_BYTES: usize = 4000;
 
 /// Encodes `(index, part)` as a key. Keys sort in log order.
-pub fn key(index: u64, part: u16) -> [u8; 10] {
+pub(super) fn key(index: u64, part: u16) -> [u8; 10] {
     let mut key = [0; 10];
     key[..8].copy_from_slice(&index.to_be_bytes());
     key[8..].copy_from_slice(&part.to_be_bytes());
@@ -26,13 +26,13 @@ pub fn key(index: u64, part: u16) -> [u8; 10] {
 }
 
 /// Decodes a key into the entry's index and the part number.
-pub fn split(key: &[u8]) -> Option<(u64, u16)> {
+pub(super) fn split(key: &[u8]) -> Option<(u64, u16)> {
     let (index, part) = key.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*index), u16::from_be_bytes(part.try_into().ok()?)))
 }
 
 /// Adds an entry to a batch, split into parts. The first part starts with the total length.
-pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> io::Result<()> {
+pub(super) fn insert(batch: &mut sled::Batch, entry: &Entry) -> io::Result<()> {
     let message = codec::entry_to_pb(entry);
     let mut body = Vec::with_capacity(4 + message.encoded_len());
     let length = u32::try_from(message.encoded_len()).map_err(io::Error::other)?;
@@ -86,7 +86,7 @@ impl From<LogDamage> for io::Error {
 
 /// Reassembles log entries from their consecutive parts.
 #[derive(Default)]
-pub struct EntryAssembler {
+pub(super) struct EntryAssembler {
     index: u64,
     next_part: u16,
     length: usize,
@@ -95,7 +95,7 @@ pub struct EntryAssembler {
 
 impl EntryAssembler {
     /// Takes the next value in key order; returns the entry that it completes.
-    pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<Option<Entry>, LogDamage> {
+    pub(super) fn push(&mut self, key: &[u8], value: &[u8]) -> Result<Option<Entry>, LogDamage> {
         let (index, part) = split(key).ok_or(LogDamage::Key)?;
         let wrong = |what: &str| LogDamage::Entry { index, what: what.to_owned() };
         let bytes = envelope::open(key, value).map_err(|damage| {
@@ -142,7 +142,7 @@ impl EntryAssembler {
     }
 
     /// Fails if an entry is only partly assembled.
-    pub fn finish(&self) -> Result<(), LogDamage> {
+    pub(super) fn finish(&self) -> Result<(), LogDamage> {
         match self.next_part {
             0 => Ok(()),
             _ => Err(LogDamage::Entry { index: self.index, what: "its end is missing".into() }),

@@ -12,9 +12,11 @@ mod watchdog;
 
 pub use log::LogStore;
 #[cfg(not(feature = "simulation"))]
-pub use log::LogStore as Log;
+pub(crate) use log::LogStore as Log;
 #[cfg(feature = "simulation")]
-pub use memory::{Log, MemoryLog};
-pub use sentinel::Sentinel;
-pub use trees::{create, entries_after};
-pub use watchdog::{Watchdog, WriteTimer};
+pub(crate) use memory::Log;
+#[cfg(feature = "simulation")]
+pub use memory::MemoryLog;
+pub(crate) use sentinel::Sentinel;
+pub(crate) use trees::{create, entries_after};
+pub(crate) use watchdog::{Watchdog, WriteTimer};

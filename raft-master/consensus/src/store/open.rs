@@ -27,7 +27,7 @@ fn unreadable(path: &Path, error: io::Error) -> StartError {
 }
 
 /// A verified log.
-pub struct OpenedLog {
+pub(super) struct OpenedLog {
     pub trees: Trees,
     pub sentinel: Sentinel,
     /// sled's data file, for syncing.
@@ -37,7 +37,7 @@ pub struct OpenedLog {
 }
 
 /// Opens the Raft log, and rejects it if it is corrupt or lacks entries that the sentinel file records as durable.
-pub fn open(dir: &DataDir) -> Result<OpenedLog, StartError> {
+pub(super) fn open(dir: &DataDir) -> Result<OpenedLog, StartError> {
     let path = dir.path().join("log");
     let refused =
         |what: String| StartError::Refused(format!("{what} in {}. {REJOIN_ADVICE}", dir.path().display()));

@@ -54,7 +54,7 @@ struct Versioned<'a, T> {
 
 /// An open sentinel file.
 #[derive(Debug)]
-pub struct Sentinel {
+pub(crate) struct Sentinel {
     file: File,
     vote: VoteRecord,
     tail: TailRecord,
@@ -66,7 +66,7 @@ pub struct Sentinel {
 
 impl Sentinel {
     /// Creates the sentinel file of a new data directory.
-    pub fn create(path: &Path, node_id: u64) -> io::Result<()> {
+    pub(crate) fn create(path: &Path, node_id: u64) -> io::Result<()> {
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(path)?;
         file.set_len(4 * SLOT_BYTES as u64)?;
         let vote = VoteRecord { seq: 1, node_id, cluster_id: None, vote: None };
@@ -77,12 +77,12 @@ impl Sentinel {
     }
 
     /// Opens the file; an error of kind `InvalidData` means that it cannot be trusted.
-    pub fn open(path: &Path) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
         Self::from_file(OpenOptions::new().read(true).write(true).open(path)?)
     }
 
     /// Opens the file like [`Self::open`], but read-only.
-    pub fn open_read_only(path: &Path) -> io::Result<Self> {
+    pub(crate) fn open_read_only(path: &Path) -> io::Result<Self> {
         Self::from_file(File::open(path)?)
     }
 
@@ -96,34 +96,34 @@ impl Sentinel {
     }
 
     /// Returns the id of the node that owns this file.
-    pub fn node_id(&self) -> u64 {
+    pub(crate) fn node_id(&self) -> u64 {
         self.vote.node_id
     }
 
     /// Returns the cluster id, once it is recorded.
-    pub fn cluster_id(&self) -> Option<&str> {
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
         self.vote.cluster_id.as_deref()
     }
 
     /// Returns the newest recorded vote.
-    pub fn vote(&self) -> Option<Vote> {
+    pub(crate) fn vote(&self) -> Option<Vote> {
         let (term, node, committed) = self.vote.vote?;
         Some(if committed { Vote::new_committed(term, node) } else { Vote::new(term, node) })
     }
 
     /// Returns the last log entry that is known to be durable.
-    pub fn tail(&self) -> Option<LogId> {
+    pub(crate) fn tail(&self) -> Option<LogId> {
         self.tail.tail.map(|(term, index)| log_id(term, index))
     }
 
     /// Durably records a vote.
-    pub fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+    pub(crate) fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.vote.vote = Some((vote.leader_id.term, vote.leader_id.voted_for, vote.committed));
         self.write_vote()
     }
 
     /// Durably records the cluster id.
-    pub fn save_cluster(&mut self, cluster_id: &str) -> io::Result<()> {
+    pub(crate) fn save_cluster(&mut self, cluster_id: &str) -> io::Result<()> {
         self.vote.cluster_id = Some(cluster_id.to_owned());
         self.write_vote()
     }
@@ -137,7 +137,7 @@ impl Sentinel {
     }
 
     /// Records that the log is durable up to `tail`. The record itself is synced at most once a second.
-    pub fn raise_tail(&mut self, tail: LogId) -> io::Result<()> {
+    pub(crate) fn raise_tail(&mut self, tail: LogId) -> io::Result<()> {
         self.write_tail(Some(tail))?;
         if self.tail_synced.elapsed() >= TAIL_SYNC_INTERVAL {
             self.sync_tail()?;
@@ -147,7 +147,7 @@ impl Sentinel {
 
     /// Durably records `tail` as the last durable log entry, unless the same or a later entry is already
     /// recorded.
-    pub fn raise_tail_durably(&mut self, tail: LogId) -> io::Result<()> {
+    pub(crate) fn raise_tail_durably(&mut self, tail: LogId) -> io::Result<()> {
         if self.tail() < Some(tail) {
             self.write_tail(Some(tail))?;
             self.sync_tail()?;
@@ -157,7 +157,7 @@ impl Sentinel {
 
     /// Durably records `tail` as the last durable log entry if a later entry is recorded. Call it before
     /// removing the entries after `tail`.
-    pub fn lower_tail(&mut self, tail: Option<LogId>) -> io::Result<()> {
+    pub(crate) fn lower_tail(&mut self, tail: Option<LogId>) -> io::Result<()> {
         if self.tail() > tail {
             self.write_tail(tail)?;
             self.sync_tail()?;

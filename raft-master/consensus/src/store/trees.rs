@@ -18,15 +18,15 @@ use crate::{
     types::{Entry, LogId, Vote},
 };
 
-pub const VOTE: &[u8] = b"vote";
-pub const PURGED: &[u8] = b"purged";
-pub const COMMITTED: &[u8] = b"committed";
+pub(super) const VOTE: &[u8] = b"vote";
+pub(super) const PURGED: &[u8] = b"purged";
+pub(super) const COMMITTED: &[u8] = b"committed";
 /// sled releases its lock a moment after the last handle is dropped.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The open store.
 #[derive(Debug, Clone)]
-pub struct Trees {
+pub(super) struct Trees {
     pub db: sled::Db,
     pub log: sled::Tree,
     pub meta: sled::Tree,
@@ -34,7 +34,7 @@ pub struct Trees {
 
 /// The vote and the bounds of the log, as verified by a scan.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct LogSummary {
+pub(super) struct LogSummary {
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
     /// The last entry, or `purged` when there is none.
@@ -54,7 +54,7 @@ impl Trees {
     }
 
     /// Reads the message stored under `key` in the metadata tree.
-    pub fn meta<T: Message + Default>(&self, key: &[u8]) -> io::Result<Option<T>> {
+    pub(super) fn meta<T: Message + Default>(&self, key: &[u8]) -> io::Result<Option<T>> {
         let Some(value) = self.meta.get(key).map_err(io::Error::other)? else { return Ok(None) };
         let name = String::from_utf8_lossy(key);
         let bad = |what: &dyn std::fmt::Display| {
@@ -68,7 +68,7 @@ impl Trees {
 
     /// Reads and verifies the metadata and every unpurged entry. `tail` is the tail in the sentinel file.
     /// Keys outside the returned bounds are left over from an interrupted purge or truncation.
-    pub fn scan(&self, tail: Option<LogId>) -> io::Result<LogSummary> {
+    pub(super) fn scan(&self, tail: Option<LogId>) -> io::Result<LogSummary> {
         let vote = self.meta::<pb::Vote>(VOTE)?;
         let vote = vote.map(|vote| codec::vote_from_pb(Some(vote))).transpose().map_err(invalid_data)?;
         let purged = self.meta::<pb::LogId>(PURGED)?.map(codec::log_id_from_pb);
@@ -103,7 +103,7 @@ impl Trees {
 
     /// Reads the pages before the first entry, which [`Self::scan`] skips. Every purge reads them, and would report
     /// damage there as an I/O error.
-    pub fn check_purged_pages(&self, purged: Option<LogId>) -> io::Result<()> {
+    pub(super) fn check_purged_pages(&self, purged: Option<LogId>) -> io::Result<()> {
         self.log
             .range(..keys::key(next_index(purged), 0))
             .try_for_each(|pair| pair.map(drop).map_err(invalid_data))
@@ -138,7 +138,7 @@ impl Trees {
     }
 
     /// Returns the log id of the entry at `index`, if it exists.
-    pub fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
+    pub(super) fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
         let mut id = None;
         self.walk(index, |entry| {
             id = Some(entry.log_id);
@@ -149,7 +149,7 @@ impl Trees {
 }
 
 /// Returns the index of the entry after `id`, or 0 for `None`.
-pub fn next_index(id: Option<LogId>) -> u64 {
+pub(super) fn next_index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index + 1)
 }
 
@@ -162,7 +162,7 @@ fn missing_entries_error(gap: &Range<u64>) -> io::Error {
 }
 
 /// Creates an empty log store and syncs it to disk.
-pub fn create(path: &Path) -> io::Result<()> {
+pub(crate) fn create(path: &Path) -> io::Result<()> {
     fs::create_dir(path)?;
     let trees = Trees::open(path).map_err(io::Error::other)?;
     trees.db.flush().map_err(io::Error::other)?;
@@ -178,7 +178,7 @@ pub fn create(path: &Path) -> io::Result<()> {
 
 /// Runs `f` and converts a panic into an `InvalidData` error, because sled panics on some kinds of
 /// corruption.
-pub fn catch_panic<R>(what: &str, f: impl FnOnce() -> R) -> io::Result<R> {
+pub(super) fn catch_panic<R>(what: &str, f: impl FnOnce() -> R) -> io::Result<R> {
     catch_unwind(AssertUnwindSafe(f)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -188,7 +188,7 @@ pub fn catch_panic<R>(what: &str, f: impl FnOnce() -> R) -> io::Result<R> {
 
 /// Opens sled's files. The outer error is an I/O or locking failure; the inner error means that the contents
 /// are unreadable.
-pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
+pub(super) fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
     let started = Instant::now();
     // Remove unfinished snapshots of sled's index: after a kill, sled would mistake them for complete ones.
     let entries = fs::read_dir(path)
@@ -235,7 +235,7 @@ pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
 /// Calls `visit` with the entries after `last`, in order, until it returns false. `tail` is the tail in the
 /// sentinel file. An error describes what is damaged, missing or from a later version; `visit` may already
 /// have received the preceding entries.
-pub fn entries_after(
+pub(crate) fn entries_after(
     path: &Path,
     last: Option<LogId>,
     tail: Option<LogId>,

@@ -52,7 +52,7 @@ const FORCE_EXIT_DELAY: Duration = Duration::from_secs(5);
 /// A thread that terminates the process when a write to the log hangs. It is not an async task, because the
 /// disk may block the runtime's threads. It does not log, because the log file may be on the same disk.
 #[derive(Debug)]
-pub struct Watchdog {
+pub(crate) struct Watchdog {
     stop: mpsc::Sender<()>,
     thread: Option<JoinHandle<()>>,
 }
@@ -60,7 +60,7 @@ pub struct Watchdog {
 impl Watchdog {
     /// Starts the thread. It raises a fatal error once a write has been pending for longer than `timeout`,
     /// and calls `force_exit` with the exit code if it is still running a few seconds after any fatal error.
-    pub fn start(
+    pub(crate) fn start(
         write_timers: Vec<WriteTimer>,
         timeout: Duration,
         fatal_flag: FatalFlag,

@@ -2,16 +2,16 @@
 use dm_consensus::{Incompatible, Machine, RestoreError};
 
 /// A command that no version understands.
-pub const POISON: &[u8] = b"from the future";
+pub(crate) const POISON: &[u8] = b"from the future";
 
 /// What was applied, in order, as (length, checksum) of each command.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     pub entries: Vec<(u32, u32)>,
 }
 
 /// Returns the length and checksum under which the ledger records a command.
-pub fn fingerprint(command: &[u8]) -> (u32, u32) {
+pub(crate) fn fingerprint(command: &[u8]) -> (u32, u32) {
     (command.len() as u32, crc32fast::hash(command))
 }
 

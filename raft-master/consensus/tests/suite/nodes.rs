@@ -9,21 +9,21 @@ use dm_tests::{Progress, poll};
 
 use crate::ledger::{Ledger, fingerprint};
 
-pub type Node = Consensus<Ledger>;
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) type Node = Consensus<Ledger>;
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub fn free_addr() -> String {
+pub(crate) fn free_addr() -> String {
     format!("127.0.0.1:{}", dm_tests::free_port())
 }
 
 /// Polls `probe` until it returns a value. Panics after [`WAIT_TIMEOUT`].
-pub async fn eventually<T, F: AsyncFnMut() -> Option<T>>(what: &str, mut probe: F) -> T {
+pub(crate) async fn eventually<T, F: AsyncFnMut() -> Option<T>>(what: &str, mut probe: F) -> T {
     let found =
         poll(WAIT_TIMEOUT, what, async || Ok(probe().await.map_or(Progress::Pending, Progress::Done)));
     found.await.unwrap()
 }
 
-pub fn config(name: &str, dir: &Path) -> ConsensusConfig {
+pub(crate) fn config(name: &str, dir: &Path) -> ConsensusConfig {
     let mut config = ConsensusConfig::new(name, dir);
     config.peer_listen = free_addr();
     config.advertise_peer = config.peer_listen.clone();
@@ -38,7 +38,7 @@ pub fn config(name: &str, dir: &Path) -> ConsensusConfig {
 }
 
 /// Returns the settings for the members of a new cluster.
-pub fn configs(base: &Path, names: &[&str]) -> Vec<ConsensusConfig> {
+pub(crate) fn configs(base: &Path, names: &[&str]) -> Vec<ConsensusConfig> {
     let mut configs: Vec<_> = names.iter().map(|name| config(name, &base.join(name))).collect();
     let initial: Vec<_> = configs
         .iter()
@@ -50,11 +50,11 @@ pub fn configs(base: &Path, names: &[&str]) -> Vec<ConsensusConfig> {
     configs
 }
 
-pub async fn start(config: &ConsensusConfig) -> Node {
+pub(crate) async fn start(config: &ConsensusConfig) -> Node {
     Consensus::start(config.clone(), Ledger::default()).await.unwrap()
 }
 
-pub async fn start_all(configs: &[ConsensusConfig]) -> Vec<Node> {
+pub(crate) async fn start_all(configs: &[ConsensusConfig]) -> Vec<Node> {
     let mut nodes = Vec::new();
     for config in configs {
         nodes.push(start(config).await);
@@ -63,7 +63,7 @@ pub async fn start_all(configs: &[ConsensusConfig]) -> Vec<Node> {
 }
 
 /// Asserts that the member refuses to start, and returns the error message.
-pub async fn refused(config: &ConsensusConfig) -> String {
+pub(crate) async fn refused(config: &ConsensusConfig) -> String {
     match Consensus::start(config.clone(), Ledger::default()).await {
         Err(error @ StartError::Refused(_)) => {
             assert_eq!(error.exit_code(), 78);
@@ -75,7 +75,7 @@ pub async fn refused(config: &ConsensusConfig) -> String {
 }
 
 /// Waits for a leader that passes a read barrier, and returns it.
-pub async fn leader(nodes: &[Node]) -> Node {
+pub(crate) async fn leader(nodes: &[Node]) -> Node {
     eventually("a leader", async || {
         for node in nodes {
             if node.leadership().borrow().is_leader && node.read_barrier().await.is_ok() {
@@ -88,7 +88,7 @@ pub async fn leader(nodes: &[Node]) -> Node {
 }
 
 /// Retries a proposal on all nodes until it is acknowledged, and returns its log index.
-pub async fn put(nodes: &[Node], command: &[u8]) -> u64 {
+pub(crate) async fn put(nodes: &[Node], command: &[u8]) -> u64 {
     eventually("an acknowledgement", async || {
         for node in nodes {
             match node.propose(command.to_vec()).await {
@@ -102,27 +102,27 @@ pub async fn put(nodes: &[Node], command: &[u8]) -> u64 {
     .await
 }
 
-pub fn ledger(node: &Node) -> Ledger {
+pub(crate) fn ledger(node: &Node) -> Ledger {
     node.with_state(|ledger, _| ledger.clone())
 }
 
-pub fn has_applied(node: &Node, command: &[u8]) -> bool {
+pub(crate) fn has_applied(node: &Node, command: &[u8]) -> bool {
     node.with_state(|ledger, _| ledger.entries.contains(&fingerprint(command)))
 }
 
-pub async fn wait_for_applied(node: &Node, index: u64) {
+pub(crate) async fn wait_for_applied(node: &Node, index: u64) {
     let mut watch = node.applied();
     let reached = tokio::time::timeout(WAIT_TIMEOUT, watch.wait_for(|applied| *applied >= index)).await;
     reached.expect("never applied").unwrap();
 }
 
-pub async fn stop_all(nodes: Vec<Node>) {
+pub(crate) async fn stop_all(nodes: Vec<Node>) {
     for node in &nodes {
         node.shutdown().await;
     }
 }
 
-pub fn copy_dir(from: &Path, to: &Path) {
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

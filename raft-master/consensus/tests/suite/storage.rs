@@ -32,7 +32,7 @@ impl StoreBuilder<TypeConfig, LogStore, AppliedState<Ledger>, Guard> for Builder
     }
 }
 
-pub fn entry(term: u64, index: u64, bytes: usize) -> Entry {
+pub(crate) fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(Command(vec![index as u8; bytes])) }
 }
 

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Runs a `binlog-schema` operation and returns one result per source.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: OperateSchemaRequest,
 ) -> Result<OperateSchemaResponse, HandlerError> {

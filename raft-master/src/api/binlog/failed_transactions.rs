@@ -5,7 +5,7 @@ use super::handle_error::selected_sources;
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Reads the transactions from the workers' last reports.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: GetFailedTransactionsRequest,
 ) -> Result<GetFailedTransactionsResponse, HandlerError> {

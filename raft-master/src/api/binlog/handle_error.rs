@@ -30,7 +30,7 @@ use crate::{
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Sets, reverts or lists binlog operators. A worker applies an operator when it reaches the event.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: HandleErrorRequest,
 ) -> Result<HandleErrorResponse, HandlerError> {
@@ -381,7 +381,7 @@ fn parse_position(text: &str) -> Result<(String, u64), Error> {
 }
 
 /// Returns the `requested` sources, or all sources of the task. Fails if the task or a source is unknown.
-pub fn selected_sources(
+pub(crate) fn selected_sources(
     ctx: &LeaderContext,
     task: &str,
     requested: &[String],

@@ -15,7 +15,7 @@ const UNKNOWN_SCHEMA: &str = "unknown";
 const ANSI_QUOTES: SqlMode = SqlMode::from_bits(SqlMode::ANSI_QUOTES);
 
 /// Returns the single statements in `texts`. `failed` is the transaction that they apply to, if it is known.
-pub fn checked_statements(
+pub(super) fn checked_statements(
     texts: &[String],
     failed: Option<&FailedTransaction>,
 ) -> Result<Vec<String>, Error> {

@@ -11,7 +11,7 @@ use dm_state::{Shard, ShardLock};
 use crate::{context::LeaderContext, handler_error::HandlerError, leader::listed_locks};
 
 /// Lists the shard DDL locks from the replicated state, with advice for those at which shards are waiting.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: ShowDdlLocksRequest,
 ) -> Result<ShowDdlLocksResponse, HandlerError> {

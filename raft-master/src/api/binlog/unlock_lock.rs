@@ -24,7 +24,7 @@ use crate::{
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Unlocks a shard DDL lock.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: UnlockDdlLockRequest,
 ) -> Result<UnlockDdlLockResponse, HandlerError> {

@@ -4,12 +4,12 @@ use dm_proto::{CheckState, error::Scope, pb::CheckLine, worker::CheckItem};
 use crate::api::workers::check::is_failure;
 
 /// Creates a warning without an instruction.
-pub fn warning_line(name: &str, message: String) -> CheckLine {
+pub(crate) fn warning_line(name: &str, message: String) -> CheckLine {
     CheckLine { name: name.to_owned(), state: CheckState::Warning.into(), message, ..Default::default() }
 }
 
 /// Converts a worker's result, and appends the database's own error to its message.
-pub fn to_check_line(item: CheckItem) -> CheckLine {
+pub(crate) fn to_check_line(item: CheckItem) -> CheckLine {
     let setting = related_setting(&item).into_iter().map(str::to_owned).collect();
     let state = item.state().into();
     let code = item.error.as_ref().map_or(0, |error| error.code);

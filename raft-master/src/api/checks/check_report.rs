@@ -9,12 +9,12 @@ use serde_json::{Map, Value, json};
 use crate::api::workers::check::is_failure;
 
 /// The text of a pre-check without findings. DM's text has the trailing space too.
-pub const PASSED: &str = "pre-check is passed. ";
+pub(crate) const PASSED: &str = "pre-check is passed. ";
 const HEADER: &str = "fail to check synchronization configuration with type";
 
 /// The maximum numbers of results to show. A negative number means no limit.
 #[derive(Clone, Copy, Debug)]
-pub struct ReportLimits {
+pub(crate) struct ReportLimits {
     /// Failures.
     pub errors: i64,
     /// Warnings.
@@ -29,7 +29,7 @@ impl Default for ReportLimits {
 }
 
 /// The result of a pre-check.
-pub struct CheckReport {
+pub(crate) struct CheckReport {
     /// Whether no item failed.
     pub passed: bool,
     /// The value of `checkResult`.
@@ -41,7 +41,7 @@ pub struct CheckReport {
 }
 
 /// Combines the pre-check items of all sources into DM's report.
-pub fn build_report(items: &[CheckItem], limits: ReportLimits) -> CheckReport {
+pub(crate) fn build_report(items: &[CheckItem], limits: ReportLimits) -> CheckReport {
     let failed = items.iter().filter(|i| is_failure(i)).count();
     let warnings = items.iter().filter(|i| i.state() == CheckState::Warning).count();
     if failed + warnings == 0 {

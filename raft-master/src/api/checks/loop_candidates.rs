@@ -13,7 +13,11 @@ const MAX_BYTES: usize = 1 << 20;
 ///
 /// Workers also detect a loop in the stream, so the list can omit subtasks that do not fit or whose files cannot be
 /// decrypted.
-pub fn loop_candidates(ctx: &LeaderContext, task: &str, sources: &[SourceAccess]) -> Vec<RunningSubtask> {
+pub(super) fn loop_candidates(
+    ctx: &LeaderContext,
+    task: &str,
+    sources: &[SourceAccess],
+) -> Vec<RunningSubtask> {
     let writers = tasks_that_write_to(ctx, sources);
     let stored = ctx.state(|state| {
         let mut others: Vec<_> = state.tasks.iter().filter(|(name, _)| *name != task).collect();

@@ -22,7 +22,7 @@ use crate::{
 
 /// The options of `start-task` that affect its pre-check.
 #[derive(Clone, Copy, Default)]
-pub struct StartOptions<'a> {
+pub(crate) struct StartOptions<'a> {
     pub remove_meta: bool,
     /// Empty unless the task starts at a time.
     pub start_time: &'a str,
@@ -30,7 +30,7 @@ pub struct StartOptions<'a> {
 
 /// Runs the pre-check of the task file `task` concurrently on the worker of each source in `owners`, and
 /// merges the results. Failed checks are returned as items; an error means that a worker could not run them.
-pub async fn pre_check(
+pub(crate) async fn pre_check(
     ctx: &LeaderContext,
     name: &str,
     task: &str,
@@ -41,7 +41,7 @@ pub async fn pre_check(
 }
 
 /// Runs [`pre_check`] on sources that need not be stored.
-pub async fn pre_check_on(
+pub(crate) async fn pre_check_on(
     ctx: &LeaderContext,
     name: &str,
     task: &str,

@@ -20,7 +20,7 @@ struct Shard<'a> {
 
 /// Returns an item for each target table that the load may create with columns that do not fit all of its shards.
 /// `definitions` has the source of each definition. `task` is any of the task's subtasks.
-pub fn check_shards(task: &SubtaskConfig, definitions: &[(&str, ShardDefinition)]) -> Vec<CheckItem> {
+pub(super) fn check_shards(task: &SubtaskConfig, definitions: &[(&str, ShardDefinition)]) -> Vec<CheckItem> {
     let mut tables: BTreeMap<&str, Vec<Shard<'_>>> = BTreeMap::new();
     for (source, definition) in definitions {
         // The worker reports a definition that cannot be parsed.
@@ -98,7 +98,7 @@ fn first_other_expression(shards: &[Shard<'_>]) -> Option<String> {
 }
 
 /// Returns a warning for each target table into which two shards may generate the same key.
-pub fn check_counters(task: &SubtaskConfig, counters: &[(&str, ShardCounter)]) -> Vec<CheckItem> {
+pub(super) fn check_counters(task: &SubtaskConfig, counters: &[(&str, ShardCounter)]) -> Vec<CheckItem> {
     if [COUNTER_ITEM, "all"].iter().any(|name| task.ignore_checks.contains(*name)) {
         return Vec::new();
     }

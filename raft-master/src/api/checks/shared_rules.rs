@@ -5,7 +5,7 @@ use dm_proto::{CheckState, worker::CheckItem};
 
 /// Merges the pre-check items of all sources. A warning that a rule matches nothing is kept once, and only if
 /// the rule matches nothing on every source.
-pub fn merge_rule_warnings(items: Vec<CheckItem>) -> Vec<CheckItem> {
+pub(super) fn merge_rule_warnings(items: Vec<CheckItem>) -> Vec<CheckItem> {
     let has_rule = |item: &CheckItem| !item.rule.is_empty();
     let used: HashSet<String> = items
         .iter()

@@ -9,7 +9,7 @@ use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Returns the last `request.limit` audit log entries in chronological order, or all entries if the limit is
 /// 0.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: ShowAuditRequest,
 ) -> Result<ShowAuditResponse, HandlerError> {

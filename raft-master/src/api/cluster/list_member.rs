@@ -21,7 +21,7 @@ const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Lists the leader, the masters and the workers, in this order. A request without a filter selects all
 /// three.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: ListMemberRequest,
 ) -> Result<ListMemberResponse, HandlerError> {

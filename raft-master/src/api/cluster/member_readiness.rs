@@ -11,7 +11,7 @@ use super::offline_member::find_master;
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Fails unless every master could lead and reaches all others, and the leader has a session with every worker.
-pub async fn check_members(ctx: &LeaderContext) -> Result<(), Error> {
+pub(super) async fn check_members(ctx: &LeaderContext) -> Result<(), Error> {
     let applied = *ctx.node.consensus.applied().borrow();
     let mut problems = Vec::new();
     let probes = probe_followers(ctx).await;
@@ -56,7 +56,7 @@ pub async fn check_members(ctx: &LeaderContext) -> Result<(), Error> {
 }
 
 /// Makes the master `name` the leader, and returns the message for the operator.
-pub async fn transfer_leader(ctx: &LeaderContext, name: &str) -> Result<String, HandlerError> {
+pub(super) async fn transfer_leader(ctx: &LeaderContext, name: &str) -> Result<String, HandlerError> {
     let target = find_master(ctx, name)?;
     if target.id == ctx.node.consensus.node_id() {
         return Ok(format!("master {name} is the leader"));

@@ -14,7 +14,7 @@ use tracing::info;
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Removes a master or an offline worker from the cluster.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: OfflineMemberRequest,
 ) -> Result<OfflineMemberResponse, HandlerError> {
@@ -51,7 +51,7 @@ async fn remove_worker(ctx: &LeaderContext, name: &str) -> Result<(), HandlerErr
 }
 
 /// Returns the master with this name.
-pub fn find_master(ctx: &LeaderContext, name: &str) -> Result<Member, Error> {
+pub(crate) fn find_master(ctx: &LeaderContext, name: &str) -> Result<Member, Error> {
     ctx.node.consensus.members().into_iter().find(|member| member.name == name).ok_or_else(|| {
         Error::new(Code::InvalidOperation, format!("dm-master with name {name} not exists"))
             .with_workaround("Check the name with `dmctl list-member --master`.")

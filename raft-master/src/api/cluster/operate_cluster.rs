@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Returns this master's cluster, and which of the requested workers it reaches.
-pub async fn master_status(
+pub(crate) async fn master_status(
     node: &Arc<Node>,
     _: &Caller,
     request: GetMasterStatusRequest,
@@ -48,7 +48,7 @@ pub async fn master_status(
 }
 
 /// Executes an operation on the cluster as a whole.
-pub async fn operate(
+pub(crate) async fn operate(
     ctx: LeaderContext,
     request: OperateClusterRequest,
 ) -> Result<OperateClusterResponse, HandlerError> {

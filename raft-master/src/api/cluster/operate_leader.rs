@@ -9,7 +9,7 @@ use tracing::info;
 use crate::node::Node;
 
 /// Evicts this master from leadership or cancels the eviction. The call is not forwarded to the leader.
-pub async fn handle(
+pub(crate) async fn handle(
     node: &Arc<Node>,
     caller: &Caller,
     request: OperateLeaderRequest,

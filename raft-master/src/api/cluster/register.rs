@@ -23,7 +23,7 @@ const NAME_CONFLICT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Registers a worker process, to which the leader then connects. `doctor` reports a rejection.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: RegisterWorkerRequest,
 ) -> Result<RegisterWorkerResponse, HandlerError> {

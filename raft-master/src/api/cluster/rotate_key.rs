@@ -13,7 +13,7 @@ use crate::{context::LeaderContext, handler_error::HandlerError};
 const BATCH_BYTES: usize = 1 << 20;
 
 /// Encrypts every stored configuration with the newest key, and returns the message for the operator.
-pub async fn rotate_key(ctx: &LeaderContext) -> Result<String, HandlerError> {
+pub(super) async fn rotate_key(ctx: &LeaderContext) -> Result<String, HandlerError> {
     ctx.require_cluster_version(REENCRYPTION_SINCE)?;
     let keys = ctx.node.settings.vault.require_keys("rotate the key")?.iter().count();
     check_same_keys(ctx).await?;

@@ -11,12 +11,15 @@ use dm_proto::{
 use crate::{context::LeaderContext, handler_error::HandlerError, node::Node};
 
 /// Returns the leader's state, which contains every acknowledged change.
-pub async fn save(ctx: LeaderContext, _: SaveSnapshotRequest) -> Result<SaveSnapshotResponse, HandlerError> {
+pub(crate) async fn save(
+    ctx: LeaderContext,
+    _: SaveSnapshotRequest,
+) -> Result<SaveSnapshotResponse, HandlerError> {
     Ok(capture(&ctx.node)?)
 }
 
 /// Returns this master's state, with or without a leader.
-pub async fn save_local(node: &Arc<Node>, _: &Caller, _: SaveSnapshotRequest) -> SaveSnapshotResponse {
+pub(crate) async fn save_local(node: &Arc<Node>, _: &Caller, _: SaveSnapshotRequest) -> SaveSnapshotResponse {
     capture(node)
         .unwrap_or_else(|error| SaveSnapshotResponse { msg: error.to_string(), ..Default::default() })
 }

@@ -12,7 +12,7 @@ use dm_proto::{
 use crate::{api::tasks::common::stored_config, context::LeaderContext, handler_error::HandlerError};
 
 /// Returns the exported file of each task, by task name.
-pub async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse, HandlerError> {
+pub(crate) async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse, HandlerError> {
     let names: Vec<String> = ctx.state(|state| state.tasks.keys().cloned().collect());
     let found = names.into_iter().filter_map(|name| stored_config(&ctx, &name).map(|config| (name, config)));
     let task_configs = export_files(&ctx, found)?;
@@ -32,7 +32,7 @@ pub async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse
 }
 
 /// Returns the exported file of each source, by source ID.
-pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResponse, HandlerError> {
+pub(crate) async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResponse, HandlerError> {
     let found: Vec<_> =
         ctx.state(|state| state.sources.iter().map(|(id, s)| (id.clone(), s.config.clone())).collect());
     let mut source_configs = export_files(&ctx, found.into_iter())?;
@@ -52,7 +52,7 @@ pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResp
 
 /// Returns the source file with `enable-relay` set as the last `start-relay` or `stop-relay` left it, as in
 /// DM. If no relay command was run, the file is unchanged.
-pub fn with_relay_state(ctx: &LeaderContext, source: &str, config: &str) -> String {
+pub(crate) fn with_relay_state(ctx: &LeaderContext, source: &str, config: &str) -> String {
     match ctx.state(|state| state.sources.get(source).and_then(|s| s.relay)) {
         Some(relay) => with_relay(config, relay.desired() != Stage::Stopped),
         None => config.to_owned(),
@@ -71,7 +71,10 @@ fn export_files(
 }
 
 /// Encrypts a password for use in a configuration file.
-pub async fn encrypt(ctx: LeaderContext, request: EncryptRequest) -> Result<EncryptResponse, HandlerError> {
+pub(crate) async fn encrypt(
+    ctx: LeaderContext,
+    request: EncryptRequest,
+) -> Result<EncryptResponse, HandlerError> {
     let ciphertext = ctx.node.settings.vault.encrypt(&request.plaintext)?;
     Ok(EncryptResponse { result: true, msg: String::new(), ciphertext })
 }

@@ -24,7 +24,10 @@ use crate::{
 };
 
 /// Responds with the requested configuration, without its secrets.
-pub async fn handle(ctx: LeaderContext, request: GetCfgRequest) -> Result<GetCfgResponse, HandlerError> {
+pub(crate) async fn handle(
+    ctx: LeaderContext,
+    request: GetCfgRequest,
+) -> Result<GetCfgResponse, HandlerError> {
     let cfg = find_config(&ctx, request).await?;
     Ok(GetCfgResponse { result: true, msg: String::new(), cfg })
 }
@@ -69,7 +72,7 @@ struct SubtaskFiles {
 }
 
 /// Returns the subtasks of a task in DM's TOML format, ordered by source. Only admins receive the passwords.
-pub async fn subtasks(
+pub(crate) async fn subtasks(
     ctx: LeaderContext,
     request: GetSubTaskCfgRequest,
 ) -> Result<GetSubTaskCfgResponse, HandlerError> {
@@ -101,7 +104,11 @@ pub async fn subtasks(
 }
 
 /// Returns the configuration and process information of this master. The call is not forwarded to the leader.
-pub async fn this_master(node: &Arc<Node>, _: &Caller, _: GetMasterCfgRequest) -> GetMasterCfgResponse {
+pub(crate) async fn this_master(
+    node: &Arc<Node>,
+    _: &Caller,
+    _: GetMasterCfgRequest,
+) -> GetMasterCfgResponse {
     let settings = &node.settings;
     let mut process = dm_net::process_facts(&settings.security, &settings.listen);
     process.has_secret_key = settings.vault.has_key();

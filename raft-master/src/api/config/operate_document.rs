@@ -13,7 +13,7 @@ const MIN_CLUSTER_VERSION: u64 = 5;
 
 /// Applies a document operation, then returns the documents that match the request's kind and name, without
 /// secrets.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: OperateDocumentRequest,
 ) -> Result<OperateDocumentResponse, HandlerError> {

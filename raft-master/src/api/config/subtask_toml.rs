@@ -13,7 +13,11 @@ const MASKED_PASSWORD: &str = "******";
 
 /// Formats a subtask and its source connection as DM's TOML. Unless `secrets` is set, passwords are masked
 /// and private keys omitted.
-pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: bool) -> Result<String, Error> {
+pub(super) fn subtask_toml(
+    subtask: &SubtaskConfig,
+    source: &SourceConfig,
+    secrets: bool,
+) -> Result<String, Error> {
     let mode = subtask.shard_mode.map_or("", ShardMode::as_str);
     let list = &subtask.block_allow;
     let tables = |patterns: &[TablePattern]| {

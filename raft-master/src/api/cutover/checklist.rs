@@ -49,7 +49,7 @@ impl CheckedSubtask {
 }
 
 /// Returns the blocker for the `reason` that [`dm_state::switch_obstacle`] has found.
-pub fn obstacle_line(state: &State, proposed: &Cutover, reason: String) -> CutoverCheck {
+pub(super) fn obstacle_line(state: &State, proposed: &Cutover, reason: String) -> CutoverCheck {
     let is_paused = |c: &Channel| {
         let subtask = state.subtask(&c.task, &c.source_id);
         subtask.is_some_and(|subtask| subtask.desired != Stage::Running) && !state.is_switched(&c.task)
@@ -64,7 +64,7 @@ pub fn obstacle_line(state: &State, proposed: &Cutover, reason: String) -> Cutov
 }
 
 /// Returns the lines "task", "lag", "errors" and "diff".
-pub async fn check_replication(
+pub(super) async fn check_replication(
     ctx: &LeaderContext,
     proposed: &Cutover,
     options: &CutoverOptions,
@@ -143,7 +143,7 @@ async fn wait_for_subtasks(ctx: &LeaderContext, proposed: &Cutover) -> Vec<Check
 }
 
 /// Returns whether the new side may still lack tables.
-pub fn is_loading(ctx: &LeaderContext, proposed: &Cutover) -> bool {
+pub(super) fn is_loading(ctx: &LeaderContext, proposed: &Cutover) -> bool {
     let channels = proposed.running_channels();
     ctx.state(|state| {
         channels

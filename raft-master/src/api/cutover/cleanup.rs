@@ -13,7 +13,7 @@ use super::workers::request_check;
 use crate::context::LeaderContext;
 
 /// Returns the lines "cleanup". A `forced` end must work without a worker and without a database.
-pub async fn check_finish(
+pub(super) async fn check_finish(
     ctx: &LeaderContext,
     task: &str,
     forced: bool,

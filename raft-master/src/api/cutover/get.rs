@@ -15,7 +15,10 @@ use crate::{context::LeaderContext, handler_error::HandlerError, leader::cutover
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// Returns the task's cutover as soon as its timeline differs from the caller's, or after `wait_ms`.
-pub async fn get(ctx: LeaderContext, request: GetCutoverRequest) -> Result<GetCutoverResponse, HandlerError> {
+pub(crate) async fn get(
+    ctx: LeaderContext,
+    request: GetCutoverRequest,
+) -> Result<GetCutoverResponse, HandlerError> {
     let task = &request.task;
     ctx.state(|state| check_task_known(state, task))?;
 
@@ -62,7 +65,7 @@ pub async fn get(ctx: LeaderContext, request: GetCutoverRequest) -> Result<GetCu
 }
 
 /// Fails unless `task` exists or has a cutover, which can outlive its task.
-pub fn check_task_known(state: &State, task: &str) -> Result<(), Error> {
+pub(super) fn check_task_known(state: &State, task: &str) -> Result<(), Error> {
     if state.tasks.contains_key(task) || state.cutover_of(task).is_some() {
         return Ok(());
     }

@@ -22,7 +22,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns the marks on the servers of `task` if the masters were restored and the marks do not confirm their record.
 /// Commits the confirmation if they do.
-pub async fn unconfirmed_marks(
+pub(crate) async fn unconfirmed_marks(
     ctx: &LeaderContext,
     task: &str,
 ) -> Result<Option<CutoverMarks>, HandlerError> {
@@ -54,7 +54,7 @@ pub async fn unconfirmed_marks(
 }
 
 /// Returns the error of a command that needs a confirmed cutover.
-pub fn unconfirmed_error(task: &str, marks: &CutoverMarks) -> Error {
+pub(super) fn unconfirmed_error(task: &str, marks: &CutoverMarks) -> Error {
     let error = Code::CutoverUnconfirmed.error(format!(
         "the masters were restored, and the servers do not confirm what they know about the cutover of task {task}"
     ));

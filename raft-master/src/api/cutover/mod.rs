@@ -7,7 +7,7 @@ mod marks;
 mod operate;
 mod workers;
 
-pub use get::get;
-pub use marks::unconfirmed_marks;
-pub use operate::operate;
-pub use workers::{check_objects_supported, check_versions, preview_switch};
+pub(super) use get::get;
+pub(crate) use marks::unconfirmed_marks;
+pub(super) use operate::operate;
+pub(super) use workers::{check_objects_supported, check_versions, preview_switch};

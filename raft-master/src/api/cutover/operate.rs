@@ -28,7 +28,7 @@ const MAX_ADMINS_BYTES: usize = 4096;
 const MAX_DIGEST_BYTES: usize = 128;
 
 /// Runs a cutover operation. It returns when the operation is committed, without waiting for the coordinator.
-pub async fn operate(
+pub(crate) async fn operate(
     ctx: LeaderContext,
     request: OperateCutoverRequest,
 ) -> Result<OperateCutoverResponse, HandlerError> {

@@ -31,7 +31,7 @@ const MAX_ASSIGNED_BYTES: usize = MAX_MESSAGE_BYTES / 4;
 const EXCLUDED_OBJECTS_SINCE: u64 = 13;
 
 /// Fails if the task uses `objects` or `restored`, and a master or an online worker could not read its file.
-pub fn check_objects_supported(ctx: &LeaderContext, config: &TaskConfig) -> Result<(), Error> {
+pub(crate) fn check_objects_supported(ctx: &LeaderContext, config: &TaskConfig) -> Result<(), Error> {
     if config.subtasks.iter().any(|subtask| subtask.is_restored) {
         ctx.require_cluster_version(EXCLUDED_OBJECTS_SINCE)?;
     }
@@ -45,7 +45,7 @@ pub fn check_objects_supported(ctx: &LeaderContext, config: &TaskConfig) -> Resu
 }
 
 /// Fails if an online worker does not support cutovers, or if the coordinator could not receive this one.
-pub fn check_workers(ctx: &LeaderContext, proposed: &Cutover) -> Result<(), Error> {
+pub(super) fn check_workers(ctx: &LeaderContext, proposed: &Cutover) -> Result<(), Error> {
     let task = &proposed.status.task;
     if ctx.state(|state| CutoverAssignment::new(state, proposed)).file_bytes() > MAX_ASSIGNED_BYTES {
         let message =
@@ -66,7 +66,7 @@ pub fn check_workers(ctx: &LeaderContext, proposed: &Cutover) -> Result<(), Erro
 }
 
 /// Checks all online workers, because a failover can move a source to any of them.
-pub fn check_versions(ctx: &LeaderContext, code: Code, feature: &str) -> Result<(), Error> {
+pub(crate) fn check_versions(ctx: &LeaderContext, code: Code, feature: &str) -> Result<(), Error> {
     reject_workers(ctx, code, feature, |name| {
         ctx.leader.workers.get(name).is_some_and(|worker| worker.runs_cutovers == Some(false))
     })
@@ -86,7 +86,7 @@ fn reject_workers(
 }
 
 /// Has the coordinator check the databases. A request that fails results in a blocker.
-pub async fn check_databases(ctx: &LeaderContext, proposed: &Cutover) -> CheckCutoverResponse {
+pub(super) async fn check_databases(ctx: &LeaderContext, proposed: &Cutover) -> CheckCutoverResponse {
     request_check(ctx, proposed, |_| {}).await.unwrap_or_else(|error| {
         let source = proposed.coordinating_source();
         let message =
@@ -97,7 +97,7 @@ pub async fn check_databases(ctx: &LeaderContext, proposed: &Cutover) -> CheckCu
 }
 
 /// Has the coordinator try the application's SQL, and returns the lines "application".
-pub async fn check_queries(
+pub(super) async fn check_queries(
     ctx: &LeaderContext,
     proposed: &Cutover,
     queries: QueryCheck,
@@ -116,7 +116,7 @@ pub async fn check_queries(
 }
 
 /// Returns what a later switch of a new task will need. `file` is the task's file.
-pub async fn preview_switch(
+pub(crate) async fn preview_switch(
     ctx: &LeaderContext,
     task: &str,
     file: &str,
@@ -153,7 +153,7 @@ pub async fn preview_switch(
 }
 
 /// Sends a request to the coordinator. `select` chooses the part of the checklist.
-pub async fn request_check(
+pub(super) async fn request_check(
     ctx: &LeaderContext,
     proposed: &Cutover,
     select: impl FnOnce(&mut AssignedCutover),
@@ -166,7 +166,7 @@ pub async fn request_check(
 }
 
 /// Sends a request to `worker`.
-pub async fn send_check(
+pub(super) async fn send_check(
     ctx: &LeaderContext,
     worker: &str,
     request: AssignedCutover,

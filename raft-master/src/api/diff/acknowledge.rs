@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Acknowledges the differences of the selected tables. Fails if none of them has one.
-pub async fn acknowledge(
+pub(super) async fn acknowledge(
     ctx: &LeaderContext,
     request: &OperateDiffRequest,
 ) -> Result<OperateDiffResponse, HandlerError> {

@@ -17,10 +17,10 @@ use crate::{
 };
 
 /// Limits the responses that are in memory at once for a task with many sources.
-pub const MAX_CONCURRENT_REQUESTS: usize = 16;
+pub(super) const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// Returns the merged tables of the `reported` sources, and each source's progress at the time of its tables.
-pub async fn collect_tables(
+pub(super) async fn collect_tables(
     ctx: &LeaderContext,
     task: &str,
     reported: Vec<DiffProgress>,
@@ -70,7 +70,7 @@ async fn source_tables(
 }
 
 /// Sends `request` to the worker of its source. An error in the response becomes the error of the call.
-pub async fn fetch_details(
+pub(super) async fn fetch_details(
     ctx: &LeaderContext,
     request: DiffDetailsRequest,
 ) -> Result<DiffDetailsResponse, Error> {

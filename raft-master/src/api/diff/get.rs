@@ -30,7 +30,10 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the running or the last diff of a task. If the diff is replaced during the wait, the response describes
 /// its successor.
-pub async fn get(ctx: LeaderContext, request: GetDiffRequest) -> Result<GetDiffResponse, HandlerError> {
+pub(crate) async fn get(
+    ctx: LeaderContext,
+    request: GetDiffRequest,
+) -> Result<GetDiffResponse, HandlerError> {
     let task = &request.task;
     let mut wait = Duration::from_millis(request.wait_ms.into()).min(MAX_WAIT);
     let (diff, progress) = loop {
@@ -89,7 +92,7 @@ fn find_diff(state: &State, task: &str, sources: &[String]) -> Result<Option<Dif
 
 /// Returns the progress of diff `id` on `sources` once it has ended there, or after `timeout`. Returns `None` if
 /// the diff is replaced or dropped.
-pub async fn wait_for_end(
+pub(super) async fn wait_for_end(
     ctx: &LeaderContext,
     task: &str,
     id: u64,
@@ -115,7 +118,7 @@ pub async fn wait_for_end(
 }
 
 /// Returns one page of a source's script. Rejects a diff that has not finished, whose script is incomplete.
-pub async fn get_sql(
+pub(crate) async fn get_sql(
     ctx: LeaderContext,
     request: GetDiffSqlRequest,
 ) -> Result<GetDiffSqlResponse, HandlerError> {

@@ -15,7 +15,7 @@ const SAMPLES_OMITTED: &str = "some sample rows are omitted because the result i
 
 /// The tables of the sources that have been added, by target name.
 #[derive(Default)]
-pub struct MergedTables {
+pub(super) struct MergedTables {
     tables: BTreeMap<String, DiffTable>,
     sample_bytes: usize,
     /// A source that has not listed its tables. It may have rows for any table, so no table is equal yet.
@@ -24,7 +24,7 @@ pub struct MergedTables {
 
 impl MergedTables {
     /// Adds the tables of one source.
-    pub fn add_source(&mut self, progress: &DiffProgress, tables: Vec<DiffTable>) {
+    pub(super) fn add_source(&mut self, progress: &DiffProgress, tables: Vec<DiffTable>) {
         if tables.is_empty() && progress.stage() != DiffStage::DiffFinished {
             self.unlisted = Some(progress.clone());
         }
@@ -45,7 +45,7 @@ impl MergedTables {
     }
 
     /// Returns the tables, sorted by name.
-    pub fn finish(mut self) -> Vec<DiffTable> {
+    pub(super) fn finish(mut self) -> Vec<DiffTable> {
         for table in self.tables.values_mut() {
             table.source_tables.sort();
             table.source_tables.dedup();

@@ -9,8 +9,8 @@ mod repaired_rows;
 mod selection;
 mod workers;
 
-pub use get::{get, get_sql};
-pub use operate::operate;
-pub use repaired_rows::get_repaired_rows;
-pub use selection::normalise_tables;
-pub use workers::check_diff_workers;
+pub(super) use get::{get, get_sql};
+pub(super) use operate::operate;
+pub(super) use repaired_rows::get_repaired_rows;
+pub(crate) use selection::normalise_tables;
+pub(crate) use workers::check_diff_workers;

@@ -31,7 +31,7 @@ use crate::{
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts, attaches to or stops the diff of a task, or acknowledges its differences.
-pub async fn operate(
+pub(crate) async fn operate(
     ctx: LeaderContext,
     request: OperateDiffRequest,
 ) -> Result<OperateDiffResponse, HandlerError> {

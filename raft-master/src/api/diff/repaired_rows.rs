@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Returns one page of one source's record.
-pub async fn get_repaired_rows(
+pub(crate) async fn get_repaired_rows(
     ctx: LeaderContext,
     request: GetRepairedRowsRequest,
 ) -> Result<GetRepairedRowsResponse, HandlerError> {

@@ -18,7 +18,7 @@ const MAX_ENTRY_CHARS: usize = 129;
 const MAX_ENTRIES_IN_ERROR: usize = 10;
 
 /// Returns the `requested` sources of a task in order, or all its sources if none is requested.
-pub fn select_sources(state: &State, task: &str, requested: &[String]) -> Result<Vec<String>, Error> {
+pub(super) fn select_sources(state: &State, task: &str, requested: &[String]) -> Result<Vec<String>, Error> {
     let not_found = |message: String| {
         Code::TaskNotFound
             .error(message)
@@ -33,7 +33,7 @@ pub fn select_sources(state: &State, task: &str, requested: &[String]) -> Result
 }
 
 /// Returns the entries without backticks, sorted and without duplicates, so that equal selections compare equal.
-pub fn normalise_tables(task: &str, entries: &[String]) -> Result<Vec<String>, Error> {
+pub(crate) fn normalise_tables(task: &str, entries: &[String]) -> Result<Vec<String>, Error> {
     if entries.len() > MAX_TABLE_ENTRIES {
         let count = entries.len();
         return Err(Code::DiffRejected
@@ -73,7 +73,7 @@ fn unquote_name(name: &str) -> Option<String> {
 
 /// Fails if an entry matches no table that the task migrates from `sources`. A misspelt name would otherwise
 /// yield a diff without differences.
-pub async fn check_tables_migrated(
+pub(super) async fn check_tables_migrated(
     ctx: &LeaderContext,
     task: &str,
     sources: &[String],

@@ -11,7 +11,7 @@ use crate::{api::forward::MAX_MESSAGE_BYTES, context::LeaderContext, status::Obs
 const MAX_ASSIGNED_BYTES: usize = MAX_MESSAGE_BYTES / 4;
 
 /// Fails if the worker of one of `sources` does not support diffs, or could not receive this diff.
-pub fn check_diff_workers(
+pub(crate) fn check_diff_workers(
     ctx: &LeaderContext,
     state: &State,
     task: &str,

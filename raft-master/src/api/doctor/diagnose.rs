@@ -43,7 +43,7 @@ struct CheckOutcome {
 
 /// Runs `dmctl doctor` and returns the findings, the most severe first. An object that cannot be checked is
 /// also a finding.
-pub async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<DiagnoseResponse, HandlerError> {
+pub(crate) async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<DiagnoseResponse, HandlerError> {
     // A new leader has no worker reports yet.
     wait_for_first_reports(&ctx, &ctx.state(|state| state.sources.keys().cloned().collect())).await?;
     probe_masters(&ctx.node, MASTER_PROBE_TIMEOUT).await;

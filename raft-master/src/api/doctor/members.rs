@@ -14,7 +14,7 @@ const CLOCK_TOLERANCE_MS: u64 = 5000;
 const MAX_LISTED_NAMES: usize = 8;
 
 /// The response of a master or worker to `doctor`.
-pub struct MemberResponse {
+pub(super) struct MemberResponse {
     pub name: String,
     pub is_master: bool,
     /// `None` if the member runs an earlier version.
@@ -24,7 +24,7 @@ pub struct MemberResponse {
 }
 
 /// Returns the findings about the numbers of masters and workers and the distribution of sources.
-pub fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
+pub(super) fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
     let mut findings = Vec::new();
     // `dmctl migrate` restarts its own master and worker.
     if matches!(overview.masters.as_slice(), [only] if only.name == dm_proto::config::PRIVATE_NODE_NAME) {
@@ -108,7 +108,7 @@ fn no_spare_master_finding(online: usize, masters: usize) -> Finding {
 }
 
 /// Returns the findings about the members' versions, TLS settings, secret key, certificates and clocks.
-pub fn process_findings(members: &[MemberResponse]) -> Vec<Finding> {
+pub(super) fn process_findings(members: &[MemberResponse]) -> Vec<Finding> {
     let matching = |holds: fn(&MemberResponse, &ProcessFacts) -> bool| {
         let matching = members.iter().filter(|m| m.facts.as_ref().is_some_and(|facts| holds(m, facts)));
         Some(format_name_list(matching.map(|m| m.name.as_str()).collect())).filter(|names| !names.is_empty())
@@ -197,7 +197,7 @@ fn member_findings(member: &MemberResponse, facts: &ProcessFacts) -> Vec<Finding
 }
 
 /// Formats names as `a, b and 3 more`.
-pub fn format_name_list(mut names: Vec<&str>) -> String {
+pub(super) fn format_name_list(mut names: Vec<&str>) -> String {
     let more = if names.len() > MAX_LISTED_NAMES {
         format!(" and {} more", names.len() - MAX_LISTED_NAMES)
     } else {

@@ -1,6 +1,6 @@
 //! `dmctl doctor`: looks for problems in the cluster, its sources and its targets.
 
-pub mod diagnose;
+pub(super) mod diagnose;
 mod members;
 mod requests;
-pub mod standbys;
+pub(super) mod standbys;

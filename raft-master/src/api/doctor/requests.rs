@@ -29,7 +29,7 @@ async fn with_deadline<T>(
 }
 
 /// Fetches the version, clock and security settings of a master.
-pub async fn query_master(ctx: &LeaderContext, master: &MasterView) -> Result<MemberResponse, String> {
+pub(super) async fn query_master(ctx: &LeaderContext, master: &MasterView) -> Result<MemberResponse, String> {
     let settings = &ctx.node.settings;
     let query = async {
         let channel =
@@ -48,7 +48,7 @@ pub async fn query_master(ctx: &LeaderContext, master: &MasterView) -> Result<Me
 }
 
 /// Fetches the version, clock and security settings of a worker.
-pub async fn query_worker(ctx: &LeaderContext, name: &str) -> Result<MemberResponse, String> {
+pub(super) async fn query_worker(ctx: &LeaderContext, name: &str) -> Result<MemberResponse, String> {
     let before = now_ms();
     let response =
         with_deadline(Instant::now() + MEMBER_TIMEOUT, send_to_worker(ctx, name, ExamineRequest::default()))
@@ -59,7 +59,7 @@ pub async fn query_worker(ctx: &LeaderContext, name: &str) -> Result<MemberRespo
 
 /// Has a worker check a source and the targets of its tasks. Uses the source's own worker, because network
 /// access and accounts can differ by host, or any online worker if the source has none.
-pub async fn check_source(
+pub(super) async fn check_source(
     ctx: &LeaderContext,
     overview: &GetOverviewResponse,
     source: &SourceView,

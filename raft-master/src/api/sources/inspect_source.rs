@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Checks a source file or a stored source on a worker. Nothing is stored.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: InspectSourceRequest,
 ) -> Result<InspectSourceResponse, HandlerError> {

@@ -1,7 +1,7 @@
 //! The commands that check, create, change, move and remove a source, and those for its relay log.
 
-pub mod inspect_source;
-pub mod operate_source;
-pub mod relay;
-pub mod transfer_source;
+pub(super) mod inspect_source;
+pub(super) mod operate_source;
+pub(super) mod relay;
+pub(super) mod transfer_source;
 mod update_source;

@@ -29,7 +29,7 @@ use crate::{
 const NO_FREE_WORKER: &str = "source is added but there is no free worker to bound";
 
 /// Creates, updates, removes or shows sources, and returns one result per source.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: OperateSourceRequest,
 ) -> Result<OperateSourceResponse, HandlerError> {

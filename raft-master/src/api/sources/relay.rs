@@ -31,7 +31,7 @@ const MIN_CLUSTER_VERSION: u64 = 6;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Enables or disables the relay log of a source (`start-relay`, `stop-relay`).
-pub async fn start_or_stop(
+pub(crate) async fn start_or_stop(
     ctx: LeaderContext,
     request: OperateRelayRequest,
 ) -> Result<OperateRelayResponse, HandlerError> {
@@ -95,7 +95,7 @@ fn non_owner_results(
 }
 
 /// Pauses or resumes the relay logs of sources (`pause-relay`, `resume-relay`).
-pub async fn pause_or_resume(
+pub(crate) async fn pause_or_resume(
     ctx: LeaderContext,
     request: OperateWorkerRelayRequest,
 ) -> Result<OperateWorkerRelayResponse, HandlerError> {
@@ -213,7 +213,7 @@ fn relay_outcome(relay: Option<&RelayReport>, stage: Stage, serial: u64) -> Opti
 }
 
 /// Has the workers that own the sources delete old relay log files (`purge-relay`).
-pub async fn purge(
+pub(crate) async fn purge(
     ctx: LeaderContext,
     request: PurgeWorkerRelayRequest,
 ) -> Result<PurgeWorkerRelayResponse, HandlerError> {

@@ -35,7 +35,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Transfers a source. The previous worker gets [`DRAIN_TIMEOUT`] to apply what it has read, store its
 /// checkpoint and release the source before the new worker starts.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: TransferSourceRequest,
 ) -> Result<TransferSourceResponse, HandlerError> {
@@ -75,7 +75,7 @@ pub async fn check_destination_worker(
 /// Drains the source's current worker, binds the source to `worker` even if the drain timed out, and waits
 /// for its subtasks to run. Returns warnings for the operator. Does nothing if `worker` already has the
 /// source. The caller must hold the source's lock.
-pub async fn move_source(
+pub(crate) async fn move_source(
     ctx: &LeaderContext,
     source_id: &str,
     worker: &str,

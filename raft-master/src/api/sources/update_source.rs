@@ -27,7 +27,7 @@ const MIN_CLUSTER_VERSION: u64 = 5;
 /// Checks and stores new source configurations one by one, so a failure leaves the earlier ones updated.
 /// Skips the check if no worker is available. The tasks on each changed source reconnect immediately and
 /// continue.
-pub async fn update(
+pub(super) async fn update(
     ctx: &LeaderContext,
     request: &OperateSourceRequest,
 ) -> Result<Vec<CommonWorkerResponse>, HandlerError> {

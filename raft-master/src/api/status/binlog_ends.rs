@@ -17,7 +17,7 @@ const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_REPORT_AGE: Duration = Duration::from_millis(1500);
 
 /// The binlog end requests that were sent for one status request.
-pub struct BinlogEnds {
+pub(crate) struct BinlogEnds {
     /// The request ID by source, or the state of the worker's session if no request could be sent.
     request_ids: BTreeMap<String, Result<u64, LinkState>>,
 }
@@ -44,7 +44,7 @@ impl BinlogEnds {
     /// Sets [`ObservedSource::end_confirmed`] if the worker has reported the end position that was requested.
     /// Otherwise returns the reason, which is empty if no position was needed. Without any report, does
     /// nothing and returns `None`.
-    pub fn confirm(&self, source: &mut ObservedSource<'_>) -> Option<String> {
+    pub(crate) fn confirm(&self, source: &mut ObservedSource<'_>) -> Option<String> {
         let checked = self.check(source.id, source.report()?, source.report_age.unwrap_or_default());
         source.end_confirmed = checked.is_ok();
         checked.err()
@@ -52,7 +52,7 @@ impl BinlogEnds {
 
     /// Requests the end positions of those `sources` whose binlog `task` replicates, and waits briefly for
     /// the responses. An empty `task` selects all tasks.
-    pub async fn request(
+    pub(crate) async fn request(
         ctx: &LeaderContext,
         sources: impl IntoIterator<Item = &String>,
         task: &str,

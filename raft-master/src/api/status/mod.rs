@@ -1,5 +1,5 @@
 //! The commands that show the status of tasks, which comes from the workers' last reports.
 
-pub mod binlog_ends;
-pub mod overview;
-pub mod query_status;
+pub(super) mod binlog_ends;
+pub(super) mod overview;
+pub(super) mod query_status;

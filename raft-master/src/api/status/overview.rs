@@ -12,7 +12,7 @@ use crate::{
 
 /// Returns the overview, filtered by task and sources. It uses the workers' last reports and queries no
 /// database.
-pub async fn get_overview(
+pub(crate) async fn get_overview(
     ctx: LeaderContext,
     request: GetOverviewRequest,
 ) -> Result<GetOverviewResponse, HandlerError> {
@@ -50,7 +50,7 @@ pub async fn get_overview(
 }
 
 /// Returns the recorded lag and throughput samples and cluster events.
-pub async fn get_history(
+pub(crate) async fn get_history(
     ctx: LeaderContext,
     request: GetHistoryRequest,
 ) -> Result<GetHistoryResponse, HandlerError> {

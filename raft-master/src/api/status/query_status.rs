@@ -29,7 +29,7 @@ use crate::{
 
 /// Returns the status of the selected sources and subtasks. The response metadata has the age of the oldest
 /// report used.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: QueryStatusListRequest,
 ) -> Result<Reply<QueryStatusListResponse>, HandlerError> {

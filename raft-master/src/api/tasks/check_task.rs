@@ -28,7 +28,7 @@ const TARGET_PROFILE_ITEM: &str = "target_profile";
 
 /// Runs the pre-check of a task file. The response contains the results in DM's format, warnings about the
 /// file, and the table mapping.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: CheckTaskRequest,
 ) -> Result<CheckTaskResponse, HandlerError> {

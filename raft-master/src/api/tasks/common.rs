@@ -10,11 +10,11 @@ use dm_proto::{
 use crate::context::LeaderContext;
 
 /// The first cluster version in which a task can be stored first and started later.
-pub const STORED_TASK_MIN_VERSION: u64 = 5;
+pub(crate) const STORED_TASK_MIN_VERSION: u64 = 5;
 
 /// Returns the stored, possibly encrypted, file of the task's latest start. That start may have covered only
 /// some sources.
-pub fn stored_config(ctx: &LeaderContext, task: &str) -> Option<Arc<str>> {
+pub(crate) fn stored_config(ctx: &LeaderContext, task: &str) -> Option<Arc<str>> {
     ctx.state(|state| {
         let subtasks = state.tasks.get(task)?.subtasks.values();
         subtasks.max_by_key(|s| s.revision).map(|s| s.config.clone())
@@ -23,12 +23,12 @@ pub fn stored_config(ctx: &LeaderContext, task: &str) -> Option<Arc<str>> {
 
 /// Returns true if a start recreates a subtask in `stage` instead of resuming it. `resets_position` is true
 /// if the start requests a new position. A running subtask is never recreated.
-pub fn start_recreates_subtask(stage: Stage, resets_position: bool) -> bool {
+pub(crate) fn start_recreates_subtask(stage: Stage, resets_position: bool) -> bool {
     stage == Stage::Stopped || (resets_position && stage == Stage::Paused)
 }
 
 /// Fails if any of `sources` does not exist.
-pub fn check_sources_exist(ctx: &LeaderContext, sources: &BTreeSet<String>) -> Result<(), Error> {
+pub(crate) fn check_sources_exist(ctx: &LeaderContext, sources: &BTreeSet<String>) -> Result<(), Error> {
     let unknown: Vec<&String> =
         ctx.state(|state| sources.iter().filter(|id| !state.sources.contains_key(*id)).collect());
     if unknown.is_empty() {
@@ -42,7 +42,7 @@ pub fn check_sources_exist(ctx: &LeaderContext, sources: &BTreeSet<String>) -> R
 }
 
 /// Fails if any of the task's `sources` is disabled.
-pub fn check_sources_enabled<'a>(
+pub(crate) fn check_sources_enabled<'a>(
     ctx: &LeaderContext,
     task: &str,
     sources: impl IntoIterator<Item = &'a String>,
@@ -64,7 +64,7 @@ pub fn check_sources_enabled<'a>(
 
 /// Rejects a start time unless the task is incremental. This runs before the task is stored, because every
 /// later start would fail on the stored time.
-pub fn check_start_time(config: &TaskConfig, start_time: &str) -> Result<(), Error> {
+pub(crate) fn check_start_time(config: &TaskConfig, start_time: &str) -> Result<(), Error> {
     if start_time.is_empty() || config.mode == TaskMode::Incremental {
         return Ok(());
     }

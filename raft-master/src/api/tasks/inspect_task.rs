@@ -32,7 +32,7 @@ use crate::{
 const MAX_TABLES: usize = 10_000;
 
 /// Runs the pre-check of a task file. Returns the results, failures first, and the table mapping.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: InspectTaskRequest,
 ) -> Result<InspectTaskResponse, HandlerError> {

@@ -14,7 +14,7 @@ use crate::{
 const MIN_CLUSTER_VERSION: u64 = 3;
 
 /// Commits the rate limit of a task's load. Workers receive it with their next assignment.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: LimitLoadRequest,
 ) -> Result<LimitLoadResponse, HandlerError> {

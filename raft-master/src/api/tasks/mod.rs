@@ -1,11 +1,11 @@
 //! The commands that check, start, change, pause and stop a task.
 
-pub mod check_task;
-pub mod common;
-pub mod inspect_task;
-pub mod limit_load;
-pub mod operate_task;
-pub mod reload;
+pub(crate) mod check_task;
+pub(crate) mod common;
+pub(crate) mod inspect_task;
+pub(crate) mod limit_load;
+pub(crate) mod operate_task;
+pub(crate) mod reload;
 mod start_from_file;
-pub mod start_task;
-pub mod update_task;
+pub(crate) mod start_task;
+pub(crate) mod update_task;

@@ -23,7 +23,7 @@ use crate::{
 const FORGET_META_MIN_VERSION: u64 = 5;
 
 /// Stops, pauses or resumes a task, and reports a rejection in the response.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: OperateTaskRequest,
 ) -> Result<OperateTaskResponse, HandlerError> {
@@ -31,7 +31,7 @@ pub async fn handle(
 }
 
 /// Works like [`handle`]. A resumed task uses safe mode up to the Unix time `safe_mode_until`.
-pub async fn handle_with_safe_mode(
+pub(crate) async fn handle_with_safe_mode(
     ctx: LeaderContext,
     request: OperateTaskRequest,
     safe_mode_until: u64,

@@ -14,7 +14,10 @@ use crate::{
 /// Workers that report this checkpoint format can reload tables.
 const RELOAD_FORMAT: u32 = 3;
 
-pub async fn handle(ctx: LeaderContext, request: ReloadRequest) -> Result<ReloadResponse, HandlerError> {
+pub(crate) async fn handle(
+    ctx: LeaderContext,
+    request: ReloadRequest,
+) -> Result<ReloadResponse, HandlerError> {
     Ok(match reload(&ctx, &request).await {
         Ok(response) => response,
         Err(msg) => ReloadResponse { result: false, msg, tables: Vec::new() },
@@ -22,7 +25,7 @@ pub async fn handle(ctx: LeaderContext, request: ReloadRequest) -> Result<Reload
 }
 
 /// Checks and unquotes the table names of a request.
-pub fn reloaded_tables(request: &ReloadRequest) -> Result<Vec<String>, Error> {
+pub(crate) fn reloaded_tables(request: &ReloadRequest) -> Result<Vec<String>, Error> {
     match normalise_tables(&request.task, &request.tables) {
         Ok(tables) if !tables.is_empty() => Ok(tables),
         _ => Err(rejection(request, "the list of tables is empty, too long, or has an unqualified name")

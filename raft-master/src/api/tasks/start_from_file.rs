@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// Starts a task from its file. The response contains the pre-check report even if the start is rejected.
-pub async fn start_from_file(
+pub(super) async fn start_from_file(
     ctx: LeaderContext,
     request: StartTaskRequest,
 ) -> Result<StartTaskResponse, HandlerError> {
@@ -166,7 +166,7 @@ async fn check_and_start(
 }
 
 /// Returns the Unix time up to which a start requests safe mode, or 0.
-pub fn safe_mode_end(request: &StartTaskRequest) -> u64 {
+pub(super) fn safe_mode_end(request: &StartTaskRequest) -> u64 {
     match request.safe_mode_seconds {
         0 => 0,
         seconds => now_ms().div_ceil(1000).saturating_add(seconds),

@@ -16,7 +16,7 @@ use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// Starts a task. For a stored task, starts the subtasks that have never run and resumes the paused ones.
 /// With `remove_meta` or a start time, paused subtasks start over instead.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: StartTaskRequest,
 ) -> Result<StartTaskResponse, HandlerError> {

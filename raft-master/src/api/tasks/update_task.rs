@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Updates a task. The response contains the pre-check report even if the update is rejected.
-pub async fn handle(
+pub(crate) async fn handle(
     ctx: LeaderContext,
     request: UpdateTaskRequest,
 ) -> Result<UpdateTaskResponse, HandlerError> {

@@ -34,7 +34,7 @@ use crate::{
 const MIN_CLUSTER_VERSION: u64 = 6;
 
 /// Starts validating the rows that change from now on, or from the requested start time.
-pub async fn start(
+pub(crate) async fn start(
     ctx: LeaderContext,
     request: StartValidationRequest,
 ) -> Result<StartValidationResponse, HandlerError> {
@@ -113,7 +113,7 @@ fn check_can_start(ctx: &LeaderContext, task: &SelectedTask, changes_settings: b
 }
 
 /// Stops validation and keeps its results.
-pub async fn stop(
+pub(crate) async fn stop(
     ctx: LeaderContext,
     request: StopValidationRequest,
 ) -> Result<StopValidationResponse, HandlerError> {
@@ -147,7 +147,7 @@ pub async fn stop(
 }
 
 /// Returns the progress and results of a task's validation, per source and per table.
-pub async fn status(
+pub(crate) async fn status(
     ctx: LeaderContext,
     request: GetValidationStatusRequest,
 ) -> Result<GetValidationStatusResponse, HandlerError> {
@@ -174,7 +174,7 @@ pub async fn status(
 }
 
 /// Lists the rows in which validation found a difference.
-pub async fn list_errors(
+pub(crate) async fn list_errors(
     ctx: LeaderContext,
     request: GetValidationErrorRequest,
 ) -> Result<GetValidationErrorResponse, HandlerError> {
@@ -209,7 +209,7 @@ pub async fn list_errors(
 
 /// Marks validation errors as ignored or resolved, or clears them. The task's worker later stores the
 /// decision on the target, and resolves only the errors of rows that are equal.
-pub async fn operate_errors(
+pub(crate) async fn operate_errors(
     ctx: LeaderContext,
     request: OperateValidationErrorRequest,
 ) -> Result<OperateValidationErrorResponse, HandlerError> {
@@ -273,7 +273,7 @@ pub async fn operate_errors(
 }
 
 /// Sets the cutover position, up to which rows are validated before a schema change (`validation update`).
-pub async fn update(
+pub(crate) async fn update(
     ctx: LeaderContext,
     request: UpdateValidationRequest,
 ) -> Result<UpdateValidationResponse, HandlerError> {

@@ -1,6 +1,6 @@
 //! `dmctl validation`: the commands of the continuous validator, which runs on the workers.
 
-pub mod commands;
+pub(super) mod commands;
 mod resolve;
 mod selection;
 mod start_time;

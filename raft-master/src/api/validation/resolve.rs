@@ -22,7 +22,7 @@ enum Progress {
 }
 
 /// Waits until `sources` have processed `verdict`, and adds to `response` what they have not resolved.
-pub async fn add_resolve_results(
+pub(super) async fn add_resolve_results(
     ctx: &LeaderContext,
     task: &str,
     sources: &[String],

@@ -9,7 +9,7 @@ use dm_state::Task;
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// A task and those of its sources that the command selects.
-pub struct SelectedTask {
+pub(super) struct SelectedTask {
     pub name: String,
     /// Whether the task replicates the binlog.
     pub syncs: bool,
@@ -17,7 +17,7 @@ pub struct SelectedTask {
 }
 
 /// One source of the task.
-pub struct SelectedSource {
+pub(super) struct SelectedSource {
     pub id: String,
     /// The desired validation mode, or `None` if validation is off.
     pub mode: Option<String>,
@@ -27,7 +27,7 @@ pub struct SelectedSource {
 
 /// Returns task `name` restricted to `sources`. An empty name selects all tasks, and an empty list all
 /// sources. Fails if nothing matches or a source is unknown.
-pub fn select_tasks(
+pub(super) fn select_tasks(
     ctx: &LeaderContext,
     name: &str,
     sources: &[String],

@@ -22,7 +22,7 @@ use crate::{
 const ITEMS: [&str; 3] = ["start_time", "source_connection", "deadline"];
 
 /// Returns a warning for each bound source whose binlog may not cover `time`. Fails if the time is invalid.
-pub async fn start_time_warnings(
+pub(super) async fn start_time_warnings(
     ctx: &LeaderContext,
     tasks: &[SelectedTask],
     time: &str,

@@ -36,7 +36,7 @@ const WORKER_SPECIFIC_ITEMS: [&str; 6] = [
 
 /// Returns whether `worker` can use `server`, and records the result. Only one worker at a time tries an account.
 /// Fails if the worker does not respond.
-pub async fn probe(
+pub(crate) async fn probe(
     ctx: &LeaderContext,
     worker: &str,
     server: &Server,
@@ -112,7 +112,7 @@ fn no_response(worker: &str, server: &Server, cause: &str) -> Error {
 
 /// Fails if `worker` cannot use the source among `servers`, or a target that the source's owner can use. A target that
 /// is down does not keep a source on its worker.
-pub async fn check_destination_access(
+pub(crate) async fn check_destination_access(
     ctx: &LeaderContext,
     worker: &str,
     servers: &[Server],
@@ -165,7 +165,7 @@ fn is_used_by_owner(ctx: &LeaderContext, server: &Server) -> bool {
 }
 
 /// Returns the subtasks in a source's report that use `server`.
-pub fn subtasks_on<'a>(
+pub(crate) fn subtasks_on<'a>(
     report: &'a SourceReport,
     server: &'a Server,
 ) -> impl Iterator<Item = &'a SubtaskReport> {
@@ -173,7 +173,7 @@ pub fn subtasks_on<'a>(
 }
 
 /// Returns whether a subtask has connected to `server`, and runs without an error.
-pub fn runs_on(report: &SourceReport, server: &Server) -> bool {
+pub(crate) fn runs_on(report: &SourceReport, server: &Server) -> bool {
     subtasks_on(report, server).any(|subtask| {
         subtask.stage() == Stage::Running
             && subtask.errors.is_empty()

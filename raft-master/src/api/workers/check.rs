@@ -16,11 +16,11 @@ use crate::{
 
 /// A check could not be run, so nothing is known about the database.
 #[derive(Debug)]
-pub struct CheckNotRun(pub Error);
+pub(crate) struct CheckNotRun(pub Error);
 
 /// Awaits a `check` for the RPC timeout, and beyond it for as long as `worker` reports that it is checking. The worker
 /// ends a check to which the databases do not respond.
-pub async fn wait_for_check<T>(
+pub(crate) async fn wait_for_check<T>(
     ctx: &LeaderContext,
     worker: &str,
     check: impl Future<Output = T>,
@@ -41,7 +41,7 @@ pub async fn wait_for_check<T>(
 }
 
 /// Runs a pre-check on `worker`.
-pub async fn run_on_worker(
+pub(crate) async fn run_on_worker(
     ctx: &LeaderContext,
     worker: &str,
     request: CheckRequest,
@@ -92,7 +92,7 @@ pub async fn run_on_worker(
 
 /// The result of a successful source check.
 #[derive(Default)]
-pub struct CheckedSource {
+pub(crate) struct CheckedSource {
     /// Warnings for the operator.
     pub warnings: Vec<String>,
     /// The detected server type. `None` if the worker does not report it.
@@ -104,7 +104,7 @@ const FLAVOR_ITEM: &str = "flavor";
 
 /// Checks that `worker` can connect to a source, and that the source's settings and privileges allow
 /// replication.
-pub async fn check_source(
+pub(crate) async fn check_source(
     ctx: &LeaderContext,
     worker: &str,
     source_id: &str,
@@ -130,14 +130,14 @@ pub async fn check_source(
 }
 
 /// Returns a client for requests to a worker outside its session stream.
-pub fn worker_client(channel: Channel) -> WorkerSessionClient<Channel> {
+pub(crate) fn worker_client(channel: Channel) -> WorkerSessionClient<Channel> {
     WorkerSessionClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// Converts the first failed item to an error. Returns `None` if no item failed.
-pub fn first_failure(items: &[CheckItem]) -> Option<Error> {
+pub(crate) fn first_failure(items: &[CheckItem]) -> Option<Error> {
     let item = items.iter().find(|item| is_failure(item))?;
     Some(match &item.error {
         Some(error) => Error::from(error.clone()),
@@ -147,9 +147,9 @@ pub fn first_failure(items: &[CheckItem]) -> Option<Error> {
 }
 
 /// Returns true if the item failed or has a state that this version does not know.
-pub fn is_failure(item: &CheckItem) -> bool {
+pub(crate) fn is_failure(item: &CheckItem) -> bool {
     item.state() == CheckState::Failure
 }
 
 /// The warning for a source that no worker could check.
-pub const UNCHECKED_WARNING: &str = "no dm-worker is online, so the source is not checked yet";
+pub(crate) const UNCHECKED_WARNING: &str = "no dm-worker is online, so the source is not checked yet";

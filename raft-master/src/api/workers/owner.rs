@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
 /// The connected worker of a source.
-pub struct Owner {
+pub(crate) struct Owner {
     pub binding: Binding,
     pub channel: Channel,
     /// The revision of the worker's last assignment.
@@ -21,7 +21,7 @@ pub struct Owner {
 
 /// Waits up to one lease until a worker serves `source`. After a restart, an election or a failover, a worker is online
 /// shortly before it has its sources, and a command must not fail in that gap.
-pub async fn wait_for_owner(ctx: &LeaderContext, source: &str) -> Option<Owner> {
+pub(crate) async fn wait_for_owner(ctx: &LeaderContext, source: &str) -> Option<Owner> {
     let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     let mut changes = ctx.leader.workers.changes();
     loop {
@@ -51,7 +51,7 @@ fn current_owner(ctx: &LeaderContext, source: &str) -> Option<Owner> {
 
 /// Returns the binding of each source once its worker is connected. Fails if a source has no connected worker
 /// after one lease.
-pub async fn wait_for_owners(
+pub(crate) async fn wait_for_owners(
     ctx: &LeaderContext,
     sources: &BTreeSet<String>,
 ) -> Result<Vec<(String, Binding)>, HandlerError> {
@@ -76,7 +76,10 @@ pub async fn wait_for_owners(
 /// Returns a live worker to check a source: the worker `name`, or any worker if `name` is empty. Returns
 /// `None` if there is none within one lease, which gives a new leader time to connect. Fails if `name` is not
 /// registered.
-pub async fn find_worker_for_check(ctx: &LeaderContext, name: &str) -> Result<Option<String>, HandlerError> {
+pub(crate) async fn find_worker_for_check(
+    ctx: &LeaderContext,
+    name: &str,
+) -> Result<Option<String>, HandlerError> {
     let mut changes = ctx.leader.workers.changes();
     let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     loop {

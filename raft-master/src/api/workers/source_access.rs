@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A source, which need not be stored, and the worker that connects to it.
-pub struct SourceAccess {
+pub(crate) struct SourceAccess {
     /// The source's ID.
     pub id: String,
     /// The source file, with its password.
@@ -23,7 +23,7 @@ pub struct SourceAccess {
 
 impl SourceAccess {
     /// Returns a stored source with the worker that it is bound to.
-    pub async fn stored(ctx: &LeaderContext, id: &str) -> Result<Self, Error> {
+    pub(crate) async fn stored(ctx: &LeaderContext, id: &str) -> Result<Self, Error> {
         let config = stored_file(ctx, id)?.ok_or_else(|| {
             Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
         })?;
@@ -35,7 +35,7 @@ impl SourceAccess {
     }
 
     /// Returns the source of a submitted file, with its current worker or else any worker.
-    pub async fn from_file(ctx: &LeaderContext, file: &str) -> Result<Self, HandlerError> {
+    pub(crate) async fn from_file(ctx: &LeaderContext, file: &str) -> Result<Self, HandlerError> {
         let submitted_id = SourceConfig::check_yaml(file)?.unwrap_or_default();
         let config = match stored_file(ctx, &submitted_id)? {
             Some(stored) => with_stored_secrets(ctx, file, &stored)?,
@@ -59,14 +59,17 @@ fn stored_file(ctx: &LeaderContext, id: &str) -> Result<Option<String>, Error> {
 }
 
 /// Completes an edited source file with the password and the certificates of the stored file.
-pub fn with_stored_secrets(ctx: &LeaderContext, file: &str, stored: &str) -> Result<String, Error> {
+pub(crate) fn with_stored_secrets(ctx: &LeaderContext, file: &str, stored: &str) -> Result<String, Error> {
     // An operator who edits the output of `config source` may not have the certificate files.
     let read = ctx.resolve_config(file).or_else(|_| ctx.resolve_config(&with_stored_tls(file, stored)?))?;
     restore_secrets(&read, stored)
 }
 
 /// Returns the stored sources of `owners` with their workers.
-pub fn owner_access(ctx: &LeaderContext, owners: &[(String, Binding)]) -> Result<Vec<SourceAccess>, Error> {
+pub(crate) fn owner_access(
+    ctx: &LeaderContext,
+    owners: &[(String, Binding)],
+) -> Result<Vec<SourceAccess>, Error> {
     let access = |(id, binding): &(String, Binding)| {
         let stored = ctx.state(|state| state.sources.get(id).map(|s| s.config.clone()).unwrap_or_default());
         Ok(SourceAccess { id: id.clone(), config: ctx.open_config(&stored)?, worker: binding.worker.clone() })

@@ -6,22 +6,22 @@ use dm_proto::{
 };
 
 /// Builds the result for a source on which the command succeeded.
-pub fn source_success(source: &str, worker: &str) -> CommonWorkerResponse {
+pub(crate) fn source_success(source: &str, worker: &str) -> CommonWorkerResponse {
     source_result(true, String::new(), source, worker)
 }
 
 /// Builds the result for a source on which the command failed.
-pub fn source_failure(message: impl Into<String>, source: &str, worker: &str) -> CommonWorkerResponse {
+pub(crate) fn source_failure(message: impl Into<String>, source: &str, worker: &str) -> CommonWorkerResponse {
     source_result(false, message.into(), source, worker)
 }
 
 /// Builds the result of a command for one source.
-pub fn source_result(result: bool, msg: String, source: &str, worker: &str) -> CommonWorkerResponse {
+pub(crate) fn source_result(result: bool, msg: String, source: &str, worker: &str) -> CommonWorkerResponse {
     CommonWorkerResponse { result, msg, source: source.to_owned(), worker: worker.to_owned() }
 }
 
 /// Wraps the errors that a worker reported in DM's error 38032, formatted as Go prints them.
-pub fn worker_errors(errors: &[ProcessError]) -> Error {
+pub(crate) fn worker_errors(errors: &[ProcessError]) -> Error {
     let texts: Vec<String> = errors.iter().map(format_as_go_text).collect();
     let message = format!("some error occurs in dm-worker: {}", texts.join(", "));
     Error::new(Code::WorkerAnsweredError, message)

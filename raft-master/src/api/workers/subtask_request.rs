@@ -14,7 +14,7 @@ use super::{
 use crate::context::LeaderContext;
 
 /// Sends the request of `command` to the worker that runs the subtask. Returns the worker's name and its response.
-pub async fn call_worker(
+pub(crate) async fn call_worker(
     ctx: &LeaderContext,
     command: &str,
     request: DefinitionRequest,

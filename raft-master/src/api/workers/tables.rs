@@ -18,7 +18,11 @@ use crate::{context::LeaderContext, handler_error::RETRY_WHEN_WORKER_ONLINE};
 
 /// Lists schemas, the tables of one schema, or tables with their targets, as JSON in the result's message.
 /// Without a task, it covers the whole source.
-pub async fn list(ctx: &LeaderContext, request: &OperateSchemaRequest, source: &str) -> CommonWorkerResponse {
+pub(crate) async fn list(
+    ctx: &LeaderContext,
+    request: &OperateSchemaRequest,
+    source: &str,
+) -> CommonWorkerResponse {
     let (worker, response) = match fetch_task_tables(ctx, &request.task, source).await {
         Ok(answered) => answered,
         Err(error) => return source_failure(error.to_string(), source, ""),
@@ -49,7 +53,7 @@ fn table_target_json(t: &TableTarget) -> serde_json::Value {
 }
 
 /// Calls [`fetch_tables`] with the stored file of task `name`, or for all tables if `name` is empty.
-pub async fn fetch_task_tables(
+pub(crate) async fn fetch_task_tables(
     ctx: &LeaderContext,
     name: &str,
     source: &str,
@@ -68,7 +72,7 @@ pub async fn fetch_task_tables(
 
 /// Fetches the tables that the task file `task` replicates from `source`, or all tables if `task` is empty.
 /// Also returns the name of the worker that listed them.
-pub async fn fetch_tables(
+pub(crate) async fn fetch_tables(
     ctx: &LeaderContext,
     task: String,
     source: &str,
@@ -79,7 +83,7 @@ pub async fn fetch_tables(
 }
 
 /// Lists the tables as [`fetch_tables`] does, for a source that need not be stored.
-pub async fn list_on_worker(
+pub(crate) async fn list_on_worker(
     ctx: &LeaderContext,
     access: &SourceAccess,
     task: String,

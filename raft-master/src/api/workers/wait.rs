@@ -18,7 +18,7 @@ const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The report that confirms a change of one subtask.
 #[derive(Clone, Debug)]
-pub enum ExpectedReport {
+pub(crate) enum ExpectedReport {
     /// The subtask is running or has finished, after the given start and resume.
     Running {
         /// Identifies the start.
@@ -50,7 +50,7 @@ pub enum ExpectedReport {
 
 /// Waits until the subtask on each source reports as expected, fails, or exceeds `wait_timeout`. Returns one
 /// result per source, in order.
-pub async fn wait_for_reports(
+pub(crate) async fn wait_for_reports(
     ctx: &LeaderContext,
     task: &str,
     expected: Vec<(String, ExpectedReport)>,
@@ -190,7 +190,7 @@ fn previous_writer_warning(writer: Option<&Binding>) -> String {
 
 /// Waits briefly until the live worker of each source has sent this leader a report. A timeout is not an
 /// error.
-pub async fn wait_for_first_reports(
+pub(crate) async fn wait_for_first_reports(
     ctx: &LeaderContext,
     sources: &BTreeSet<String>,
 ) -> Result<(), HandlerError> {

@@ -13,7 +13,7 @@ use super::schema::ErrorWithMessage;
 
 /// An error with its HTTP status.
 #[derive(Clone, Debug)]
-pub struct ApiError {
+pub(super) struct ApiError {
     pub status: StatusCode,
     pub code: i32,
     pub message: String,
@@ -21,12 +21,12 @@ pub struct ApiError {
 
 impl ApiError {
     /// Creates a 400 error without a DM error code.
-    pub fn bad_request(message: impl Into<String>) -> Self {
+    pub(super) fn bad_request(message: impl Into<String>) -> Self {
         Self { status: StatusCode::BAD_REQUEST, code: 0, message: message.into() }
     }
 
     /// Creates the error for a request whose path and body name different objects.
-    pub fn name_mismatch(path: &str, body: &str) -> Self {
+    pub(super) fn name_mismatch(path: &str, body: &str) -> Self {
         let message =
             format!("the name `{body}` in the request body does not match the name `{path}` in the path");
         Self { status: StatusCode::CONFLICT, code: 0, message }
@@ -34,7 +34,7 @@ impl ApiError {
 
     /// Converts an error in DM's text format, `[code=N:...], Message: ...`. Only the code determines the HTTP
     /// status.
-    pub fn from_dm_text(text: &str) -> Self {
+    pub(super) fn from_dm_text(text: &str) -> Self {
         let code = code_numbers(text).next().unwrap_or(0);
         Self { status: http_status(Code::from_number(code)), code, message: text.to_owned() }
     }

@@ -12,7 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{api_error::ApiError, strict::StrictDeserializer};
 
 /// The body of a request.
-pub trait RequestBody: Sized + Send + 'static {
+pub(super) trait RequestBody: Sized + Send + 'static {
     /// Returns the schema and whether the body is required, or `None` if the operation takes no body.
     fn schema(all: &mut SchemaGenerator) -> Option<(Schema, bool)>;
     /// Decodes the body, and adds the names of ignored fields to `unknown`.
@@ -20,7 +20,7 @@ pub trait RequestBody: Sized + Send + 'static {
 }
 
 /// Marks an operation that takes no body. A body that is sent anyway is ignored.
-pub struct NoBody;
+pub(super) struct NoBody;
 
 impl RequestBody for NoBody {
     fn schema(_: &mut SchemaGenerator) -> Option<(Schema, bool)> {
@@ -33,7 +33,7 @@ impl RequestBody for NoBody {
 }
 
 /// A required body.
-pub struct Body<T>(pub T);
+pub(super) struct Body<T>(pub T);
 
 impl<T: DeserializeOwned + JsonSchema + Send + 'static> RequestBody for Body<T> {
     fn schema(all: &mut SchemaGenerator) -> Option<(Schema, bool)> {
@@ -46,7 +46,7 @@ impl<T: DeserializeOwned + JsonSchema + Send + 'static> RequestBody for Body<T> 
 }
 
 /// An optional body.
-pub struct OptionalBody<T>(pub T);
+pub(super) struct OptionalBody<T>(pub T);
 
 impl<T: DeserializeOwned + JsonSchema + Default + Send + 'static> RequestBody for OptionalBody<T> {
     fn schema(all: &mut SchemaGenerator) -> Option<(Schema, bool)> {
@@ -59,7 +59,7 @@ impl<T: DeserializeOwned + JsonSchema + Default + Send + 'static> RequestBody fo
 }
 
 /// Returns true if the body contains only whitespace. Some clients add a newline to an empty body.
-pub fn is_blank(body: &[u8]) -> bool {
+pub(super) fn is_blank(body: &[u8]) -> bool {
     body.trim_ascii().is_empty()
 }
 
@@ -77,7 +77,7 @@ fn decode<T: DeserializeOwned>(body: &[u8], unknown: &RefCell<Vec<String>>) -> R
 }
 
 /// The body of a successful response.
-pub trait ResponseBody: Send {
+pub(super) trait ResponseBody: Send {
     /// The HTTP status of the response.
     const STATUS: StatusCode;
     /// Returns the schema, or `None` if the response has no body.
@@ -89,7 +89,7 @@ pub trait ResponseBody: Send {
 macro_rules! json_responses {
     ($($(#[$doc:meta])* $name:ident $status:ident;)*) => {$(
         $(#[$doc])*
-        pub struct $name<T>(pub T);
+        pub(super) struct $name<T>(pub T);
 
         impl<T: Serialize + JsonSchema + Send> ResponseBody for $name<T> {
             const STATUS: StatusCode = StatusCode::$status;
@@ -115,7 +115,7 @@ json_responses! {
 }
 
 /// A 200 response without a body.
-pub struct Done;
+pub(super) struct Done;
 
 impl ResponseBody for Done {
     const STATUS: StatusCode = StatusCode::OK;
@@ -130,7 +130,7 @@ impl ResponseBody for Done {
 }
 
 /// A 204 response to a successful deletion.
-pub struct Removed;
+pub(super) struct Removed;
 
 impl ResponseBody for Removed {
     const STATUS: StatusCode = StatusCode::NO_CONTENT;

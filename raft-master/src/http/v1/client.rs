@@ -23,7 +23,7 @@ use crate::{api::MasterService, node::Node};
 
 /// Makes gRPC calls on behalf of the caller of one HTTP request.
 #[derive(Clone)]
-pub struct Client {
+pub(super) struct Client {
     pub node: Arc<Node>,
     pub service: Arc<MasterService>,
     extensions: Extensions,
@@ -31,7 +31,7 @@ pub struct Client {
 
 /// Converts a gRPC response to an error if the operation failed as a whole or on any source. The error has
 /// the first reason.
-pub fn check_response(result: bool, msg: &str, rows: &[CommonWorkerResponse]) -> Result<(), ApiError> {
+pub(super) fn check_response(result: bool, msg: &str, rows: &[CommonWorkerResponse]) -> Result<(), ApiError> {
     let failed = rows.iter().find(|row| !row.result).map(|row| row.msg.as_str());
     match (result, failed) {
         (true, None) => Ok(()),
@@ -44,17 +44,17 @@ pub fn check_response(result: bool, msg: &str, rows: &[CommonWorkerResponse]) ->
 }
 
 impl Client {
-    pub fn new(node: Arc<Node>, service: Arc<MasterService>) -> Self {
+    pub(super) fn new(node: Arc<Node>, service: Arc<MasterService>) -> Self {
         Self { node, service, extensions: Extensions::new() }
     }
 
     /// Returns a client that acts for the caller that is stored in the `extensions` of an HTTP request.
-    pub fn for_request(&self, extensions: Extensions) -> Self {
+    pub(super) fn for_request(&self, extensions: Extensions) -> Self {
         Self { extensions, ..self.clone() }
     }
 
     /// Wraps `message` in a gRPC request with the caller's identity.
-    pub fn request<T>(&self, message: T) -> Request<T> {
+    pub(super) fn request<T>(&self, message: T) -> Request<T> {
         Request::from_parts(MetadataMap::new(), self.extensions.clone(), message)
     }
 
@@ -68,24 +68,24 @@ impl Client {
 
     /// Returns the configuration files of all sources, with encrypted or masked secrets. Sending such a file
     /// back keeps the stored secrets.
-    pub async fn source_files(&self) -> Result<BTreeMap<String, String>, ApiError> {
+    pub(super) async fn source_files(&self) -> Result<BTreeMap<String, String>, ApiError> {
         let response = self.service.list_source_configs(self.privileged_request()).await?.into_inner();
         check_response(response.result, &response.msg, &[])?;
         Ok(response.source_configs)
     }
 
     /// Returns a source without its secrets.
-    pub async fn source(&self, id: &str) -> Result<Source, ApiError> {
+    pub(super) async fn source(&self, id: &str) -> Result<Source, ApiError> {
         Ok(source_json(&self.source_file(id).await?)?)
     }
 
     /// Returns the configuration file of source `id`.
-    pub async fn source_file(&self, id: &str) -> Result<String, ApiError> {
+    pub(super) async fn source_file(&self, id: &str) -> Result<String, ApiError> {
         self.source_files().await?.remove(id).ok_or_else(|| source_not_found(id))
     }
 
     /// Creates, changes or removes a source.
-    pub async fn operate_source(
+    pub(super) async fn operate_source(
         &self,
         op: SourceOp,
         config: Vec<String>,
@@ -99,7 +99,7 @@ impl Client {
     }
 
     /// Returns all tasks without their secrets.
-    pub async fn tasks(&self) -> Result<BTreeMap<String, TaskConfig>, ApiError> {
+    pub(super) async fn tasks(&self) -> Result<BTreeMap<String, TaskConfig>, ApiError> {
         let response = self.service.list_task_configs(self.privileged_request()).await?.into_inner();
         check_response(response.result, &response.msg, &[])?;
         let tasks = response.task_configs.into_iter();
@@ -119,25 +119,25 @@ impl Client {
     }
 
     /// Returns the stored file of task `name` with the changes in `task` applied. Stores nothing.
-    pub async fn changed_task_file(&self, name: &str, task: &Task) -> Result<String, ApiError> {
+    pub(super) async fn changed_task_file(&self, name: &str, task: &Task) -> Result<String, ApiError> {
         Ok(patch_task_file(task, &self.task_file(name).await?)?)
     }
 
     /// Rejects a caller who lacks `role`. An operation with several steps calls this first, so that it is not
     /// rejected halfway.
-    pub fn require_role(&self, role: Role, action: &str) -> Result<(), ApiError> {
+    pub(super) fn require_role(&self, role: Role, action: &str) -> Result<(), ApiError> {
         let caller = self.extensions.get::<Caller>().cloned().unwrap_or_default();
         caller.require_role(role, action).map_err(|error| dm_net::reject_request(&caller.name, &error).into())
     }
 
     /// Returns a task without its secrets.
-    pub async fn task(&self, name: &str) -> Result<Task, ApiError> {
+    pub(super) async fn task(&self, name: &str) -> Result<Task, ApiError> {
         self.tasks().await?.get(name).map(task_json).ok_or_else(|| task_not_found(name))
     }
 
     /// Pauses, resumes or removes a task. With `forget`, the next start of the task deletes its checkpoint on
     /// the target.
-    pub async fn operate_task(
+    pub(super) async fn operate_task(
         &self,
         op: TaskOp,
         name: &str,
@@ -153,7 +153,7 @@ impl Client {
     }
 
     /// Runs `query-status`. An empty `task` or `sources` selects all.
-    pub async fn status(
+    pub(super) async fn status(
         &self,
         task: &str,
         sources: Vec<String>,
@@ -168,14 +168,14 @@ impl Client {
     }
 
     /// Runs `binlog-schema` for one source and returns its output.
-    pub async fn schema(&self, request: OperateSchemaRequest) -> Result<String, ApiError> {
+    pub(super) async fn schema(&self, request: OperateSchemaRequest) -> Result<String, ApiError> {
         let response = self.service.operate_schema(self.request(request)).await?.into_inner();
         check_response(response.result, &response.msg, &response.sources)?;
         Ok(response.sources.into_iter().next().unwrap_or_default().msg)
     }
 
     /// Lists the cluster members that `request` selects.
-    pub async fn members(&self, request: ListMemberRequest) -> Result<Vec<Members>, ApiError> {
+    pub(super) async fn members(&self, request: ListMemberRequest) -> Result<Vec<Members>, ApiError> {
         let response = self.service.list_member(self.request(request)).await?.into_inner();
         check_response(response.result, &response.msg, &[])?;
         Ok(response.members)
@@ -183,7 +183,7 @@ impl Client {
 
     /// Applies `op` to a stored document, such as a task template. Returns that document, or all documents of
     /// `kind` if `name` is empty.
-    pub async fn operate_document(
+    pub(super) async fn operate_document(
         &self,
         op: DocumentOp,
         kind: &str,
@@ -204,14 +204,14 @@ impl Client {
 }
 
 /// Creates a 404 error.
-pub fn not_found(message: &str) -> ApiError {
+pub(super) fn not_found(message: &str) -> ApiError {
     ApiError { status: axum::http::StatusCode::NOT_FOUND, ..ApiError::from_dm_text(message) }
 }
 
-pub fn source_not_found(id: &str) -> ApiError {
+pub(super) fn source_not_found(id: &str) -> ApiError {
     dm_proto::error::Code::SourceNotFound.error(format!("source config with ID {id} not exists")).into()
 }
 
-pub fn task_not_found(name: &str) -> ApiError {
+pub(super) fn task_not_found(name: &str) -> ApiError {
     dm_proto::error::Code::TaskNotFound.error(format!("task {name} has no source or not exist")).into()
 }

@@ -18,7 +18,7 @@ use super::{
 const TOPOLOGY: (&str, &str) = ("topology", "cluster");
 
 /// Registers the `/cluster` endpoints.
-pub fn register(operations: &mut Operations) {
+pub(super) fn register(operations: &mut Operations) {
     let info_for = |id, summary, errors| OperationInfo { id, summary, query: &[], errors };
     operations.add(
         Method::GET,

@@ -24,7 +24,7 @@ const GET_QUERY: &[Query] = &[
 ];
 
 /// Registers the cutover endpoints.
-pub fn register(operations: &mut Operations) {
+pub(super) fn register(operations: &mut Operations) {
     let info = |id, summary| OperationInfo { id, summary, query: &[], errors: &[404, 409] };
     let get = OperationInfo {
         query: GET_QUERY,

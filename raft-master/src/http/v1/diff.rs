@@ -28,7 +28,7 @@ const GET_QUERY: &[Query] = &[
 const SQL_QUERY: &[Query] = &[Query::Number("page", "The `next_page` of the previous response.")];
 
 /// Registers the diff endpoints.
-pub fn register(operations: &mut Operations) {
+pub(super) fn register(operations: &mut Operations) {
     let info = |id, summary, query| OperationInfo { id, summary, query, errors: &[404, 409] };
     let start = info("startDiff", "Starts to compare all rows of a task.", &[]);
     operations.add(Method::POST, "/tasks/{task-name}/diff", start, start_diff);

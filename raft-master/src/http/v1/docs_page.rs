@@ -7,7 +7,7 @@ const STYLE: &str = "body{font:15px/1.5 sans-serif;max-width:60em;margin:2em aut
      h3{margin:1.6em 0 .2em}table{border-collapse:collapse}td{border-top:1px solid #ccc;padding:.2em .8em .2em 0;vertical-align:top}";
 
 /// Renders this program's OpenAPI document as HTML.
-pub fn render_docs_page(document: &Value) -> String {
+pub(super) fn render_docs_page(document: &Value) -> String {
     let title = escaped_string(&document["info"]["title"]);
     let mut page = format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{title}</title><style>{STYLE}</style><h1>{title}</h1>\

@@ -27,7 +27,7 @@ use client::Client;
 use operations::Operations;
 
 /// Returns the routes below `/api/v1`: the operations, the OpenAPI document and its HTML version.
-pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router<Arc<Node>> {
+pub(super) fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router<Arc<Node>> {
     let (router, document) = all_operations().finish();
     let page = docs_page::render_docs_page(&document);
     router

@@ -28,7 +28,7 @@ use crate::http::{
 
 /// The parts of an operation's OpenAPI entry that do not follow from its types.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct OperationInfo {
+pub(super) struct OperationInfo {
     /// `operationId`.
     pub id: &'static str,
     /// A one-sentence summary.
@@ -46,21 +46,26 @@ type Handler =
 type Handling = BoxFuture<'static, Result<Response, ApiError>>;
 
 /// The routes and the OpenAPI document.
-pub struct Operations {
+pub(super) struct Operations {
     router: Router<Arc<Client>>,
     schemas: SchemaGenerator,
     paths: Map<String, Value>,
 }
 
 impl Operations {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         let schemas = SchemaSettings::openapi3().into_generator();
         Self { router: Router::new(), schemas, paths: Map::new() }
     }
 
     /// Registers the route of an operation and adds it to the OpenAPI document.
-    pub fn add<T, G, F, R>(&mut self, method: Method, path: &'static str, info: OperationInfo, handler: F)
-    where
+    pub(super) fn add<T, G, F, R>(
+        &mut self,
+        method: Method,
+        path: &'static str,
+        info: OperationInfo,
+        handler: F,
+    ) where
         T: RequestBody,
         G: ResponseBody,
         F: Fn(Client, Parameters, T) -> R + Send + Sync + 'static,
@@ -153,7 +158,7 @@ impl Operations {
     }
 
     /// Returns the router and the OpenAPI document.
-    pub fn finish(mut self) -> (Router<Arc<Client>>, Value) {
+    pub(super) fn finish(mut self) -> (Router<Arc<Client>>, Value) {
         let document = json!({
             "openapi": "3.0.3",
             "info": {
@@ -225,7 +230,7 @@ async fn read_body(body: Body) -> Result<axum::body::Bytes, ApiError> {
 }
 
 /// Responds with 404 to a request for an unknown path.
-pub async fn unknown_operation() -> Response {
+pub(super) async fn unknown_operation() -> Response {
     let message = "unknown API operation; see /api/v1/docs for the list of operations".to_owned();
     ApiError { status: StatusCode::NOT_FOUND, code: 0, message }.into_response()
 }

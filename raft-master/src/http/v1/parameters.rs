@@ -9,7 +9,7 @@ use super::api_error::ApiError;
 /// The declaration of a query parameter, with its name and description. It is used for validation and for the
 /// OpenAPI document.
 #[derive(Clone, Copy, Debug)]
-pub enum Query {
+pub(super) enum Query {
     /// `true` or `false`.
     Flag(&'static str, &'static str),
     /// An integer that is not negative.
@@ -34,7 +34,7 @@ impl Query {
     }
 
     /// Returns the parameter's entry in the OpenAPI document.
-    pub fn describe(self) -> Value {
+    pub(super) fn describe(self) -> Value {
         let (description, schema) = match self {
             Self::Flag(_, description) => (description, json!({ "type": "boolean" })),
             Self::Number(_, description) => {
@@ -76,14 +76,14 @@ impl Query {
 
 /// The path and query parameters of a request.
 #[derive(Clone, Debug, Default)]
-pub struct Parameters {
+pub(super) struct Parameters {
     path: BTreeMap<String, String>,
     query: Vec<(String, String)>,
 }
 
 impl Parameters {
     /// Extracts the parameters of a request and validates those that the operation declares in `known`.
-    pub async fn from_request(parts: &mut Parts, known: &[Query]) -> Result<Self, ApiError> {
+    pub(super) async fn from_request(parts: &mut Parts, known: &[Query]) -> Result<Self, ApiError> {
         let path = parts.extract::<Path<BTreeMap<String, String>>>().await;
         let Path(path) = path.map_err(|rejection| ApiError::bad_request(rejection.body_text()))?;
         let query = parts.extract::<axum::extract::Query<Vec<(String, String)>>>().await;
@@ -98,7 +98,7 @@ impl Parameters {
     }
 
     /// Returns the path parameter `key`, or an empty string if the route has none.
-    pub fn path_value(&self, key: &str) -> &str {
+    pub(super) fn path_value(&self, key: &str) -> &str {
         self.path.get(key).map_or("", String::as_str)
     }
 
@@ -107,22 +107,22 @@ impl Parameters {
     }
 
     /// Returns the query parameter `key`, unless it is absent or empty.
-    pub fn text(&self, key: &str) -> Option<&str> {
+    pub(super) fn text(&self, key: &str) -> Option<&str> {
         self.query_values(key).first().copied().filter(|text| !text.is_empty())
     }
 
     /// Returns the boolean query parameter `key`, if present.
-    pub fn flag(&self, key: &str) -> Option<bool> {
+    pub(super) fn flag(&self, key: &str) -> Option<bool> {
         self.text(key).map(|text| text.eq_ignore_ascii_case("true"))
     }
 
     /// Returns the integer query parameter `key`, if present.
-    pub fn number(&self, key: &str) -> Option<u64> {
+    pub(super) fn number(&self, key: &str) -> Option<u64> {
         self.text(key)?.parse().ok()
     }
 
     /// Returns the non-empty values of the repeated query parameter `key`.
-    pub fn list(&self, key: &str) -> Vec<String> {
+    pub(super) fn list(&self, key: &str) -> Vec<String> {
         self.query_values(key).into_iter().filter(|text| !text.is_empty()).map(str::to_owned).collect()
     }
 }

@@ -15,7 +15,7 @@ use crate::api::tasks::reload::reloaded_tables;
 
 /// A request to empty tables on the target and copy them again.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-pub struct ReloadTablesRequest {
+pub(super) struct ReloadTablesRequest {
     /// Source or target names as `database.table` or `database.*`.
     #[schemars(length(min = 1))]
     pub tables: Vec<String>,
@@ -27,12 +27,12 @@ pub struct ReloadTablesRequest {
 
 /// A reload that runs in the background. The task's status shows it as a load.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct StartedReload {
+pub(super) struct StartedReload {
     /// The target tables that are emptied, including those that foreign keys add.
     pub tables: Vec<String>,
 }
 
-pub fn register(operations: &mut Operations) {
+pub(super) fn register(operations: &mut Operations) {
     let summary = "Empties tables on the target and copies them again, while the others keep replicating.";
     let info = OperationInfo { id: "reloadTables", summary, query: &[], errors: &[404, 409] };
     operations.add(Method::POST, "/tasks/{task-name}/reload", info, reload_tables);

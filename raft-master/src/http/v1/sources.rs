@@ -23,7 +23,7 @@ use super::{
 const WITH_STATUS: Query = Query::Flag("with_status", "Include `status_list`.");
 
 /// Registers the `/sources` endpoints.
-pub fn register(operations: &mut Operations) {
+pub(super) fn register(operations: &mut Operations) {
     let info_for = |id, summary, query, errors| OperationInfo { id, summary, query, errors };
     let source_path = "/sources/{source-name}";
     operations.add(

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 /// A deserialiser that accepts only a JSON object for a struct. Its errors name the field but never quote a
 /// value.
-pub struct StrictDeserializer<'a> {
+pub(super) struct StrictDeserializer<'a> {
     value: Value,
     /// The name of the field that contains the value.
     field: String,
@@ -27,7 +27,7 @@ pub struct StrictDeserializer<'a> {
 impl<'a> StrictDeserializer<'a> {
     /// Creates the deserialiser for a request body. Unknown fields are ignored, as in DM, and their names are
     /// added to `unknown`.
-    pub fn new(value: Value, unknown: &'a RefCell<Vec<String>>) -> Self {
+    pub(super) fn new(value: Value, unknown: &'a RefCell<Vec<String>>) -> Self {
         Self { value, field: "body".to_owned(), siblings: &[], unknown }
     }
 
@@ -56,7 +56,7 @@ fn visit_object<'de, V: Visitor<'de>>(
 
 /// Why a request body does not match its type. serde's own messages are dropped, because they can quote a password.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(super) enum Error {
     #[error("missing field `{0}`")]
     MissingField(&'static str),
     #[error("the request has an unknown field; the valid fields are {}{suggestion}", .valid.join(", "))]

@@ -18,7 +18,7 @@ const TABLES: &str = "/tasks/{task-name}/sources/{source-name}/schemas/{schema-n
 const TABLE: &str = "/tasks/{task-name}/sources/{source-name}/schemas/{schema-name}/{table-name}";
 
 /// Registers the table endpoints of tasks.
-pub fn register(operations: &mut Operations) {
+pub(super) fn register(operations: &mut Operations) {
     const TARGETS_QUERY: &[Query] = &[
         Query::Text("schema_pattern", "A regular expression for the schema name on the source."),
         Query::Text("table_pattern", "A regular expression for the table name on the source."),
@@ -82,7 +82,7 @@ async fn fetch_list<T: DeserializeOwned>(
 
 /// Lists schema or table names: those that the task replicates if the path names a task, otherwise all of the
 /// source.
-pub async fn list_names(
+pub(super) async fn list_names(
     client: &Client,
     parameters: &Parameters,
     op: SchemaOp,

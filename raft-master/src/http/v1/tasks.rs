@@ -25,7 +25,7 @@ const STAGES: &[&str] =
     &["Stopped", "New", "Running", "Finished", "Paused", "Pausing", "Resuming", "Stopping"];
 
 /// Registers the `/tasks` endpoints.
-pub fn register(operations: &mut Operations) {
+pub(super) fn register(operations: &mut Operations) {
     let info_for = |id, summary, query, errors| OperationInfo { id, summary, query, errors };
     let task_path = "/tasks/{task-name}";
     let summary = "Checks and stores a task without starting it.";

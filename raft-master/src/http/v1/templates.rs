@@ -22,7 +22,7 @@ use super::{
 };
 
 /// Registers the template and converter endpoints.
-pub fn register(operations: &mut Operations) {
+pub(super) fn register(operations: &mut Operations) {
     let info_for = |id, summary, errors| OperationInfo { id, summary, query: &[], errors };
     let all = "/tasks/templates";
     let one = "/tasks/templates/{task-name}";

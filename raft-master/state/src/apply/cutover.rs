@@ -80,7 +80,7 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
 }
 
 /// Starts a switch, or attaches to a running switch with the same options.
-pub fn start_switch(state: &mut State, c: &raft::StartSwitch, at_ms: u64) -> Outcome {
+pub(super) fn start_switch(state: &mut State, c: &raft::StartSwitch, at_ms: u64) -> Outcome {
     let options = c.options.clone().unwrap_or_default();
     let mut cutover = Cutover::proposed(state, &c.task, &options);
     if state.is_switching_with(&c.task, &options) {
@@ -151,7 +151,7 @@ pub fn accepts_step(state: &State, task: &str, id: u64, epoch: u64, step: &Cutov
 }
 
 /// Commits a coordinator's step, together with its effect on the tasks of both directions.
-pub fn advance_cutover(
+pub(super) fn advance_cutover(
     state: &mut State,
     c: &raft::AdvanceCutover,
     at_ms: u64,
@@ -293,7 +293,7 @@ fn remove_tasks(state: &mut State, cutover: &Cutover) {
 
 /// Records that the subtasks have fulfilled their drain requests. Subtasks that have stopped are paused, so that they
 /// do not run on another worker either.
-pub fn confirm_drain(state: &mut State, c: &raft::ConfirmDrain, at_ms: u64) -> Outcome {
+pub(super) fn confirm_drain(state: &mut State, c: &raft::ConfirmDrain, at_ms: u64) -> Outcome {
     let Some(cutover) = state.cutovers.get_mut(&c.task).filter(|cutover| !cutover.record.drained) else {
         return done(false, 0);
     };
@@ -321,7 +321,7 @@ pub fn confirm_drain(state: &mut State, c: &raft::ConfirmDrain, at_ms: u64) -> O
 }
 
 /// Makes the coordinator undo a switch. This excludes the point of no return, and is rejected after it.
-pub fn undo_switch(state: &mut State, c: &raft::UndoSwitch, at_ms: u64) -> Outcome {
+pub(super) fn undo_switch(state: &mut State, c: &raft::UndoSwitch, at_ms: u64) -> Outcome {
     let Some(cutover) = state.cutovers.get_mut(&c.task).filter(|cutover| cutover.status.id == c.id) else {
         return rejected(format!("task {} has no switch to undo", c.task));
     };
@@ -337,7 +337,7 @@ pub fn undo_switch(state: &mut State, c: &raft::UndoSwitch, at_ms: u64) -> Outco
 }
 
 /// Makes the coordinator finish a cutover, or with `force` ends the cutover immediately.
-pub fn finish_cutover(state: &mut State, c: &raft::FinishCutover, at_ms: u64) -> Outcome {
+pub(super) fn finish_cutover(state: &mut State, c: &raft::FinishCutover, at_ms: u64) -> Outcome {
     let not_switched = || rejected(format!("task {} has not been switched", c.task));
     let is_held = state.has_held_cutover(&c.task);
     let Some(cutover) = state.cutovers.get_mut(&c.task) else { return not_switched() };

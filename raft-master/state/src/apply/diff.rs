@@ -14,7 +14,7 @@ use crate::{
 
 /// Starts a diff, or attaches to an active diff with the same mode and selection. Any other active diff causes a
 /// rejection, unless it is automatic. An automatic start never displaces a diff that its proposer has not seen end.
-pub fn start_diff(
+pub(super) fn start_diff(
     state: &mut State,
     c: &raft::StartDiff,
     proposed_at_ms: u64,
@@ -60,7 +60,7 @@ pub fn start_diff(
 
 /// Stops diff `id`, and records its end if `ended_at_ms` is given. A diff that has ended is stopped too, so that a
 /// failed repair does not run again when its source moves. Ignores a diff that has ended or been replaced.
-pub fn stop_diff(state: &mut State, task: &str, id: u64, ended_at_ms: Option<u64>) -> Outcome {
+pub(super) fn stop_diff(state: &mut State, task: &str, id: u64, ended_at_ms: Option<u64>) -> Outcome {
     let Some(task) = state.tasks.get_mut(task) else { return done(false, 0) };
     let Some(diff) = task.diff.as_mut().filter(|diff| diff.desired.id == id && diff.ended_at_ms.is_none())
     else {

@@ -13,7 +13,7 @@ use crate::{
 
 /// Sets the binlog operator for an event, replacing a different operator at the same position, and resumes
 /// the subtask.
-pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Outcome, Incompatible> {
+pub(super) fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Outcome, Incompatible> {
     let Some(requested) = &c.operator else {
         return Ok(refused(code::OPERATION_INVALID, "no operator is given"));
     };
@@ -66,7 +66,7 @@ pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Ou
 }
 
 /// Removes a binlog operator by id, or by position if the id is 0.
-pub fn remove_operator(state: &mut State, c: &raft::RemoveOperator) -> raft::Outcome {
+pub(super) fn remove_operator(state: &mut State, c: &raft::RemoveOperator) -> raft::Outcome {
     let Some(subtask) = state.subtask_mut(&c.task, &c.source_id) else { return done(false, 0) };
 
     let removed = subtask.operators.retain(|o| match c.id {

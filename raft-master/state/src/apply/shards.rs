@@ -17,7 +17,7 @@ use crate::{
 /// Stores a worker's report of its shards and pending DDL, then chooses the sources that may alter a target
 /// table next. Rejects a report from an outdated epoch or task revision, and a partial report whose digest
 /// differs from the stored one.
-pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
+pub(super) fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
     let epoch = state.binding(&c.source_id).map_or(0, |binding| binding.epoch);
     if epoch != c.epoch || epoch == 0 {
         let message = format!("source {} has epoch {epoch}, not {}", c.source_id, c.epoch);
@@ -68,7 +68,7 @@ pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
 /// unless another source holds it. A source that waits for other shards or for the operator is not eligible.
 /// Neither is a source told to skip its DDL while another has yet to execute it, because the following rows
 /// need the altered table.
-pub fn grant_turns(task: &mut Task) {
+pub(super) fn grant_turns(task: &mut Task) {
     let executing = executing_sources(task);
     let mut taken = BTreeSet::new();
     // By target table: the serial and the source of the earliest eligible DDL.
@@ -102,7 +102,7 @@ pub fn grant_turns(task: &mut Task) {
 /// Records the operator's decision to execute or skip each listed source's pending DDL on one target table.
 /// With `release`, instead revokes those sources' right to alter the table and any earlier decision. Sources
 /// without such a DDL are ignored.
-pub fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcome, Incompatible> {
+pub(super) fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcome, Incompatible> {
     let wanted = target_key(&c.target_schema, &c.target_table);
     let Some(task) = state.tasks.get_mut(&c.task) else {
         return Ok(refused(code::TASK_NOT_EXIST, format!("task {} does not exist", c.task)));

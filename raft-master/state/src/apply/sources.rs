@@ -12,7 +12,7 @@ use crate::{
 
 /// Creates a source. A different configuration for an existing source is rejected unless the command sets
 /// `replaces`, which also discards the relay log state set by commands.
-pub fn put_source(state: &mut State, c: &raft::PutSource, proposed_at_ms: u64) -> Outcome {
+pub(super) fn put_source(state: &mut State, c: &raft::PutSource, proposed_at_ms: u64) -> Outcome {
     match state.sources.get_mut(&c.source_id) {
         Some(source) if *source.config == c.config => done(false, 0),
         Some(source) if c.replaces => {
@@ -38,7 +38,7 @@ pub fn put_source(state: &mut State, c: &raft::PutSource, proposed_at_ms: u64) -
 }
 
 /// Removes a source, unless it still has tasks.
-pub fn remove_source(state: &mut State, c: &raft::RemoveSource) -> Outcome {
+pub(super) fn remove_source(state: &mut State, c: &raft::RemoveSource) -> Outcome {
     if !state.sources.contains_key(&c.source_id) {
         return done(false, 0);
     }
@@ -56,7 +56,7 @@ pub fn remove_source(state: &mut State, c: &raft::RemoveSource) -> Outcome {
 
 /// Binds a source to a worker process under a new epoch, provided that its current epoch is the expected one
 /// and the worker supports its checkpoint format.
-pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
+pub(super) fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
     let Some(worker) = state.workers.get(&c.worker) else {
         return refused(code::WORKER_NOT_EXIST, format!("dm-worker with name {} not exists", c.worker));
     };
@@ -100,7 +100,7 @@ pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
 }
 
 /// Removes a source's binding if it still has the expected epoch.
-pub fn unbind(state: &mut State, c: &raft::Unbind) -> Outcome {
+pub(super) fn unbind(state: &mut State, c: &raft::Unbind) -> Outcome {
     let Some(source) = state.sources.get_mut(&c.source_id) else { return done(false, 0) };
     match &source.binding {
         Some(b) if b.epoch == c.expected_epoch => {
@@ -113,7 +113,7 @@ pub fn unbind(state: &mut State, c: &raft::Unbind) -> Outcome {
 
 /// Sets the desired state of a relay log. Starting one that is running counts as a resume: it may have stopped with
 /// an error.
-pub fn set_relay(state: &mut State, c: &raft::SetRelay) -> Result<Outcome, Incompatible> {
+pub(super) fn set_relay(state: &mut State, c: &raft::SetRelay) -> Result<Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "stage", value: c.stage };
     let stage = Stage::try_from(c.stage).map_err(|_| unknown)?;
     if !matches!(stage, Stage::Running | Stage::Paused | Stage::Stopped) {

@@ -17,7 +17,7 @@ use crate::{
 /// Creates a subtask on each of the command's sources, under a new revision, unless all exist already as
 /// requested. Existing subtasks cause a rejection unless the command sets `replaces`. With both `replaces`
 /// and `stopped`, the task is also removed from all other sources.
-pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -> Outcome {
+pub(super) fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -> Outcome {
     if c.task.is_empty() || c.sources.is_empty() {
         return refused(code::TASK_NOT_EXIST, "a task needs a name and at least one source");
     }
@@ -104,7 +104,7 @@ pub fn initial_stage(c: &raft::StartTask, source: &str) -> Stage {
 }
 
 /// Pauses or resumes a task on the listed sources, or on all sources if the list is empty.
-pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incompatible> {
+pub(super) fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "stage", value: c.stage };
     let stage = Stage::try_from(c.stage).map_err(|_| unknown)?;
     if !matches!(stage, Stage::Running | Stage::Paused) {
@@ -140,7 +140,7 @@ pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incom
 }
 
 /// Sets or clears the load throttle on the listed sources, or on all sources if the list is empty.
-pub fn set_load_limit(state: &mut State, c: &raft::SetLoadLimit) -> Outcome {
+pub(super) fn set_load_limit(state: &mut State, c: &raft::SetLoadLimit) -> Outcome {
     let task = match state.subtasks_mut(&c.task, &c.sources) {
         Ok(task) => task,
         Err(outcome) => return outcome,
@@ -156,7 +156,7 @@ pub fn set_load_limit(state: &mut State, c: &raft::SetLoadLimit) -> Outcome {
 
 /// Removes a task from the listed sources, or from all sources if the list is empty. With `forget`, the next
 /// start deletes the meta rows on the target.
-pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
+pub(super) fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
     let Some(task) = state.tasks.get_mut(&c.task) else { return done(false, 0) };
 
     let before = task.subtasks.len();
@@ -188,7 +188,7 @@ pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
 
 /// Records the next step in creating a subtask's meta rows on the target: none, creating, created. Ignores a
 /// step already reached. Rejects a skipped step, and a command from an outdated epoch or task revision.
-pub fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompatible> {
+pub(super) fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "meta", value: c.meta };
     let meta = MetaStage::try_from(c.meta).map_err(|_| unknown)?;
 

@@ -15,7 +15,10 @@ use crate::{
 pub const MAX_VERDICTS: usize = 1000;
 
 /// Starts or stops validation. A different mode or start time restarts it under a new revision.
-pub fn set_validation(state: &mut State, c: &raft::SetValidation) -> Result<raft::Outcome, Incompatible> {
+pub(super) fn set_validation(
+    state: &mut State,
+    c: &raft::SetValidation,
+) -> Result<raft::Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "stage", value: c.stage };
     let stage = Stage::try_from(c.stage).map_err(|_| unknown)?;
     if !matches!(stage, Stage::Running | Stage::Stopped) {
@@ -59,7 +62,7 @@ pub fn set_validation(state: &mut State, c: &raft::SetValidation) -> Result<raft
 
 /// Queues the operator's verdict (ignore, resolve or clear) on a range of validation errors, for the workers
 /// of the listed sources to write to the target. An empty list selects no source.
-pub fn judge_rows(state: &mut State, c: &raft::JudgeRows) -> Result<raft::Outcome, Incompatible> {
+pub(super) fn judge_rows(state: &mut State, c: &raft::JudgeRows) -> Result<raft::Outcome, Incompatible> {
     let verdict = c.verdict.unwrap_or_default();
     let kind = RowVerdictKind::try_from(verdict.kind)
         .map_err(|_| Incompatible::UnknownValue { field: "kind of verdict", value: verdict.kind })?;
@@ -102,7 +105,7 @@ pub fn judge_rows(state: &mut State, c: &raft::JudgeRows) -> Result<raft::Outcom
 }
 
 /// Removes the pending verdicts with the given ids.
-pub fn drop_verdicts(state: &mut State, c: &raft::DropVerdicts) -> raft::Outcome {
+pub(super) fn drop_verdicts(state: &mut State, c: &raft::DropVerdicts) -> raft::Outcome {
     let subtask = state.tasks.get_mut(&c.task).and_then(|t| t.subtasks.get_mut(&c.source_id));
     let Some(validation) = subtask.and_then(|s| s.validation.as_mut()) else { return done(false, 0) };
     let before = validation.verdicts.len();
@@ -111,7 +114,7 @@ pub fn drop_verdicts(state: &mut State, c: &raft::DropVerdicts) -> raft::Outcome
 }
 
 /// Sets or clears the binlog position and GTID set of the validation's cutover.
-pub fn set_cutover(state: &mut State, c: &raft::SetCutover) -> raft::Outcome {
+pub(super) fn set_cutover(state: &mut State, c: &raft::SetCutover) -> raft::Outcome {
     let subtasks = match state.subtasks_mut(&c.task, &c.sources) {
         Ok(subtasks) => subtasks,
         Err(outcome) => return outcome,

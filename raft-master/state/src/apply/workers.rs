@@ -7,7 +7,7 @@ use crate::{
 };
 
 /// Registers a worker process, replacing a previous process with the same name.
-pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
+pub(super) fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
     if c.name.is_empty() || c.address.is_empty() || c.incarnation == 0 {
         return refused(
             code::INVALID_TRANSITION,
@@ -34,7 +34,7 @@ pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
 
 /// Raises the recorded checkpoint format of a worker process, and of its subtasks that have meta rows.
 /// Ignores a lower format, and a process that is no longer registered.
-pub fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcome {
+pub(super) fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcome {
     let process =
         state.workers.get_mut(&c.name).filter(|w| w.incarnation == c.incarnation && c.incarnation != 0);
     let Some(worker) = process.filter(|w| w.checkpoint_format < c.checkpoint_format) else {
@@ -51,7 +51,7 @@ pub fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcom
 }
 
 /// Records that a worker process has left, and unbinds its sources. The worker stays registered.
-pub fn worker_gone(state: &mut State, c: &raft::WorkerGone) -> Outcome {
+pub(super) fn worker_gone(state: &mut State, c: &raft::WorkerGone) -> Outcome {
     let Some(worker) = state.workers.get_mut(&c.name) else { return done(false, 0) };
     if worker.incarnation != c.incarnation || c.incarnation == 0 {
         return done(false, 0);
@@ -68,7 +68,7 @@ pub fn worker_gone(state: &mut State, c: &raft::WorkerGone) -> Outcome {
 
 /// Unregisters a worker and unbinds its sources. The proposer must check that it is offline; the command is
 /// rejected only if it names a process and another has registered since.
-pub fn remove_worker(state: &mut State, c: &raft::RemoveWorker) -> Outcome {
+pub(super) fn remove_worker(state: &mut State, c: &raft::RemoveWorker) -> Outcome {
     let Some(worker) = state.workers.get(&c.name) else { return done(false, 0) };
     // A worker that has left since the command was proposed is still offline. A restarted worker is not.
     if c.incarnation != 0 && ![0, c.incarnation].contains(&worker.incarnation) {

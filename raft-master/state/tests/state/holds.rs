@@ -6,7 +6,7 @@ use dm_proto::{
 use dm_state::{HOLDS_SINCE, State, apply, command, decode, encode, judge_subtask, recovered};
 
 /// Returns the command that confirms every subtask.
-pub fn confirm_subtasks(state: &State) -> Body {
+pub(crate) fn confirm_subtasks(state: &State) -> Body {
     let verdicts = state.subtasks().map(|(task, source_id, _)| verdict(task, source_id, Hold::None));
     Body::ResolveHolds(raft::ResolveHolds { verdicts: verdicts.collect() })
 }

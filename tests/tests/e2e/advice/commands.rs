@@ -15,16 +15,16 @@ use mysql_async::{Conn, prelude::Queryable};
 use regex::Regex;
 use tokio::process::Command;
 
-pub const TIMEOUT: Duration = Duration::from_secs(120);
-pub const TASK: &str = "my shop";
-pub const SOURCE: &str = "old $host";
-pub const DATABASE: &str = "sh_öp";
-pub const TABLE: &str = "`sh_öp`.`or``der's`";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TASK: &str = "my shop";
+pub(super) const SOURCE: &str = "old $host";
+pub(super) const DATABASE: &str = "sh_öp";
+pub(super) const TABLE: &str = "`sh_öp`.`or``der's`";
 /// The target account, which has privileges only on the migrated database and the meta schema.
-pub const ACCOUNT: &str = "'dm writer'@'127.0.0.%'";
+pub(super) const ACCOUNT: &str = "'dm writer'@'127.0.0.%'";
 
 /// Runs statements in a new session, and returns the session. `$t` is replaced with [`TABLE`].
-pub async fn run(server: &Database, sql: &str) -> Result<Conn> {
+pub(super) async fn run(server: &Database, sql: &str) -> Result<Conn> {
     let mut conn = server.conn().await?;
     for statement in sql.replace("$t", TABLE).split(';').filter(|statement| !statement.trim().is_empty()) {
         within(TIMEOUT, statement, conn.query_drop(statement)).await?;
@@ -33,7 +33,7 @@ pub async fn run(server: &Database, sql: &str) -> Result<Conn> {
 }
 
 /// Starts the servers and the cluster, and creates the source with its table.
-pub async fn prepare(pair: Pair, target_options: DatabaseOptions) -> Result<Migration> {
+pub(super) async fn prepare(pair: Pair, target_options: DatabaseOptions) -> Result<Migration> {
     let mut options = FixtureOptions::between(pair, 1);
     options.target.1 = target_options;
     let migration = Migration::prepare(options, TASK, &[SOURCE], &[DATABASE]).await?;
@@ -51,7 +51,7 @@ pub async fn prepare(pair: Pair, target_options: DatabaseOptions) -> Result<Migr
 }
 
 /// Starts the task, and waits until it replicates.
-pub async fn start(pair: Pair) -> Result<Migration> {
+pub(super) async fn start(pair: Pair) -> Result<Migration> {
     let migration = prepare(pair, DatabaseOptions::default()).await?;
     migration.begin().await?;
     migration.wait_recovered().await?;
@@ -59,7 +59,7 @@ pub async fn start(pair: Pair) -> Result<Migration> {
 }
 
 #[ext(AdviceCommands)]
-pub impl Migration {
+pub(super) impl Migration {
     async fn begin(&self) -> Result<()> {
         let mut task = self.task.clone();
         task.target_user.0 = "dm writer".to_owned();

@@ -7,20 +7,20 @@ use dm_tests::{DatabaseOptions, ServerSpec};
 const ARROW: &str = " => ";
 
 #[derive(Debug)]
-pub struct CaseFile {
+pub(super) struct CaseFile {
     pub source: ServerSpec,
     pub target: ServerSpec,
     pub cases: Vec<Case>,
 }
 
 #[derive(Debug)]
-pub struct Case {
+pub(super) struct Case {
     pub title: String,
     pub lines: Vec<StepLine>,
 }
 
 #[derive(Debug)]
-pub struct StepLine {
+pub(super) struct StepLine {
     pub number: usize,
     pub text: String,
     pub step: Step,
@@ -28,7 +28,7 @@ pub struct StepLine {
 
 /// One line of a case. `tests/README.md` describes each.
 #[derive(Debug)]
-pub enum Step {
+pub(super) enum Step {
     OnSource(String),
     OnTarget(String),
     TaskFile(String),
@@ -50,7 +50,7 @@ pub enum Step {
 }
 
 impl CaseFile {
-    pub fn parse(text: &str) -> Result<Self> {
+    pub(super) fn parse(text: &str) -> Result<Self> {
         let mut lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !is_comment(line));
 
         let (number, first_line) = lines.next().context("the file is empty")?;

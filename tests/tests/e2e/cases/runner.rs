@@ -23,7 +23,7 @@ const WORKER: &str = "w1";
 
 /// Runs all cases, and returns a description of each one that has failed. `wait_timeout` limits the steps `status` and
 /// `target-rows`.
-pub async fn run_cases(file: &CaseFile, wait_timeout: Duration) -> Result<Vec<String>> {
+pub(super) async fn run_cases(file: &CaseFile, wait_timeout: Duration) -> Result<Vec<String>> {
     let (mut source, mut target) = start_source_and_target(file.source.clone(), file.target.clone()).await?;
     let mut failures = Vec::new();
 

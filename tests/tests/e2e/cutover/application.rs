@@ -13,11 +13,11 @@ use tokio::task::JoinHandle;
 
 use super::commands::TIMEOUT;
 
-pub const PASSWORD: &str = "application-secret";
+pub(crate) const PASSWORD: &str = "application-secret";
 const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// `app` writes directly, `caller` only through a procedure, and `reader` not at all.
-pub async fn install(server: &Database) -> Result<()> {
+pub(crate) async fn install(server: &Database) -> Result<()> {
     for user in ["owner", "app", "caller", "reader"] {
         server.run(&[&format!("CREATE USER {user} IDENTIFIED BY '{PASSWORD}'")]).await?;
     }
@@ -41,18 +41,18 @@ pub async fn install(server: &Database) -> Result<()> {
         .await
 }
 
-pub async fn login(server: &Database, user: &str) -> mysql_async::Result<Conn> {
+pub(crate) async fn login(server: &Database, user: &str) -> mysql_async::Result<Conn> {
     Conn::new(server.opts_for(user, PASSWORD)).await
 }
 
 /// Returns whether `app` can log in and run a write. The write matches no row.
-pub async fn is_writable(server: &Database) -> bool {
+pub(crate) async fn is_writable(server: &Database) -> bool {
     let Ok(mut conn) = login(server, "app").await else { return false };
     conn.query_drop("DELETE FROM shop.orders WHERE id < 0").await.is_ok()
 }
 
 /// Returns the number of triggers and of enabled events in `shop`.
-pub async fn automation(server: &Database) -> Result<(u32, u32)> {
+pub(crate) async fn automation(server: &Database) -> Result<(u32, u32)> {
     let triggers = "SELECT COUNT(*) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = 'shop'";
     let events =
         "SELECT COUNT(*) FROM information_schema.EVENTS WHERE STATUS = 'ENABLED' AND DEFINER = 'owner@%'";
@@ -60,28 +60,28 @@ pub async fn automation(server: &Database) -> Result<(u32, u32)> {
 }
 
 /// Places orders, and changes to the other server after any error.
-pub struct Client {
+pub(crate) struct Client {
     /// The token of each acknowledged order, with the port of the server that took it.
     acknowledged: Arc<Mutex<Vec<(u32, u16)>>>,
     task: JoinHandle<()>,
 }
 
 impl Client {
-    pub fn start(source: &Database, target: &Database) -> Self {
+    pub(crate) fn start(source: &Database, target: &Database) -> Self {
         let acknowledged = Arc::new(Mutex::new(Vec::new()));
         let servers = [source, target].map(|server| server.opts_for("caller", PASSWORD));
         Self { task: tokio::spawn(place_orders(servers, Arc::clone(&acknowledged))), acknowledged }
     }
 
     /// Waits until `server` has taken further orders.
-    pub async fn wait_for_orders_on(&self, server: &Database) -> Result<()> {
+    pub(crate) async fn wait_for_orders_on(&self, server: &Database) -> Result<()> {
         let count = || self.acknowledged.lock().iter().filter(|(_, port)| *port == server.port()).count();
         let before = count();
         wait_until(TIMEOUT, "orders", async || Ok(count() > before + 5)).await
     }
 
     /// Stops the client, and checks that `server` has every acknowledged order, each with one row from the trigger.
-    pub async fn stop_and_verify(self, server: &Database) -> Result<()> {
+    pub(crate) async fn stop_and_verify(self, server: &Database) -> Result<()> {
         self.task.abort();
         let acknowledged = self.acknowledged.lock().clone();
         let sql = "SELECT token FROM shop.orders JOIN shop.history USING (token) GROUP BY token HAVING COUNT(*) = 1";

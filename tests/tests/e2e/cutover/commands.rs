@@ -12,13 +12,13 @@ use serde_json::Value as Json;
 
 use super::application;
 
-pub const TASK: &str = "shop";
-pub const SOURCES: [&str; 2] = ["source-01", "source-02"];
-pub const TIMEOUT: Duration = Duration::from_secs(120);
-pub const ALL_OBJECTS: &str = "objects: [views, routines, triggers, events, accounts]";
+pub(crate) const TASK: &str = "shop";
+pub(crate) const SOURCES: [&str; 2] = ["source-01", "source-02"];
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const ALL_OBJECTS: &str = "objects: [views, routines, triggers, events, accounts]";
 
 /// Returns options for one master and two workers between servers that are configured like managed ones.
-pub fn between((source, target): Pair) -> FixtureOptions {
+pub(crate) fn between((source, target): Pair) -> FixtureOptions {
     let options =
         DatabaseOptions::default().line("event-scheduler=ON").line("log-bin-trust-function-creators=1");
     FixtureOptions {
@@ -29,7 +29,7 @@ pub fn between((source, target): Pair) -> FixtureOptions {
 }
 
 /// Runs `scenario` with the application on the first source. The task has all objects, and has not been started.
-pub async fn with_migration(
+pub(crate) async fn with_migration(
     mut options: FixtureOptions,
     scenario: impl AsyncFnOnce(&mut Migration) -> Result<()>,
 ) -> Result<()> {
@@ -41,7 +41,7 @@ pub async fn with_migration(
 }
 
 /// The output of `dmctl cutover`.
-pub struct Report {
+pub(crate) struct Report {
     pub code: i32,
     pub json: Json,
     pub stderr: String,
@@ -49,7 +49,7 @@ pub struct Report {
 
 impl Report {
     /// Fails unless the command has ended in `stage` with the matching exit code.
-    pub fn expect(self, stage: &str, succeeded: bool) -> Result<Self> {
+    pub(crate) fn expect(self, stage: &str, succeeded: bool) -> Result<Self> {
         ensure!(
             self.json["stage"] == stage && (self.code == 0) == succeeded,
             "exit code {}: {:#}",
@@ -60,17 +60,17 @@ impl Report {
     }
 
     /// Fails unless the switch was undone because of a failure that mentions `text`.
-    pub fn expect_undone(self, text: &str) -> Result<Self> {
+    pub(crate) fn expect_undone(self, text: &str) -> Result<Self> {
         ensure!(self.json["failure"].to_string().contains(text), "no failure with {text:?}: {:#}", self.json);
         self.expect("undone", false)
     }
 
-    pub fn checks(&self, state: &str) -> Vec<&Json> {
+    pub(crate) fn checks(&self, state: &str) -> Vec<&Json> {
         self.json["checks"].as_array().into_iter().flatten().filter(|check| check["state"] == state).collect()
     }
 
     /// Fails unless a line of the checklist has this name and state, and mentions `text`.
-    pub fn assert_check(&self, name: &str, state: &str, text: &str) -> Result<()> {
+    pub(crate) fn assert_check(&self, name: &str, state: &str, text: &str) -> Result<()> {
         let found = self
             .checks(state)
             .iter()
@@ -80,12 +80,12 @@ impl Report {
     }
 }
 
-pub fn strings(list: &Json) -> Vec<&str> {
+pub(crate) fn strings(list: &Json) -> Vec<&str> {
     list.as_array().into_iter().flatten().filter_map(Json::as_str).collect()
 }
 
 #[ext(CutoverCommands)]
-pub impl Migration {
+pub(crate) impl Migration {
     /// Runs the GRANT statements of the dry run as printed, until it has no blocker.
     async fn grant_as_advised(&self, args: &[&str]) -> Result<()> {
         let mut previous = Vec::new();

@@ -1,9 +1,9 @@
 //! `dmctl cutover` between real servers, with restricted accounts and a running application.
 
-pub mod application;
+pub(crate) mod application;
 mod checklist;
 mod clusters;
-pub mod commands;
+pub(crate) mod commands;
 mod handover;
 mod hook;
 mod locks;

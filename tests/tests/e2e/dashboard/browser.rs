@@ -11,19 +11,19 @@ use tokio::{
     net::TcpStream,
 };
 
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// The only host name that the browser resolves. It maps to 127.0.0.1 to simulate DNS rebinding.
-pub const REBINDING_HOST: &str = "rebound.test";
-pub const TAB: &str = "\u{e004}";
-pub const ENTER: &str = "\u{e007}";
-pub const ESCAPE: &str = "\u{e00c}";
-pub const END: &str = "\u{e010}";
+pub(super) const REBINDING_HOST: &str = "rebound.test";
+pub(super) const TAB: &str = "\u{e004}";
+pub(super) const ENTER: &str = "\u{e007}";
+pub(super) const ESCAPE: &str = "\u{e00c}";
+pub(super) const END: &str = "\u{e010}";
 const SELECT_ALL: &str = "\u{e009}a\u{e000}";
 const DESKTOP: (u32, u32) = (1280, 800);
 const PHONE: (u32, u32) = (375, 720);
 
 /// A headless browser with a fresh profile. Dropping it stops the browser.
-pub struct Browser {
+pub(super) struct Browser {
     driver: String,
     session: String,
     _processes: [ChildProcess; 2],
@@ -31,12 +31,12 @@ pub struct Browser {
 }
 
 impl Browser {
-    pub async fn start() -> Result<Self> {
+    pub(super) async fn start() -> Result<Self> {
         Self::start_with(Scratch::new("browser")?).await
     }
 
     /// Starts a browser with `home` as its home directory, which may contain certificates.
-    pub async fn start_with(home: Scratch) -> Result<Self> {
+    pub(super) async fn start_with(home: Scratch) -> Result<Self> {
         let (debugger, port) = (free_port(), free_port());
         let is_root = std::fs::metadata(home.path())?.uid() == 0;
         let browser = Program::new("chromium")
@@ -92,28 +92,28 @@ impl Browser {
         self.devtools("Emulation.setDeviceMetricsOverride", screen).await.map(drop)
     }
 
-    pub async fn set_time_zone(&self, name: &str) -> Result<()> {
+    pub(super) async fn set_time_zone(&self, name: &str) -> Result<()> {
         self.devtools("Emulation.setTimezoneOverride", json!({"timezoneId": name})).await.map(drop)
     }
 
-    pub async fn open(&self, url: &str) -> Result<()> {
+    pub(super) async fn open(&self, url: &str) -> Result<()> {
         self.command("url", json!({"url": url})).await.map(drop)
     }
 
     /// Runs JavaScript in the page with `arguments`, and returns its result.
-    pub async fn run_script(&self, script: &str, arguments: &[&str]) -> Result<Json> {
+    pub(super) async fn run_script(&self, script: &str, arguments: &[&str]) -> Result<Json> {
         self.command("execute/sync", json!({"script": script, "args": arguments})).await
     }
 
     /// Returns the visible text of all elements that match `selector`, with whitespace collapsed.
-    pub async fn text(&self, selector: &str) -> Result<String> {
+    pub(super) async fn text(&self, selector: &str) -> Result<String> {
         let script = "return [...document.querySelectorAll(arguments[0])].map(e => e.innerText).join(' ')";
         let text = self.run_script(script, &[selector]).await?;
         Ok(text.as_str().context("no text")?.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 
     /// Waits until the elements that match `selector` show all `texts`, and returns their text.
-    pub async fn wait_for_text(&self, selector: &str, texts: &[&str]) -> Result<String> {
+    pub(super) async fn wait_for_text(&self, selector: &str, texts: &[&str]) -> Result<String> {
         wait_until_value(WAIT_TIMEOUT, format!("{texts:?} in `{selector}`"), async || {
             let text = self.text(selector).await?;
             ensure!(
@@ -127,7 +127,7 @@ impl Browser {
     }
 
     /// Waits until `script` returns `true`.
-    pub async fn wait_for_script(&self, script: &str) -> Result<()> {
+    pub(super) async fn wait_for_script(&self, script: &str) -> Result<()> {
         wait_until_value(WAIT_TIMEOUT, script, async || {
             ensure!(
                 self.run_script(script, &[]).await? == true,
@@ -153,36 +153,36 @@ impl Browser {
     }
 
     /// Clicks the button, link or option inside the selector `within` whose label starts with `text`.
-    pub async fn click(&self, within: &str, text: &str) -> Result<()> {
+    pub(super) async fn click(&self, within: &str, text: &str) -> Result<()> {
         let script = "return [...document.querySelectorAll(`${arguments[0]} :is(button, a, label.choice):not([aria-disabled=true])`)]
             .find(e => e.innerText.trim().startsWith(arguments[1]))";
         self.act_on_element(script, &[within, text], "click", json!({})).await
     }
 
     /// Clicks a button of the dialog and waits until the dialog has closed.
-    pub async fn confirm(&self, text: &str) -> Result<()> {
+    pub(super) async fn confirm(&self, text: &str) -> Result<()> {
         self.click("dialog .actions", text).await?;
         self.wait_for_dialog_close().await
     }
 
-    pub async fn wait_for_dialog_close(&self) -> Result<()> {
+    pub(super) async fn wait_for_dialog_close(&self) -> Result<()> {
         self.wait_for_script("return !document.querySelector('dialog').open").await
     }
 
     /// Replaces the content of the field with this label, and moves the focus out of the field.
-    pub async fn fill(&self, label: &str, text: &str) -> Result<()> {
+    pub(super) async fn fill(&self, label: &str, text: &str) -> Result<()> {
         self.send_keys(label, &format!("{SELECT_ALL}{text}{TAB}")).await
     }
 
     /// Presses keys in the field with this label.
-    pub async fn send_keys(&self, label: &str, keys: &str) -> Result<()> {
+    pub(super) async fn send_keys(&self, label: &str, keys: &str) -> Result<()> {
         let script = "return [...document.querySelectorAll('input, textarea, select')]
             .find(e => (e.labels[0]?.innerText ?? e.ariaLabel ?? '').startsWith(arguments[0]))";
         self.act_on_element(script, &[label], "value", json!({"text": keys})).await
     }
 
     /// Presses a key in the focused element.
-    pub async fn press(&self, key: &str) -> Result<()> {
+    pub(super) async fn press(&self, key: &str) -> Result<()> {
         let strokes = json!([{"type": "keyDown", "value": key}, {"type": "keyUp", "value": key}]);
         self.command("actions", json!({"actions": [{"type": "key", "id": "keyboard", "actions": strokes}]}))
             .await
@@ -190,7 +190,7 @@ impl Browser {
     }
 
     /// Presses Tab until the element with this text has the focus.
-    pub async fn tab_to(&self, text: &str) -> Result<()> {
+    pub(super) async fn tab_to(&self, text: &str) -> Result<()> {
         for _ in 0..40 {
             self.press(TAB).await?;
             if self.text(":focus").await? == text {
@@ -202,7 +202,7 @@ impl Browser {
 
     /// Saves screenshots at desktop and phone size. Also verifies that the page fits the width, shows no
     /// undefined values, loads nothing from other hosts and has logged no errors.
-    pub async fn screenshot(&self, name: &str) -> Result<()> {
+    pub(super) async fn screenshot(&self, name: &str) -> Result<()> {
         for (size, suffix) in [(PHONE, "-phone"), (DESKTOP, "")] {
             self.resize(size).await?;
             let page = self
@@ -235,7 +235,7 @@ impl Browser {
     }
 
     /// Returns `outcome`, after saving a screenshot if it is an error.
-    pub async fn screenshot_on_failure(&self, name: &str, outcome: Result<()>) -> Result<()> {
+    pub(super) async fn screenshot_on_failure(&self, name: &str, outcome: Result<()>) -> Result<()> {
         match outcome {
             Ok(()) => Ok(()),
             Err(error) => Err(error.context(format!(
@@ -248,7 +248,7 @@ impl Browser {
 
 /// Creates a home directory in which the browser trusts `ca.pem` from `certificates` and presents the
 /// certificate of `user` without a prompt.
-pub fn home_with_certificate(certificates: &Path, user: &str) -> Result<Scratch> {
+pub(super) fn home_with_certificate(certificates: &Path, user: &str) -> Result<Scratch> {
     let home = Scratch::new("browser")?;
     let script = r#"set -e; mkdir -p .pki/nssdb profile/Default; db=sql:.pki/nssdb
         certutil -N -d $db --empty-password

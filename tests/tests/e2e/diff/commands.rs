@@ -10,23 +10,23 @@ use easy_ext::ext;
 
 use super::report::{Counts, Report};
 
-pub const TASK: &str = "verified";
-pub const SOURCES: [&str; 2] = ["source-01", "source-02"];
-pub const TIMEOUT: Duration = Duration::from_secs(120);
-pub const METHODS: [&str; 2] = ["rows", "checksum"];
+pub(super) const TASK: &str = "verified";
+pub(super) const SOURCES: [&str; 2] = ["source-01", "source-02"];
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const METHODS: [&str; 2] = ["rows", "checksum"];
 
 /// Returns options for one master and two workers between the servers.
-pub fn between(pair: Pair) -> FixtureOptions {
+pub(super) fn between(pair: Pair) -> FixtureOptions {
     FixtureOptions::between(pair, 2)
 }
 
 /// Returns options for behaviour that does not depend on the servers' versions.
-pub fn any_servers() -> FixtureOptions {
+pub(super) fn any_servers() -> FixtureOptions {
     between(pairs::MARIADB_TO_MARIADB)
 }
 
 /// Runs `scenario` with an empty database `shop` on every server. The task has not been started.
-pub async fn with_migration(
+pub(super) async fn with_migration(
     options: FixtureOptions,
     scenario: impl AsyncFnOnce(&mut Migration) -> Result<()>,
 ) -> Result<()> {
@@ -38,7 +38,7 @@ pub async fn with_migration(
 }
 
 #[ext(DiffCommands)]
-pub impl Migration {
+pub(super) impl Migration {
     /// Starts the task with `settings` in its `diff` block. A further call restarts the task from its checkpoint.
     async fn start_task_with(&mut self, settings: &str) -> Result<()> {
         if self.task.extra.pop_if(|line| line.starts_with("diff:")).is_some() {

@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value as Json;
 
 /// The numbers of missing, extra and different rows, in that order.
-pub type Counts = [u64; 3];
+pub(super) type Counts = [u64; 3];
 const COUNT_FIELDS: [&str; 3] = ["missing", "extra", "different"];
 
-pub struct Report {
+pub(super) struct Report {
     pub code: i32,
     pub json: Json,
 }
@@ -25,7 +25,7 @@ impl fmt::Display for Report {
     }
 }
 
-pub fn items(array: &Json) -> &[Json] {
+pub(super) fn items(array: &Json) -> &[Json] {
     array.as_array().map_or(&[], Vec::as_slice)
 }
 
@@ -38,41 +38,41 @@ fn counts_of(damage: &[(&str, Counts)], table: &str) -> Counts {
 }
 
 impl Report {
-    pub fn names(&self) -> Vec<&str> {
+    pub(super) fn names(&self) -> Vec<&str> {
         items(&self.json["tables"]).iter().map(short_name).collect()
     }
 
-    pub fn names_in_state(&self, state: &str) -> Vec<&str> {
+    pub(super) fn names_in_state(&self, state: &str) -> Vec<&str> {
         items(&self.json["tables"]).iter().filter(|table| table["state"] == state).map(short_name).collect()
     }
 
-    pub fn table(&self, name: &str) -> Result<&Json> {
+    pub(super) fn table(&self, name: &str) -> Result<&Json> {
         let found = items(&self.json["tables"]).iter().find(|table| short_name(table) == name);
         found.with_context(|| format!("table {name} is not listed: {self}"))
     }
 
-    pub fn assert_code(&self, code: i32) -> Result<()> {
+    pub(super) fn assert_code(&self, code: i32) -> Result<()> {
         ensure!(self.code == code, "expected exit code {code}: {self}");
         Ok(())
     }
 
-    pub fn assert_stage(&self, stage: &str) -> Result<()> {
+    pub(super) fn assert_stage(&self, stage: &str) -> Result<()> {
         ensure!(self.json["stage"] == stage, "expected stage {stage}: {self}");
         Ok(())
     }
 
-    pub fn assert_field(&self, table: &str, field: &str, value: impl Into<Json>) -> Result<()> {
+    pub(super) fn assert_field(&self, table: &str, field: &str, value: impl Into<Json>) -> Result<()> {
         let value = value.into();
         ensure!(self.table(table)?[field] == value, "expected {field} = {value} for {table}: {self}");
         Ok(())
     }
 
-    pub fn assert_counts(&self, table: &str, counts: Counts) -> Result<()> {
+    pub(super) fn assert_counts(&self, table: &str, counts: Counts) -> Result<()> {
         COUNT_FIELDS.iter().zip(counts).try_for_each(|(field, count)| self.assert_field(table, field, count))
     }
 
     /// Checks the counts of one table, and the state that follows from them.
-    pub fn assert_table(&self, table: &str, counts: Counts, not_compared: u64) -> Result<()> {
+    pub(super) fn assert_table(&self, table: &str, counts: Counts, not_compared: u64) -> Result<()> {
         self.assert_counts(table, counts)?;
         self.assert_field(table, "notCompared", not_compared)?;
         let state = match (counts, not_compared) {
@@ -87,7 +87,7 @@ impl Report {
     }
 
     /// Checks that a finished diff has compared everything, and has found `damage` and nothing else.
-    pub fn assert_damage(&self, damage: &[(&str, Counts)]) -> Result<()> {
+    pub(super) fn assert_damage(&self, damage: &[(&str, Counts)]) -> Result<()> {
         self.assert_stage("finished")?;
         ensure!(!self.names().is_empty(), "no table was compared: {self}");
         for table in self.names().into_iter().chain(damage.iter().map(|(table, _)| *table)) {
@@ -102,12 +102,12 @@ impl Report {
         self.assert_code(i32::from(differs))
     }
 
-    pub fn assert_equal(&self) -> Result<()> {
+    pub(super) fn assert_equal(&self) -> Result<()> {
         self.assert_damage(&[])
     }
 
     /// Checks that every table is equal after a repair of exactly `damage`.
-    pub fn assert_repaired(&self, damage: &[(&str, Counts)]) -> Result<()> {
+    pub(super) fn assert_repaired(&self, damage: &[(&str, Counts)]) -> Result<()> {
         self.assert_equal()?;
         for table in self.names().into_iter().chain(damage.iter().map(|(table, _)| *table)) {
             self.assert_field(table, "repaired", counts_of(damage, table).iter().sum::<u64>())?;
@@ -116,7 +116,7 @@ impl Report {
     }
 
     /// Returns the kind and the value of the column `id` of each sample of a table, sorted.
-    pub fn sample_ids(&self, table: &str) -> Result<Vec<(&str, i64)>> {
+    pub(super) fn sample_ids(&self, table: &str) -> Result<Vec<(&str, i64)>> {
         let mut ids = Vec::new();
         for sample in items(&self.table(table)?["samples"]) {
             let kind = sample["kind"].as_str().unwrap_or_default();

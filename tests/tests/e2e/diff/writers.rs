@@ -13,7 +13,7 @@ use super::commands::TIMEOUT;
 use super::sql::{count, execute, fill};
 
 /// Returns a writer's next request. The number counts that writer's requests from 1.
-pub type Script = fn(&mut StdRng, u64) -> String;
+pub(super) type Script = fn(&mut StdRng, u64) -> String;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(8);
 /// A writer records its progress after this many requests.
@@ -22,14 +22,14 @@ const MAX_BACKLOG: u64 = 3 * REQUESTS_PER_MARKER;
 const DEADLOCK: u16 = 1213;
 
 /// Opens a session in `shop` that takes no gap locks.
-pub async fn connect(server: &dm_tests::Database) -> Result<Conn> {
+pub(super) async fn connect(server: &dm_tests::Database) -> Result<Conn> {
     let mut conn = server.conn().await?;
     conn.query_drop("USE shop; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
     Ok(conn)
 }
 
 /// Runs a transaction, and retries it after a deadlock.
-pub async fn commit(conn: &mut Conn, sql: &str) -> Result<()> {
+pub(super) async fn commit(conn: &mut Conn, sql: &str) -> Result<()> {
     let attempts = async {
         loop {
             match conn.query_drop(sql).await {
@@ -42,7 +42,7 @@ pub async fn commit(conn: &mut Conn, sql: &str) -> Result<()> {
 }
 
 /// Starts one writer for each script, and waits until changes of every writer have reached the target.
-pub async fn start_writers(m: &Migration, seed: u64, scripts: &[Script]) -> Result<Writers> {
+pub(super) async fn start_writers(m: &Migration, seed: u64, scripts: &[Script]) -> Result<Writers> {
     let rows = fill("progress", scripts.len() as u64, "n, 0");
     execute(&m.source, &format!("CREATE TABLE progress (id INT PRIMARY KEY, requests BIGINT); {rows}"))
         .await?;
@@ -68,7 +68,7 @@ pub async fn start_writers(m: &Migration, seed: u64, scripts: &[Script]) -> Resu
 
 /// Stops the writers, checks independently that the target then equals the source, and returns the number of
 /// requests.
-pub async fn finish_writers(m: &Migration, mut writers: Writers) -> Result<usize> {
+pub(super) async fn finish_writers(m: &Migration, mut writers: Writers) -> Result<usize> {
     let requests = writers.stop().await?.len();
     m.wait_synced().await?;
     m.assert_same_data().await?;

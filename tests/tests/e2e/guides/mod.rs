@@ -4,6 +4,6 @@
 //! `extended::packages::high_availability`.
 
 mod migrations;
-pub mod reader;
+pub(crate) mod reader;
 mod shards;
 mod shown_output;

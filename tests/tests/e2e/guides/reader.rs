@@ -19,7 +19,7 @@ use crate::{
 /// The guides show their output at this width.
 const TERMINAL_COLUMNS: usize = 110;
 
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     user: &'a User,
     /// The lines that have set the shell's variables so far.
     variables: Vec<String>,
@@ -33,7 +33,7 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// Reads a guide, puts in the test's account and the ports of `hosts`, and saves the files that the guide shows.
-    pub fn open(guide: &str, user: &'a User, hosts: &[(&str, u16)]) -> Result<Self> {
+    pub(crate) fn open(guide: &str, user: &'a User, hosts: &[(&str, u16)]) -> Result<Self> {
         let text = read_repo_file(&format!("docs/guides/{guide}.md"));
         let mut text = Regex::new(r"\b(dm|admin)@")?.replace_all(&text, "mover@").into_owned();
         text = text.replace("'dm'@", "'mover'@");
@@ -68,25 +68,25 @@ impl<'a> Reader<'a> {
     }
 
     /// Sets a variable that the guide takes for granted.
-    pub fn export(&mut self, name: &str, value: &str) {
+    pub(crate) fn export(&mut self, name: &str, value: &str) {
         self.variables.push(format!("export {name}='{value}'"));
     }
 
     /// Starts the next `dmctl` command.
-    pub fn run_next(&mut self) -> Result<Run> {
+    pub(crate) fn run_next(&mut self) -> Result<Run> {
         self.advance()?;
         self.repeat()
     }
 
     /// Starts the next command with `--yes`, in place of the answer that a user would type.
-    pub fn confirm_next(&mut self) -> Result<Run> {
+    pub(crate) fn confirm_next(&mut self) -> Result<Run> {
         self.advance()?;
         self.last_command += " --yes";
         self.repeat()
     }
 
     /// Runs the next command on a terminal, answers its question with `y`, and returns the screen.
-    pub async fn run_next_on_terminal(&mut self, expected_code: u8) -> Result<String> {
+    pub(crate) async fn run_next_on_terminal(&mut self, expected_code: u8) -> Result<String> {
         self.advance()?;
         let file = self.user.path("command.sh");
         std::fs::write(&file, self.script())?;
@@ -103,23 +103,23 @@ impl<'a> Reader<'a> {
     }
 
     /// Starts the last command again.
-    pub fn repeat(&self) -> Result<Run> {
+    pub(crate) fn repeat(&self) -> Result<Run> {
         self.user.start_program(&[], Path::new("bash"), &["-euc", &self.script()])
     }
 
     /// Fails unless `output` has the lines of the guide's next `text` block.
-    pub fn assert_shown(&mut self, output: &str) -> Result<()> {
+    pub(crate) fn assert_shown(&mut self, output: &str) -> Result<()> {
         assert_shown(&self.outputs.pop_front().context("the guide shows no further output")?, output)
     }
 
     /// Runs the guide's next `sql` block as an administrator of `server`.
-    pub async fn run_next_sql(&mut self, server: &Database) -> Result<()> {
+    pub(crate) async fn run_next_sql(&mut self, server: &Database) -> Result<()> {
         let script = self.scripts.pop_front().context("the guide has no further SQL")?;
         run_in_client(server, &[], script.as_bytes()).await.map(drop)
     }
 
     /// Fails if the guide has a block that the test has not used.
-    pub fn finish(self) -> Result<()> {
+    pub(crate) fn finish(self) -> Result<()> {
         let untested = Vec::from_iter(self.remaining.iter().chain(&self.outputs).chain(&self.scripts));
         ensure!(untested.is_empty(), "untested: {untested:#?}");
         Ok(())

@@ -18,7 +18,7 @@ const VARYING: [(&str, &str); 8] = [
 
 /// Fails unless `output` has the text of `shown`, apart from line breaks, numbers and generated names. A line `...`
 /// stands for any text, and so do the start and the end of `shown`.
-pub fn assert_shown(shown: &str, output: &str) -> Result<()> {
+pub(super) fn assert_shown(shown: &str, output: &str) -> Result<()> {
     let normalised_output = normalise(output)?;
     let mut rest = normalised_output.as_str();
     for passage in Regex::new(r"(?m)^ *\.\.\.$")?.split(shown) {

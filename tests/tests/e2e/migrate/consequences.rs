@@ -9,7 +9,7 @@ const SWITCH: [&str; 6] = ["--objects", "all", "--cutover", "--yes", "--admin", 
 const EVENT_STATUS: &str = "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'sweep'";
 
 /// Fails unless the last block before the timeline has each of `parts`, and the output has it nowhere else.
-pub fn assert_above_prompt(output: &str, parts: &[&str]) -> Result<()> {
+pub(crate) fn assert_above_prompt(output: &str, parts: &[&str]) -> Result<()> {
     let plan = output.split_once("The switch was requested").context("no switch")?.0;
     let block = plan.rsplit("\n\n").nth(1).unwrap_or_default();
     for part in parts {

@@ -12,13 +12,13 @@ use dm_tests::{
 use mysql_async::prelude::Queryable;
 use rustix::process::Signal;
 
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// No output may contain this part of the password.
-pub const SECRET: &str = "hunter2";
-pub const PASSWORD: &str = "hunter2@/?#% é";
+pub(crate) const SECRET: &str = "hunter2";
+pub(crate) const PASSWORD: &str = "hunter2@/?#% é";
 const ENCODED_PASSWORD: &str = "hunter2%40%2F%3F%23%25%20%C3%A9";
 
-pub struct User {
+pub(crate) struct User {
     pub source: Database,
     pub target: Database,
     pub home: Scratch,
@@ -27,12 +27,12 @@ pub struct User {
 
 impl User {
     /// Starts two MariaDB servers on which the account `mover` has every privilege.
-    pub async fn new() -> Result<Self> {
+    pub(crate) async fn new() -> Result<Self> {
         Self::privileged([Server::MariaDb; 2], DatabaseOptions::default()).await
     }
 
     /// Starts two servers on which `mover` has no privilege. The source has the database `shop`.
-    pub async fn between([source, target]: [(Server, DatabaseOptions); 2]) -> Result<Self> {
+    pub(crate) async fn between([source, target]: [(Server, DatabaseOptions); 2]) -> Result<Self> {
         let (source, target) = tokio::try_join!(
             Box::pin(Database::start(source.0, source.1)),
             Box::pin(Database::start(target.0, target.1))
@@ -56,14 +56,14 @@ impl User {
     }
 
     /// Starts two servers on which `mover` has every privilege.
-    pub async fn privileged(servers: [Server; 2], options: DatabaseOptions) -> Result<Self> {
+    pub(crate) async fn privileged(servers: [Server; 2], options: DatabaseOptions) -> Result<Self> {
         let user = Self::between(servers.map(|server| (server, options.clone()))).await?;
         user.grant_everything().await?;
         Ok(user)
     }
 
     /// Runs the SQL of the scripts that `run` has printed. The application's accounts have the password `app`.
-    pub async fn run_scripts(&self, run: &Run) -> Result<()> {
+    pub(crate) async fn run_scripts(&self, run: &Run) -> Result<()> {
         for (side, server) in [("source", &self.source), ("target", &self.target)] {
             let mut session = server.conn().await?;
             for line in run.script(side)?.iter().filter(|line| !line.starts_with("--")) {
@@ -78,7 +78,7 @@ impl User {
     }
 
     /// Starts two servers with their vendors' binlog, durability and statistics.
-    pub async fn with_vendor_defaults(servers: [Server; 2]) -> Result<Self> {
+    pub(crate) async fn with_vendor_defaults(servers: [Server; 2]) -> Result<Self> {
         let options = |server: Server| {
             let binlog = matches!(server, Server::MySql80 | Server::MySql84);
             let options =
@@ -89,7 +89,7 @@ impl User {
     }
 
     /// Repeats `migrate`, and does what it prints, until it passes the check. Returns the outputs of the refused runs too.
-    pub async fn follow_scripts(
+    pub(crate) async fn follow_scripts(
         &mut self,
         database: &str,
         flags: &[&str],
@@ -120,23 +120,23 @@ impl User {
         }
     }
 
-    pub async fn grant_everything(&self) -> Result<()> {
+    pub(crate) async fn grant_everything(&self) -> Result<()> {
         self.source.run(&["GRANT ALL ON *.* TO mover WITH GRANT OPTION"]).await?;
         self.target.run(&["GRANT ALL ON *.* TO mover WITH GRANT OPTION"]).await
     }
 
     /// Returns the path of a file in the home directory.
-    pub fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         self.home.path().join(name).display().to_string()
     }
 
     /// Starts `dmctl` in a clean environment. `prefix` has variables, and then commands such as `nohup`.
-    pub fn dmctl(&self, prefix: &[&str], args: &[&str]) -> Result<Run> {
+    pub(crate) fn dmctl(&self, prefix: &[&str], args: &[&str]) -> Result<Run> {
         self.start_program(prefix, &bin_dir()?.join("dmctl"), args)
     }
 
     /// Starts any program in the way of [`Self::dmctl`].
-    pub fn start_program(&self, prefix: &[&str], path: &Path, args: &[&str]) -> Result<Run> {
+    pub(crate) fn start_program(&self, prefix: &[&str], path: &Path, args: &[&str]) -> Result<Run> {
         let log = self.home.path().join(format!("output-{}", self.commands.replace(self.commands.get() + 1)));
         let program =
             Program::new("env").args(["-i", "PATH=/usr/bin:/bin", &format!("HOME={}", self.path(""))]);
@@ -145,12 +145,17 @@ impl User {
     }
 
     /// Migrates `shop`.
-    pub fn migrate(&self, flags: &[&str]) -> Result<Run> {
+    pub(crate) fn migrate(&self, flags: &[&str]) -> Result<Run> {
         self.migrate_with(&[], ["shop", ""], flags)
     }
 
     /// Starts `migrate` with these paths in its two URLs.
-    pub fn migrate_with(&self, prefix: &[&str], [source, target]: [&str; 2], flags: &[&str]) -> Result<Run> {
+    pub(crate) fn migrate_with(
+        &self,
+        prefix: &[&str],
+        [source, target]: [&str; 2],
+        flags: &[&str],
+    ) -> Result<Run> {
         self.dmctl(
             prefix,
             &[&["migrate", &url(&self.source, source), &url(&self.target, target)], flags].concat(),
@@ -158,37 +163,37 @@ impl User {
     }
 
     /// Runs a command in another terminal, after the `export` that `run` has printed.
-    pub fn beside(&self, run: &Run, command: &str) -> Result<Run> {
+    pub(crate) fn beside(&self, run: &Run, command: &str) -> Result<Run> {
         let words = shlex::split(command).context("invalid quoting")?;
         self.dmctl(&[&run.after("export ")?], &words.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
-    pub async fn wait_until_equal(&self, databases: &[&str]) -> Result<()> {
+    pub(crate) async fn wait_until_equal(&self, databases: &[&str]) -> Result<()> {
         wait_until(TIMEOUT, "equal data", async || self.assert_equal(databases).await.map(|()| true)).await
     }
 
-    pub async fn assert_equal(&self, databases: &[&str]) -> Result<()> {
+    pub(crate) async fn assert_equal(&self, databases: &[&str]) -> Result<()> {
         let diff = compare_databases(&self.source, &self.target, databases).await?;
         ensure!(diff.is_equal(), "{diff}");
         Ok(())
     }
 }
 
-pub fn url(server: &Database, path: &str) -> String {
+pub(crate) fn url(server: &Database, path: &str) -> String {
     url_at(server.port(), path)
 }
 
-pub fn url_at(port: u16, path: &str) -> String {
+pub(crate) fn url_at(port: u16, path: &str) -> String {
     format!("mysql://mover:{ENCODED_PASSWORD}@127.0.0.1:{port}/{path}")
 }
 
 /// Runs a statement as one of the application's users, whose password is `app`.
-pub async fn run_as(server: &Database, user: &str, sql: &str) -> mysql_async::Result<()> {
+pub(crate) async fn run_as(server: &Database, user: &str, sql: &str) -> mysql_async::Result<()> {
     mysql_async::Conn::new(server.opts_for(user, "app")).await?.query_drop(sql).await
 }
 
 /// Runs a script as root with the mysql client, and returns the rows.
-pub async fn run_in_client(server: &Database, args: &[&str], script: &[u8]) -> Result<String> {
+pub(crate) async fn run_in_client(server: &Database, args: &[&str], script: &[u8]) -> Result<String> {
     let scratch = Scratch::new("script")?;
     let input = scratch.path().join("input.sql");
     std::fs::write(&input, script)?;
@@ -209,7 +214,7 @@ pub async fn run_in_client(server: &Database, args: &[&str], script: &[u8]) -> R
 }
 
 /// Returns the statements that `cutover` has printed below each line that contains `heading`.
-pub fn sql_below(output: &str, heading: &str) -> String {
+pub(crate) fn sql_below(output: &str, heading: &str) -> String {
     let blocks = output
         .split("\n\n")
         .filter_map(|block| block.split_once('\n'))
@@ -218,7 +223,7 @@ pub fn sql_below(output: &str, heading: &str) -> String {
 }
 
 /// A `dmctl` whose output goes to a file.
-pub struct Run {
+pub(crate) struct Run {
     pub process: ChildProcess,
     log: PathBuf,
     /// The variables and the arguments.
@@ -227,40 +232,40 @@ pub struct Run {
 
 impl Run {
     /// Returns the output so far, which must have neither a password nor an escape sequence.
-    pub fn output(&self) -> Result<String> {
+    pub(crate) fn output(&self) -> Result<String> {
         let text = std::fs::read_to_string(&self.log)?;
         ensure!(!text.contains(SECRET) && !text.contains('\u{1b}'), "{text}");
         Ok(text)
     }
 
     /// Returns the rest of the first line that contains `start`.
-    pub fn after(&self, start: &str) -> Result<String> {
+    pub(crate) fn after(&self, start: &str) -> Result<String> {
         let text = self.output()?;
         let rest = text.lines().find_map(|line| Some(line.split_once(start)?.1.to_owned()));
         rest.with_context(|| format!("no {start:?} in:\n{text}"))
     }
 
     /// Returns the lines of the script for `side`.
-    pub fn script(&self, side: &str) -> Result<Vec<String>> {
+    pub(crate) fn script(&self, side: &str) -> Result<Vec<String>> {
         self.lines_below(&format!("Run as an administrator on the {side}:"))
     }
 
     /// Returns the commands or statements that follow the line which ends in `heading`.
-    pub fn lines_below(&self, heading: &str) -> Result<Vec<String>> {
+    pub(crate) fn lines_below(&self, heading: &str) -> Result<Vec<String>> {
         let text = self.output()?;
         let rest = text.split_once(&format!("{heading}\n")).unwrap_or_default().1;
         Ok(rest.lines().map_while(|line| line.strip_prefix("            ")).map(str::to_owned).collect())
     }
 
     /// Waits until the check has ended, and returns whether the copy follows.
-    pub async fn passes_check(&self) -> Result<bool> {
+    pub(crate) async fn passes_check(&self) -> Result<bool> {
         let has_passed = self.wait_for(&["Checked "]).await.is_ok();
         println!("{}", self.output()?);
         Ok(has_passed)
     }
 
     /// Waits until the output contains `parts` in this order, or until the command has exited.
-    pub async fn wait_for(&self, parts: &[&str]) -> Result<()> {
+    pub(crate) async fn wait_for(&self, parts: &[&str]) -> Result<()> {
         wait_until(TIMEOUT, "the output", async || match is_running(self.process.pid()) {
             true => self.assert_output(parts).map(|_| true),
             false => Ok(true),
@@ -270,7 +275,7 @@ impl Run {
     }
 
     /// Waits for the exit, checks its code and the output, and returns the output.
-    pub async fn expect(&mut self, code: i32, parts: &[&str]) -> Result<String> {
+    pub(crate) async fn expect(&mut self, code: i32, parts: &[&str]) -> Result<String> {
         let status = self.process.wait_for_exit(TIMEOUT).await;
         println!("{}", self.output()?);
         ensure!(
@@ -309,7 +314,7 @@ impl Run {
     }
 
     /// Presses Ctrl-C, and checks that the servers have exited before the command.
-    pub async fn interrupt(&mut self, code: i32) -> Result<String> {
+    pub(crate) async fn interrupt(&mut self, code: i32) -> Result<String> {
         let children = self.children()?;
         self.process.signal(Signal::INT)?;
         let output = self.expect(code, &["Stopping"]).await?;
@@ -318,7 +323,7 @@ impl Run {
     }
 
     /// Returns the process IDs of the private master and worker, in the order of their start.
-    pub fn children(&self) -> Result<Vec<u32>> {
+    pub(crate) fn children(&self) -> Result<Vec<u32>> {
         let pids =
             std::fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
         let parent = self.process.pid().to_string();
@@ -339,7 +344,7 @@ impl Run {
     }
 }
 
-pub fn is_running(pid: u32) -> bool {
+pub(crate) fn is_running(pid: u32) -> bool {
     stat_field(pid, 0).is_some_and(|state| state != "Z")
 }
 

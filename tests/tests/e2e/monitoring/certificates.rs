@@ -11,7 +11,7 @@ use dm_tests::{Scratch, replace_file};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 
 /// A directory with `ca.pem`, and the `.pem` and `.key` files of `node` and `prometheus`.
-pub struct Certificates {
+pub(super) struct Certificates {
     dir: Scratch,
     issuer: Issuer<'static, KeyPair>,
     /// The key of all certificates, so that a renewal replaces only one file.
@@ -19,7 +19,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    pub fn new() -> Result<Self> {
+    pub(super) fn new() -> Result<Self> {
         let (dir, mut params, key) =
             (Scratch::new("certificates")?, params_with_common_name("CA")?, KeyPair::generate()?);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -32,12 +32,12 @@ impl Certificates {
         Ok(certificates)
     }
 
-    pub fn dir(&self) -> &Path {
+    pub(super) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
     /// Writes a certificate for `name` that expires in `days` days.
-    pub fn issue(&self, name: &str, days: u64) -> Result<()> {
+    pub(super) fn issue(&self, name: &str, days: u64) -> Result<()> {
         let mut params = params_with_common_name(name)?;
         params.subject_alt_names = vec![SanType::IpAddress(Ipv4Addr::LOCALHOST.into())];
         params.not_after = (SystemTime::now() + Duration::from_secs(days * 24 * 3600)).into();

@@ -7,29 +7,29 @@ use dmctl::args::Root;
 use super::read_repo_file;
 
 /// Returns the dmctl commands that `text` has in backticks.
-pub fn quoted_commands(text: &str) -> Vec<String> {
+pub(crate) fn quoted_commands(text: &str) -> Vec<String> {
     let quoted = text.split('`').skip(1).step_by(2).map(|span| span.replace('\n', " "));
     quoted.filter(|span| span.starts_with("dmctl ")).collect()
 }
 
 /// Returns the contents of the document's code blocks in `language`.
-pub fn code_blocks<'a>(document: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
+pub(crate) fn code_blocks<'a>(document: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
     let blocks = document.split("```").skip(1).step_by(2);
     blocks.filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
 }
 
 /// Returns the non-empty lines of the document's `sh` code blocks.
-pub fn shell_lines(document: &str) -> Vec<&str> {
+pub(crate) fn shell_lines(document: &str) -> Vec<&str> {
     code_blocks(document, "sh").flat_map(str::lines).map(str::trim).filter(|line| !line.is_empty()).collect()
 }
 
 /// Splits a command line into words, as a POSIX shell does.
-pub fn split_words(command: &str) -> Result<Vec<String>> {
+pub(crate) fn split_words(command: &str) -> Result<Vec<String>> {
     shlex::split(command).ok_or_else(|| anyhow!("{command}: invalid quoting"))
 }
 
 /// Fails if dmctl's argument parser rejects `command`.
-pub fn check_syntax(command: &str) -> Result<()> {
+pub(crate) fn check_syntax(command: &str) -> Result<()> {
     Root::try_parse_from(split_words(command)?)
         .map(drop)
         .map_err(|error| anyhow!("{command}: {}", error.kind()))

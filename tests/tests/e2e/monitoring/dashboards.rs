@@ -14,7 +14,7 @@ const VARIABLES: [(&str, &str); 4] =
 
 /// Checks that every dashboard query returns data within `times`, the Unix times of the first and the last
 /// sample.
-pub async fn assert_all_queries_have_data(prometheus: &Prometheus, times: (u64, u64)) -> Result<()> {
+pub(super) async fn assert_all_queries_have_data(prometheus: &Prometheus, times: (u64, u64)) -> Result<()> {
     let (mut failures, mut total) = (Vec::new(), 0);
     for file in std::fs::read_dir(repo_path("deploy/monitoring"))? {
         let file = file?.path();

@@ -9,7 +9,7 @@ use super::monitored_cluster::MonitoredCluster;
 use crate::operations::{roles, run};
 
 /// Checks the alerts that announce the next failure.
-pub async fn check_warnings(w: &mut MonitoredCluster) -> Result<()> {
+pub(super) async fn check_warnings(w: &mut MonitoredCluster) -> Result<()> {
     let [leader, evicted, cut_off] = roles(&w.cluster).await?;
     let authority = w.cluster.member("w1")?.data_dir().join("authority.json");
     ensure!(Command::new("chattr").arg("+i").arg(&authority).status()?.success());
@@ -39,7 +39,7 @@ pub async fn check_warnings(w: &mut MonitoredCluster) -> Result<()> {
 }
 
 /// Checks the alerts for restored disks and for a replaced cluster.
-pub async fn check_alarms(w: &mut MonitoredCluster) -> Result<()> {
+pub(super) async fn check_alarms(w: &mut MonitoredCluster) -> Result<()> {
     let [leader, followers @ ..] = roles(&w.cluster).await?;
     let backup = w.cluster.spare_host()?;
     followers.iter().try_for_each(|name| backup.copy_from(w.cluster.member(name)?))?;

@@ -2,7 +2,7 @@
 
 mod certificates;
 mod coming_from_dm;
-pub mod commands;
+pub(crate) mod commands;
 mod dashboards;
 mod faults;
 mod master_faults;
@@ -19,6 +19,6 @@ fn repo_path(name: &str) -> PathBuf {
     PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("..").join(name)
 }
 
-pub fn read_repo_file(name: &str) -> String {
+pub(crate) fn read_repo_file(name: &str) -> String {
     std::fs::read_to_string(repo_path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }

@@ -17,7 +17,7 @@ use super::{TIMEOUT, certificates::Certificates, commands, prometheus::Prometheu
 /// Prometheus has new samples only once per second.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub struct MonitoredCluster {
+pub(super) struct MonitoredCluster {
     pub prometheus: Prometheus,
     pub cluster: Cluster,
     pub programs: InstalledPrograms,
@@ -35,7 +35,7 @@ pub struct MonitoredCluster {
 }
 
 impl MonitoredCluster {
-    pub async fn start() -> Result<Self> {
+    pub(super) async fn start() -> Result<Self> {
         let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
         let (certificates, scratch) = (Certificates::new()?, Scratch::new("relay")?);
         let programs = InstalledPrograms::new(&bin_dir()?)?;
@@ -73,13 +73,13 @@ impl MonitoredCluster {
     }
 
     /// Makes Prometheus scrape all members, including workers that were added.
-    pub fn scrape_all(&self) -> Result<()> {
+    pub(super) fn scrape_all(&self) -> Result<()> {
         self.prometheus.set_targets(scrape_targets(&self.cluster))
     }
 
     /// Waits until exactly the `expected` alerts are firing and none is pending. Each is given as its name,
     /// followed by its source or worker if it has one.
-    pub async fn wait_for_alerts(&mut self, expected: &[&str]) -> Result<()> {
+    pub(super) async fn wait_for_alerts(&mut self, expected: &[&str]) -> Result<()> {
         let (mut expected, began) = (expected.to_vec(), Instant::now());
         expected.sort_unstable();
         let alerts = wait_until_value(TIMEOUT, format!("the alerts {expected:?}"), async || {
@@ -106,7 +106,7 @@ impl MonitoredCluster {
 
     /// Runs the command that contains `word` in the description of the firing alert `name`, and returns
     /// dmctl's output.
-    pub async fn follow_advice(&self, name: &str, word: &str) -> Result<String> {
+    pub(super) async fn follow_advice(&self, name: &str, word: &str) -> Result<String> {
         let alert = self
             .firing
             .iter()
@@ -125,7 +125,7 @@ impl MonitoredCluster {
     }
 
     /// Waits until `query` returns `expected`.
-    pub async fn wait_for_value(&self, query: &str, expected: f64) -> Result<()> {
+    pub(super) async fn wait_for_value(&self, query: &str, expected: f64) -> Result<()> {
         wait_until_value(TIMEOUT, format!("{query} = {expected}"), async || {
             tokio::time::sleep(POLL_INTERVAL).await;
             let value = self.prometheus.query_value(query).await?;

@@ -18,16 +18,16 @@ use tokio::{
 use super::{read_repo_file, repo_path};
 
 /// The duration that replaces every range in a query. It covers three samples.
-pub const RANGE: &str = "3s";
+pub(super) const RANGE: &str = "3s";
 
-pub struct Prometheus {
+pub(super) struct Prometheus {
     process: ChildProcess,
     config: PathBuf,
     addr: String,
 }
 
 /// Checks that `promtool` accepts the unmodified sample configuration and its rules.
-pub fn check_files() -> Result<()> {
+pub(super) fn check_files() -> Result<()> {
     let config = repo_path("deploy/monitoring/prometheus.yml");
     let output = Command::new("promtool").args(["check", "config", "--lint-fatal"]).arg(config).output()?;
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
@@ -38,7 +38,7 @@ pub fn check_files() -> Result<()> {
 impl Prometheus {
     /// Starts Prometheus in `dir`, which holds the certificates. `targets` has the addresses of the masters
     /// and of the workers.
-    pub fn start(dir: &Path, targets: [Vec<String>; 2]) -> Result<Self> {
+    pub(super) fn start(dir: &Path, targets: [Vec<String>; 2]) -> Result<Self> {
         let (config, addr) = (dir.join("prometheus.yml"), format!("127.0.0.1:{}", free_port()));
         std::fs::write(dir.join("alerts.yml"), accelerated_rules())?;
         std::fs::write(&config, test_configuration(targets)?)?;
@@ -51,26 +51,26 @@ impl Prometheus {
     }
 
     /// Replaces the addresses of the scraped masters and workers.
-    pub fn set_targets(&self, targets: [Vec<String>; 2]) -> Result<()> {
+    pub(super) fn set_targets(&self, targets: [Vec<String>; 2]) -> Result<()> {
         replace_file(&self.config, &test_configuration(targets)?)?;
         self.process.signal(Signal::HUP)
     }
 
     /// Returns the alerting rules, each with its `health` and its `alerts`.
-    pub async fn rules(&self) -> Result<Vec<Json>> {
+    pub(super) async fn rules(&self) -> Result<Vec<Json>> {
         let data = self.get("rules").await?;
         let groups = data["groups"].as_array().context("no groups")?;
         Ok(groups.iter().filter_map(|group| group["rules"].as_array()).flatten().cloned().collect())
     }
 
     /// Returns the value of an instant query that has one result.
-    pub async fn query_value(&self, query: &str) -> Result<f64> {
+    pub(super) async fn query_value(&self, query: &str) -> Result<f64> {
         let data = self.get(&format!("query?query={}", percent_encode(query))).await?;
         Ok(data["result"][0]["value"][1].as_str().with_context(|| format!("{query}: {data}"))?.parse()?)
     }
 
     /// Returns the series of a range query between two Unix times, with a step of one second.
-    pub async fn query_range(&self, query: &str, (start, end): (u64, u64)) -> Result<Vec<Json>> {
+    pub(super) async fn query_range(&self, query: &str, (start, end): (u64, u64)) -> Result<Vec<Json>> {
         let data = self
             .get(&format!("query_range?query={}&start={start}&end={end}&step=1", percent_encode(query)))
             .await?;

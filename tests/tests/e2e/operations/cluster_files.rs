@@ -8,11 +8,11 @@ use dm_tests::{ChildProcess, Program, Scratch, bin_dir, free_port, wait_until};
 use super::TIMEOUT;
 use crate::install::command::{assert_contains_all, run_shell};
 
-pub const HOSTS: [&str; 4] = ["127.0.0.11", "127.0.0.12", "127.0.0.13", "127.0.0.14"];
+pub(super) const HOSTS: [&str; 4] = ["127.0.0.11", "127.0.0.12", "127.0.0.13", "127.0.0.14"];
 const CHECKSUMS: &str = "find . -type f | sort | xargs sha256sum";
 
 /// Runs a script with the administrator's profile.
-pub async fn shell(dir: &Path, script: &str) -> Result<String> {
+pub(super) async fn shell(dir: &Path, script: &str) -> Result<String> {
     let variables =
         format!("PATH='{}':$PATH DM_PROFILE=$PWD/cluster/users/admin/profile.toml", bin_dir()?.display());
     run_shell(dir, &format!("unset DM_MASTER_ADDR DM_DATA_DIR; export {variables}\n{script}")).await
@@ -29,7 +29,7 @@ fn start(dir: &Path, host: &str, program: &str) -> Result<ChildProcess> {
 }
 
 /// Like [`start`], with the directory `files` as the host's `/etc/raft-dm`.
-pub fn start_with_files(dir: &Path, files: &Path, host: &str, program: &str) -> Result<ChildProcess> {
+pub(super) fn start_with_files(dir: &Path, files: &Path, host: &str, program: &str) -> Result<ChildProcess> {
     let text = fs::read_to_string(files.join(format!("{program}.toml")))?
         .replace("/etc/raft-dm", &files.to_string_lossy())
         .replace("/var/lib/raft-dm", &dir.join(host).to_string_lossy())

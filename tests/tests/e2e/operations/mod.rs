@@ -26,7 +26,7 @@ use serde_json::Value as Json;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits until `dmctl doctor` has a finding of this kind that contains `text`, and returns the finding.
-pub async fn wait_for_finding(cluster: &Cluster, kind: &str, text: &str) -> Result<Json> {
+pub(crate) async fn wait_for_finding(cluster: &Cluster, kind: &str, text: &str) -> Result<Json> {
     wait_until_value(TIMEOUT, format!("the finding {kind} with `{text}`"), async || {
         let report = cluster.dmctl(&["doctor"]).await?.json()?;
         let mut findings = report["findings"].as_array().into_iter().flatten();
@@ -58,7 +58,7 @@ async fn wait_for_log(member: &Member, text: &str) -> Result<()> {
 }
 
 /// Returns the leader of three masters, and then its followers.
-pub async fn roles(cluster: &Cluster) -> Result<[String; 3]> {
+pub(crate) async fn roles(cluster: &Cluster) -> Result<[String; 3]> {
     let leader = cluster.leader().await?;
     let mut masters = cluster.names(true);
     masters.sort_by_key(|name| *name != leader);
@@ -86,7 +86,7 @@ async fn run_printed(cluster: &Cluster, line: &str) -> Result<String> {
 }
 
 /// Runs a dmctl command that prints text and must succeed.
-pub async fn run(cluster: &Cluster, args: &[&str]) -> Result<String> {
+pub(crate) async fn run(cluster: &Cluster, args: &[&str]) -> Result<String> {
     let output = cluster.dmctl(args).await?;
     ensure!(output.code == 0, "{output:?}");
     Ok(output.stdout)

@@ -9,12 +9,12 @@ use dm_tests::{
 };
 use serde_json::Value as Json;
 
-pub const TASK: &str = "shop";
-pub const SOURCE: &str = "s1";
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TASK: &str = "shop";
+pub(super) const SOURCE: &str = "s1";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts a task that replicates the database `shop` with the tables of `setup`. A MySQL 5.7 source uses no GTIDs.
-pub async fn start(
+pub(super) async fn start(
     [source, target]: [Server; 2],
     setup: &[&str],
     configure: impl FnOnce(&mut TaskFile),
@@ -38,12 +38,12 @@ pub async fn start(
 }
 
 /// Runs the statements in the database `shop`, without autocommit.
-pub async fn commit(server: &Database, statements: &[&str]) -> Result<()> {
+pub(super) async fn commit(server: &Database, statements: &[&str]) -> Result<()> {
     server.run(&[&["USE shop", "SET NAMES utf8mb4, autocommit = 0"], statements, &["COMMIT"]].concat()).await
 }
 
 /// Commits both transactions, and returns the failed transaction as `binlog show` prints it.
-pub async fn provoke(f: &Fixture, on_target: &[&str], on_source: &[&str]) -> Result<Json> {
+pub(super) async fn provoke(f: &Fixture, on_target: &[&str], on_source: &[&str]) -> Result<Json> {
     commit(&f.target, on_target).await?;
     commit(&f.source, on_source).await?;
     wait_until_value(TIMEOUT, "a failed transaction", async || {
@@ -56,7 +56,7 @@ pub async fn provoke(f: &Fixture, on_target: &[&str], on_source: &[&str]) -> Res
 }
 
 /// Returns the row counts as `TABLE INSERTED/UPDATED/DELETED`.
-pub fn counts(failed: &Json) -> Vec<String> {
+pub(super) fn counts(failed: &Json) -> Vec<String> {
     let tables = failed["tables"].as_array().into_iter().flatten();
     tables
         .map(|t| {
@@ -66,13 +66,13 @@ pub fn counts(failed: &Json) -> Vec<String> {
 }
 
 /// Returns the human-readable output of a command.
-pub async fn view(f: &Fixture, args: &[&str]) -> Result<String> {
+pub(super) async fn view(f: &Fixture, args: &[&str]) -> Result<String> {
     Ok(f.cluster.dmctl(&[&["--output", "table"], args].concat()).await?.stdout)
 }
 
 /// Runs the command `dmctl binlog VERB` that `query-status` prints, waits until the task has caught up, and returns
 /// the response.
-pub async fn run_remedy(f: &Fixture, verb: &str) -> Result<String> {
+pub(super) async fn run_remedy(f: &Fixture, verb: &str) -> Result<String> {
     let status = view(f, &["query-status", TASK]).await?;
     let line = status.lines().find(|line| line.trim().starts_with(&format!("$ dmctl binlog {verb} ")));
     let words = line.and_then(shlex::split).with_context(|| format!("no command for {verb} in {status}"))?;
@@ -81,11 +81,11 @@ pub async fn run_remedy(f: &Fixture, verb: &str) -> Result<String> {
     Ok(response.to_string())
 }
 
-pub async fn has_operators(f: &Fixture) -> Result<bool> {
+pub(super) async fn has_operators(f: &Fixture) -> Result<bool> {
     Ok(f.cluster.dmctl(&["binlog", "list", TASK]).await?.success()?["sources"][0]["msg"] != "[]")
 }
 
-pub async fn wait_resolved(f: &Fixture) -> Result<()> {
+pub(super) async fn wait_resolved(f: &Fixture) -> Result<()> {
     wait_until(TIMEOUT, "the operator to be consumed", async || {
         ensure!(!has_operators(f).await?, "{:?}", f.cluster.subtask(TASK, SOURCE).await?);
         Ok(true)
@@ -95,7 +95,7 @@ pub async fn wait_resolved(f: &Fixture) -> Result<()> {
 }
 
 #[track_caller]
-pub fn assert_contains(text: &str, parts: &[&str]) {
+pub(super) fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is missing in {text}");
     }

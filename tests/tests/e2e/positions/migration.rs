@@ -8,14 +8,14 @@ use dm_tests::{
 };
 use serde_json::Value as Json;
 
-pub const TIMEOUT: Duration = Duration::from_secs(90);
-pub const TASK: &str = "shop";
-pub const SOURCE: &str = "s1";
-pub const TABLES: &str = "CREATE DATABASE shop CHARACTER SET latin1; CREATE TABLE shop.t (id INT PRIMARY KEY, v INT); \
+pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const TASK: &str = "shop";
+pub(super) const SOURCE: &str = "s1";
+pub(super) const TABLES: &str = "CREATE DATABASE shop CHARACTER SET latin1; CREATE TABLE shop.t (id INT PRIMARY KEY, v INT); \
                           CREATE TABLE shop.log (n INT); INSERT INTO shop.log VALUES (0)";
 
 /// Starts the servers and a cluster, and creates the tables. `gtid` is `gtid_mode` or `gtid_strict_mode`.
-pub async fn prepare(source: Server, gtid: bool) -> Result<Fixture> {
+pub(super) async fn prepare(source: Server, gtid: bool) -> Result<Fixture> {
     let cluster = ClusterOptions {
         masters: 1,
         workers: 1,
@@ -29,27 +29,31 @@ pub async fn prepare(source: Server, gtid: bool) -> Result<Fixture> {
 }
 
 /// Starts the task on the existing source, and waits until it is synced.
-pub async fn replicate(f: &Fixture) -> Result<()> {
+pub(super) async fn replicate(f: &Fixture) -> Result<()> {
     f.start_task(TASK, SOURCE, &["shop"]).await?;
     assert_equal_when_synced(f).await
 }
 
 /// Runs statements that are separated by semicolons in a new session.
-pub async fn run(server: &Database, sql: &str) -> Result<()> {
+pub(super) async fn run(server: &Database, sql: &str) -> Result<()> {
     server.run(&sql.split(';').collect::<Vec<_>>()).await
 }
 
-pub async fn dmctl(f: &Fixture, args: &[&str]) -> Result<Json> {
+pub(super) async fn dmctl(f: &Fixture, args: &[&str]) -> Result<Json> {
     f.cluster.dmctl(args).await?.success()
 }
 
-pub async fn pause(f: &Fixture) -> Result<()> {
+pub(super) async fn pause(f: &Fixture) -> Result<()> {
     dmctl(f, &["pause-task", TASK]).await?;
     wait_for_status(f, "the pause", |status| status["stage"] == "Paused").await.map(drop)
 }
 
 /// Returns the first status of the subtask that satisfies `condition`.
-pub async fn wait_for_status(f: &Fixture, what: &str, condition: impl Fn(&Json) -> bool) -> Result<Json> {
+pub(super) async fn wait_for_status(
+    f: &Fixture,
+    what: &str,
+    condition: impl Fn(&Json) -> bool,
+) -> Result<Json> {
     let found = wait_until_value(TIMEOUT, what, async || {
         let status = f.cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
         ensure!(condition(&status), "{status}");
@@ -59,12 +63,12 @@ pub async fn wait_for_status(f: &Fixture, what: &str, condition: impl Fn(&Json) 
 }
 
 /// Returns whether a list of errors or findings has `code`.
-pub fn has_code(list: &Json, code: u32) -> bool {
+pub(super) fn has_code(list: &Json, code: u32) -> bool {
     list.as_array().into_iter().flatten().any(|error| error["ErrCode"] == code)
 }
 
 /// Compares the tables as soon as the task reports `synced`.
-pub async fn assert_equal_when_synced(f: &Fixture) -> Result<()> {
+pub(super) async fn assert_equal_when_synced(f: &Fixture) -> Result<()> {
     let status = wait_for_status(f, "`synced`", |status| status["sync"]["synced"] == true).await?;
     let diff = compare_databases(&f.source, &f.target, &["shop"]).await?;
     ensure!(diff.is_equal(), "{diff}\n{status}");
@@ -72,7 +76,7 @@ pub async fn assert_equal_when_synced(f: &Fixture) -> Result<()> {
 }
 
 /// Damages a row on the target, and checks that a diff repairs it.
-pub async fn assert_diff_repairs(f: &Fixture) -> Result<()> {
+pub(super) async fn assert_diff_repairs(f: &Fixture) -> Result<()> {
     run(&f.target, "UPDATE shop.t SET v = -1 ORDER BY id LIMIT 1").await?;
     let output = f.cluster.dmctl(&["diff", TASK, "--repair", "--yes"]).await?;
     ensure!(output.code == 0, "{}{}", output.stdout, output.stderr);
@@ -80,7 +84,7 @@ pub async fn assert_diff_repairs(f: &Fixture) -> Result<()> {
 }
 
 /// Waits until the validation has compared `inserts` inserted rows, and has found `errors` differences.
-pub async fn wait_validated(f: &Fixture, inserts: u32, errors: u32) -> Result<()> {
+pub(super) async fn wait_validated(f: &Fixture, inserts: u32, errors: u32) -> Result<()> {
     let is_done = |status: &Json| {
         let validation = &status["validation"];
         validation["processedRowsStatus"] == format!("insert/update/delete: {inserts}/0/0")

@@ -9,9 +9,9 @@ use dm_tests::{
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub struct Task {
+pub(super) struct Task {
     fixture: Fixture,
     pub file: TaskFile,
 }
@@ -25,17 +25,17 @@ impl Deref for Task {
 }
 
 /// Runs statements, separated by semicolons, in `shop`.
-pub async fn run(server: &Database, sql: &str) -> Result<()> {
+pub(super) async fn run(server: &Database, sql: &str) -> Result<()> {
     server.run(&Vec::from_iter(["USE shop"].into_iter().chain(sql.split(';')))).await
 }
 
 /// Returns the values of a query's only column, separated by spaces.
-pub async fn column(server: &Database, sql: &str) -> Result<String> {
+pub(super) async fn column(server: &Database, sql: &str) -> Result<String> {
     Ok(server.conn().await?.query::<String, _>(sql).await?.join(" "))
 }
 
 impl Task {
-    pub async fn prepare((source, target): Pair) -> Result<Self> {
+    pub(super) async fn prepare((source, target): Pair) -> Result<Self> {
         let cluster = ClusterOptions { masters: 1, workers: 1, ..ClusterOptions::default() };
         let (source, target) = (
             (source, DatabaseOptions::default()),
@@ -51,7 +51,7 @@ impl Task {
     }
 
     /// Runs a dmctl command line, in which `t.yaml` is the current task file, and returns its output.
-    pub async fn output(&self, command: &str) -> Result<String> {
+    pub(super) async fn output(&self, command: &str) -> Result<String> {
         let path = self.cluster.write("t.yaml", &self.file.yaml())?;
         let words =
             shlex::split(&command.replace("t.yaml", &path.to_string_lossy())).context("bad quotes")?;
@@ -60,7 +60,7 @@ impl Task {
     }
 
     /// Runs a command that must succeed.
-    pub async fn dmctl(&self, command: &str) -> Result<()> {
+    pub(super) async fn dmctl(&self, command: &str) -> Result<()> {
         let output = self.output(command).await?;
         ensure!(
             output.contains("\"result\": true") && !output.contains("\"result\": false"),
@@ -70,7 +70,7 @@ impl Task {
     }
 
     /// Runs the commands of `advice` as they are printed.
-    pub async fn follow(&self, advice: &str) -> Result<()> {
+    pub(super) async fn follow(&self, advice: &str) -> Result<()> {
         let commands: Vec<_> = advice.split('`').filter_map(|text| text.strip_prefix("dmctl ")).collect();
         ensure!(!commands.is_empty(), "no command in: {advice}");
         for command in commands {
@@ -79,11 +79,11 @@ impl Task {
         Ok(())
     }
 
-    pub async fn synced(&self) -> Result<()> {
+    pub(super) async fn synced(&self) -> Result<()> {
         self.cluster.attach_logs(self.wait_synced(TIMEOUT, "t", "s").await)
     }
 
-    pub async fn wait_error(&self) -> Result<Value> {
+    pub(super) async fn wait_error(&self) -> Result<Value> {
         wait_until_value(TIMEOUT, "an error", async || {
             let status = self.cluster.subtask("t", "s").await?.filter(|status| status["stage"] == "Paused");
             Ok(status.and_then(|status| status["result"]["errors"].get(0).cloned()))
@@ -92,7 +92,7 @@ impl Task {
     }
 
     /// Waits until the output of `query-status` contains `text`.
-    pub async fn wait_status(&self, text: &str) -> Result<()> {
+    pub(super) async fn wait_status(&self, text: &str) -> Result<()> {
         wait_until(TIMEOUT, text, async || {
             let status = self.output("query-status t").await?;
             ensure!(status.contains(text), "{status}");
@@ -101,7 +101,7 @@ impl Task {
         .await
     }
 
-    pub fn crash_worker(&mut self) -> Result<()> {
+    pub(super) fn crash_worker(&mut self) -> Result<()> {
         self.fixture.cluster.kill9("w1")?;
         self.fixture.cluster.restart("w1")
     }

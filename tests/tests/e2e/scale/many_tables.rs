@@ -16,7 +16,7 @@ async fn start_with_tables(pair: Pair, workers: usize) -> Result<Fixture> {
 }
 
 /// Creates `count` tables of one row on the source.
-pub async fn create_tables(fixture: &Fixture, count: u64) -> Result<()> {
+pub(super) async fn create_tables(fixture: &Fixture, count: u64) -> Result<()> {
     let table = |n| {
         format!(
             "CREATE TABLE shop.t{n:03} (id INT PRIMARY KEY) COMMENT 'é;'; INSERT INTO shop.t{n:03} VALUES ({n})"

@@ -10,14 +10,14 @@ use dm_tests::{
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
 
-pub const TASK: &str = "shop";
-pub const TIMEOUT: Duration = Duration::from_secs(120);
-pub const SOURCES: [&str; 2] = ["s0", "s1"];
+pub(super) const TASK: &str = "shop";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const SOURCES: [&str; 2] = ["s0", "s1"];
 
 /// The name of a merged table, and the numbers of its shards. Shards from 10 on are on the second source.
-pub type Table = (&'static str, &'static [usize]);
+pub(super) type Table = (&'static str, &'static [usize]);
 
-pub struct Merge {
+pub(super) struct Merge {
     pub f: Fixture,
     pub task: TaskFile,
     holds: Scratch,
@@ -25,7 +25,11 @@ pub struct Merge {
 
 impl Merge {
     /// Creates the sources, and the shards with two rows each.
-    pub async fn prepare([first, second, target]: [Server; 3], mode: &str, tables: &[Table]) -> Result<Self> {
+    pub(super) async fn prepare(
+        [first, second, target]: [Server; 3],
+        mode: &str,
+        tables: &[Table],
+    ) -> Result<Self> {
         let holds = Scratch::new("holds")?;
         std::fs::create_dir(holds.path().join("w1"))?;
         let env = vec![("RAFT_DM_HOLD_DIR".to_owned(), holds.path().display().to_string())];
@@ -54,7 +58,7 @@ impl Merge {
         Ok(merge)
     }
 
-    pub async fn start(servers: [Server; 3], mode: &str, tables: &[Table]) -> Result<Self> {
+    pub(super) async fn start(servers: [Server; 3], mode: &str, tables: &[Table]) -> Result<Self> {
         let merge = Self::prepare(servers, mode, tables).await?;
         merge.f.cluster.start_task(&merge.task).await?;
         merge.wait_synced().await?;
@@ -66,7 +70,7 @@ impl Merge {
     }
 
     /// Runs all statements on one shard after the other. `$t` stands for the shard's name, and `$n` for its number.
-    pub async fn run(&self, (name, shards): Table, statements: &[&str]) -> Result<()> {
+    pub(super) async fn run(&self, (name, shards): Table, statements: &[&str]) -> Result<()> {
         for shard in shards {
             let mut conn = self.source(*shard).conn().await?;
             for sql in statements {
@@ -80,7 +84,11 @@ impl Merge {
     }
 
     /// Waits until `is_expected` accepts the status of the subtask on `source`, and returns it.
-    pub async fn wait_status(&self, source: &str, is_expected: impl Fn(&Json) -> bool) -> Result<Json> {
+    pub(super) async fn wait_status(
+        &self,
+        source: &str,
+        is_expected: impl Fn(&Json) -> bool,
+    ) -> Result<Json> {
         wait_until_value(TIMEOUT, &format!("the status of {source}"), async || {
             let status = self.f.cluster.subtask(TASK, source).await?.unwrap_or_default();
             ensure!(is_expected(&status), "{status}");
@@ -89,7 +97,7 @@ impl Merge {
         .await
     }
 
-    pub async fn wait_synced(&self) -> Result<()> {
+    pub(super) async fn wait_synced(&self) -> Result<()> {
         for source in SOURCES {
             self.wait_status(source, |status| status["sync"]["synced"] == true).await?;
         }
@@ -97,7 +105,7 @@ impl Merge {
     }
 
     /// Checks that the merged table has the columns and rows of its shards as soon as the task is synced.
-    pub async fn check_equal(&self, (name, shards): Table) -> Result<()> {
+    pub(super) async fn check_equal(&self, (name, shards): Table) -> Result<()> {
         self.wait_synced().await?;
         let mut expected = Vec::new();
         for shard in shards {
@@ -110,7 +118,7 @@ impl Merge {
     }
 
     /// Runs the command in `advice` that starts with `dmctl VERB`, and returns its output.
-    pub async fn follow(&self, advice: &str, verb: &str) -> Result<String> {
+    pub(super) async fn follow(&self, advice: &str, verb: &str) -> Result<String> {
         let command = advice.split('`').find(|part| part.starts_with(&format!("dmctl {verb}")));
         let mut words = command.and_then(shlex::split).with_context(|| format!("no `{verb}` in {advice}"))?;
         // A repair asks for confirmation.
@@ -119,7 +127,7 @@ impl Merge {
     }
 
     /// Runs `shard-ddl-lock unlock` for a merged table, and returns the message.
-    pub async fn unlock(&self, name: &str, flags: &[&str]) -> Result<String> {
+    pub(super) async fn unlock(&self, name: &str, flags: &[&str]) -> Result<String> {
         let lock = format!("{TASK}-`shop`.`{name}`");
         let response =
             self.f.cluster.dmctl(&[&["shard-ddl-lock", "unlock", &lock], flags].concat()).await?.json()?;
@@ -127,7 +135,7 @@ impl Merge {
     }
 
     /// Runs a statement like [`Self::run`], and kills and restarts the worker when it reaches `failpoint`.
-    pub async fn run_and_kill(&mut self, table: Table, sql: &str, failpoint: &str) -> Result<()> {
+    pub(super) async fn run_and_kill(&mut self, table: Table, sql: &str, failpoint: &str) -> Result<()> {
         let armed = self.holds.path().join("w1").join(failpoint);
         let held = armed.with_extension("held");
         std::fs::write(&armed, "")?;
@@ -138,18 +146,18 @@ impl Merge {
         self.f.cluster.restart("w1")
     }
 
-    pub async fn wait_for_row(&self, name: &str, id: u32) -> Result<()> {
+    pub(super) async fn wait_for_row(&self, name: &str, id: u32) -> Result<()> {
         let sql = format!("SELECT id FROM shop.{name} WHERE id = {id}");
         wait_until(TIMEOUT, &sql, async || Ok(!rows(&self.f.target, &sql).await?.is_empty())).await
     }
 }
 
-pub fn text(value: &Json) -> &str {
+pub(super) fn text(value: &Json) -> &str {
     value.as_str().unwrap_or_default()
 }
 
 /// Returns the sorted rows of a query, each as its sorted `column=value` pairs.
-pub async fn rows(server: &Database, sql: &str) -> Result<Vec<String>> {
+pub(super) async fn rows(server: &Database, sql: &str) -> Result<Vec<String>> {
     let format = |row: mysql_async::Row| {
         let columns = row.columns();
         let mut pairs: Vec<_> = columns

@@ -8,7 +8,7 @@ use dmctl::args::Root;
 use super::tmux::{Terminal, find_line, require_width};
 
 /// Returns all visible commands and subcommands, such as `binlog` and `binlog skip`.
-pub fn command_paths() -> Vec<String> {
+pub(super) fn command_paths() -> Vec<String> {
     let is_visible = |command: &&Command| !command.is_hide_set();
     let mut paths = Vec::new();
     for command in Root::command().get_subcommands().filter(is_visible) {

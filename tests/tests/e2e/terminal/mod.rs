@@ -11,5 +11,5 @@ mod quorum;
 mod reload;
 mod status;
 mod tasks;
-pub mod tmux;
+pub(crate) mod tmux;
 mod top;

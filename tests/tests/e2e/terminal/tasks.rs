@@ -6,7 +6,7 @@ use dm_tests::Fixture;
 use super::tmux::WAIT_TIMEOUT;
 
 /// Creates source `s1`, starts task `shop` and waits until it replicates the binlog.
-pub async fn start_shop(fixture: &Fixture) -> Result<()> {
+pub(super) async fn start_shop(fixture: &Fixture) -> Result<()> {
     fixture
         .source
         .run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(60))"])
@@ -17,7 +17,7 @@ pub async fn start_shop(fixture: &Fixture) -> Result<()> {
 }
 
 /// Starts a load of `big`.`t` that is throttled so that it outlasts the test. About 5,000 rows arrive at once.
-pub async fn start_slow_load(fixture: &Fixture, task: &str, rows: u32) -> Result<()> {
+pub(super) async fn start_slow_load(fixture: &Fixture, task: &str, rows: u32) -> Result<()> {
     fixture
         .source
         .run(&[
@@ -32,7 +32,7 @@ pub async fn start_slow_load(fixture: &Fixture, task: &str, rows: u32) -> Result
 }
 
 /// Makes task `shop` fail with a duplicate-key error that contains `text`.
-pub async fn break_shop(fixture: &Fixture, text: &str) -> Result<()> {
+pub(super) async fn break_shop(fixture: &Fixture, text: &str) -> Result<()> {
     fixture
         .target
         .run(&["ALTER TABLE shop.t ADD UNIQUE (v)", &format!("INSERT INTO shop.t VALUES (-1, '{text}')")])

@@ -7,9 +7,9 @@ use super::commands::{Migration, TIMEOUT, TargetCommands as _, with_each_target}
 const TEXT_COLUMNS: &str = "k VARCHAR(20) CHARACTER SET latin1 NOT NULL, g VARCHAR(20) CHARACTER SET gbk, r TEXT CHARACTER SET cp1251, \
      w VARCHAR(20) CHARACTER SET utf16, u VARCHAR(20) CHARACTER SET utf8mb3, m VARCHAR(20), e ENUM('é', 'b') CHARACTER SET latin1";
 const TEXT_VALUES: &str = "'你好', 'привет', 'wide 😀', 'Ä', 'it''s \\\\ ;😀', 'é'";
-pub const WORKLOAD_TABLES: [&str; 4] = ["accounts", "ledger", "items", "heap"];
+pub(super) const WORKLOAD_TABLES: [&str; 4] = ["accounts", "ledger", "items", "heap"];
 
-pub async fn start_workload(m: &Migration) -> Result<Workload> {
+pub(super) async fn start_workload(m: &Migration) -> Result<Workload> {
     let options = WorkloadOptions { schema: m.database().to_owned(), tps: 100, ..WorkloadOptions::default() };
     Workload::start(m.source.opts(), options).await
 }

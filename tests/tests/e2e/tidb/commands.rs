@@ -9,14 +9,14 @@ use easy_ext::ext;
 use futures::FutureExt as _;
 use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable as _};
 
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A migration of one database that does not exist on the target yet. In queries and task files, `~` stands
 /// for the database name.
-pub type Migration = dm_tests::Migration<Opts>;
+pub(super) type Migration = dm_tests::Migration<Opts>;
 
 /// Starts MySQL behind a TiDB stand-in, and returns both with the options for connecting to the stand-in.
-pub async fn start_stand_in(switches: &[Switch]) -> Result<(Database, StandIn, Opts)> {
+pub(super) async fn start_stand_in(switches: &[Switch]) -> Result<(Database, StandIn, Opts)> {
     let mysql =
         Database::start_target(Flavor::MySql, DatabaseOptions::default().line("local-infile=ON")).await?;
     let stand_in = StandIn::start(mysql.port(), switches).await?;
@@ -26,7 +26,7 @@ pub async fn start_stand_in(switches: &[Switch]) -> Result<(Database, StandIn, O
 
 /// Runs `test` against the server in `RAFT_DM_TARGET` or, if that is unset, against stand-ins for TiDB 6.5
 /// and 8.5.
-pub async fn with_each_target(test: impl AsyncFn(&mut Migration) -> Result<()>) -> Result<()> {
+pub(super) async fn with_each_target(test: impl AsyncFn(&mut Migration) -> Result<()>) -> Result<()> {
     if let Ok(url) = std::env::var("RAFT_DM_TARGET") {
         let opts = Opts::from_url(&url)
             .map_err(|_| anyhow!("RAFT_DM_TARGET is not mysql://USER:PASSWORD@HOST:PORT"))?;
@@ -41,7 +41,10 @@ pub async fn with_each_target(test: impl AsyncFn(&mut Migration) -> Result<()>) 
 
 /// Runs `test` with a migration to `target`, then drops its databases there, even if the test fails or
 /// panics.
-pub async fn with_target(target: Opts, test: impl AsyncFnOnce(&mut Migration) -> Result<()>) -> Result<()> {
+pub(super) async fn with_target(
+    target: Opts,
+    test: impl AsyncFnOnce(&mut Migration) -> Result<()>,
+) -> Result<()> {
     let mut migration = prepare(target.clone(), Flavor::MySql).await?;
     let outcome = AssertUnwindSafe(test(&mut migration)).catch_unwind().await;
     let (database, log_tails) = (migration.database().to_owned(), migration.cluster.log_tails());
@@ -57,7 +60,7 @@ pub async fn with_target(target: Opts, test: impl AsyncFnOnce(&mut Migration) ->
 }
 
 /// Runs the query with utf8mb4 and UTC, and returns its rows as sorted lines of SQL literals.
-pub async fn sorted_rows(server: &Opts, sql: &str) -> Result<Vec<String>> {
+pub(super) async fn sorted_rows(server: &Opts, sql: &str) -> Result<Vec<String>> {
     let query = async {
         let mut conn = Conn::new(server.clone()).await?;
         conn.query_drop("SET NAMES utf8mb4, time_zone = '+00:00'").await?;
@@ -71,7 +74,7 @@ pub async fn sorted_rows(server: &Opts, sql: &str) -> Result<Vec<String>> {
 }
 
 /// Starts a source with an empty database, and a cluster without a task.
-pub async fn prepare(target: Opts, source: Flavor) -> Result<Migration> {
+pub(super) async fn prepare(target: Opts, source: Flavor) -> Result<Migration> {
     let (source, cluster) =
         tokio::try_join!(Database::start(source, DatabaseOptions::default()), Cluster::start(1, 2))?;
     cluster.create_source(&SourceFile::new("s", &source)).await?;
@@ -95,7 +98,7 @@ pub async fn prepare(target: Opts, source: Flavor) -> Result<Migration> {
 }
 
 #[ext(TargetCommands)]
-pub impl Migration {
+pub(super) impl Migration {
     fn database(&self) -> &str {
         self.task.schemas[0].trim_end_matches('*')
     }

@@ -14,31 +14,31 @@ use dm_tests::{
 };
 use serde_json::{Value as Json, json};
 
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 /// The archive contains these ports of 127.0.0.1, and the master connects to them. They are below the range
 /// of `free_port`.
-pub const SOURCE_PORT: u16 = 11_731;
-pub const TARGET_PORT: u16 = 11_732;
+pub(super) const SOURCE_PORT: u16 = 11_731;
+pub(super) const TARGET_PORT: u16 = 11_732;
 const MASTER_PORTS: (u16, u16) = (11_733, 11_734);
 const WORKER_PORT: u16 = 11_735;
-pub const ACCOUNT: (&str, &str) = ("migrator", "fixture-password");
+pub(super) const ACCOUNT: (&str, &str) = ("migrator", "fixture-password");
 /// The tasks of round 1 are in the Raft snapshot, and those of round 2 in the log after it. Each round has
 /// its own source.
-pub const ROUNDS: [u8; 2] = [1, 2];
+pub(super) const ROUNDS: [u8; 2] = [1, 2];
 /// A kind followed by the round number is the name of a task and of its schema.
-pub const TASK_KINDS: [&str; 5] = ["running", "paused", "merged", "kept", "deleted"];
+pub(super) const TASK_KINDS: [&str; 5] = ["running", "paused", "merged", "kept", "deleted"];
 
 /// The key of the archived configurations.
-pub const SECRET_KEY: char = '5';
+pub(super) const SECRET_KEY: char = '5';
 /// The key that `dmctl cluster rotate-key` has replaced, in releases that have that command.
-pub const REPLACED_SECRET_KEY: char = '4';
+pub(super) const REPLACED_SECRET_KEY: char = '4';
 /// The cluster version of 0.4.0. From that release on, an archive also has a replaced key, a lost history, a retirement,
 /// the stages of its export, and a file of `dmctl snapshot save`.
-pub const OPERATIONS_VERSION: u64 = Release::V0_4.cluster_version;
-pub const SAVED_SNAPSHOT: &str = "saved.snapshot";
+pub(super) const OPERATIONS_VERSION: u64 = Release::V0_4.cluster_version;
+pub(super) const SAVED_SNAPSHOT: &str = "saved.snapshot";
 
 /// What the archived master needs besides a `Fixture`: proxies on its fixed ports, and its configuration.
-pub struct ArchiveEnvironment {
+pub(super) struct ArchiveEnvironment {
     /// Holds the master's configuration and key, and the unpacked archive.
     pub scratch: Scratch,
     _proxies: [Proxy; 2],
@@ -46,7 +46,7 @@ pub struct ArchiveEnvironment {
 
 impl ArchiveEnvironment {
     /// Starts and populates a source and a target, and returns them in that order. Waits while another run holds the ports.
-    pub async fn start() -> Result<(Self, Database, Database)> {
+    pub(super) async fn start() -> Result<(Self, Database, Database)> {
         let mariadb = || (Server::MariaDb, DatabaseOptions::default());
         let (source, target) = start_source_and_target(mariadb(), mariadb()).await?;
         for database in [&source, &target] {
@@ -74,7 +74,7 @@ impl ArchiveEnvironment {
     }
 
     /// Configures secret keys, which the master uses from its next start. Each key repeats one digit.
-    pub fn configure_secret_keys(&self, digits: &[char]) -> Result<()> {
+    pub(super) fn configure_secret_keys(&self, digits: &[char]) -> Result<()> {
         let key = self.scratch.path().join("key");
         let lines: Vec<String> = digits.iter().map(|digit| digit.to_string().repeat(64)).collect();
         std::fs::write(&key, lines.join("\n"))?;
@@ -84,7 +84,7 @@ impl ArchiveEnvironment {
 
     /// Returns the options for one master, from `programs` or else the current build. The first worker that
     /// is added gets the archive's port.
-    pub fn cluster_options(&self, programs: Option<PathBuf>) -> ClusterOptions {
+    pub(super) fn cluster_options(&self, programs: Option<PathBuf>) -> ClusterOptions {
         let config = format!("--config={}", self.scratch.path().join("master.toml").display());
         ClusterOptions {
             masters: 1,
@@ -102,7 +102,7 @@ fn archive_path(name: &str) -> Result<PathBuf> {
 }
 
 /// Writes the archive `name` into the source tree, with these entries of `dir` but without logs.
-pub fn pack_archive(name: &str, dir: &Path, entries: &[&str]) -> Result<()> {
+pub(super) fn pack_archive(name: &str, dir: &Path, entries: &[&str]) -> Result<()> {
     let archive = archive_path(name)?;
     let plain = [
         "--sort=name",
@@ -116,7 +116,7 @@ pub fn pack_archive(name: &str, dir: &Path, entries: &[&str]) -> Result<()> {
     run_tar(|tar| tar.args(plain).arg("-cJf").arg(archive).arg("-C").arg(dir).args(entries))
 }
 
-pub fn unpack_archive(name: &str, into: &Path) -> Result<()> {
+pub(super) fn unpack_archive(name: &str, into: &Path) -> Result<()> {
     let archive = archive_path(name)?;
     run_tar(|tar| tar.args(["--no-same-owner", "-xJf"]).arg(archive).arg("-C").arg(into))
 }
@@ -129,7 +129,7 @@ fn run_tar(configure: impl FnOnce(&mut Command) -> &mut Command) -> Result<()> {
 }
 
 /// Calls the HTTP API of `m1` and returns the response. Fails unless the status is 2xx.
-pub async fn call_api_ok(cluster: &Cluster, method: &str, path: &str, body: Json) -> Result<Json> {
+pub(super) async fn call_api_ok(cluster: &Cluster, method: &str, path: &str, body: Json) -> Result<Json> {
     let (status, response) = call_api(&cluster.member("m1")?.addr(), method, path, &body).await?;
     ensure!((200..300).contains(&status), "{method} {path}: {status} {response}");
     Ok(response)
@@ -137,7 +137,7 @@ pub async fn call_api_ok(cluster: &Cluster, method: &str, path: &str, body: Json
 
 /// Returns the API responses and the audit log that the master serves from its own state, without contacting
 /// a worker.
-pub async fn master_responses(cluster: &Cluster) -> Result<Json> {
+pub(super) async fn master_responses(cluster: &Cluster) -> Result<Json> {
     let mut answers = json!({});
     for path in ["/cluster/info", "/sources", "/tasks", "/tasks/templates"] {
         answers[path] = call_api_ok(cluster, "GET", path, Json::Null).await?;

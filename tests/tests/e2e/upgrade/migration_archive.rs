@@ -13,14 +13,14 @@ const DATA_DIR: &str = "data-dir";
 
 /// The moment at which a migration is archived.
 #[derive(Debug, Clone, Copy)]
-pub struct Phase {
+pub(super) struct Phase {
     pub name: &'static str,
     /// The port of the source in the stored files. The target has the next one. Both are below the range of `free_port`.
     pub port: u16,
 }
 
 /// Two servers with the addresses and server ids that an archive refers to.
-pub struct ArchivedMigration {
+pub(super) struct ArchivedMigration {
     pub user: User,
     phase: Phase,
     proxies: [Proxy; 2],
@@ -28,7 +28,7 @@ pub struct ArchivedMigration {
 
 impl ArchivedMigration {
     /// Starts the servers of [`User`]. Waits while another run holds the ports.
-    pub async fn start(phase: Phase) -> Result<Self> {
+    pub(super) async fn start(phase: Phase) -> Result<Self> {
         let server = |id| {
             (
                 Server::MariaDb,
@@ -48,23 +48,23 @@ impl ArchivedMigration {
     }
 
     /// Starts or resumes the migration of `shop` with all objects.
-    pub fn migrate(&self, flags: &[&str]) -> Result<Run> {
+    pub(super) fn migrate(&self, flags: &[&str]) -> Result<Run> {
         let source = url_at(self.proxies[0].port(), "shop");
         let target = url_at(self.proxies[1].port(), "");
         self.dmctl(&[&["migrate", &source, &target, "--objects", "all"], flags].concat())
     }
 
     /// Runs a command on the migration's private cluster.
-    pub fn dmctl(&self, args: &[&str]) -> Result<Run> {
+    pub(super) fn dmctl(&self, args: &[&str]) -> Result<Run> {
         self.user.dmctl(&[], &[args, &["--data-dir", &self.data_dir()]].concat())
     }
 
-    pub fn data_dir(&self) -> String {
+    pub(super) fn data_dir(&self) -> String {
         self.user.path(DATA_DIR)
     }
 
     /// Kills the migration, and writes the archive.
-    pub async fn save(self, mut run: Run, release: &str) -> Result<()> {
+    pub(super) async fn save(self, mut run: Run, release: &str) -> Result<()> {
         let members = run.children()?;
         run.process.kill9()?;
         wait_until(TIMEOUT, "the cluster to exit", async || Ok(!members.iter().copied().any(is_running)))
@@ -73,7 +73,7 @@ impl ArchivedMigration {
     }
 
     /// Writes the archive of a migration that has exited.
-    pub async fn save_stopped(mut self, release: &str) -> Result<()> {
+    pub(super) async fn save_stopped(mut self, release: &str) -> Result<()> {
         let home = self.user.home.path();
         for (side, server) in [("source", &mut self.user.source), ("target", &mut self.user.target)] {
             save_server(server, &home.join(side)).await?;
@@ -81,7 +81,7 @@ impl ArchivedMigration {
         pack_archive(&archive_name(release, self.phase), home, &[DATA_DIR, "source", "target"])
     }
 
-    pub async fn restore(release: &str, phase: Phase) -> Result<Self> {
+    pub(super) async fn restore(release: &str, phase: Phase) -> Result<Self> {
         let mut migration = Self::start(phase).await?;
         let User { source, target, home, .. } = &mut migration.user;
         unpack_archive(&archive_name(release, phase), home.path())?;

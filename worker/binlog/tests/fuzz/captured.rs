@@ -2,7 +2,7 @@
 
 use dm_binlog::{Decoder, Event, EventHeader, Flavor, Value};
 
-pub struct Captured {
+pub(crate) struct Captured {
     pub flavor: Flavor,
     /// The raw events, starting with the format description.
     pub events: Vec<Vec<u8>>,
@@ -15,7 +15,7 @@ pub struct Captured {
 }
 
 impl Captured {
-    pub fn all() -> [Self; 2] {
+    pub(crate) fn all() -> [Self; 2] {
         [
             Self::read(Flavor::MySql, include_bytes!("../captured/mysql.binlog")),
             Self::read(Flavor::MariaDb, include_bytes!("../captured/mariadb.binlog")),
@@ -76,7 +76,7 @@ impl Captured {
 }
 
 /// Corrects the size in the header of an event and appends a valid checksum.
-pub fn with_size_and_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
+pub(crate) fn with_size_and_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     let len = (bytes.len() + 4) as u32;
     if let Some(size) = bytes.get_mut(9..13) {
         size.copy_from_slice(&len.to_le_bytes());
@@ -87,7 +87,7 @@ pub fn with_size_and_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 /// Decodes and prints every value in an event, and returns the number of errors.
-pub fn count_decode_errors(header: &EventHeader, event: &Event<'_>) -> usize {
+pub(crate) fn count_decode_errors(header: &EventHeader, event: &Event<'_>) -> usize {
     let mut errors = 0;
     match event {
         Event::Rows(rows) => {

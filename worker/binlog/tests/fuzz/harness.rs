@@ -15,7 +15,7 @@ const STEP: u64 = 1000;
 /// Runs `case` once for each seed, and fails if it panics or its peak allocation exceeds `bound` bytes. Only
 /// the current thread's allocations count. `package` and `target` name the test in the command that
 /// reproduces a failure.
-pub fn fuzz(package: &str, target: &str, bound: usize, mut case: impl FnMut(&mut StdRng)) {
+pub(crate) fn fuzz(package: &str, target: &str, bound: usize, mut case: impl FnMut(&mut StdRng)) {
     let seeds = std::env::var("RAFT_DM_FUZZ_SEED").map_or(DEFAULT_SEEDS, |text| range(&text));
     let print_each = seeds.end - seeds.start <= STEP;
     let mut highest = 0;
@@ -59,7 +59,7 @@ const EDGES: [u8; 14] = [0, 1, 2, 0x7F, 0x80, 0x81, 0xFA, 0xFB, 0xFC, 0xFD, 0xFE
 
 /// Applies a few random mutations to `bytes`, starting at offset `from`. Some mutations splice in bytes from
 /// `others`.
-pub fn mutate(rng: &mut StdRng, bytes: &mut Vec<u8>, from: usize, others: &[u8]) {
+pub(crate) fn mutate(rng: &mut StdRng, bytes: &mut Vec<u8>, from: usize, others: &[u8]) {
     for _ in 0..rng.random_range(1..5) {
         if bytes.len() <= from {
             return;

@@ -12,7 +12,7 @@ const CHANGE_COLUMNS: &str = "Change the columns on the target to the source's t
 
 /// Collects what the target lacks. All shards of a merged table need the same steps.
 #[derive(Default)]
-pub struct ColumnAdvice {
+pub(super) struct ColumnAdvice {
     steps: BTreeSet<String>,
     /// The number of errors that the steps remove.
     covered_errors: usize,
@@ -20,7 +20,7 @@ pub struct ColumnAdvice {
 
 impl ColumnAdvice {
     /// Adds a step for each column of `source` or of its route that `target` lacks.
-    pub fn add_missing_columns(
+    pub(super) fn add_missing_columns(
         &mut self,
         source: &TableModel,
         target: &TableModel,
@@ -45,7 +45,7 @@ impl ColumnAdvice {
     }
 
     /// Adds the step for a table that the task cannot create, because a route adds columns to it.
-    pub fn add_missing_table(&mut self, target: &TableName, extracted: &[ExtractedColumn]) {
+    pub(super) fn add_missing_table(&mut self, target: &TableName, extracted: &[ExtractedColumn]) {
         let columns =
             Vec::from_iter(extracted.iter().map(|column| quote_identifier(&column.column))).join(", ");
         self.add(format!(
@@ -60,7 +60,7 @@ impl ColumnAdvice {
     }
 
     /// Returns the workaround for a check that has found this many `errors`.
-    pub fn into_workaround(self, errors: usize) -> String {
+    pub(super) fn into_workaround(self, errors: usize) -> String {
         let mut sentences = Vec::from_iter(self.steps.into_iter().take(MAX_STEPS));
         if errors > self.covered_errors {
             sentences.push(CHANGE_COLUMNS.to_owned());

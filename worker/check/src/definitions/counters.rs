@@ -22,7 +22,7 @@ const SHARDS_PER_TABLE: usize = 2;
 const MAX_COUNTERS: usize = 5000;
 
 /// Adds the counters of `shards` to the response.
-pub async fn report_counters(
+pub(super) async fn report_counters(
     mut shards: Vec<Route>,
     server: &ServerInfo,
     source: &mut Conn,

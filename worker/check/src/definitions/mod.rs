@@ -26,7 +26,8 @@ use dm_worker_db::{
 use mysql_async::Conn;
 use tokio::sync::mpsc::Receiver;
 
-pub use self::{objects::rehearse_objects, shards::report_shard_definitions, trial::print_on_target};
+pub use self::trial::print_on_target;
+pub(crate) use self::{objects::rehearse_objects, shards::report_shard_definitions};
 use self::{
     routes::{READ_BATCH_SIZE, missing_tables},
     shapes::{DefinitionGroup, DefinitionGroups},
@@ -60,7 +61,7 @@ struct TrialReport {
 ///
 /// If the task resumes from a checkpoint, a rejection is only a warning, because a statement in the unread
 /// binlog may still create the table.
-pub async fn check_target_definitions(
+pub(crate) async fn check_target_definitions(
     context: &mut CheckContext<'_>,
     trial_conn: Option<Conn>,
     items: &mut CheckItems,
@@ -77,7 +78,11 @@ pub async fn check_target_definitions(
 }
 
 /// Opens the connection for [`check_target_definitions`] in advance. After an error, that check connects and reports it.
-pub async fn connect_for_trial(subtask: &SubtaskConfig, profile: &Profile, resumes: bool) -> Option<Conn> {
+pub(crate) async fn connect_for_trial(
+    subtask: &SubtaskConfig,
+    profile: &Profile,
+    resumes: bool,
+) -> Option<Conn> {
     // A task that resumes rarely has a table to create.
     if resumes || !is_tried(ITEM, subtask, profile) {
         return None;

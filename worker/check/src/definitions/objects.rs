@@ -18,7 +18,7 @@ use crate::{context::CheckContext, items::CheckItems};
 const ERROR: &str = "cannot try the views and stored programs on the target";
 
 /// Adds a warning for each object that the target rejects. A task replicates without such an object.
-pub async fn rehearse_objects(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+pub(crate) async fn rehearse_objects(context: &mut CheckContext<'_>, items: &mut CheckItems) {
     if context.subtask.objects.is_empty() || !is_tried(ITEM, context.subtask, context.servers.profile) {
         return;
     }

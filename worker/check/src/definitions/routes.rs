@@ -14,10 +14,10 @@ use mysql_async::Conn;
 use crate::context::Route;
 
 /// Definitions that one request reads from the source.
-pub const READ_BATCH_SIZE: usize = 200;
+pub(super) const READ_BATCH_SIZE: usize = 200;
 
 /// Lists the tables that the load would create. For merged shards, the first shard supplies the definition.
-pub async fn missing_tables(
+pub(super) async fn missing_tables(
     rules: &Rules,
     profile: &Profile,
     source_tables: Vec<TableName>,
@@ -30,7 +30,7 @@ pub async fn missing_tables(
 }
 
 /// Lists the migrated tables whose target table the load may create, sorted by name.
-pub fn routed_tables(rules: &Rules, mut listed: Vec<TableName>) -> Result<Vec<Route>, Failure> {
+pub(super) fn routed_tables(rules: &Rules, mut listed: Vec<TableName>) -> Result<Vec<Route>, Failure> {
     listed.sort();
 
     let mut routes = Vec::new();
@@ -46,7 +46,7 @@ pub fn routed_tables(rules: &Rules, mut listed: Vec<TableName>) -> Result<Vec<Ro
 }
 
 /// Removes the routes whose target table exists.
-pub async fn without_existing(
+pub(super) async fn without_existing(
     mut routes: Vec<Route>,
     profile: &Profile,
     target: &mut Conn,

@@ -14,7 +14,7 @@ const SHORT_COMMENT_BYTES: usize = 255;
 
 /// Tables whose definitions differ only in names, comments and the AUTO_INCREMENT counter.
 #[derive(Debug)]
-pub struct DefinitionGroup {
+pub(super) struct DefinitionGroup {
     /// The definition of the first table.
     pub create: String,
     pub tables: Vec<Route>,
@@ -22,7 +22,7 @@ pub struct DefinitionGroup {
 
 /// Collects definitions into groups.
 #[derive(Debug, Default)]
-pub struct DefinitionGroups {
+pub(super) struct DefinitionGroups {
     pub groups: Vec<DefinitionGroup>,
     by_shape: HashMap<u64, usize>,
 }
@@ -30,7 +30,7 @@ pub struct DefinitionGroups {
 impl DefinitionGroups {
     /// Adds a table to the group of tables with an equivalent definition. `create` is the output of SHOW
     /// CREATE TABLE.
-    pub fn add(&mut self, route: Route, create: String) {
+    pub(super) fn add(&mut self, route: Route, create: String) {
         let tokens = tokenize_or_empty(&create, SqlMode::default());
         let index = *self.by_shape.entry(hash_shape(&tokens)).or_insert(self.groups.len());
         if let Some(group) = self.groups.get_mut(index) {

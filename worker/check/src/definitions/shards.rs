@@ -32,7 +32,7 @@ const MAX_DEFINITION_BYTES: usize = 2 << 20;
 
 /// Adds the distinct definitions of the shards whose target table does not exist yet to the response. Another item
 /// compares the shards with an existing table.
-pub async fn report_shard_definitions(context: &mut CheckContext<'_>, items: &mut CheckItems) {
+pub(crate) async fn report_shard_definitions(context: &mut CheckContext<'_>, items: &mut CheckItems) {
     let can_merge = !context.other_subtasks.is_empty() || !context.subtask.routes.is_empty();
     if can_merge && let Err(failure) = read_shards(context, items).await {
         items.fail(ITEM, &failure);

@@ -40,7 +40,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const MAX_BATCH_DEFINITIONS: usize = 8;
 const MAX_BATCH_BYTES: usize = 128 << 10;
 /// A target whose DDL is blocked, for example by a backup, causes a warning before the whole pre-check times out.
-pub const STALL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(15));
+pub(super) const STALL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(15));
 /// After this time a trial closes its connection to a target that hangs.
 const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
 /// Errors that say nothing about a definition: no access to the meta schema, or a concurrent check of the same subtask.
@@ -48,10 +48,10 @@ const UNRELATED_ERRORS: [u16; 4] =
     [ER_DBACCESS_DENIED_ERROR, ER_BAD_DB_ERROR, ER_TABLE_EXISTS_ERROR, ER_TABLEACCESS_DENIED_ERROR];
 
 /// The result for the next candidate: the target's error if it rejects the definition. A failure ends the trial.
-pub type TrialResult = Result<Option<ServerError>, Failure>;
+pub(super) type TrialResult = Result<Option<ServerError>, Failure>;
 
 /// Returns whether the trial that reports as `item` applies to the task.
-pub fn is_tried(item: &str, subtask: &SubtaskConfig, profile: &Profile) -> bool {
+pub(super) fn is_tried(item: &str, subtask: &SubtaskConfig, profile: &Profile) -> bool {
     let is_ignored = [item, "all"].iter().any(|name| subtask.ignore_checks.contains(*name));
     // The other modes take their definitions from the binlog or from files. Another item reports a missing profile.
     !is_ignored && matches!(subtask.task_mode, TaskMode::All | TaskMode::Full) && !profile.version.is_empty()
@@ -59,7 +59,7 @@ pub fn is_tried(item: &str, subtask: &SubtaskConfig, profile: &Profile) -> bool 
 
 /// Returns whether the trial skips a table, because another item reports it or because it depends on a
 /// sequence that the load has yet to create.
-pub fn is_exempt(create: &str, name: &TableName) -> bool {
+pub(super) fn is_exempt(create: &str, name: &TableName) -> bool {
     let model = TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default());
     let parsed = ddl::parse(create, SqlMode::default(), &name.schema);
     model.is_ok_and(|model| unsupported_table_reason(&model).is_some())
@@ -68,7 +68,7 @@ pub fn is_exempt(create: &str, name: &TableName) -> bool {
 
 /// Returns the name of the table in which definitions are tested. The name is the same in each check of a
 /// subtask, so a check drops the table that an interrupted check has left.
-pub fn scratch_table(subtask: &SubtaskConfig) -> TableName {
+pub(super) fn scratch_table(subtask: &SubtaskConfig) -> TableName {
     let id = xxh3_64(format!("{}\0{}", subtask.task, subtask.source_id).as_bytes());
     TableName::new(subtask.meta_schema.as_str(), format!("trial_{id:016x}"))
 }
@@ -76,7 +76,7 @@ pub fn scratch_table(subtask: &SubtaskConfig) -> TableName {
 /// Starts to test the candidate definitions on the target, and returns a channel with their results in order.
 /// The trial is a spawned task, so that it drops its scratch table even if the check is cancelled. It uses `conn`, if that is
 /// already open.
-pub fn start_trial(
+pub(super) fn start_trial(
     subtask: &SubtaskConfig,
     profile: &Profile,
     conn: Option<Conn>,
@@ -158,7 +158,7 @@ fn trial_session(subtask: &SubtaskConfig, profile: &Profile) -> Vec<String> {
 }
 
 /// The meta schema as a place for scratch objects. A check that has created it removes it again.
-pub struct ScratchSchema {
+pub(super) struct ScratchSchema {
     scratch: TableName,
     session: Vec<String>,
     /// Drops the meta schema, unless a task has begun to use it: then the first statement fails.
@@ -166,7 +166,7 @@ pub struct ScratchSchema {
 }
 
 impl ScratchSchema {
-    pub fn new(subtask: &SubtaskConfig, profile: &Profile) -> Self {
+    pub(super) fn new(subtask: &SubtaskConfig, profile: &Profile) -> Self {
         let is_not_scratch = "LEFT(TABLE_NAME, 6) <> 'trial_' OR CHAR_LENGTH(TABLE_NAME) <> 22";
         let other_tables = format!("({})", catalog::count_tables_sql(&subtask.meta_schema, is_not_scratch));
         let drop_schema = [
@@ -178,7 +178,7 @@ impl ScratchSchema {
 
     /// Applies the load's session settings to `conn` and drops a leftover scratch table. If the meta schema
     /// is missing, creates it and returns true.
-    pub async fn prepare(&self, conn: &mut Conn) -> Result<bool, Error> {
+    pub(super) async fn prepare(&self, conn: &mut Conn) -> Result<bool, Error> {
         let schema = quote_identifier(&self.scratch.schema);
         let statements = [
             self.session.as_slice(),
@@ -200,7 +200,7 @@ impl ScratchSchema {
         }
     }
 
-    pub async fn drop_if_unused(&self, conn: &mut Conn) -> Result<(), Error> {
+    pub(super) async fn drop_if_unused(&self, conn: &mut Conn) -> Result<(), Error> {
         match query_until_error(conn, &self.drop_schema).await?.pop() {
             Some(Err(error)) if error.code != GUARD_FAILED => Err(Error::Server(error)),
             _ => Ok(()),
@@ -305,7 +305,7 @@ fn is_rejection(error: &ServerError) -> bool {
 
 /// Rewrites a CREATE TABLE so that it touches no other table: its foreign keys refer to a table that does not exist, and
 /// its constraints, whose names must be unique in the database, are named after the scratch table.
-pub fn rewrite_for_scratch_table(sql: &str, scratch: &TableName) -> Result<String, Error> {
+pub(super) fn rewrite_for_scratch_table(sql: &str, scratch: &TableName) -> Result<String, Error> {
     let parsed = ddl::parse(sql, SqlMode::default(), "").map_err(|e| Error::Other(Box::new(e)))?;
     let [create] = parsed.as_slice() else {
         return Err(Error::Other("the table definition is not a single statement".into()));

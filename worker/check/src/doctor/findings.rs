@@ -15,12 +15,12 @@ use crate::{
 };
 
 /// Returns the kind of the finding that reports a pre-check item.
-pub fn finding_kind(item: &str) -> String {
+pub(super) fn finding_kind(item: &str) -> String {
     item.replace('_', "-")
 }
 
 /// The findings about one object. They are kept even if the checks time out.
-pub struct Findings {
+pub(crate) struct Findings {
     /// The name of the object in messages, such as `source s1`.
     pub object: String,
     pub list: Vec<Finding>,
@@ -29,19 +29,19 @@ pub struct Findings {
 }
 
 impl Findings {
-    pub fn new(object: String) -> Self {
+    pub(crate) fn new(object: String) -> Self {
         Self { object, list: Vec::new(), description: None }
     }
 
     /// Adds a finding whose summary is the object's name followed by `predicate`.
-    pub fn add(&mut self, severity: Severity, kind: &str, predicate: &str, advice: impl Into<String>) {
+    pub(crate) fn add(&mut self, severity: Severity, kind: &str, predicate: &str, advice: impl Into<String>) {
         self.list.push(Finding::with_advice(severity, kind, format!("{} {predicate}", self.object), advice));
     }
 
     /// Converts the warnings and failures of pre-checks into findings. With a `subtask`, its
     /// `ignore-checking-items` apply and a failure is critical, because whatever prevents a start also stops
     /// a running task when it reconnects. Without a subtask, all findings are warnings.
-    pub fn add_items(&mut self, mut items: CheckItems, subtask: Option<&SubtaskConfig>) {
+    pub(crate) fn add_items(&mut self, mut items: CheckItems, subtask: Option<&SubtaskConfig>) {
         if let Some(subtask) = subtask {
             ignored::apply_ignored_items(&subtask.ignore_checks, &mut items);
         }
@@ -66,14 +66,14 @@ impl Findings {
     }
 
     /// Returns whether the server responded to every query.
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.description.is_some()
             && self.list.iter().all(|finding| finding.kind() != Some(FindingKind::NotExamined))
     }
 
     /// Adds a warning if the checks of this object did not complete. An `outcome` of `None` means that
     /// `timeout` expired.
-    pub fn record_outcome(&mut self, outcome: Option<Result<(), Failure>>, timeout: Duration) {
+    pub(crate) fn record_outcome(&mut self, outcome: Option<Result<(), Failure>>, timeout: Duration) {
         let cause = match outcome {
             Some(Ok(())) => return,
             Some(Err(failure)) => failure.message_with_cause(),

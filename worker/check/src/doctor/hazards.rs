@@ -17,7 +17,7 @@ use crate::{
 
 /// Adds findings about a task's triggers, events, foreign key cascades, unlogged replication and hidden
 /// objects.
-pub async fn diagnose_hazards(
+pub(super) async fn diagnose_hazards(
     config: &SourceConfig,
     subtask: &SubtaskConfig,
     findings: &mut Findings,

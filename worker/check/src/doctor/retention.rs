@@ -20,12 +20,12 @@ const CRITICAL_RETENTION_SECS: u64 = HOUR;
 const MIN_RETENTION_SECS: u64 = 72 * HOUR;
 
 /// Returns whether the task reads the binlog, now or after its load.
-pub fn reads_binlog(subtask: &SubtaskConfig) -> bool {
+pub(crate) fn reads_binlog(subtask: &SubtaskConfig) -> bool {
     matches!(subtask.task_mode, TaskMode::All | TaskMode::Incremental | TaskMode::LoadSync)
 }
 
 /// Formats a duration in whole minutes, hours or days, rounded down.
-pub fn format_duration(seconds: u64) -> String {
+pub(crate) fn format_duration(seconds: u64) -> String {
     match seconds {
         ..HOUR => format!("{} min", seconds / 60),
         HOUR..=MIN_RETENTION_SECS => format!("{} h", seconds / HOUR),
@@ -34,7 +34,7 @@ pub fn format_duration(seconds: u64) -> String {
 }
 
 /// Warns if the source's binlog expiry is short, regardless of the state of its tasks.
-pub fn diagnose_binlog_expiry(server: &ServerInfo, expiry: BinlogExpiry, findings: &mut Findings) {
+pub(crate) fn diagnose_binlog_expiry(server: &ServerInfo, expiry: BinlogExpiry, findings: &mut Findings) {
     if let Some(expiry) = expiry.seconds().filter(|expiry| *expiry < MIN_RETENTION_SECS) {
         let advice = format!(
             "A task that is paused for longer must copy its tables again. To allow more time, {}.",
@@ -54,7 +54,7 @@ pub fn diagnose_binlog_expiry(server: &ServerInfo, expiry: BinlogExpiry, finding
 ///
 /// `behind` lists the paused or lagging tasks with their positions. If the worker keeps a `relay` log, no
 /// finding is critical.
-pub async fn diagnose_retention(
+pub(crate) async fn diagnose_retention(
     source: &SourceConfig,
     behind: &[(&str, StartPosition)],
     relay: bool,

@@ -15,13 +15,13 @@ use super::findings::Findings;
 const MAX_CLOCK_SKEW_SECS: u64 = 5;
 
 /// Returns the Unix time on the server.
-pub async fn read_clock(conn: &mut Conn, scope: Scope) -> Result<u64, Failure> {
+pub(super) async fn read_clock(conn: &mut Conn, scope: Scope) -> Result<u64, Failure> {
     let now = conn.query_first("SELECT UNIX_TIMESTAMP()").await;
     Ok(now.map_err(|e| from_mysql(&e, scope, "cannot read the server's clock"))?.unwrap_or_default())
 }
 
 /// Returns the complete version with the product's name, which MariaDB and TiDB include themselves.
-pub fn describe_version(server: &ServerInfo) -> String {
+pub(super) fn describe_version(server: &ServerInfo) -> String {
     if server.product == Product::MySql {
         format!("MySQL {}", server.version)
     } else {
@@ -31,7 +31,7 @@ pub fn describe_version(server: &ServerInfo) -> String {
 
 /// Adds findings for clock skew, a connection without TLS and too few free connections. `needed` is the
 /// number of connections that a worker opens in a takeover.
-pub async fn diagnose_server(
+pub(super) async fn diagnose_server(
     conn: &mut Conn,
     endpoint: &Endpoint,
     scope: Scope,

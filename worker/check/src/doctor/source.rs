@@ -25,7 +25,7 @@ use crate::{
 
 /// Repeats the pre-checks of the source for each task, and adds findings about its binlog settings, its
 /// durability and its tables.
-pub async fn diagnose_source(
+pub(super) async fn diagnose_source(
     config: &SourceConfig,
     tasks: &[(&ExaminedTask, SubtaskConfig)],
     findings: &mut Findings,

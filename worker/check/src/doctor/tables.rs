@@ -15,7 +15,7 @@ use crate::{binlog_db, items::CheckItems};
 const MAX_TABLES_PER_FINDING: usize = 10;
 
 /// Adds findings for each task's tables that the source's binlog filters exclude, or that have no key.
-pub async fn diagnose_tables(
+pub(super) async fn diagnose_tables(
     conn: &mut Conn,
     subtasks: &[&SubtaskConfig],
     findings: &mut Findings,

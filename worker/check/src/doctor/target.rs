@@ -24,7 +24,7 @@ use crate::{connections::target_connections_needed, context::ConnectedServer, it
 
 /// Repeats the pre-checks of the target, and adds findings about its settings. Returns the position in the
 /// task's checkpoint, if there is one.
-pub async fn diagnose_target(
+pub(super) async fn diagnose_target(
     subtask: &SubtaskConfig,
     findings: &mut Findings,
 ) -> Result<Option<StartPosition>, Failure> {

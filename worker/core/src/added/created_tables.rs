@@ -9,7 +9,7 @@ use dm_schema::{
 
 /// The tables that a sequence of DDL statements creates.
 #[derive(Debug, Default)]
-pub struct CreatedTables {
+pub(super) struct CreatedTables {
     tables: BTreeSet<TableName>,
     /// The tables of `CREATE TABLE IF NOT EXISTS`, which may have existed before, each with the statement's
     /// time.
@@ -25,7 +25,7 @@ impl CreatedTables {
     ///
     /// `uncertain_at` is the statement's time, if its event does not show whether it had any effect.
     /// `is_migrated` returns whether the target already has all earlier rows of a table.
-    pub fn record(
+    pub(super) fn record(
         &mut self,
         part: &DdlStatement,
         uncertain_at: Option<u32>,
@@ -82,7 +82,7 @@ impl CreatedTables {
 
     /// Returns whether the recorded statements created the table. For `CREATE TABLE IF NOT EXISTS`, the
     /// server's `create_time` decides.
-    pub fn contains(&self, name: &TableName, create_time: Option<u64>) -> bool {
+    pub(super) fn contains(&self, name: &TableName, create_time: Option<u64>) -> bool {
         if self.tables.contains(name) {
             return true;
         }
@@ -93,7 +93,7 @@ impl CreatedTables {
     }
 
     /// Returns whether [`Self::contains`] needs the table's creation time to decide.
-    pub fn needs_create_time(&self, name: &TableName) -> bool {
+    pub(super) fn needs_create_time(&self, name: &TableName) -> bool {
         self.possibly_created.contains_key(name)
     }
 }

@@ -24,20 +24,20 @@ use crate::{
 };
 
 /// The workaround for an obstacle in the unread part of the binlog.
-pub const CATCH_UP_WORKAROUND: &str = "Start the task with its previous block-allow-list, wait until `query-status` reports `synced`, and then \
+pub(super) const CATCH_UP_WORKAROUND: &str = "Start the task with its previous block-allow-list, wait until `query-status` reports `synced`, and then \
  add the tables.";
 
 const OCCUPANCY_TIMEOUT: QueryTimeout =
     QueryTimeout::target(Duration::from_secs(30)).with_code(Code::LoadFailed);
 
 /// A reason why the added tables cannot be loaded.
-pub struct Obstacle {
+pub(super) struct Obstacle {
     pub reason: String,
     pub remedy: Remedy,
 }
 
 /// What the operator can do about an [`Obstacle`].
-pub enum Remedy {
+pub(super) enum Remedy {
     /// Load all tables of the task again.
     ReloadTask,
     Other(String),
@@ -45,7 +45,7 @@ pub enum Remedy {
 
 impl Remedy {
     /// Returns the text for the workaround of an error.
-    pub fn into_text(self) -> String {
+    pub(super) fn into_text(self) -> String {
         match self {
             Self::ReloadTask => reload_instructions().to_owned(),
             Self::Other(text) => text,
@@ -54,14 +54,14 @@ impl Remedy {
 }
 
 /// The added tables, each with its name on the target.
-pub struct LoadCandidates<'a> {
+pub(super) struct LoadCandidates<'a> {
     pub rules: &'a RuleChange,
     targets: BTreeMap<TableName, TableName>,
 }
 
 impl<'a> LoadCandidates<'a> {
     /// Resolves the target name of each added table under the new rules.
-    pub fn new(rules: &'a RuleChange, tables: &BTreeSet<TableName>) -> Result<Self, Failure> {
+    pub(super) fn new(rules: &'a RuleChange, tables: &BTreeSet<TableName>) -> Result<Self, Failure> {
         let mut targets = BTreeMap::new();
         for name in tables {
             targets.extend(rules.newer.target_of(name)?.map(|to| (name.clone(), to)));
@@ -72,7 +72,7 @@ impl<'a> LoadCandidates<'a> {
     /// Returns why the added tables cannot be loaded yet, if a DDL statement that is still to be replicated
     /// affects both an added and a previously migrated table, directly or through a shared target table.
     /// Replication would execute it on rows that were copied after it ran on the source.
-    pub fn statement_obstacle(&self, statement: &[DdlStatement]) -> Option<Obstacle> {
+    pub(super) fn statement_obstacle(&self, statement: &[DdlStatement]) -> Option<Obstacle> {
         let merged_with = |name: &TableName| {
             let target = self.rules.previous.target_of(name).ok()??;
             self.targets.iter().find(|(_, to)| may_be_same_table(to, &target)).map(|(added, _)| added)
@@ -93,7 +93,7 @@ impl<'a> LoadCandidates<'a> {
     }
 
     /// Returns an obstacle if a task setting would exclude an added table from the load.
-    pub fn setting_obstacle(&self) -> Option<Obstacle> {
+    pub(super) fn setting_obstacle(&self) -> Option<Obstacle> {
         let name = self.targets.keys().find(|name| !self.rules.newer.selects_for_load(name))?;
         let remedy =
             Remedy::Other("Also list the added tables in `extra-args` of the `mydumpers` block.".to_owned());
@@ -102,7 +102,7 @@ impl<'a> LoadCandidates<'a> {
 
     /// Returns an obstacle if the target enforces a foreign key of a previously migrated table to an added table. The child
     /// would miss the actions of the parent rows that are not copied yet.
-    pub async fn foreign_key_obstacle(
+    pub(super) async fn foreign_key_obstacle(
         &self,
         source: &mut Conn,
         identity: &ServerInfo,
@@ -134,7 +134,7 @@ impl<'a> LoadCandidates<'a> {
     }
 
     /// Returns an obstacle if the target contains rows that may be an earlier copy of an added table.
-    pub async fn existing_rows_obstacle(
+    pub(super) async fn existing_rows_obstacle(
         &self,
         target: &mut Conn,
         source_tables: &[TableName],
@@ -194,12 +194,12 @@ async fn has_identity_key(target: &mut Conn, table: &TableName) -> Result<bool, 
 }
 
 /// Returns whether two names may refer to the same target table, which may be case-insensitive.
-pub fn may_be_same_table(a: &TableName, b: &TableName) -> bool {
+pub(super) fn may_be_same_table(a: &TableName, b: &TableName) -> bool {
     a.folded() == b.folded()
 }
 
 /// Checks whether a target table exists and contains rows.
-pub async fn target_occupancy(conn: &mut Conn, table: &TableName) -> Result<Occupancy, Failure> {
+pub(super) async fn target_occupancy(conn: &mut Conn, table: &TableName) -> Result<Occupancy, Failure> {
     let message = format!("cannot check whether table {table} is empty on the target");
     OCCUPANCY_TIMEOUT.query(&message, catalog::table_occupancy(conn, &table.quoted())).await
 }

@@ -10,7 +10,7 @@ use dm_worker_db::{
 /// Returns whether the `missing` GTIDs all precede the task's `start`, and the source otherwise continues the
 /// `applied` history. The source must not be able to assign a missing GTID to a new transaction, which the
 /// task would skip.
-pub fn lacks_only_earlier_gtids(
+pub(super) fn lacks_only_earlier_gtids(
     identity: &ServerInfo,
     source: &SourceGtids,
     applied: &ExecutedSet,

@@ -23,7 +23,7 @@ const SEARCH_TIMEOUT: QueryTimeout =
     QueryTimeout::source(Duration::from_secs(60)).with_code(Code::BinlogRead);
 
 /// Fails unless the last applied transaction has the same GTID on the current node as on the `previous` one.
-pub async fn check_same_numbering(
+pub(super) async fn check_same_numbering(
     context: &SubtaskContext,
     previous: &str,
     fingerprint: Option<SourceFingerprint>,
@@ -49,7 +49,7 @@ pub async fn check_same_numbering(
 }
 
 /// Returns the failure for GTIDs that were read on the `previous` node.
-pub fn other_node_failure(context: &SubtaskContext, previous: &str) -> Failure {
+pub(super) fn other_node_failure(context: &SubtaskContext, previous: &str) -> Failure {
     let message = format!(
         "the source has moved from Galera node {previous} to {}, whose GTIDs are not known to name the same \
          transactions, because wsrep_gtid_mode is OFF",

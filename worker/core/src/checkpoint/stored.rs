@@ -278,7 +278,7 @@ pub struct StoredTables {
 
 /// The prepared XA transactions that are in the executed set because they change no migrated table. Each XID has the
 /// databases and names of the tables that its transaction does change. Release 0.4.0 drops them.
-pub type ExcludedXa = BTreeMap<String, BTreeSet<(String, String)>>;
+pub(crate) type ExcludedXa = BTreeMap<String, BTreeSet<(String, String)>>;
 
 impl StoredTables {
     /// Parses the stored definitions, which may be compressed. Empty input yields no tables.
@@ -337,11 +337,11 @@ mod shared {
 
     use super::StoredTable;
 
-    pub fn serialize<S: Serializer>(tables: &[Arc<StoredTable>], to: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: Serializer>(tables: &[Arc<StoredTable>], to: S) -> Result<S::Ok, S::Error> {
         to.collect_seq(tables.iter().map(Arc::as_ref))
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Arc<StoredTable>>, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Arc<StoredTable>>, D::Error> {
         Ok(Vec::<StoredTable>::deserialize(from)?.into_iter().map(Arc::new).collect())
     }
 }

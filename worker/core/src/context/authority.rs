@@ -14,7 +14,8 @@ use super::authority_file::{AuthorityFile, FILE_NAME, SeenEntry};
 
 /// Makes the worker accept leaders of earlier terms, to show that the simulation detects it.
 #[cfg(feature = "simulation")]
-pub static OBEY_STALE_LEADERS: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
+pub(crate) static OBEY_STALE_LEADERS: std::sync::atomic::AtomicBool =
+    std::sync::atomic::AtomicBool::new(false);
 
 /// The reason why a master's message was rejected.
 #[derive(Debug, thiserror::Error)]

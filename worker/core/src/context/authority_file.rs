@@ -11,7 +11,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-pub const FILE_NAME: &str = "authority.json";
+pub(super) const FILE_NAME: &str = "authority.json";
 /// This file reserves the space for the next version, because spools and relay logs can fill the disk.
 const SPARE_NAME: &str = "authority.json.new";
 /// Both files are padded with spaces to this size, so that a longer version needs no new block.
@@ -21,7 +21,7 @@ const FORMAT: u64 = 1;
 
 /// The stored form. Field names are part of the data-dir format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuthorityFile {
+pub(super) struct AuthorityFile {
     pub cluster_id: String,
     pub term: u64,
     pub revision: u64,
@@ -38,7 +38,7 @@ pub struct AuthorityFile {
 
 /// The stored form of the end of a [`LogHistory`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeenEntry {
+pub(super) struct SeenEntry {
     pub generation: u64,
     term: u64,
     index: u64,
@@ -46,12 +46,12 @@ pub struct SeenEntry {
 }
 
 impl SeenEntry {
-    pub fn last_of(history: &LogHistory) -> Option<Self> {
+    pub(super) fn last_of(history: &LogHistory) -> Option<Self> {
         let TermSpan { term, last_index, first_command } = *history.terms.last()?;
         Some(Self { generation: history.generation, term, index: last_index, first_command })
     }
 
-    pub fn to_history(self) -> LogHistory {
+    pub(super) fn to_history(self) -> LogHistory {
         let span = TermSpan { term: self.term, last_index: self.index, first_command: self.first_command };
         LogHistory { generation: self.generation, terms: vec![span], truncated: true }
     }
@@ -59,7 +59,7 @@ impl SeenEntry {
 
 impl AuthorityFile {
     /// Reads the file in `data_dir`, and creates the directory if it is missing.
-    pub fn read(data_dir: &Path) -> io::Result<Self> {
+    pub(super) fn read(data_dir: &Path) -> io::Result<Self> {
         ensure_private_directory(data_dir)?;
         let path = data_dir.join(FILE_NAME);
         match fs::read(&path) {
@@ -72,7 +72,7 @@ impl AuthorityFile {
     }
 
     /// Replaces the file atomically and durably, so that a crash leaves either the old or the new content.
-    pub fn write(&self, data_dir: &Path) -> io::Result<()> {
+    pub(super) fn write(&self, data_dir: &Path) -> io::Result<()> {
         let mut bytes = serde_json::to_vec(self).map_err(io::Error::other)?;
         bytes.resize(bytes.len().max(RESERVED_BYTES), b' ');
 

@@ -12,7 +12,7 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 /// The servers that were described within [`MAX_AGE`]. Without it, a hundred tasks would open 25 connections per
 /// second to their target.
 #[derive(Default)]
-pub struct RecentServers(Mutex<Vec<RecentServer>>);
+pub(crate) struct RecentServers(Mutex<Vec<RecentServer>>);
 
 struct RecentServer {
     address: Endpoint,
@@ -22,7 +22,7 @@ struct RecentServer {
 
 impl RecentServers {
     /// Like [`ServerInfo::locate`], but reuses a poll that began after `since` and found the `expected` server.
-    pub async fn locate(
+    pub(crate) async fn locate(
         &self,
         address: &Endpoint,
         scope: Scope,

@@ -30,7 +30,7 @@ const DIGEST_AGE_MARGIN: Duration = Duration::from_secs(2);
 /// Matches the counted CREATE TRIGGER statements with the triggers that appear in the lists.
 ///
 /// A statement is counted when it starts and its trigger is listed when it ends, so both are summed over a period.
-pub struct UnseenTriggers {
+pub(super) struct UnseenTriggers {
     known: Option<HashSet<TriggerVersion>>,
     period_start: Instant,
     created: u64,
@@ -42,7 +42,7 @@ pub struct UnseenTriggers {
 }
 
 impl UnseenTriggers {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             known: None,
             period_start: Instant::now(),
@@ -54,13 +54,13 @@ impl UnseenTriggers {
     }
 
     /// Records that the counter of CREATE TRIGGER has risen by `count`.
-    pub fn record_statements(&mut self, count: u64, may_be_missed: bool) {
+    pub(super) fn record_statements(&mut self, count: u64, may_be_missed: bool) {
         self.created += count;
         self.may_be_missed |= may_be_missed;
     }
 
     /// Records a list of all visible triggers. The caller checks their tables.
-    pub fn record_list(&mut self, triggers: HashSet<TriggerVersion>) {
+    pub(super) fn record_list(&mut self, triggers: HashSet<TriggerVersion>) {
         if let Some(known) = &self.known {
             self.listed += triggers.difference(known).count() as u64;
         }
@@ -69,7 +69,7 @@ impl UnseenTriggers {
     }
 
     /// Starts a new period. Later triggers no longer explain the statements that were counted so far.
-    pub fn start_period(&mut self) {
+    pub(super) fn start_period(&mut self) {
         let was_suspicious = self.was_suspicious || self.is_suspicious();
         *self = Self { known: self.known.take(), was_suspicious, ..Self::new() };
     }
@@ -80,7 +80,10 @@ impl UnseenTriggers {
 
     /// Reads the tables of a suspicious period's statements from the Performance Schema. Returns `None` if the
     /// period is not suspicious, or if any table is unknown.
-    pub async fn read_tables(&self, target: &mut impl BatchQuery) -> Result<Option<Vec<TableName>>, Failure> {
+    pub(super) async fn read_tables(
+        &self,
+        target: &mut impl BatchQuery,
+    ) -> Result<Option<Vec<TableName>>, Failure> {
         if !self.is_suspicious() {
             return Ok(None);
         }
@@ -108,7 +111,7 @@ impl UnseenTriggers {
     }
 
     /// Clears the suspicion of this period if none of its statements' `tables` is migrated.
-    pub fn record_tables(&mut self, tables: &[TableName], migrated: &MigratedTables) {
+    pub(super) fn record_tables(&mut self, tables: &[TableName], migrated: &MigratedTables) {
         // A digest keeps the statement's spelling, and the target may ignore the letter case.
         let fold = |name: &TableName| name.quoted().to_lowercase();
         let tables: HashSet<String> = tables.iter().map(fold).collect();
@@ -116,7 +119,7 @@ impl UnseenTriggers {
     }
 
     /// Returns the finding if any statement is suspicious.
-    pub fn finding(&self) -> Option<Failure> {
+    pub(super) fn finding(&self) -> Option<Failure> {
         if !self.was_suspicious && !self.is_suspicious() {
             return None;
         }

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Rules, stored::load_rules_text};
 
 /// Returns a hash that changes with any rule of the subtask.
-pub fn hash_task_rules(subtask: &SubtaskConfig) -> u64 {
+pub(crate) fn hash_task_rules(subtask: &SubtaskConfig) -> u64 {
     let with_patterns = |filter: &FilterConfig| {
         json!([filter.schema_pattern, filter.table_pattern, describe_event_filter(filter)])
     };
@@ -22,7 +22,11 @@ pub fn hash_task_rules(subtask: &SubtaskConfig) -> u64 {
 }
 
 /// Returns a hash of a source table's name and of the rules that affect its rows.
-pub fn hash_table_rules(subtask: &SubtaskConfig, rules: &Rules, source: &TableName) -> Result<u64, Failure> {
+pub(crate) fn hash_table_rules(
+    subtask: &SubtaskConfig,
+    rules: &Rules,
+    source: &TableName,
+) -> Result<u64, Failure> {
     let mut events = Vec::new();
     if rules.events.can_filter_table(&source.schema, &source.table) {
         for name in rules.events.matching_rule_names(&source.schema, &source.table) {

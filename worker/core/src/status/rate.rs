@@ -6,7 +6,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 /// A rate that is computed on demand, so that it drops to 0 when the counter stops.
 #[derive(Debug, Default)]
-pub struct Rate {
+pub(super) struct Rate {
     /// The start of the window and the counter's value at that time.
     since: Option<(Instant, u64)>,
     last: u64,
@@ -15,7 +15,7 @@ pub struct Rate {
 impl Rate {
     /// Returns the counter's increase per second in the last completed window, or 0 before the first. Starts
     /// a new window if the current one has lasted at least `WINDOW`.
-    pub fn per_second(&mut self, now: Instant, counter: u64) -> u64 {
+    pub(super) fn per_second(&mut self, now: Instant, counter: u64) -> u64 {
         let (since, before) = *self.since.get_or_insert((now, counter));
         let elapsed = now.duration_since(since);
         if elapsed >= WINDOW {

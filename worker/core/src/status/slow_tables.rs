@@ -12,14 +12,14 @@ const MAX_TRACKED_TABLES: usize = 256;
 
 /// The time of the row statements, by table and by the reason for their cost.
 #[derive(Debug, Default)]
-pub struct SlowTables {
+pub(super) struct SlowTables {
     times: HashMap<TableCost, Duration>,
     /// The time of the tables that are no longer tracked.
     other_time: Duration,
 }
 
 impl SlowTables {
-    pub fn add(&mut self, times: HashMap<TableCost, Duration>) {
+    pub(super) fn add(&mut self, times: HashMap<TableCost, Duration>) {
         if times.is_empty() {
             return;
         }
@@ -51,7 +51,7 @@ impl SlowTables {
     }
 
     /// Describes the tables with the largest shares of the time.
-    pub fn describe(&self) -> Vec<String> {
+    pub(super) fn describe(&self) -> Vec<String> {
         let total = self.total().as_micros().max(1);
         let shares = self.times.iter().map(|(cost, time)| (100 * time.as_micros() / total, cost));
         let mut shares: Vec<_> = shares.filter(|(percent, _)| *percent >= MIN_PERCENT).collect();

@@ -86,7 +86,11 @@ pub(super) struct CatchUp {
 
 impl CatchUp {
     /// Takes the `latest` poll, and returns the number of the last poll that is reached.
-    pub fn advance(&mut self, latest: EndPoll, reasons: impl Fn(&BinlogGoal<'_>) -> Vec<Unsynced>) -> u64 {
+    pub(super) fn advance(
+        &mut self,
+        latest: EndPoll,
+        reasons: impl Fn(&BinlogGoal<'_>) -> Vec<Unsynced>,
+    ) -> u64 {
         // A failover may have lost the last transactions of the previous server.
         let earlier = self.goal.take().filter(|earlier| earlier.end.server == latest.end.server);
 

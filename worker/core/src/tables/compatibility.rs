@@ -47,7 +47,7 @@ pub fn tracked_definition_advice(source: &TableName) -> String {
 
 /// Fails for a system-versioned table. Its row events include the history, in columns that its definition
 /// hides.
-pub fn reject_system_versioned(source: &TableModel) -> Result<(), Failure> {
+pub(super) fn reject_system_versioned(source: &TableModel) -> Result<(), Failure> {
     if !source.system_versioned {
         return Ok(());
     }
@@ -83,7 +83,7 @@ pub fn check_replicable(source: &TableModel, target: &TableModel) -> Result<(), 
 /// Returns [`unwritable_table_error`], with extra advice for a character set mismatch if `map` has no
 /// character sets. The tracked definition may then be wrong, and altering the target to match it would
 /// corrupt the text.
-pub fn unwritable_event_error(
+pub(super) fn unwritable_event_error(
     task: &str,
     source_id: &str,
     name: &TableName,
@@ -96,12 +96,12 @@ pub fn unwritable_event_error(
 }
 
 /// Returns whether the table map includes the character sets of its columns.
-pub fn logs_charsets(map: &TableMap) -> bool {
+pub(super) fn logs_charsets(map: &TableMap) -> bool {
     map.columns.iter().any(|c| c.charset.is_some())
 }
 
 /// Returns the advice for a character set mismatch on a source that does not log character sets.
-pub fn unlogged_charset_advice(task: &str, source_id: &str, name: &TableName) -> String {
+pub(super) fn unlogged_charset_advice(task: &str, source_id: &str, name: &TableName) -> String {
     let [task, source_id, schema, table] = [task, source_id, &name.schema, &name.table].map(shell_word);
     format!(
         "First check whether the column had this character set when the row was written, because the \

@@ -19,34 +19,38 @@ const INDEX_KEYWORDS: [&str; 9] =
     ["KEY", "INDEX", "UNIQUE", "CONSTRAINT", "SERIAL", "REFERENCES", "FULLTEXT", "SPATIAL", "VECTOR"];
 
 /// A definition that the target has printed.
-pub struct ObservedTable {
+pub(super) struct ObservedTable {
     model: TableModel,
     unmodelled: Vec<UnmodelledPart>,
 }
 
 impl ObservedTable {
     /// `model` must have explicit collations.
-    pub fn new(model: TableModel, create: &str) -> Self {
+    pub(super) fn new(model: TableModel, create: &str) -> Self {
         Self { model, unmodelled: unmodelled_parts(create) }
     }
 }
 
 /// The keywords and the names in the worker's statements.
 #[derive(Default)]
-pub struct OwnStatements {
+pub(super) struct OwnStatements {
     words: BTreeSet<String>,
     sets_default_collation: bool,
 }
 
 impl OwnStatements {
-    pub fn add(&mut self, sql: &str) {
+    pub(super) fn add(&mut self, sql: &str) {
         let tokens = tokenize_or_empty(sql, SqlMode::default());
         self.sets_default_collation |= sets_default_collation(&tokens);
         self.words.extend(tokens.iter().filter_map(|token| Some(token.identifier()?.to_lowercase())));
     }
 
     /// Describes a change of the table `after` that the statements cannot have made. `before` has all of their tables.
-    pub fn concurrent_change(&self, before: &[ObservedTable], after: &ObservedTable) -> Option<String> {
+    pub(super) fn concurrent_change(
+        &self,
+        before: &[ObservedTable],
+        after: &ObservedTable,
+    ) -> Option<String> {
         if self.has("CREATE") && self.has("TABLE") {
             return None;
         }

@@ -19,7 +19,7 @@ use crate::{
 const MAX_DESCENDANTS: usize = 20;
 
 /// A lazily loaded cache of the target's foreign keys.
-pub struct ForeignKeys {
+pub(super) struct ForeignKeys {
     /// `None` until a table needs the keys.
     graph: Option<ForeignKeyGraph>,
     /// Derived from the keys when a transaction first needs it.
@@ -55,7 +55,7 @@ impl ForeignKeyGraph {
 
 impl ForeignKeys {
     /// Creates an empty cache. `checked` is whether the target sessions have `foreign_key_checks` on.
-    pub fn new(checked: bool) -> Self {
+    pub(super) fn new(checked: bool) -> Self {
         Self { graph: None, risky: None, checked }
     }
 
@@ -67,13 +67,13 @@ impl ForeignKeys {
     }
 
     /// Returns whether a cached key refers to one of `targets`, which are in lower case.
-    pub fn has_children(&self, targets: &[TableName]) -> bool {
+    pub(super) fn has_children(&self, targets: &[TableName]) -> bool {
         let Some(graph) = &self.graph else { return false };
         targets.iter().any(|target| graph.by_parent.contains_key(target))
     }
 
     /// Works like [`connected_tables`] with the cached keys.
-    pub async fn connected_tables(
+    pub(super) async fn connected_tables(
         &mut self,
         targets: &[TableName],
         definitions: &mut TargetCatalog,
@@ -82,14 +82,14 @@ impl ForeignKeys {
     }
 
     /// Clears the cache, because DDL may have changed the keys.
-    pub fn invalidate(&mut self) {
+    pub(super) fn invalidate(&mut self) {
         self.graph = None;
         self.risky = None;
     }
 
     /// Returns the updates and deletes of parent tables whose cascading actions the target would miss because
     /// of the task's filters. The result is cached.
-    pub async fn risky_changes(
+    pub(super) async fn risky_changes(
         &mut self,
         context: &SubtaskContext,
         rules: &Rules,
@@ -108,7 +108,7 @@ impl ForeignKeys {
 
     /// Returns the conflict token that `target` shares with the tables connected to it by foreign keys, or
     /// `None` if its changes need no ordering against other tables.
-    pub async fn group_token(
+    pub(super) async fn group_token(
         &mut self,
         target: &TableName,
         definitions: &mut TargetCatalog,
@@ -118,7 +118,7 @@ impl ForeignKeys {
 
     /// Reads the definitions of the tables that a deletion in `target` can change or has to check. Returns `None` if they
     /// are too many or unreadable, which only costs speed. Call [`Self::group_token`] first.
-    pub async fn read_descendants(
+    pub(super) async fn read_descendants(
         &self,
         target: &TableName,
         definitions: &mut TargetCatalog,
@@ -154,7 +154,7 @@ impl ForeignKeys {
     /// Returns the indexes of the source columns that cascading keys on the target refer to. Returns `None`
     /// if there is no such key. Call [`Self::group_token`] first, which loads
     /// the keys.
-    pub async fn referenced_columns(
+    pub(super) async fn referenced_columns(
         &self,
         source: &TableModel,
         target: &TableName,
@@ -170,7 +170,7 @@ impl ForeignKeys {
     }
 
     /// Returns whether the target sessions have `foreign_key_checks` on.
-    pub fn checks_enabled(&self) -> bool {
+    pub(super) fn checks_enabled(&self) -> bool {
         self.checked
     }
 }
@@ -217,7 +217,7 @@ async fn find_risky_changes(
 
 /// Returns `targets` and all tables that foreign keys connect to them, directly or transitively, in lower
 /// case.
-pub fn connected_tables(targets: &[TableName], keys: &[ForeignKeyEdge]) -> Vec<TableName> {
+pub(super) fn connected_tables(targets: &[TableName], keys: &[ForeignKeyEdge]) -> Vec<TableName> {
     let mut all: Vec<TableName> = targets.iter().map(TableName::folded).collect();
     let mut next = 0;
     while let Some(table) = all.get(next).cloned() {

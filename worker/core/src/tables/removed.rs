@@ -27,13 +27,13 @@ pub fn removed_names(parts: &[DdlStatement]) -> BTreeSet<&TableName> {
 
 /// The source tables that are gone, but whose rows the target may still have because of a filter or a merge.
 #[derive(Debug, Default)]
-pub struct RemovedTables {
+pub(super) struct RemovedTables {
     by_target: BTreeMap<TableName, Vec<TableName>>,
 }
 
 impl RemovedTables {
     /// Adds a source table. A merged table may lose a shard every day, so only a few of their names are kept.
-    pub fn add(&mut self, source: TableName, target: TableName) {
+    pub(super) fn add(&mut self, source: TableName, target: TableName) {
         let sources = self.by_target.entry(target).or_default();
         let same_database = sources.iter().filter(|other| other.schema == source.schema);
         if same_database.count() < MAX_NAMES_PER_DATABASE && !sources.contains(&source) {
@@ -41,16 +41,16 @@ impl RemovedTables {
         }
     }
 
-    pub fn names(&self) -> impl Iterator<Item = &TableName> {
+    pub(super) fn names(&self) -> impl Iterator<Item = &TableName> {
         self.by_target.values().flatten()
     }
 
     /// Forgets the source tables of a target table that no longer exists.
-    pub fn forget_target(&mut self, target: &TableName) {
+    pub(super) fn forget_target(&mut self, target: &TableName) {
         self.by_target.remove(target);
     }
 
-    pub fn forget_source_database(&mut self, schema: &str) {
+    pub(super) fn forget_source_database(&mut self, schema: &str) {
         self.by_target.retain(|_, sources| {
             sources.retain(|source| source.schema != schema);
             !sources.is_empty()

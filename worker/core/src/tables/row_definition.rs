@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The inputs for finding the definition with which the rows of one table are decoded.
-pub struct DefinitionResolver<'a> {
+pub(super) struct DefinitionResolver<'a> {
     pub tracker: &'a mut SchemaTracker,
     pub servers: &'a mut LiveCatalogs,
     /// The TABLE_MAP event that precedes the rows.
@@ -32,7 +32,7 @@ impl DefinitionResolver<'_> {
     /// Returns a definition that matches the table map, and tracks it. Tries the tracked definition (or,
     /// without one, the source's current one), the target's, and finally the metadata in the event. A tracked
     /// definition that came from the binlog is only retried with other character sets.
-    pub async fn resolve(&mut self) -> Result<TableModel, Failure> {
+    pub(super) async fn resolve(&mut self) -> Result<TableModel, Failure> {
         let Self { map, name, target, at, .. } = *self;
         self.reconcile_given_definition().await?;
 
@@ -207,7 +207,7 @@ impl DefinitionResolver<'_> {
 
     /// Fills in the character sets that the definition leaves open, and the collations of utf8mb4 columns in unique keys.
     /// Safe mode needs those to tell whether the target's keys are coarser.
-    pub async fn complete_charsets(&mut self, model: &mut TableModel) -> Result<(), Failure> {
+    pub(super) async fn complete_charsets(&mut self, model: &mut TableModel) -> Result<(), Failure> {
         self.add_charsets(model).await?;
 
         let lacks_collation = |name: &str| {
@@ -264,7 +264,7 @@ impl DefinitionResolver<'_> {
 
     /// Returns `model` with its collations filled in if the table has expression filters, which must compare
     /// strings as the source does.
-    pub async fn model_for_filters(&mut self, model: &TableModel) -> Result<TableModel, Failure> {
+    pub(super) async fn model_for_filters(&mut self, model: &TableModel) -> Result<TableModel, Failure> {
         if self.tracker.rules.expressions.filter_names(self.name).next().is_none() {
             return Ok(model.clone());
         }

@@ -6,7 +6,7 @@ use dm_worker_db::failure::Failure;
 use crate::{checkpoint::PendingDdl, rules::Rules};
 
 #[derive(Debug)]
-pub struct RunningDdl {
+pub(super) struct RunningDdl {
     /// The target tables, in lower case, whose rows wait for the statement.
     pub targets: Vec<TableName>,
     /// The effects to apply when the statement has finished.
@@ -15,7 +15,7 @@ pub struct RunningDdl {
 
 impl RunningDdl {
     /// Returns whether the rows of a table have to wait for this statement.
-    pub fn blocks(&self, map: &TableMap, rules: &Rules) -> Result<bool, Failure> {
+    pub(super) fn blocks(&self, map: &TableMap, rules: &Rules) -> Result<bool, Failure> {
         let target = rules.target_of(&TableName::new(map.schema_lossy(), map.table_lossy()))?;
         Ok(target.is_some_and(|target| self.targets.contains(&target.folded())))
     }

@@ -12,7 +12,7 @@ use super::{
 use crate::{checkpoint::StoredTable, context::SubtaskContext, target_server::TargetCatalog, verification};
 
 /// A target table, and its source's definition at the same position if that is known.
-pub type TrackedTable<'a> = (TableName, Option<&'a StoredTable>);
+pub(super) type TrackedTable<'a> = (TableName, Option<&'a StoredTable>);
 
 /// Parses a definition from the target. Whether that prints a default collation depends on the table's history.
 pub fn parse_printed(

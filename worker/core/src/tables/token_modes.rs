@@ -8,14 +8,14 @@ use dm_schema::{TableName, TokenMode};
 /// Two merged source tables may differ in column types, so that one uses key tokens and the other a table
 /// token. Their changes of the same key would then not conflict, and could overtake each other.
 #[derive(Debug, Default)]
-pub struct TokenModes {
+pub(super) struct TokenModes {
     /// The table token of each target table (in lower case), or `None` if its changes are ordered by key.
     by_target: HashMap<TableName, Option<u64>>,
 }
 
 /// How to reconcile a table's token mode with the other tables that have the same target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TokenAdjustment {
+pub(super) enum TokenAdjustment {
     /// The table is the first for its target, or has the same mode as the others.
     Unchanged,
     /// The other tables already use this table token, so this table adopts it.
@@ -27,7 +27,7 @@ pub enum TokenAdjustment {
 impl TokenModes {
     /// Compares a table's token mode with the mode in use for `target`, records the common mode, and returns
     /// what has to change.
-    pub fn unify(&mut self, target: &TableName, mode: &TokenMode) -> TokenAdjustment {
+    pub(super) fn unify(&mut self, target: &TableName, mode: &TokenMode) -> TokenAdjustment {
         let own = match mode {
             TokenMode::Keys => None,
             TokenMode::Table { token, .. } => Some(*token),
@@ -45,12 +45,12 @@ impl TokenModes {
     }
 
     /// Forgets the mode of `target` (in lower case). All changes of that table must have been applied.
-    pub fn remove(&mut self, target: &TableName) {
+    pub(super) fn remove(&mut self, target: &TableName) {
         self.by_target.remove(target);
     }
 
     /// Forgets all modes. All changes must have been applied.
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.by_target.clear();
     }
 }

@@ -23,7 +23,7 @@ const EXPLICIT_OPTIONS: [&str; 7] = [
 ];
 
 /// Describes the first difference of a target table that the `tracked` definition at the same position does not explain.
-pub fn unexplained_difference(
+pub(super) fn unexplained_difference(
     tracked: &StoredTable,
     target_create: &str,
     profile: &Profile,
@@ -64,7 +64,7 @@ fn unexplained_part(tracked: &StoredTable, target_create: &str, target: &TableMo
 }
 
 /// Returns whether MySQL has added the column under `sql_generate_invisible_primary_key`.
-pub fn is_generated_key(column: &Column) -> bool {
+pub(super) fn is_generated_key(column: &Column) -> bool {
     column.invisible && column.is_named("my_row_id")
 }
 

@@ -35,7 +35,7 @@ struct EventCount {
 }
 
 /// The target tables to which the stream has written such rows.
-pub struct UnverifiedTables {
+pub(super) struct UnverifiedTables {
     status: Arc<SubtaskStatus>,
     /// The row events of each compared table.
     events: BTreeMap<TableName, EventCount>,
@@ -44,12 +44,12 @@ pub struct UnverifiedTables {
 }
 
 impl UnverifiedTables {
-    pub fn new(status: Arc<SubtaskStatus>) -> Self {
+    pub(super) fn new(status: Arc<SubtaskStatus>) -> Self {
         Self { status, events: BTreeMap::new(), reported: BTreeSet::new() }
     }
 
     /// Has a table compared after an event that writes `rows` rows, or adds the table to the finding.
-    pub async fn record_write(
+    pub(super) async fn record_write(
         &mut self,
         tracker: &SchemaTracker,
         catalog: &TargetCatalog,
@@ -88,7 +88,7 @@ impl UnverifiedTables {
     }
 
     /// Removes a dropped table, or the tables of a dropped database, from the finding.
-    pub fn forget(&mut self, dropped: &TableName) {
+    pub(super) fn forget(&mut self, dropped: &TableName) {
         let before = self.reported.len();
         self.reported
             .retain(|table| table != dropped && !(dropped.is_schema() && table.schema == dropped.schema));
@@ -98,7 +98,7 @@ impl UnverifiedTables {
     }
 
     /// Makes the finding name a renamed table by its new name.
-    pub fn rename(&mut self, from: &TableName, to: &TableName) {
+    pub(super) fn rename(&mut self, from: &TableName, to: &TableName) {
         if self.reported.remove(from) {
             self.report(to);
         }

@@ -16,7 +16,7 @@ const MAX_CACHED_TABLE_MAPS: usize = 4096;
 
 /// The tables that TABLE_MAP events have been resolved to.
 #[derive(Default)]
-pub struct WriterCache {
+pub(super) struct WriterCache {
     /// The tables by table id, with `None` for a table that is filtered out. A different map with the same id
     /// is resolved again.
     by_map: HashMap<u64, (Arc<TableMap>, Option<Arc<ReplicatedTable>>)>,
@@ -39,29 +39,29 @@ pub struct TokenSwitch {
 
 impl WriterCache {
     /// Returns the cached result for a table map. The inner `None` means that the table is filtered out.
-    pub fn get_by_map(&self, map: &Arc<TableMap>) -> Option<Option<Arc<ReplicatedTable>>> {
+    pub(super) fn get_by_map(&self, map: &Arc<TableMap>) -> Option<Option<Arc<ReplicatedTable>>> {
         let (known, table) = self.by_map.get(&map.table_id)?;
         if known == map { Some(table.clone()) } else { None }
     }
 
-    pub fn insert_map(&mut self, map: &Arc<TableMap>, table: Option<Arc<ReplicatedTable>>) {
+    pub(super) fn insert_map(&mut self, map: &Arc<TableMap>, table: Option<Arc<ReplicatedTable>>) {
         if self.by_map.len() >= MAX_CACHED_TABLE_MAPS {
             self.by_map.clear();
         }
         self.by_map.insert(map.table_id, (Arc::clone(map), table));
     }
 
-    pub fn get(&self, name: &TableName) -> Option<&Arc<ReplicatedTable>> {
+    pub(super) fn get(&self, name: &TableName) -> Option<&Arc<ReplicatedTable>> {
         self.by_name.get(name)
     }
 
-    pub fn insert(&mut self, table: &Arc<ReplicatedTable>) {
+    pub(super) fn insert(&mut self, table: &Arc<ReplicatedTable>) {
         self.by_name.insert(table.source.clone(), Arc::clone(table));
     }
 
     /// Makes `writer` and all cached writers for `target` use the same kind of conflict token. If the cached
     /// writers have to switch, [`Self::take_token_switch`] reports it.
-    pub fn unify_token_modes(&mut self, target: &TableName, writer: &mut RowWriter) {
+    pub(super) fn unify_token_modes(&mut self, target: &TableName, writer: &mut RowWriter) {
         const REASON: TableTokenReason = TableTokenReason::Requested("another table of the same target");
         match self.modes.unify(target, writer.token_mode()) {
             TokenAdjustment::Unchanged => {}
@@ -81,19 +81,19 @@ impl WriterCache {
         }
     }
 
-    pub fn take_token_switch(&mut self) -> Option<TokenSwitch> {
+    pub(super) fn take_token_switch(&mut self) -> Option<TokenSwitch> {
         self.token_switch.take()
     }
 
     /// Clears the cache, because definitions may have changed.
-    pub fn invalidate(&mut self) {
+    pub(super) fn invalidate(&mut self) {
         self.by_map.clear();
         self.by_name.clear();
         self.modes.clear();
     }
 
     /// Evicts the tables that write to `targets` (in lower case) or that `ddl` has changed.
-    pub fn invalidate_tables(&mut self, targets: &[TableName], ddl: &PendingDdl) {
+    pub(super) fn invalidate_tables(&mut self, targets: &[TableName], ddl: &PendingDdl) {
         let is_changed = |name: &TableName| {
             ddl.after.iter().any(|table| table.name() == *name)
                 || ddl.gone.iter().any(|(schema, table)| *schema == name.schema && *table == name.table)

@@ -18,8 +18,8 @@ use dm_proto::{error::Code, worker::ErrorOperator};
 use dm_worker_db::{failure::Failure, server::ServerInfo, source::corrupt_event_failure};
 
 use self::{payload::SpooledPayload, replace::Annotation};
+use super::Transaction;
 use super::statement::SourceSyntax;
-pub use super::{Transaction, statement::Statement, text::abbreviate_sql};
 use super::{
     excluded::ExcludedTables,
     spool::{ExcludedRows, SpooledEvent, SpooledRows},

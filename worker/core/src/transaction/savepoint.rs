@@ -23,7 +23,7 @@ enum SavepointAction {
 
 /// The savepoints of one transaction.
 #[derive(Debug, Default)]
-pub struct Savepoints(Vec<Savepoint>);
+pub(crate) struct Savepoints(Vec<Savepoint>);
 
 impl Savepoints {
     /// Records a SAVEPOINT, or discards the later `events` for a ROLLBACK TO. RELEASE SAVEPOINT has no
@@ -32,7 +32,7 @@ impl Savepoints {
     ///
     /// Servers normally remove rolled-back rows from the binlog. If the transaction has created a temporary
     /// table, they log all rows, followed by `ROLLBACK TO`.
-    pub fn apply_statement(
+    pub(crate) fn apply_statement(
         &mut self,
         text: &str,
         mode: SqlMode,

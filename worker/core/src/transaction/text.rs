@@ -190,7 +190,7 @@ pub fn abbreviate_sql(sql: &str) -> String {
 }
 
 /// The collation names of a server, by id.
-pub type Collations = BTreeMap<u16, String>;
+pub(super) type Collations = BTreeMap<u16, String>;
 
 /// Returns the collations that the source used where a statement names none. A server that does not log its
 /// utf8mb4 default has only one.

@@ -22,7 +22,7 @@ const MAX_LOGGED_CHARACTERS: usize = 2000;
 const REASON: &str = "a row change matched no row on the target";
 
 /// Returns the observer that puts the target table at risk, and that extracts the keys of the rows for the log.
-pub fn miss_observer(
+pub(crate) fn miss_observer(
     status: &Arc<SubtaskStatus>,
     source: &TableModel,
     target: &TableModel,

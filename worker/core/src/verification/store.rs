@@ -30,7 +30,7 @@ const ROWS_PER_STATEMENT: usize = 100;
 const ROWS_PER_REQUEST: usize = 1000;
 
 /// The stored ledger of one source, as seen by the owner of one epoch.
-pub struct LedgerStore {
+pub(super) struct LedgerStore {
     pub status: Arc<SubtaskStatus>,
     table: String,
     source: String,
@@ -43,7 +43,7 @@ fn literal(value: &str) -> String {
 }
 
 impl LedgerStore {
-    pub fn new(context: &SubtaskContext) -> Self {
+    pub(super) fn new(context: &SubtaskContext) -> Self {
         let table = TableName::new(&context.subtask.meta_schema, MetaTable::Verification.name(&context.task));
         Self {
             status: Arc::clone(&context.status),
@@ -55,7 +55,7 @@ impl LedgerStore {
     }
 
     /// Returns a scalar expression for the stored serial, which is NULL if the source's rows were removed.
-    pub fn serial_sql(&self) -> String {
+    pub(super) fn serial_sql(&self) -> String {
         let Self { table, source, .. } = self;
         format!(
             "(SELECT `serial` FROM {table} WHERE `source_id` = {source} AND `schema_name` = '' AND `table_name` = '')"
@@ -63,7 +63,7 @@ impl LedgerStore {
     }
 
     /// Reads the ledger, unless it has been read in this epoch.
-    pub async fn load(&self, target: &SharedConnection) -> Result<(), Failure> {
+    pub(super) async fn load(&self, target: &SharedConnection) -> Result<(), Failure> {
         let state = &self.status.verification;
         let _storage = state.storage_lock.lock().await;
         if state.read(|ledger| ledger.loaded_epoch == Some(self.epoch)) {
@@ -116,7 +116,7 @@ impl LedgerStore {
     }
 
     /// Reads the records that `sources` have for `name`. An unreadable record counts as one with kept rows.
-    pub async fn read_records(
+    pub(super) async fn read_records(
         &self,
         target: &SharedConnection,
         sources: &[&str],
@@ -143,7 +143,7 @@ impl LedgerStore {
     }
 
     /// Stores the changed records of the loaded ledger. Sends nothing if there are none.
-    pub async fn save(&self, target: &SharedConnection) -> Result<(), Failure> {
+    pub(super) async fn save(&self, target: &SharedConnection) -> Result<(), Failure> {
         let state = &self.status.verification;
         let _storage = state.storage_lock.lock().await;
         self.check_epoch(state.read(|ledger| ledger.loaded_epoch))?;

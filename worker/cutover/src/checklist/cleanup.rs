@@ -19,7 +19,7 @@ use crate::{
 const DATA_PRIVILEGES: [&str; 6] = ["USAGE", "SELECT", "TRIGGER", "EVENT", "EXECUTE", "SHOW VIEW"];
 
 /// Returns a line for each server. The idle side may have been shut down already, which is no error.
-pub async fn describe_cleanup(topology: &Topology, plan: &Plan) -> Vec<Problem> {
+pub(super) async fn describe_cleanup(topology: &Topology, plan: &Plan) -> Vec<Problem> {
     let mut checks = Vec::new();
     for server in &topology.servers {
         checks.push(async move {

@@ -27,7 +27,7 @@ const NAME: &str = "accounts";
 
 /// Plans the closing of a server of either side, and completes the survey's description of the writers' sessions.
 /// `surveys` must have the old side if this is the new side.
-pub fn plan_closing(
+pub(crate) fn plan_closing(
     topology: &Topology,
     surveys: &BTreeMap<String, Survey>,
     survey: &mut Survey,
@@ -88,7 +88,7 @@ fn method_for_new_side(topology: &Topology, surveys: &BTreeMap<String, Survey>, 
 }
 
 /// Returns the settings under which a crash can lose commits.
-pub fn lax_settings(survey: &Survey) -> Vec<(String, u64)> {
+pub(super) fn lax_settings(survey: &Survey) -> Vec<(String, u64)> {
     DURABILITY_SETTINGS
         .iter()
         .filter_map(|name| Some(((*name).to_owned(), survey.info.non_durable_value(name)?)))
@@ -96,7 +96,7 @@ pub fn lax_settings(survey: &Survey) -> Vec<(String, u64)> {
 }
 
 /// Adds the lines about who is locked out, and how.
-pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys, .. }: &mut Checklist) {
+pub(super) fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys, .. }: &mut Checklist) {
     for survey in surveys.values().filter(|survey| !survey.events.is_empty()) {
         let events = format_list(survey.events.iter().map(|event| &event.name));
         checks.push(Problem::passed(

@@ -7,7 +7,10 @@ use dm_worker_db::problem::Problem;
 use super::{opening::wakes_events, result::Checklist, survey::Survey};
 use crate::{names::format_list, plan::Plan, topology::Topology};
 
-pub fn describe_consequences(topology: &Topology, Checklist { checks, plan, surveys, .. }: &mut Checklist) {
+pub(super) fn describe_consequences(
+    topology: &Topology,
+    Checklist { checks, plan, surveys, .. }: &mut Checklist,
+) {
     for channel in topology.channels() {
         let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
         let mut lines = Vec::from_iter(describe_scheduler(plan, old, new));

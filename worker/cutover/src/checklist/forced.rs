@@ -16,7 +16,7 @@ use crate::{
     topology::{Side, TARGET, Topology},
 };
 
-pub async fn check_forced(
+pub(super) async fn check_forced(
     topology: &Topology,
     Checklist { checks, plan, .. }: &mut Checklist,
 ) -> Result<(), Failure> {

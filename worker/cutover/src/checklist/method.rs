@@ -15,7 +15,7 @@ use crate::{names::format_list, plan::ReadOnly};
 
 /// Who uses a server, apart from the task.
 #[derive(Default)]
-pub struct Clients {
+pub(crate) struct Clients {
     /// The accounts that can write to migrated tables, without the task's, the server's and those in `--admin`.
     pub writers: Vec<Login>,
     /// The users whose accounts have privileges on what stays. Sessions show only the user, so its accounts belong together.
@@ -38,7 +38,7 @@ pub struct Clients {
 
 /// How one server is closed.
 #[derive(Debug, Default)]
-pub struct Method {
+pub(crate) struct Method {
     /// The accounts that are locked and disconnected, including those that are locked already.
     pub locked: Vec<Login>,
     /// The unlocked writers that something else depends on.
@@ -52,7 +52,7 @@ pub struct Method {
 
 impl Method {
     /// Divides the writers into those to lock and those to spare. That is all for the new side.
-    pub fn for_accounts(options: &CutoverOptions, clients: &Clients) -> Self {
+    pub(crate) fn for_accounts(options: &CutoverOptions, clients: &Clients) -> Self {
         let is_shared = |Login { account, .. }: &Login| {
             clients.users_of_other_data.contains(&account.user)
                 || clients.spared_users.contains(&account.user)
@@ -69,7 +69,7 @@ impl Method {
         Self { locked, shared, ..Self::default() }
     }
 
-    pub fn for_old_side(options: &CutoverOptions, info: &ServerInfo, clients: &Clients) -> Self {
+    pub(crate) fn for_old_side(options: &CutoverOptions, info: &ServerInfo, clients: &Clients) -> Self {
         let mut method = Self::for_accounts(options, clients);
         if options.stop_writes() != StopWrites::Accounts {
             return Self { wants_barrier: options.stop_writes() == StopWrites::Databases, ..method };
@@ -102,7 +102,7 @@ impl Method {
     }
 
     /// Returns whether there are known writers that the account locks do not stop.
-    pub fn leaves_writers(&self) -> bool {
+    pub(crate) fn leaves_writers(&self) -> bool {
         !self.shared.is_empty() || !self.gaps.is_empty()
     }
 }

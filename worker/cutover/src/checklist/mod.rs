@@ -27,7 +27,7 @@ use dm_worker_db::{connection::QueryTimeout, failure::Failure, problem::Problem}
 use dm_worker_objects::review_objects;
 use futures::future::BoxFuture;
 
-pub use self::{
+pub(crate) use self::{
     closing::plan_closing,
     opening::plan_opening,
     result::{Checklist, Occasion},
@@ -115,7 +115,7 @@ async fn check_queries(topology: &Topology, request: &QueryCheck) -> Result<Vec<
 
 impl Checklist {
     /// Checks a switch that follows the `previous` plan. A dry run checks the way back even without `--reverse`.
-    pub async fn run(
+    pub(crate) async fn run(
         process: &Process,
         topology: &Topology,
         previous: &Plan,

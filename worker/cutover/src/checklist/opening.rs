@@ -17,7 +17,7 @@ use crate::{
 
 /// Adds to `changes` what opens a server of the new side: the counterparts of what the switch closes on the old side,
 /// and what the task or an earlier switch has closed on this server. `surveys` must have the old side.
-pub async fn plan_opening(
+pub(crate) async fn plan_opening(
     link: &Link,
     topology: &Topology,
     plan: &Plan,
@@ -90,12 +90,12 @@ fn prepared_accounts(topology: &Topology, old: &Survey, new: &Survey) -> Vec<Acc
 }
 
 /// Returns whether only the new side runs the events that are enabled.
-pub fn wakes_events(old: &Survey, new: &Survey) -> bool {
+pub(super) fn wakes_events(old: &Survey, new: &Survey) -> bool {
     !old.info.is_on("event_scheduler") && new.info.is_on("event_scheduler")
 }
 
 /// Returns the accounts that the subtask has copied, and keeps locked until a switch.
-pub async fn read_held_accounts(link: &Link, channel: &Channel) -> Result<BTreeSet<Account>, Failure> {
+pub(super) async fn read_held_accounts(link: &Link, channel: &Channel) -> Result<BTreeSet<Account>, Failure> {
     let subtask = channel.subtask.clone();
     let held = link.call("list the copied accounts", |conn| {
         Box::pin(async move { held_accounts(conn, &subtask).await })
@@ -127,7 +127,7 @@ fn withdrawn_accounts(plan: &Plan, old: &Survey) -> BTreeSet<Account> {
 }
 
 /// Names the accounts that stay locked on the new side, because the operator has withdrawn them since the earlier switch.
-pub fn describe_withdrawn(plan: &Plan, old: &Survey, new: &Survey) -> Option<Problem> {
+pub(super) fn describe_withdrawn(plan: &Plan, old: &Survey, new: &Survey) -> Option<Problem> {
     let withdrawn = withdrawn_accounts(plan, old);
     if withdrawn.is_empty() {
         return None;

@@ -143,7 +143,7 @@ fn may_disconnect(survey: &Survey) -> bool {
 }
 
 /// Checks the privileges for the changes that `plan` makes on one server.
-pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<Problem> {
+pub(super) fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<Problem> {
     let mut missing = Missing::new(survey);
     let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
     let is_blind = locks_accounts && survey.logins.is_none();
@@ -209,7 +209,7 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
 }
 
 /// Returns the statements that grant what the task's account lacks for a write barrier.
-pub fn barrier_grants(topology: &Topology, survey: &Survey) -> Vec<String> {
+pub(super) fn barrier_grants(topology: &Topology, survey: &Survey) -> Vec<String> {
     // A trigger whose definer lacks a privilege would reject the application's writes before the switch.
     let mut missing = MissingPrivileges::new(survey.info_without_role.as_ref().unwrap_or(&survey.info));
     if !survey.info.can(LogPrograms) {
@@ -228,7 +228,7 @@ pub fn barrier_grants(topology: &Topology, survey: &Survey) -> Vec<String> {
 }
 
 /// Returns the statement that gives the task's account a global capability.
-pub fn grant(server: &ServerInfo, capability: Capability) -> String {
+pub(super) fn grant(server: &ServerInfo, capability: Capability) -> String {
     server.grants.grant_globally(server.privileges_for(capability))
 }
 
@@ -279,7 +279,7 @@ fn check_position(survey: &Survey) -> Option<Problem> {
 }
 
 /// Checks the privileges for replicating from the new side to the old side. `name` is the name of the line.
-pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<Problem> {
+pub(super) fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<Problem> {
     const WAY_OUT: &str = "switch without `--reverse`";
     let mut missing = Missing::new(survey);
     if survey.server.side == Side::New {
@@ -317,7 +317,7 @@ pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<P
 }
 
 /// Warns about the further privileges that `--back` will need, when there may be no time to obtain them.
-pub fn check_switch_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<Problem> {
+pub(super) fn check_switch_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<Problem> {
     let mut missing = Missing::new(survey);
     let method = topology.options.stop_writes();
     let mut lines = Vec::new();
@@ -355,7 +355,7 @@ pub fn check_switch_back(name: &str, topology: &Topology, survey: &Survey) -> Ve
 }
 
 /// Returns a sentence for the advice, if its statements grant SUPER only for the sake of the binlog.
-pub fn alternative_to_super(server: &ServerInfo) -> &'static str {
+pub(super) fn alternative_to_super(server: &ServerInfo) -> &'static str {
     if server.can(LogPrograms) || server.provider().is_some() {
         ""
     } else {

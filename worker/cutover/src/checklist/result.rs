@@ -9,7 +9,7 @@ use crate::plan::Plan;
 
 /// Why the checklist runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Occasion {
+pub(crate) enum Occasion {
     /// `dmctl migrate` collects what a later switch needs. The new side has no tables yet.
     BeforeCopy,
     DryRun,
@@ -17,7 +17,7 @@ pub enum Occasion {
 }
 
 /// The result of the checks.
-pub struct Checklist {
+pub(crate) struct Checklist {
     pub occasion: Occasion,
     pub checks: Vec<Problem>,
     pub plan: Plan,
@@ -26,7 +26,7 @@ pub struct Checklist {
 }
 
 /// Makes a warning block the switch, unless the operator has accepted `risk`.
-pub fn unless_allowed(options: &CutoverOptions, risk: Risk, warning: Problem) -> Problem {
+pub(super) fn unless_allowed(options: &CutoverOptions, risk: Risk, warning: Problem) -> Problem {
     if options.allows(risk) {
         return warning;
     }

@@ -11,7 +11,7 @@ use crate::topology::{Server, Side, TARGET};
 const NAME: &str = "servers";
 
 /// Returns the line about a server that is not known to be a primary.
-pub fn check_role(options: &CutoverOptions, server: &Server, info: &ServerInfo) -> Option<Problem> {
+pub(super) fn check_role(options: &CutoverOptions, server: &Server, info: &ServerInfo) -> Option<Problem> {
     let (is_blocker, consequence, risk) = match server.side {
         Side::Old => (
             blocks_closing(options, info)?,

@@ -30,7 +30,7 @@ const XA_WAITS: usize = 5;
 const RARE_EVENT_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Checks for writes that locking accounts would not stop, and for transactions that closing would have to wait for.
-pub async fn check_old_server(
+pub(super) async fn check_old_server(
     link: &Link,
     topology: &Topology,
     survey: &Survey,
@@ -183,7 +183,7 @@ async fn check_transactions(link: &Link, survey: &Survey) -> Result<Vec<Problem>
 }
 
 /// Adds the lines that concern both servers of a subtask.
-pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &mut Checklist) {
+pub(super) fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &mut Checklist) {
     for channel in topology.channels() {
         let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
         checks.extend(compare_settings(&old.variables, &new.variables, topology.options.back));

@@ -78,7 +78,7 @@ const SECRET_WORDS: &str = "password pwd auth secret token key init options";
 
 /// Returns a line for each difference with a known consequence, and one for all others. On the way back, the application
 /// returns to the settings that it has had, so nothing is a warning.
-pub fn compare_settings(old: &Variables, new: &Variables, is_back: bool) -> Vec<Problem> {
+pub(super) fn compare_settings(old: &Variables, new: &Variables, is_back: bool) -> Vec<Problem> {
     let mut lines = Vec::new();
     for (name, harm, consequence) in CONSEQUENCES {
         if let Some(values) = differing_values(old, new, name).filter(|values| is_harmful(*harm, values)) {

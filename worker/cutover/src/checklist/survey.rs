@@ -26,10 +26,10 @@ use crate::{
 };
 
 /// Represents a table that is created later.
-pub const NEW_TABLE: &str = "\u{1}";
+pub(super) const NEW_TABLE: &str = "\u{1}";
 
 /// The state of a server before the switch.
-pub struct Survey {
+pub(crate) struct Survey {
     pub server: Server,
     pub info: ServerInfo,
     /// The description without the privileges of a MariaDB role, which the account's triggers would not have.
@@ -80,7 +80,7 @@ pub struct Survey {
 
 impl Survey {
     /// Surveys a server. For the new side, `surveyed` must have the old side.
-    pub async fn read(
+    pub(crate) async fn read(
         server: &Server,
         topology: &Topology,
         surveyed: &BTreeMap<String, Self>,
@@ -150,7 +150,7 @@ impl Survey {
     }
 
     /// Reads the facts that can cause only warnings, and that a switch itself does not need.
-    pub async fn read_behaviour(&mut self, link: &Link) -> Result<(), Failure> {
+    pub(crate) async fn read_behaviour(&mut self, link: &Link) -> Result<(), Failure> {
         self.variables =
             link.call("read the settings", |conn| Box::pin(ServerInfo::read_all_variables(conn))).await?;
 
@@ -167,7 +167,7 @@ impl Survey {
     }
 
     /// Returns whether the account cannot see the schema yet, so that only the flags show what it will need.
-    pub fn is_blind(&self) -> bool {
+    pub(crate) fn is_blind(&self) -> bool {
         !self.info.grants.has_anywhere(&["SELECT"])
     }
 
@@ -312,22 +312,26 @@ impl Survey {
     }
 
     /// Returns whether a managed service offers no way to close the connections of other accounts.
-    pub fn cannot_kill_sessions(&self) -> bool {
+    pub(crate) fn cannot_kill_sessions(&self) -> bool {
         self.info
             .withholder(Capability::KillSessions)
             .is_some_and(|provider| provider.kill_procedure().is_none())
     }
 
-    pub fn has_programs(&self) -> bool {
+    pub(crate) fn has_programs(&self) -> bool {
         !self.trigger_definers.is_empty() || !self.routine_schemas.is_disjoint(&self.schemas)
     }
 
-    pub fn sees_all_databases(&self) -> bool {
+    pub(crate) fn sees_all_databases(&self) -> bool {
         self.info.grants.has_on_schema(NEW_TABLE, &["SELECT"])
     }
 
     /// Returns the names on this server of an event or a trigger of the other side.
-    pub fn counterparts(&self, channel: &Channel, event: &TableName) -> Result<Vec<TableName>, Failure> {
+    pub(crate) fn counterparts(
+        &self,
+        channel: &Channel,
+        event: &TableName,
+    ) -> Result<Vec<TableName>, Failure> {
         let databases = channel.rules.target_databases(&TableName::schema_only(&event.schema))?;
         Ok(databases
             .into_iter()
@@ -440,14 +444,14 @@ impl Survey {
     }
 
     /// Reads the events that belong to or mention the migrated databases.
-    pub async fn read_events(&self, link: &Link) -> Result<Vec<EventState>, Failure> {
+    pub(crate) async fn read_events(&self, link: &Link) -> Result<Vec<EventState>, Failure> {
         let schemas = self.schemas.clone();
         link.call("list the events", |conn| Box::pin(async move { read_event_states(conn, &schemas).await }))
             .await
     }
 
     /// Returns a name as this server stores it.
-    pub fn stored_name(&self, name: TableName) -> TableName {
+    pub(crate) fn stored_name(&self, name: TableName) -> TableName {
         TableName::new(self.info.stored_name(&name.schema), self.info.stored_name(&name.table))
     }
 }

@@ -29,7 +29,7 @@ const NAME: &str = "application";
 const TABLES_PER_BATCH: usize = 200;
 
 /// Adds the lines of all subtasks. They are only warnings, and so is a failure to read their facts.
-pub async fn describe_table_behaviour(
+pub(super) async fn describe_table_behaviour(
     topology: &Topology,
     Checklist { checks, surveys, .. }: &mut Checklist,
 ) {

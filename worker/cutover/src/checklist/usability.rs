@@ -17,7 +17,7 @@ use super::{
 use crate::{logins::is_admin, topology::Topology};
 
 /// Checks each subtask. With a `request` of `check-queries`, checks only the SQL.
-pub async fn check_usability(
+pub(super) async fn check_usability(
     topology: &Topology,
     list: &Checklist,
     request: Option<&QueryCheck>,

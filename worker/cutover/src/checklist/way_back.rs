@@ -29,7 +29,7 @@ use crate::{
 const NAME: &str = "reverse";
 
 /// Adds the lines about the way back, and the reverse tasks' rules. Obstacles block only a switch with `--reverse`.
-pub async fn check_way_back(
+pub(super) async fn check_way_back(
     topology: &Topology,
     Checklist { checks, plan, surveys, .. }: &mut Checklist,
 ) -> Result<(), Failure> {

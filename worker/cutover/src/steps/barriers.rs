@@ -21,7 +21,7 @@ const MAX_DEFERRED_TABLES: usize = 8;
 const MAX_PROBED_ROWS: usize = 100_000;
 
 /// Creates an open barrier while the application runs, and returns the work that remains for [`close`].
-pub async fn install(
+pub(super) async fn install(
     topology: &Topology,
     gate: &Gate,
     plan: &ServerPlan,
@@ -51,7 +51,7 @@ pub async fn install(
 
 /// Drops the new side's triggers on the tables that the application is about to write, while it cannot be disturbed.
 /// [`remove`] drops whatever remains, so a failure must not prolong the pause.
-pub async fn clear_written_tables(gate: &Gate, plan: &ServerPlan) {
+pub(super) async fn clear_written_tables(gate: &Gate, plan: &ServerPlan) {
     let Some(barrier) = plan.barrier.as_ref() else { return };
     let clearing = async {
         let mut removal = barrier.removal(&gate.pool[0]).await?;
@@ -66,7 +66,7 @@ pub async fn clear_written_tables(gate: &Gate, plan: &ServerPlan) {
 }
 
 /// Closes the barrier. A transaction that has written to a migrated table may commit for a moment, and is killed then.
-pub async fn close(
+pub(super) async fn close(
     gate: &Gate,
     plan: &ServerPlan,
     survey: &Survey,
@@ -123,7 +123,7 @@ fn busy_failure(gate: &Gate, work: &TriggerWork) -> Failure {
 
 /// Removes the open barriers of `side`. What remains does no harm, so the result is only a note for the timeline.
 /// It fails only if a retry will reach another server.
-pub async fn remove(steps: &Steps, side: Side) -> Result<String, Failure> {
+pub(super) async fn remove(steps: &Steps, side: Side) -> Result<String, Failure> {
     let mut note = String::new();
     for server in steps.topology.servers_of(side) {
         let plan = steps.plan.server(&server.key);

@@ -29,7 +29,7 @@ const CLOSING_STATEMENTS: [&str; 2] = ["Com_alter_user", "Com_alter_event"];
 
 /// Keeps an application that fails over by itself away from the new side until that side is complete.
 /// Also creates the old side's barriers, which stay open for now.
-pub async fn close_new_side(steps: &mut Steps) -> Result<(), Failure> {
+pub(super) async fn close_new_side(steps: &mut Steps) -> Result<(), Failure> {
     let shared = &*steps;
     ensure_both_primaries(shared).await?;
     for side in [Side::Old, Side::New] {
@@ -94,7 +94,7 @@ async fn ensure_both_primaries(steps: &Steps) -> Result<(), Failure> {
     old.and(new)
 }
 
-pub async fn binlog_ends(steps: &Steps) -> StepResult {
+pub(super) async fn binlog_ends(steps: &Steps) -> StepResult {
     let topology = &steps.topology;
     let has_switched = topology.cutover.has_switched();
     let mut step = CutoverStep::default();
@@ -114,7 +114,7 @@ pub async fn binlog_ends(steps: &Steps) -> StepResult {
     Ok(step)
 }
 
-pub async fn announce_closing(steps: &mut Steps) -> StepResult {
+pub(super) async fn announce_closing(steps: &mut Steps) -> StepResult {
     let shared = &*steps;
     shared.on_each(Side::Old, |gate, _| Box::pin(ensure_catalog_unchanged(shared, gate, &[]))).await?;
     shared.on_each(Side::New, |gate, _| Box::pin(gate.verify())).await?;
@@ -128,7 +128,7 @@ pub async fn announce_closing(steps: &mut Steps) -> StepResult {
     Ok(CutoverStep { changes, ..steps.step(event) })
 }
 
-pub async fn close_old_side(steps: &mut Steps) -> StepResult {
+pub(super) async fn close_old_side(steps: &mut Steps) -> StepResult {
     ensure_both_primaries(steps).await?;
     steps.old_side_is_untouched = false;
     stop_events(steps).await?;
@@ -184,7 +184,7 @@ async fn close_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Po
 
 /// Locks the writers' accounts and closes their connections. Where possible, running commits complete first, so that
 /// their clients learn the outcome.
-pub async fn lock_out_writers(
+pub(super) async fn lock_out_writers(
     gate: &Gate,
     plan: &ServerPlan,
     survey: &Survey,

@@ -16,13 +16,17 @@ use crate::{
 
 /// Whether the switch itself can be the reason why a server is read-only.
 #[derive(Clone, Copy, PartialEq)]
-pub enum ReadOnlyBySwitch {
+pub(super) enum ReadOnlyBySwitch {
     NotYet,
     Possible,
 }
 
 /// Fails if a server of `side` has been demoted, or if its address leads elsewhere.
-pub async fn ensure_primaries(steps: &Steps, side: Side, read_only: ReadOnlyBySwitch) -> Result<(), Failure> {
+pub(super) async fn ensure_primaries(
+    steps: &Steps,
+    side: Side,
+    read_only: ReadOnlyBySwitch,
+) -> Result<(), Failure> {
     let confirmed = steps.on_each(side, |gate, mut plan| {
         if read_only == ReadOnlyBySwitch::NotYet {
             plan.read_only = None;
@@ -32,7 +36,7 @@ pub async fn ensure_primaries(steps: &Steps, side: Side, read_only: ReadOnlyBySw
     confirmed.await.map(drop)
 }
 
-pub async fn ensure_primary(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
+pub(super) async fn ensure_primary(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
     match find_demotion(steps, gate, &plan).await? {
         Some(demotion) => Err(demotion),
         None => Ok(()),
@@ -82,7 +86,7 @@ async fn find_demotion(steps: &Steps, gate: &Gate, plan: &ServerPlan) -> Result<
 
 /// Returns the note for the timeline if an undo must leave a server as it is. A write on a demoted server would make it differ
 /// from its primary, so this fails, for up to `--timeout`, until the address follows the failover.
-pub async fn reason_to_skip_undo(
+pub(super) async fn reason_to_skip_undo(
     steps: &Steps,
     gate: &Gate,
     plan: &ServerPlan,
@@ -101,7 +105,7 @@ pub async fn reason_to_skip_undo(
 }
 
 /// Fails unless the new side's checkpoints cover the positions at which the old side was closed.
-pub async fn ensure_complete(steps: &Steps) -> Result<(), Failure> {
+pub(super) async fn ensure_complete(steps: &Steps) -> Result<(), Failure> {
     if is_disabled() {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use super::state::Steps;
 use crate::{gate::Gate, statement_counts::StatementCounts, topology::Side};
 
 /// Stores the definitions unless they are current. The first call precedes the pause, so the second rarely has work.
-pub async fn store_definitions(steps: &mut Steps) -> Result<(), Failure> {
+pub(super) async fn store_definitions(steps: &mut Steps) -> Result<(), Failure> {
     if steps.topology.options.reverse {
         let shared = &*steps;
         steps.definitions_stored_at =

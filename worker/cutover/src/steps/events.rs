@@ -20,7 +20,7 @@ use crate::{
 const MIN_REPORTED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Disables the old side's events, and takes those that have had their only execution out of the plan.
-pub async fn stop_events(steps: &mut Steps) -> Result<(), Failure> {
+pub(super) async fn stop_events(steps: &mut Steps) -> Result<(), Failure> {
     let topology = steps.topology.clone();
     for server in topology.servers_of(Side::Old) {
         let mut plan = steps.plan.server(&server.key);
@@ -87,7 +87,7 @@ async fn retire_copies(
 }
 
 /// Enables those of the plan's events that are disabled and still have to run.
-pub async fn start_events(gate: &Gate, mut plan: ServerPlan) -> Result<(), Failure> {
+pub(super) async fn start_events(gate: &Gate, mut plan: ServerPlan) -> Result<(), Failure> {
     if !plan.events.is_empty() {
         let schedules = Schedule::read_all(&gate.main).await?;
         plan.events.retain(|event| {
@@ -98,7 +98,7 @@ pub async fn start_events(gate: &Gate, mut plan: ServerPlan) -> Result<(), Failu
 }
 
 /// Enables or disables the plan's events. A failure for one event does not skip the others.
-pub async fn set_events(gate: &Gate, plan: &ServerPlan, enabled: bool) -> Result<(), Failure> {
+pub(super) async fn set_events(gate: &Gate, plan: &ServerPlan, enabled: bool) -> Result<(), Failure> {
     // An event can drop itself after its last execution.
     let tolerated = [&MISSING_TABLE[..], &[ER_EVENT_DOES_NOT_EXIST]].concat();
     let mut result = Ok(true);
@@ -116,7 +116,7 @@ pub async fn set_events(gate: &Gate, plan: &ServerPlan, enabled: bool) -> Result
 }
 
 /// Returns the timeline's note about the recurring events that fell due while they were disabled on both sides.
-pub fn missed_events_note(steps: &Steps) -> String {
+pub(super) fn missed_events_note(steps: &Steps) -> String {
     let now = now_ms();
     let missed = BTreeSet::from_iter(
         steps.plan.events_due_at_ms.iter().filter(|(_, due)| **due <= now).map(|(name, _)| name),

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Returns the step that passes the point of no return.
-pub fn abandon_target(steps: &Steps) -> CutoverStep {
+pub(super) fn abandon_target(steps: &Steps) -> CutoverStep {
     let mut plan = steps.plan.clone();
     plan.idle = [(TARGET.to_owned(), plan.server(TARGET))].into();
     let event = format!(
@@ -36,7 +36,7 @@ pub fn abandon_target(steps: &Steps) -> CutoverStep {
 }
 
 /// Fences the reverse task and restores the triggers of a source. Returns the note for the timeline.
-pub async fn recover_source(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<String, Failure> {
+pub(super) async fn recover_source(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<String, Failure> {
     let fences = steps.seals(gate).into_iter().flat_map(|seal| seal.begin);
     let statements = Vec::from_iter(plan.admit_replication_sql().into_iter().chain(fences));
     // The target may have died before the reverse task had created its tables.
@@ -56,7 +56,7 @@ pub async fn recover_source(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Res
 }
 
 /// Closes the target that has returned, and reports the first of its writes that a source lacks.
-pub async fn close_target(steps: &mut Steps) -> StepResult {
+pub(super) async fn close_target(steps: &mut Steps) -> StepResult {
     let topology = steps.topology.clone();
     let gate = steps.gate(TARGET)?;
     let target = &gate.main.server;

@@ -24,7 +24,7 @@ use crate::{
 
 const MAX_TABLE_NAME_CHARS: usize = 64;
 
-pub async fn prepare_reverse(steps: &Steps) -> StepResult {
+pub(super) async fn prepare_reverse(steps: &Steps) -> StepResult {
     ensure_primaries(steps, Side::Old, ReadOnlyBySwitch::Possible).await?;
 
     let topology = &steps.topology;
@@ -58,7 +58,7 @@ pub async fn prepare_reverse(steps: &Steps) -> StepResult {
 }
 
 /// Returns the barrier of an idle server and the triggers that it lacks, if replication has created tables since the switch.
-pub async fn unbarred_tables(
+pub(super) async fn unbarred_tables(
     steps: &Steps,
     link: &Link,
     info: &ServerInfo,
@@ -79,7 +79,7 @@ pub async fn unbarred_tables(
     if work.is_done() { Ok(None) } else { Ok(Some((barrier, work))) }
 }
 
-pub async fn bar_new_tables(steps: &Steps) -> StepResult {
+pub(super) async fn bar_new_tables(steps: &Steps) -> StepResult {
     let mut plan = steps.plan.clone();
     for (key, idle) in &mut plan.idle {
         let gate = steps.gate(key)?;
@@ -95,7 +95,7 @@ pub async fn bar_new_tables(steps: &Steps) -> StepResult {
     Ok(CutoverStep { plan: Some(plan.to_json()), ..CutoverStep::default() })
 }
 
-pub async fn clean_up(steps: &Steps) -> StepResult {
+pub(super) async fn clean_up(steps: &Steps) -> StepResult {
     let topology = &steps.topology;
     // Without a reverse task, nothing was created on the sources, and they may be shut down already.
     let tasks = |server: &Server| {

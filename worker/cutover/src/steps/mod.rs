@@ -23,7 +23,7 @@ use dm_worker_db::failure::Failure;
 use futures::future::join_all;
 
 use self::confirm::ReadOnlyBySwitch;
-pub use self::state::Steps;
+pub(crate) use self::state::Steps;
 use super::{
     gate::Gate,
     plan::Plan,

@@ -20,7 +20,7 @@ use crate::{
     topology::Side,
 };
 
-pub async fn open_new_side(steps: &mut Steps) -> StepResult {
+pub(super) async fn open_new_side(steps: &mut Steps) -> StepResult {
     let shared = &*steps;
     ensure_primaries(shared, Side::New, ReadOnlyBySwitch::Possible).await?;
 
@@ -68,7 +68,7 @@ pub async fn open_new_side(steps: &mut Steps) -> StepResult {
     })
 }
 
-pub async fn repoint(steps: &mut Steps) -> StepResult {
+pub(super) async fn repoint(steps: &mut Steps) -> StepResult {
     // The pause ends when the hook has succeeded.
     if steps.plan.uses_hook && steps.pause_ms.or(steps.topology.cutover.pause_ms).is_none() {
         let shared = &*steps;
@@ -86,7 +86,7 @@ pub async fn repoint(steps: &mut Steps) -> StepResult {
 
 /// Clears `read_only`, opens the barrier and unlocks the accounts. If the server refuses a statement, each part that is really
 /// closed is opened on its own: a server that refuses UNLOCK has usually refused LOCK too.
-pub async fn admit_application(gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
+pub(super) async fn admit_application(gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
     let action = "admit the application";
     let link = &gate.main;
     // A replica that was promoted meanwhile may never have received the barrier.

@@ -18,7 +18,7 @@ use crate::{
     triggers::{SavedTriggers, qualified_name},
 };
 
-pub async fn prepare(steps: &mut Steps) -> StepResult {
+pub(super) async fn prepare(steps: &mut Steps) -> StepResult {
     let topology = Arc::clone(&steps.topology);
     let Checklist { checks, plan, surveys, .. } =
         Box::pin(Checklist::run(&steps.process, &topology, &steps.plan, Occasion::Switch)).await?;
@@ -168,7 +168,7 @@ fn never_migrated(steps: &Steps, channel: &Channel, saved: &[Trigger]) -> Result
     Ok(saved.iter().filter(is_lost).cloned().collect())
 }
 
-pub async fn read_counters(steps: &mut Steps) -> Result<(), Failure> {
+pub(super) async fn read_counters(steps: &mut Steps) -> Result<(), Failure> {
     let mut reads = Vec::new();
     for channel in steps.topology.channels() {
         let survey = steps.survey(&channel.from)?;
@@ -183,7 +183,7 @@ pub async fn read_counters(steps: &mut Steps) -> Result<(), Failure> {
 }
 
 /// Raises the new side's counters to the values that were last read, and returns how many were behind.
-pub async fn raise_counters(steps: &mut Steps) -> Result<usize, Failure> {
+pub(super) async fn raise_counters(steps: &mut Steps) -> Result<usize, Failure> {
     // The counters leave `steps` for a moment, because the gates borrow all of it.
     let mut all = std::mem::take(&mut steps.counters);
     let mut runs = Vec::new();

@@ -15,7 +15,7 @@ use crate::{
     topology::Side, triggers::create_triggers,
 };
 
-pub async fn seal(steps: &mut Steps) -> StepResult {
+pub(super) async fn seal(steps: &mut Steps) -> StepResult {
     // A cancelled query would close its connection, which the undo needs.
     let (is_primary, is_complete) = tokio::join!(
         ensure_primaries(steps, Side::New, ReadOnlyBySwitch::Possible),

@@ -38,7 +38,7 @@ pub(super) struct Watch {
 }
 
 /// The connections and the knowledge of one coordinator. Its maps are by server key.
-pub struct Steps {
+pub(crate) struct Steps {
     pub(super) process: Arc<Process>,
     pub(super) assigned: Receiver<AssignedCutover>,
     pub(super) topology: Arc<Topology>,
@@ -72,7 +72,7 @@ pub struct Steps {
 }
 
 impl Steps {
-    pub fn new(process: Arc<Process>, assigned: Receiver<AssignedCutover>) -> Self {
+    pub(crate) fn new(process: Arc<Process>, assigned: Receiver<AssignedCutover>) -> Self {
         Self {
             process,
             assigned,

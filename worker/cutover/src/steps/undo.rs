@@ -22,7 +22,7 @@ use crate::{
     triggers::drop_triggers,
 };
 
-pub async fn reopen_old_side(steps: &mut Steps) -> StepResult {
+pub(super) async fn reopen_old_side(steps: &mut Steps) -> StepResult {
     steps.is_decided = true;
     if let Some(reopened) = &steps.reopened {
         return Ok(reopened.clone());
@@ -69,7 +69,7 @@ async fn reopen_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<O
     result.map(|()| skipped)
 }
 
-pub async fn restore_new_side(steps: &Steps) -> StepResult {
+pub(super) async fn restore_new_side(steps: &Steps) -> StepResult {
     let mut result = Ok(());
     let mut event = String::new();
     for server in steps.topology.servers_of(Side::New) {

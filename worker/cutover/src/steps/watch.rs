@@ -40,7 +40,7 @@ enum Extent {
 
 /// Reads the idle servers' binlogs for one period. The positions are stored only with a foreign write or a new binlog
 /// file, so a successor reads at most one file again.
-pub async fn watch(steps: &Steps) -> Result<Option<CutoverStep>, Failure> {
+pub(super) async fn watch(steps: &Steps) -> Result<Option<CutoverStep>, Failure> {
     if steps.plan.idle.values().any(|idle| idle.is_abandoned) {
         wait_for_return(steps).await;
         return Ok(None);
@@ -52,7 +52,7 @@ pub async fn watch(steps: &Steps) -> Result<Option<CutoverStep>, Failure> {
 }
 
 /// Reads the rest of the idle servers' binlogs, because nobody does so after `--finish`.
-pub async fn check_once_more(steps: &Steps) -> CutoverStep {
+pub(super) async fn check_once_more(steps: &Steps) -> CutoverStep {
     // The idle side may have been shut down already.
     let mut step = match check_servers(steps, Extent::ToTheEnd).await {
         Ok(step) => step.unwrap_or_default(),
@@ -114,7 +114,10 @@ async fn check_servers(steps: &Steps, extent: Extent) -> Result<Option<CutoverSt
     Ok(Some(CutoverStep { plan: Some(plan.to_json()), foreign_writes, ..CutoverStep::default() }))
 }
 
-pub fn report_write(server: &Server, ForeignWrite { position, tables }: ForeignWrite) -> pb::ForeignWrite {
+pub(super) fn report_write(
+    server: &Server,
+    ForeignWrite { position, tables }: ForeignWrite,
+) -> pb::ForeignWrite {
     warn!(%server, position = %position.to_wire(), ?tables, "the idle side has a write that did not come from replication");
     pb::ForeignWrite {
         found_at_ms: now_ms(),

@@ -70,7 +70,7 @@ pub async fn list_stored_objects(
 }
 
 /// Builds a query that returns `trigger db.name` if the table has a trigger, or `view db.name` if it is a view.
-pub fn trigger_or_view_sql(name: &TableName) -> String {
+pub(crate) fn trigger_or_view_sql(name: &TableName) -> String {
     let schema = quote_string(&name.schema);
     let table = quote_string(&name.table);
     format!(
@@ -82,7 +82,7 @@ pub fn trigger_or_view_sql(name: &TableName) -> String {
 }
 
 /// Builds a query that returns `function db.name` if any database but `sys` has a stored function with this name.
-pub fn stored_function_sql(name: &str) -> String {
+pub(crate) fn stored_function_sql(name: &str) -> String {
     format!(
         "SELECT CONCAT('function ', ROUTINE_SCHEMA, '.', ROUTINE_NAME) FROM information_schema.ROUTINES \
          WHERE ROUTINE_TYPE = 'FUNCTION' AND ROUTINE_NAME = {} AND ROUTINE_SCHEMA <> 'sys' LIMIT 1",

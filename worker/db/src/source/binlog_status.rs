@@ -80,7 +80,7 @@ pub enum FileEnd {
 
 /// Returns how each file ends, from the position `from` up to the file `next_file`. The result is empty if the server has
 /// purged that position.
-pub async fn read_file_ends(
+pub(super) async fn read_file_ends(
     conn: &mut Conn,
     from: &BinlogPosition,
     next_file: &str,

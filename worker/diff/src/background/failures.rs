@@ -14,22 +14,22 @@ const FAILURES_BEFORE_FINDING: u32 = 3;
 const KEEPS_FAILING: &str = "background_verification";
 
 /// Counts the failures since the last progress. A pass can take days, so its end would come too late to reset the count.
-pub struct FailureCount {
+pub(super) struct FailureCount {
     status: Arc<SubtaskStatus>,
     in_a_row: AtomicU32,
 }
 
 impl FailureCount {
-    pub fn new(status: Arc<SubtaskStatus>) -> Self {
+    pub(super) fn new(status: Arc<SubtaskStatus>) -> Self {
         Self { status, in_a_row: AtomicU32::new(0) }
     }
 
-    pub fn record_progress(&self) {
+    pub(super) fn record_progress(&self) {
         self.in_a_row.store(0, Ordering::Relaxed);
         self.status.set_findings(KEEPS_FAILING, &[]);
     }
 
-    pub fn record_failure(&self, failure: &Failure) {
+    pub(super) fn record_failure(&self, failure: &Failure) {
         let in_a_row = self.in_a_row.fetch_add(1, Ordering::Relaxed) + 1;
         if in_a_row >= FAILURES_BEFORE_FINDING {
             self.report(failure);
@@ -37,7 +37,7 @@ impl FailureCount {
     }
 
     /// Raises the finding at once.
-    pub fn report(&self, failure: &Failure) {
+    pub(super) fn report(&self, failure: &Failure) {
         let finding = Failure::new(Code::DiffFailed, "the background verification keeps failing")
             .cause(failure.message_with_cause())
             .workaround("Fix the reported cause. The verification resumes by itself.");

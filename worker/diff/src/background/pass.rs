@@ -36,7 +36,7 @@ const MAX_BATCH_TABLES: usize = 20;
 const MAX_BATCH_ROWS: u64 = 2_000;
 
 /// One uninterrupted part of a pass.
-pub struct Pass {
+pub(super) struct Pass {
     diff: Arc<DiffContext>,
     pacer: Arc<Pacer>,
     failures: Arc<FailureCount>,
@@ -45,7 +45,7 @@ pub struct Pass {
 }
 
 impl Pass {
-    pub fn new(
+    pub(super) fn new(
         context: &SubtaskContext,
         source_files: &BTreeMap<String, String>,
         pacer: Arc<Pacer>,
@@ -60,7 +60,7 @@ impl Pass {
     }
 
     /// Begins or resumes a pass, and returns when it has ended. After a cancellation, call [`Self::save`].
-    pub async fn run(&mut self) -> Result<(), Failure> {
+    pub(super) async fn run(&mut self) -> Result<(), Failure> {
         let diff = Arc::clone(&self.diff);
         tokio::select! {
             compared = Box::pin(self.compare_due_tables()) => compared?,
@@ -163,7 +163,7 @@ impl Pass {
     }
 
     /// Stores the results of the batch so far, and the progress within its unfinished table.
-    pub async fn save(&self) -> Result<(), Failure> {
+    pub(super) async fn save(&self) -> Result<(), Failure> {
         let context = self.context();
         let mut results = Vec::new();
         let mut partial = None;

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// A query for the rows of one table.
-pub struct Scan {
+pub(super) struct Scan {
     pub items: String,
     /// The rest of the query after `FROM`.
     pub from: String,
@@ -16,7 +16,7 @@ pub struct Scan {
 }
 
 impl Scan {
-    pub fn to_sql(&self) -> String {
+    pub(super) fn to_sql(&self) -> String {
         format!("SELECT {} FROM {}", self.items, self.from)
     }
 }
@@ -31,7 +31,7 @@ struct OpenScan {
 
 /// Works like [`Session::stream`], but repeats the scans that the server has truncated. The rows of different scans can
 /// arrive in any order. Returns `None` if rows of a truncated scan have been passed on, which the caller must discard.
-pub async fn stream_confirmed(
+pub(super) async fn stream_confirmed(
     session: &mut Session<'_>,
     scans: &[Scan],
     throttle: Option<&Throttle>,
@@ -92,7 +92,7 @@ pub async fn stream_confirmed(
 }
 
 /// Returns the reason why a table is not compared if none of the attempts to read it was complete.
-pub fn truncated_scans_error() -> Interruption {
+pub(super) fn truncated_scans_error() -> Interruption {
     Interruption::Rejected(format!(
         "a server has truncated a scan of the table {MAX_SCAN_ATTEMPTS} times in a row (MySQL Bug #33384537, fixed in \
          5.7.37 and 8.0.28)"

@@ -7,7 +7,7 @@ use crate::{findings::RowDigests, session::Values};
 
 impl RowDigests {
     /// Adds the key of a differing row and its wrong values. The application may keep changing its other columns.
-    pub fn add(&mut self, comparison: &TableComparison, difference: &Difference<'_>) {
+    pub(crate) fn add(&mut self, comparison: &TableComparison, difference: &Difference<'_>) {
         let mut columns = comparison.key_columns().to_vec();
         if columns.is_empty() {
             columns.extend(0..comparison.column_names().len());

@@ -41,7 +41,7 @@ const MAX_FENCE_ATTEMPTS: u32 = 3;
 const MAX_HELD_READ_TIME: Duration = Duration::from_secs(1);
 
 /// Inspects the rows of a chunk's suspect buckets.
-pub async fn inspect(
+pub(super) async fn inspect(
     comparison: Comparison<'_>,
     chunk: &Chunk,
     buckets: Buckets,
@@ -62,7 +62,7 @@ pub async fn inspect(
 
 /// Repairs rows that block each other in a unique key, as after a swap of two values. They are deleted and inserted
 /// again in one transaction.
-pub async fn repair_together(
+pub(crate) async fn repair_together(
     comparison: Comparison<'_>,
     collisions: Collisions,
     findings: &mut Findings,

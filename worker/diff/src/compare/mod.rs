@@ -3,7 +3,7 @@ mod confirmed_scans;
 mod digests;
 mod inspect;
 mod read;
-pub mod repair;
+pub(crate) mod repair;
 mod samples;
 mod split;
 mod spool;
@@ -12,7 +12,7 @@ mod suspects;
 mod verdict;
 
 use self::{inspect::inspect, survey::survey};
-pub use self::{
+pub(crate) use self::{
     inspect::repair_together,
     split::split_off_chunk,
     survey::survey_small_tables,
@@ -30,7 +30,7 @@ const OVERSIZE_FACTOR: u64 = 4;
 
 /// The comparison of one table in one pass.
 #[derive(Clone, Copy)]
-pub struct Comparison<'a> {
+pub(crate) struct Comparison<'a> {
     pub diff: &'a DiffContext,
     pub plan: &'a TablePlan,
     pub action: Action,
@@ -38,7 +38,7 @@ pub struct Comparison<'a> {
 
 /// The action for a confirmed difference, in addition to reporting it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     None,
     Repair,
     WriteScript,
@@ -46,7 +46,7 @@ pub enum Action {
 
 impl Comparison<'_> {
     /// Compares a chunk, and adds the results to `findings`. After an error, only the number of repaired rows is valid.
-    pub async fn compare_chunk(self, chunk: &Chunk, findings: &mut Findings) -> TableResult<()> {
+    pub(crate) async fn compare_chunk(self, chunk: &Chunk, findings: &mut Findings) -> TableResult<()> {
         let surveyed = survey(self, chunk).await?;
         let (side, rows) = surveyed.largest_side;
         match chunk {

@@ -23,7 +23,7 @@ const DDL_PROBE_INTERVAL: Duration = Duration::from_millis(750);
 const MAX_LOOKUP_KEYS: usize = 200;
 
 /// Receives the rows of a chunk.
-pub trait RowSink: Send {
+pub(super) trait RowSink: Send {
     /// Whether the sink inspects rows. It then gets the rows that the load excludes too, and each row ends with the
     /// values that a repair needs and with its filter flags.
     const INSPECTS: bool;
@@ -36,7 +36,7 @@ pub trait RowSink: Send {
 }
 
 /// Passes the rows of a chunk to a new sink, and returns that sink and the size of the source rows.
-pub async fn read_chunk<S: RowSink>(
+pub(super) async fn read_chunk<S: RowSink>(
     comparison: Comparison<'_>,
     sessions: &mut Sessions<'_>,
     chunk: &Chunk,
@@ -57,7 +57,7 @@ pub async fn read_chunk<S: RowSink>(
 
 /// Returns the identities of those `target_rows` whose key a source table has now. Unlike a scan, a lookup cannot miss a
 /// row because the server has ended a result too early.
-pub async fn find_on_sources(
+pub(super) async fn find_on_sources(
     comparison: Comparison<'_>,
     chunk: &Chunk,
     target_rows: &[&RowValues],
@@ -79,7 +79,7 @@ pub async fn find_on_sources(
 
 /// Runs `reading`, and abandons it as soon as DDL waits for one of the chunk's tables. The application's queries would
 /// queue behind that statement. Also abandons a long read whose snapshot keeps the source from purging its history.
-pub async fn unless_blocking_ddl<T>(
+pub(super) async fn unless_blocking_ddl<T>(
     comparison: Comparison<'_>,
     chunk: &Chunk,
     reading: impl Future<Output = TableResult<T>>,

@@ -11,7 +11,11 @@ const MAX_VALUE_BYTES: usize = 160;
 const CONTEXT_BYTES: usize = 40;
 
 /// Counts a difference in `report`, and adds it to the samples if there is room.
-pub fn report_difference(report: &mut DiffTable, comparison: &TableComparison, difference: &Difference<'_>) {
+pub(super) fn report_difference(
+    report: &mut DiffTable,
+    comparison: &TableComparison,
+    difference: &Difference<'_>,
+) {
     let (kind, counter, source, target, differing) = match &difference.kind {
         DifferenceKind::Missing { source, .. } => {
             (DiffRowKind::DiffRowMissing, &mut report.missing, Some(*source), None, &[][..])

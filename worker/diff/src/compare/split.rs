@@ -20,7 +20,7 @@ const MAX_LOOKUP_ROWS: u64 = 2_000;
 const MAX_DENSE_SPAN: u64 = 3;
 
 /// Returns the intended number of rows in a chunk of this kind.
-pub fn chunk_rows(comparison: Comparison<'_>, chunk: &Chunk) -> u64 {
+pub(super) fn chunk_rows(comparison: Comparison<'_>, chunk: &Chunk) -> u64 {
     let Comparison { diff, plan, .. } = comparison;
     let maximum = if matches!(chunk, Chunk::Lookup { .. }) { MAX_LOOKUP_ROWS } else { MAX_RANGE_ROWS };
     let mut rows = (CHUNK_BYTES / plan.row_bytes()).min(maximum);
@@ -43,7 +43,7 @@ pub fn chunk_rows(comparison: Comparison<'_>, chunk: &Chunk) -> u64 {
 
 /// Returns the first chunk of `remaining`, and the rest if there is any. The last chunk keeps the upper bound of
 /// `remaining`, so that no key is left out.
-pub async fn split_off_chunk(
+pub(crate) async fn split_off_chunk(
     comparison: Comparison<'_>,
     remaining: Chunk,
 ) -> TableResult<(Chunk, Option<Chunk>)> {

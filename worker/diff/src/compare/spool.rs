@@ -30,7 +30,7 @@ struct Partition {
 }
 
 /// The selected rows of all sides. If they exceed the limit, the last partitions are left to the next read.
-pub struct SuspectSpool<'a> {
+pub(super) struct SuspectSpool<'a> {
     selection: Selection<'a>,
     partitions: Vec<Partition>,
     free_bytes: i64,
@@ -40,7 +40,7 @@ pub struct SuspectSpool<'a> {
 
 impl<'a> SuspectSpool<'a> {
     /// Creates a spool whose unnamed files in `directory` take about `max_bytes`, or one partition if that is larger.
-    pub fn new(selection: Selection<'a>, directory: &Path, max_bytes: u64) -> Self {
+    pub(super) fn new(selection: Selection<'a>, directory: &Path, max_bytes: u64) -> Self {
         let partition = |_| Partition {
             file: BufWriter::new(SpooledTempFile::new_in(PARTITION_MEMORY_BYTES, directory)),
             rows: 0,
@@ -55,12 +55,12 @@ impl<'a> SuspectSpool<'a> {
     }
 
     /// Returns whether the spool has the selected rows with this identity.
-    pub fn covers(&self, identity: u128) -> bool {
+    pub(super) fn covers(&self, identity: u128) -> bool {
         partition_of(identity) < self.partitions.len()
     }
 
     /// Returns the rows from the identity `from` on, as far as the spool has them and they fit into memory.
-    pub fn load(&mut self, from: u128) -> io::Result<Suspects> {
+    pub(super) fn load(&mut self, from: u128) -> io::Result<Suspects> {
         if let Some(error) = self.error.take() {
             return Err(error);
         }

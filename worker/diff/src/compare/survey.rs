@@ -33,7 +33,7 @@ const SMALL_TABLE_ROWS: u64 = 5_000;
 const MAX_CHECKSUM_BYTES: u64 = 8 * CHUNK_BYTES;
 
 /// The result of a survey.
-pub struct Survey {
+pub(super) struct Survey {
     /// The buckets with rows that may differ, or `None` if the chunk is equal.
     pub suspects: Option<Buckets>,
     /// The number of rows on this subtask's source.
@@ -112,7 +112,7 @@ fn signed(side: Side, value: u128) -> u128 {
 }
 
 /// Surveys a chunk, after waiting for the throttle.
-pub async fn survey(comparison: Comparison<'_>, chunk: &Chunk) -> TableResult<Survey> {
+pub(super) async fn survey(comparison: Comparison<'_>, chunk: &Chunk) -> TableResult<Survey> {
     let Comparison { diff, plan, .. } = comparison;
     diff.wait_for_turn().await;
     let mut sessions = diff.servers.sessions(&plan.sources(chunk)).await?;
@@ -279,7 +279,10 @@ async fn compare_checksums(
 
 /// Surveys those tables that are small and simple with one round trip to each server. Returns the number of rows of
 /// each table that is thereby shown to be equal.
-pub async fn survey_small_tables(diff: &DiffContext, plans: &[&TablePlan]) -> TableResult<Vec<Option<u64>>> {
+pub(crate) async fn survey_small_tables(
+    diff: &DiffContext,
+    plans: &[&TablePlan],
+) -> TableResult<Vec<Option<u64>>> {
     let servers = &diff.servers;
     let mut equal = vec![None; plans.len()];
     let (limit, _) = servers.throttle.limit_and_delay();

@@ -15,23 +15,23 @@ const ROW_OVERHEAD_BYTES: usize = 160;
 const VALUE_OVERHEAD_BYTES: usize = 48;
 
 /// Divides rows into buckets by their identity, and marks some buckets as suspect.
-pub struct Buckets(pub Vec<bool>);
+pub(super) struct Buckets(pub Vec<bool>);
 
 impl Buckets {
     /// Creates enough buckets that each has only a few of the chunk's rows. None is suspect.
-    pub fn for_chunk(chunk: &Chunk) -> Self {
+    pub(super) fn for_chunk(chunk: &Chunk) -> Self {
         Self(vec![false; if chunk.is_bounded() { 1 << 10 } else { 1 << 16 }])
     }
 
     /// Returns the bucket of a row.
-    pub fn index(&self, identity: u128) -> usize {
+    pub(super) fn index(&self, identity: u128) -> usize {
         identity as usize & (self.0.len() - 1)
     }
 }
 
 /// The rows to collect.
 #[derive(Clone, Copy)]
-pub enum Selection<'a> {
+pub(super) enum Selection<'a> {
     /// The rows in suspect buckets whose identity is at least `from`.
     Buckets {
         buckets: &'a Buckets,
@@ -42,7 +42,7 @@ pub enum Selection<'a> {
 
 impl Selection<'_> {
     /// Returns whether rows with this identity are selected.
-    pub fn contains(self, identity: u128) -> bool {
+    pub(super) fn contains(self, identity: u128) -> bool {
         match self {
             Self::Buckets { buckets, from } => identity >= from && buckets.0[buckets.index(identity)],
             Self::Identities(identities) => identities.contains(&identity),
@@ -51,7 +51,7 @@ impl Selection<'_> {
 }
 
 /// One or more identical rows of one table.
-pub struct SuspectRow {
+pub(crate) struct SuspectRow {
     pub side: Side,
     pub hash: u128,
     pub values: Values,
@@ -70,7 +70,7 @@ impl SuspectRow {
 
 /// The selected rows of all sides, by their identity.
 #[derive(Default)]
-pub struct Suspects {
+pub(super) struct Suspects {
     pub rows: BTreeMap<u128, Vec<SuspectRow>>,
     /// The lowest identity that did not fit, if any. All rows below it are complete.
     pub cutoff: Option<u128>,
@@ -79,12 +79,12 @@ pub struct Suspects {
 
 impl Suspects {
     /// Returns whether so little memory is used that another partition of the spool is likely to fit.
-    pub fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         self.cutoff.is_none() && self.bytes < MAX_BYTES / 2
     }
 
     /// Adds a row whose last value is its filter flags.
-    pub fn add(&mut self, side: Side, hash: RowHash, mut values: Values) {
+    pub(super) fn add(&mut self, side: Side, hash: RowHash, mut values: Values) {
         if self.cutoff.is_some_and(|cutoff| hash.identity >= cutoff) {
             return;
         }

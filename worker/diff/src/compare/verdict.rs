@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// How a row differs.
-pub enum DifferenceKind<'a> {
+pub(crate) enum DifferenceKind<'a> {
     Missing {
         shard: usize,
         source: &'a SuspectRow,
@@ -26,7 +26,7 @@ pub enum DifferenceKind<'a> {
 }
 
 /// One or more identical differences.
-pub struct Difference<'a> {
+pub(crate) struct Difference<'a> {
     pub kind: DifferenceKind<'a>,
     pub count: u64,
     /// Whether a window has changed other columns of the row.
@@ -34,14 +34,14 @@ pub struct Difference<'a> {
 }
 
 /// The confirmed differences among the rows of one identity.
-pub struct ConfirmedRows<'a> {
+pub(crate) struct ConfirmedRows<'a> {
     pub identity: u128,
     pub differences: Vec<Difference<'a>>,
 }
 
 /// Why a difference cannot be confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Doubt {
+pub(super) enum Doubt {
     /// The task is applying a change of the row. A later pair can decide.
     InTransit,
     /// The source has changed the row, and the task is not applying the change.
@@ -52,7 +52,7 @@ pub enum Doubt {
 }
 
 /// The facts about a pair of snapshots that can explain a difference.
-pub struct Evidence<'a> {
+pub(super) struct Evidence<'a> {
     pub unsettled: &'a Unsettled,
     /// Whether the target has applied any change of the windows.
     pub is_partly_applied: bool,
@@ -74,7 +74,7 @@ struct TargetRows<'a> {
 }
 
 /// Returns the differences among rows with one identity that this subtask reports in this chunk.
-pub fn find_differences<'a>(
+pub(super) fn find_differences<'a>(
     comparison: Comparison<'_>,
     chunk: &Chunk,
     rows: &'a [SuspectRow],
@@ -140,7 +140,7 @@ pub fn find_differences<'a>(
 
 /// Checks the `differences` among `rows` against the windows and the filters, and removes the columns that a window
 /// has changed.
-pub fn confirm(
+pub(super) fn confirm(
     comparison: Comparison<'_>,
     evidence: &Evidence<'_>,
     rows: &[SuspectRow],

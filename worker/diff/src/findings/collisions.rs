@@ -13,25 +13,25 @@ const MAX_COLLISIONS: usize = 2_000;
 
 /// The keys of source rows, by their identities.
 #[derive(Default)]
-pub struct Collisions(HashMap<u128, (Side, Values)>);
+pub(crate) struct Collisions(HashMap<u128, (Side, Values)>);
 
 impl Collisions {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Adds a row that was read from `side`, unless the list is full.
-    pub fn add(&mut self, plan: &TablePlan, identity: u128, side: Side, row: &Values) {
+    pub(crate) fn add(&mut self, plan: &TablePlan, identity: u128, side: Side, row: &Values) {
         self.append(Self(HashMap::from([(identity, (side, plan.key_of(row)))])));
     }
 
     /// Adds as many rows of `other` as fit.
-    pub fn append(&mut self, other: Self) {
+    pub(crate) fn append(&mut self, other: Self) {
         self.0.extend(other.0.into_iter().take(MAX_COLLISIONS - self.0.len()));
     }
 
     /// Returns a chunk that contains the rows, and their identities.
-    pub fn into_chunk(self, plan: &TablePlan) -> (Chunk, HashSet<u128>) {
+    pub(crate) fn into_chunk(self, plan: &TablePlan) -> (Chunk, HashSet<u128>) {
         let mut keys: HashMap<Side, Vec<_>> = HashMap::new();
         for (side, key) in self.0.values() {
             keys.entry(*side).or_default().push(key.as_slice());

@@ -4,14 +4,14 @@ mod collisions;
 use dm_proto::pb::DiffTable;
 use prost::Message;
 
-pub use self::collisions::Collisions;
+pub(crate) use self::collisions::Collisions;
 
 /// The number of differing rows that are shown for a table.
-pub const MAX_SAMPLES: usize = 10;
+pub(crate) const MAX_SAMPLES: usize = 10;
 
 /// The results of one chunk.
 #[derive(Default)]
-pub struct Findings {
+pub(crate) struct Findings {
     /// The counts, the samples and the reason. The other fields are unused.
     pub report: DiffTable,
     pub digests: RowDigests,
@@ -25,7 +25,7 @@ pub struct Findings {
 
 /// The sum of the hashes for each kind of difference. It is stored, so its tags must never change.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub struct RowDigests {
+pub(crate) struct RowDigests {
     #[prost(fixed64, tag = "1")]
     pub missing: u64,
     #[prost(fixed64, tag = "2")]
@@ -35,7 +35,7 @@ pub struct RowDigests {
 }
 
 impl RowDigests {
-    pub fn merge(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         self.missing = self.missing.wrapping_add(other.missing);
         self.extra = self.extra.wrapping_add(other.extra);
         self.changed = self.changed.wrapping_add(other.changed);

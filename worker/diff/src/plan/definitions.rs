@@ -26,14 +26,14 @@ use crate::{
 
 /// The output of `SHOW CREATE TABLE` for the tables of a [`TableGroup`]. `None` means a missing table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Definitions {
+pub(crate) struct Definitions {
     pub shards: Vec<Option<String>>,
     pub target: Option<String>,
 }
 
 impl Definitions {
     /// Reads the definitions of several groups, with one round trip to each server.
-    pub async fn read(servers: &Servers, groups: &[TableGroup]) -> TableResult<Vec<Self>> {
+    pub(crate) async fn read(servers: &Servers, groups: &[TableGroup]) -> TableResult<Vec<Self>> {
         let mut reading = Vec::new();
         for (index, source) in servers.sources.iter().enumerate() {
             let shards = groups.iter().flat_map(|group| &group.shards).filter(|shard| shard.source == index);
@@ -51,14 +51,14 @@ impl Definitions {
     }
 
     /// Fails with [`Interruption::Ddl`] unless these are still the definitions of `group`.
-    pub async fn verify(&self, servers: &Servers, group: &TableGroup) -> TableResult<()> {
+    pub(crate) async fn verify(&self, servers: &Servers, group: &TableGroup) -> TableResult<()> {
         let current = Self::read(servers, std::slice::from_ref(group)).await?;
         if current.first() == Some(self) { Ok(()) } else { Err(Interruption::Ddl) }
     }
 }
 
 /// Returns the definitions of those tables that exist, without their AUTO_INCREMENT counters.
-pub async fn show_create(
+pub(crate) async fn show_create(
     server: &Server,
     tables: Vec<&TableName>,
 ) -> TableResult<HashMap<TableName, String>> {
@@ -78,7 +78,7 @@ pub async fn show_create(
 }
 
 /// Parses the definition of the table `name`.
-pub fn parse(create: &str, name: &TableName) -> TableResult<TableModel> {
+pub(crate) fn parse(create: &str, name: &TableName) -> TableResult<TableModel> {
     match TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default()) {
         Ok(model) => Ok(TableModel { name: name.clone(), ..model }),
         Err(error) => {
@@ -88,12 +88,16 @@ pub fn parse(create: &str, name: &TableName) -> TableResult<TableModel> {
 }
 
 /// Parses the definition of a table on the target, and adds what the target's profile implies.
-pub fn parse_on_target(servers: &Servers, create: &str, name: &TableName) -> TableResult<TableModel> {
+pub(crate) fn parse_on_target(servers: &Servers, create: &str, name: &TableName) -> TableResult<TableModel> {
     Ok(TargetCatalog::new(&servers.context).with_server_defaults(parse(create, name)?))
 }
 
 /// Restores the ENUM and SET members that a source has printed with `?`.
-pub async fn with_exact_members(server: &Server, name: &TableName, printed: &str) -> TableResult<String> {
+pub(crate) async fn with_exact_members(
+    server: &Server,
+    name: &TableName,
+    printed: &str,
+) -> TableResult<String> {
     if !printed.contains('?') {
         return Ok(printed.to_owned());
     }
@@ -104,7 +108,7 @@ pub async fn with_exact_members(server: &Server, name: &TableName, printed: &str
 }
 
 /// Compares the target's definition with the one that the load would create for each of this subtask's shards.
-pub fn compare_with_target(
+pub(crate) fn compare_with_target(
     servers: &Servers,
     group: &TableGroup,
     printed: &Definitions,

@@ -16,16 +16,16 @@ use super::TableGroup;
 use crate::servers::Servers;
 
 /// The load excludes this source row. It is on the target only if it was changed or inserted later.
-pub const EXCLUDED: u8 = 1;
+pub(crate) const EXCLUDED: u8 = 1;
 /// The INSERT of this source row may have been skipped.
-pub const INSERT_SKIPPED: u8 = 2;
+pub(crate) const INSERT_SKIPPED: u8 = 2;
 /// An UPDATE of this row may have been skipped.
-pub const UPDATE_SKIPPED: u8 = 4;
+pub(crate) const UPDATE_SKIPPED: u8 = 4;
 /// The DELETE of this target row may have been skipped.
-pub const DELETE_SKIPPED: u8 = 8;
+pub(crate) const DELETE_SKIPPED: u8 = 8;
 
 /// The filters of one table, as SQL.
-pub struct RowFilters {
+pub(crate) struct RowFilters {
     /// For each shard, the conditions that the load's rows meet.
     load_conditions: Vec<Vec<String>>,
     shard_flags: Vec<String>,
@@ -33,7 +33,11 @@ pub struct RowFilters {
 }
 
 impl RowFilters {
-    pub fn new(servers: &Servers, group: &TableGroup, shards: &[ShardDefinition]) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        servers: &Servers,
+        group: &TableGroup,
+        shards: &[ShardDefinition],
+    ) -> Result<Self, Failure> {
         let mut load_conditions = Vec::new();
         let mut shard_flags = Vec::new();
         let mut on_target = BTreeSet::new();
@@ -81,7 +85,7 @@ impl RowFilters {
     }
 
     /// Keeps the conditions from adding scans to a query, on the sources where one scan can truncate the next.
-    pub async fn avoid_truncated_scans(
+    pub(crate) async fn avoid_truncated_scans(
         &mut self,
         servers: &Servers,
         group: &TableGroup,
@@ -96,7 +100,7 @@ impl RowFilters {
     }
 
     /// Returns the conditions that select the rows which must be on the target.
-    pub fn required_rows(&self, side: Side) -> &[String] {
+    pub(crate) fn required_rows(&self, side: Side) -> &[String] {
         match side {
             Side::Shard(shard) => &self.load_conditions[shard],
             Side::Target => &[],
@@ -104,7 +108,7 @@ impl RowFilters {
     }
 
     /// Returns the SQL expression for the flags of a row.
-    pub fn flags(&self, side: Side) -> &str {
+    pub(crate) fn flags(&self, side: Side) -> &str {
         match side {
             Side::Shard(shard) => &self.shard_flags[shard],
             Side::Target => &self.target_flags,

@@ -18,7 +18,7 @@ use crate::servers::{Servers, Source};
 
 /// A source table.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Shard {
+pub(crate) struct Shard {
     /// The index in [`Servers::sources`].
     pub source: usize,
     pub name: TableName,
@@ -26,7 +26,7 @@ pub struct Shard {
 
 /// A target table and its source tables, on all sources of the task.
 #[derive(Debug, Clone)]
-pub struct TableGroup {
+pub(crate) struct TableGroup {
     pub target: TableName,
     /// The source tables, sorted.
     pub shards: Vec<Shard>,
@@ -41,7 +41,7 @@ pub struct TableGroup {
 
 impl TableGroup {
     /// Creates a group without shards.
-    pub fn empty(target: TableName) -> Self {
+    pub(crate) fn empty(target: TableName) -> Self {
         Self {
             target,
             shards: Vec::new(),
@@ -53,7 +53,7 @@ impl TableGroup {
     }
 
     /// Returns whether `--tables` selects the table by its name on the target or on any source.
-    pub fn is_selected(&self, selection: &[String]) -> bool {
+    pub(crate) fn is_selected(&self, selection: &[String]) -> bool {
         let is_named = |name: &TableName| selects_table(selection, &name.schema, &name.table);
         selection.is_empty()
             || is_named(&self.target)
@@ -61,7 +61,7 @@ impl TableGroup {
     }
 
     /// Returns the group with the shards that exist now, which may be none.
-    pub async fn refreshed(&self, servers: &Servers) -> Result<Self, Failure> {
+    pub(crate) async fn refreshed(&self, servers: &Servers) -> Result<Self, Failure> {
         let has_one_origin = |source: &Source| {
             !source.rules.routes_to(&self.target)
                 && (source.config.source_id == servers.context.source_id
@@ -80,12 +80,12 @@ impl TableGroup {
 }
 
 /// Formats a name as reports show it: `database.table`.
-pub fn plain_name(name: &TableName) -> String {
+pub(crate) fn plain_name(name: &TableName) -> String {
     format!("{}.{}", name.schema, name.table)
 }
 
 /// Returns the target table into which a source table is loaded or replicated, if any.
-pub fn target_of(rules: &Rules, source: &TableName) -> Result<Option<TableName>, Failure> {
+pub(crate) fn target_of(rules: &Rules, source: &TableName) -> Result<Option<TableName>, Failure> {
     match rules.target_of(source)? {
         Some(target) => Ok(Some(target)),
         None => rules.load_target_of(source),
@@ -104,7 +104,7 @@ fn stopped_source_reason(task: &str, source: &str) -> String {
 
 /// Lists the target tables that this subtask's source writes. Estimates, which are slow to read, are 0 unless
 /// `with_sizes` is set.
-pub async fn list_groups(servers: &Servers, with_sizes: bool) -> Result<Vec<TableGroup>, Failure> {
+pub(crate) async fn list_groups(servers: &Servers, with_sizes: bool) -> Result<Vec<TableGroup>, Failure> {
     let key = |name: &TableName| {
         if servers.context.profile.folds_names { name.quoted().to_lowercase() } else { name.quoted() }
     };
@@ -205,7 +205,7 @@ async fn list_migrated_tables(
 }
 
 /// Returns a finding if the task selects tables that the source's account cannot see, so that the list lacks them.
-pub async fn hidden_tables(source: &Source) -> Result<Option<Failure>, Failure> {
+pub(crate) async fn hidden_tables(source: &Source) -> Result<Option<Failure>, Failure> {
     if is_ignored(&source.subtask, visibility::ITEM) {
         return Ok(None);
     }

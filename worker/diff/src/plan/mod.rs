@@ -1,7 +1,7 @@
 //! Plans the comparison of one target table with its source tables.
-pub mod definitions;
-pub mod filters;
-pub mod listing;
+pub(crate) mod definitions;
+pub(crate) mod filters;
+pub(crate) mod listing;
 mod walks;
 
 use std::sync::{
@@ -18,7 +18,7 @@ use dm_schema::{
 use dm_worker_scan::TruncationRisk;
 
 use self::filters::RowFilters;
-pub use self::{definitions::Definitions, listing::TableGroup, walks::Chunk};
+pub(crate) use self::{definitions::Definitions, listing::TableGroup, walks::Chunk};
 use super::{
     error::{Interruption, TableResult},
     servers::Servers,
@@ -26,7 +26,7 @@ use super::{
 };
 
 /// How the rows of one table are read, compared and repaired. A plan is valid until a definition changes.
-pub struct TablePlan {
+pub(crate) struct TablePlan {
     pub group: TableGroup,
     pub definitions: Definitions,
     pub definition_report: DefinitionReport,
@@ -46,7 +46,7 @@ pub struct TablePlan {
 
 impl TablePlan {
     /// Plans the comparison of a table that exists on all its servers.
-    pub async fn new(
+    pub(crate) async fn new(
         servers: &Servers,
         diff: &DesiredDiff,
         group: TableGroup,
@@ -105,7 +105,7 @@ impl TablePlan {
     }
 
     /// Returns the name of the table on one side.
-    pub fn table(&self, side: Side) -> &TableName {
+    pub(crate) fn table(&self, side: Side) -> &TableName {
         match side {
             Side::Shard(shard) => &self.group.shards[shard].name,
             Side::Target => &self.group.target,
@@ -113,7 +113,7 @@ impl TablePlan {
     }
 
     /// Returns the index of a shard's source, or `None` for the target.
-    pub fn source_of(&self, side: Side) -> Option<usize> {
+    pub(crate) fn source_of(&self, side: Side) -> Option<usize> {
         match side {
             Side::Shard(shard) => Some(self.group.shards[shard].source),
             Side::Target => None,
@@ -121,7 +121,7 @@ impl TablePlan {
     }
 
     /// Returns the tables from which a chunk is read, with the target last.
-    pub fn sides(&self, chunk: &Chunk) -> Vec<Side> {
+    pub(crate) fn sides(&self, chunk: &Chunk) -> Vec<Side> {
         match chunk {
             Chunk::Lookup { side: shard @ Side::Shard(_), all_shards: false, .. } => {
                 vec![*shard, Side::Target]
@@ -131,7 +131,7 @@ impl TablePlan {
     }
 
     /// Returns the indexes of the sources from which a chunk is read.
-    pub fn sources(&self, chunk: &Chunk) -> Vec<usize> {
+    pub(crate) fn sources(&self, chunk: &Chunk) -> Vec<usize> {
         let mut sources: Vec<usize> =
             self.sides(chunk).into_iter().filter_map(|side| self.source_of(side)).collect();
         sources.dedup();
@@ -139,7 +139,7 @@ impl TablePlan {
     }
 
     /// Returns a copy of a row that has only the values of the key.
-    pub fn key_of(&self, row: &Values) -> Values {
+    pub(crate) fn key_of(&self, row: &Values) -> Values {
         let mut key = vec![None; row.len()];
         for &column in self.comparison.key_columns() {
             key[column].clone_from(&row[column]);
@@ -148,12 +148,12 @@ impl TablePlan {
     }
 
     /// Builds the query for `items` of the rows on one side that meet all `conditions`.
-    pub fn select(&self, side: Side, items: &str, conditions: &[String]) -> String {
+    pub(crate) fn select(&self, side: Side, items: &str, conditions: &[String]) -> String {
         format!("SELECT {items} FROM {}", self.table_and_conditions(side, conditions))
     }
 
     /// Returns what follows `FROM` in [`Self::select`].
-    pub fn table_and_conditions(&self, side: Side, conditions: &[String]) -> String {
+    pub(crate) fn table_and_conditions(&self, side: Side, conditions: &[String]) -> String {
         let keyword = if conditions.is_empty() { "" } else { " WHERE " };
         format!("{}{keyword}{}", self.table(side), conditions.join(" AND "))
     }
@@ -166,7 +166,7 @@ impl TablePlan {
     }
 
     /// Returns which results of one side's table its server may have truncated.
-    pub fn truncation_risk(&self, servers: &Servers, side: Side) -> TruncationRisk {
+    pub(crate) fn truncation_risk(&self, servers: &Servers, side: Side) -> TruncationRisk {
         if !servers.server(self.source_of(side)).truncates_scans() {
             return TruncationRisk::None;
         }
@@ -175,7 +175,7 @@ impl TablePlan {
 
     /// Returns a hash of everything on which a stored cursor and the results before it depend. Other DDL need not
     /// restart the table.
-    pub fn walks_hash(&self) -> u64 {
+    pub(crate) fn walks_hash(&self) -> u64 {
         let skipped = (self.comparison.uncompared_columns(), &self.definition_report.differences);
         let mut text = format!("{:?}{:?}{skipped:?}", self.group.shards, self.walks);
         if self.group.ignores_extra_rows {
@@ -193,12 +193,12 @@ impl TablePlan {
     }
 
     /// Returns the average size of a row in bytes, which is at least 1.
-    pub fn row_bytes(&self) -> u64 {
+    pub(crate) fn row_bytes(&self) -> u64 {
         self.row_bytes.load(Ordering::Relaxed).max(1)
     }
 
     /// Replaces the estimated size of a row with a measured one.
-    pub fn set_row_bytes(&self, bytes: u64) {
+    pub(crate) fn set_row_bytes(&self, bytes: u64) {
         self.row_bytes.store(bytes, Ordering::Relaxed);
     }
 }

@@ -9,7 +9,7 @@ use dm_worker_scan::{KeyRange, SplitKey};
 
 /// One pass over a table's key, or one chunk of such a pass.
 #[derive(Debug, Clone)]
-pub enum Chunk {
+pub(crate) enum Chunk {
     /// All rows on all servers, for a table that has no suitable index.
     WholeTable,
     /// The same key range on all servers. The rows of `side` determine the bounds.
@@ -23,7 +23,7 @@ pub enum Chunk {
 
 impl Chunk {
     /// Returns the table that determines the bounds, and the key range.
-    pub fn range(&self) -> Option<(Side, &KeyRange)> {
+    pub(crate) fn range(&self) -> Option<(Side, &KeyRange)> {
         match self {
             Self::WholeTable | Self::Keys(_) => None,
             Self::Range { side, range } | Self::Lookup { side, range, .. } => Some((*side, range)),
@@ -31,7 +31,7 @@ impl Chunk {
     }
 
     /// Returns a chunk of the same kind with another key range.
-    pub fn with_range(&self, range: KeyRange) -> Self {
+    pub(crate) fn with_range(&self, range: KeyRange) -> Self {
         match *self {
             Self::WholeTable | Self::Keys(_) => self.clone(),
             Self::Range { side, .. } => Self::Range { side, range },
@@ -40,7 +40,7 @@ impl Chunk {
     }
 
     /// Returns the chunk for an inspection, which must notice if a row on the target belongs to another shard.
-    pub fn with_all_shards(&self) -> Self {
+    pub(crate) fn with_all_shards(&self) -> Self {
         match self.clone() {
             Self::Lookup { side, range, .. } => Self::Lookup { side, range, all_shards: true },
             other => other,
@@ -48,7 +48,7 @@ impl Chunk {
     }
 
     /// Returns the condition that selects the chunk on one side, or `None` for all rows.
-    pub fn condition(&self, side: Side) -> Option<String> {
+    pub(crate) fn condition(&self, side: Side) -> Option<String> {
         match self {
             Self::Keys(conditions) => conditions.get(&side).cloned(),
             _ => self.range().and_then(|(_, range)| range.condition()),
@@ -56,7 +56,7 @@ impl Chunk {
     }
 
     /// Returns the key range that is read on one side, unless that side is read completely or by lookups.
-    pub fn range_on(&self, side: Side) -> Option<&KeyRange> {
+    pub(crate) fn range_on(&self, side: Side) -> Option<&KeyRange> {
         match self {
             Self::Range { range, .. } => Some(range),
             Self::Lookup { side: walked, range, .. } if *walked == side => Some(range),
@@ -65,7 +65,7 @@ impl Chunk {
     }
 
     /// Returns whether the number of rows in the chunk is limited.
-    pub fn is_bounded(&self) -> bool {
+    pub(crate) fn is_bounded(&self) -> bool {
         match self {
             Self::WholeTable => false,
             Self::Keys(_) => true,
@@ -74,7 +74,7 @@ impl Chunk {
     }
 
     /// Returns whether this chunk, rather than another, reports the missing and changed rows of a shard.
-    pub fn reports_rows_of(&self, shard: usize) -> bool {
+    pub(crate) fn reports_rows_of(&self, shard: usize) -> bool {
         match self {
             Self::Lookup { side, .. } => *side == Side::Shard(shard),
             _ => true,
@@ -82,13 +82,13 @@ impl Chunk {
     }
 
     /// Returns whether the chunk serves only to find extra rows, because other chunks cover its source rows.
-    pub fn finds_only_extra_rows(&self) -> bool {
+    pub(crate) fn finds_only_extra_rows(&self) -> bool {
         matches!(self, Self::Lookup { side: Side::Target, .. })
     }
 }
 
 /// Returns the passes that cover the rows of `own_shards` and, if `finds_extra_rows` is set, all rows of the target.
-pub fn plan_walks(
+pub(super) fn plan_walks(
     comparison: &TableComparison,
     shards: &[ShardDefinition],
     target: &TableModel,

@@ -15,7 +15,7 @@ const STAGE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Observes whether waiting for the sync unit is worthwhile.
 #[derive(Default)]
-pub struct Alignment {
+pub(super) struct Alignment {
     /// Set once a wait for the sync unit has timed out.
     blocked: Mutex<Option<Blockage>>,
 }
@@ -34,7 +34,7 @@ fn applied_position(context: &SubtaskContext) -> BinlogPosition {
 
 impl Alignment {
     /// Returns whether the task is applying the binlog, or is about to.
-    pub fn is_applying(&self, context: &SubtaskContext) -> bool {
+    pub(super) fn is_applying(&self, context: &SubtaskContext) -> bool {
         let is_stalled = |blockage: &Blockage| {
             blockage.since.elapsed() > STALL_TIMEOUT && blockage.position == applied_position(context)
         };
@@ -44,7 +44,7 @@ impl Alignment {
     }
 
     /// Stops the sync unit, immediately or `after` a snapshot. Returns `None` if it does not stop in time.
-    pub async fn stop(
+    pub(super) async fn stop(
         &self,
         context: &SubtaskContext,
         hold: &Hold<'_>,

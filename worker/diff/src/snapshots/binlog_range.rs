@@ -8,7 +8,7 @@ use dm_worker_db::{failure::Failure, source::read_binlog_status};
 use crate::servers::Source;
 
 /// Opens the binlog of one of the diff's sources.
-pub async fn open_range(
+pub(super) async fn open_range(
     process: &Process,
     source: &Source,
     at: StartAt,
@@ -19,7 +19,7 @@ pub async fn open_range(
 }
 
 /// Returns the current end of a source's binlog.
-pub async fn binlog_end(source: &Source) -> Result<BinlogPosition, Failure> {
+pub(super) async fn binlog_end(source: &Source) -> Result<BinlogPosition, Failure> {
     let message = "cannot read the current binlog position of the source";
     let mut session = source.server.session().await?;
     let status = source.server.timeout().run(message, read_binlog_status(session.begin_use()?)).await?;

@@ -14,14 +14,14 @@ use crate::plan::listing::target_of;
 const MAX_RECORDED_ROWS: usize = 500_000;
 
 /// A source table's definition, and what identifies its rows in the binlog.
-pub struct TableKeys {
+pub(crate) struct TableKeys {
     pub model: TableModel,
     pub change_keys: ChangeKeys,
 }
 
 /// The changes of one source table.
 #[derive(Clone, Default)]
-pub struct TableChanges {
+pub(crate) struct TableChanges {
     /// The mask of the changed columns, by the fingerprint of the row.
     rows: HashMap<u64, u64>,
     /// Whether rows have changed that are not in `rows`.
@@ -32,7 +32,7 @@ pub struct TableChanges {
 
 impl TableChanges {
     /// Returns the mask of the changed columns of the row with this fingerprint. `None` means any row.
-    pub fn changed_columns(&self, fingerprint: Option<u64>) -> u64 {
+    pub(crate) fn changed_columns(&self, fingerprint: Option<u64>) -> u64 {
         match fingerprint {
             Some(fingerprint) if !self.has_unknown_rows => self.rows.get(&fingerprint).copied().unwrap_or(0),
             _ => !0,
@@ -42,7 +42,7 @@ impl TableChanges {
 
 /// The changes of a set of transactions.
 #[derive(Clone, Default)]
-pub struct Changes {
+pub(crate) struct Changes {
     pub tables: HashMap<TableName, TableChanges>,
     /// The target tables, in lower case, of the source tables that DDL has named.
     altered_targets: HashSet<String>,
@@ -53,17 +53,17 @@ pub struct Changes {
 
 impl Changes {
     /// Returns whether DDL has named a source table that is routed to `target`.
-    pub fn alters(&self, target: &TableName) -> bool {
+    pub(crate) fn alters(&self, target: &TableName) -> bool {
         self.altered_targets.contains(&target.quoted().to_lowercase())
     }
 
     /// Returns whether nothing has been recorded.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.tables.is_empty() && self.altered_targets.is_empty() && self.unknown.is_none()
     }
 
     /// Records the tables that a DDL statement names.
-    pub fn record_ddl(&mut self, ddl: &Statement, rules: &Rules) -> Result<(), Failure> {
+    pub(crate) fn record_ddl(&mut self, ddl: &Statement, rules: &Rules) -> Result<(), Failure> {
         for statement in &ddl.statements {
             match statement.kind {
                 DdlKind::Skip(_) | DdlKind::CreateDatabase | DdlKind::AlterDatabase => {}
@@ -83,12 +83,12 @@ impl Changes {
     }
 
     /// Records that DDL affects a target table.
-    pub fn record_altered(&mut self, target: &TableName) {
+    pub(crate) fn record_altered(&mut self, target: &TableName) {
         self.altered_targets.insert(target.quoted().to_lowercase());
     }
 
     /// Records a row event whose rows cannot be identified.
-    pub fn record_unknown_rows(&mut self, table: TableName, kind: RowsKind) {
+    pub(crate) fn record_unknown_rows(&mut self, table: TableName, kind: RowsKind) {
         let changes = self.tables.entry(table).or_default();
         self.recorded_rows -= std::mem::take(&mut changes.rows).len();
         changes.has_unknown_rows = true;
@@ -97,7 +97,7 @@ impl Changes {
 
     /// Records the rows of an event. `keys` is `None` if the table's definition is unknown. `resets_omitted` means that
     /// the columns which the event omits may have changed too.
-    pub fn record_rows(
+    pub(crate) fn record_rows(
         &mut self,
         table: TableName,
         event: &RowsEvent<'_>,

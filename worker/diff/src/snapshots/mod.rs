@@ -7,7 +7,7 @@ mod source_snapshot;
 mod unsettled;
 mod window;
 
-pub use self::{
+pub(crate) use self::{
     pair::{Pair, PairHistory, read_applied},
     unsettled::{RowChanges, Unsettled},
 };

@@ -38,7 +38,7 @@ use crate::{
 const OTHER_SOURCE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of the sources that one pair of snapshots passes on to the next.
-pub struct PairHistory {
+pub(crate) struct PairHistory {
     alignment: Alignment,
     sources: Vec<SourceHistory>,
 }
@@ -62,7 +62,7 @@ struct Backlog {
 }
 
 impl PairHistory {
-    pub fn new(servers: &Servers) -> Self {
+    pub(crate) fn new(servers: &Servers) -> Self {
         Self {
             alignment: Alignment::default(),
             sources: servers.sources.iter().map(|_| SourceHistory::default()).collect(),
@@ -78,7 +78,7 @@ struct ReadWindow {
 }
 
 /// The bounds of a pair of snapshots, which outlive the snapshots themselves.
-pub struct Pair<'a> {
+pub(crate) struct Pair<'a> {
     servers: &'a Servers,
     history: &'a PairHistory,
     bounds: BTreeMap<usize, PairBounds>,
@@ -94,7 +94,7 @@ pub struct Pair<'a> {
 impl<'a> Pair<'a> {
     /// Opens a snapshot on each of `sessions`, which must include this subtask's source. Waits while the task is
     /// catching up. A running sync unit stays held until [`Self::release`].
-    pub async fn open(
+    pub(crate) async fn open(
         servers: &'a Servers,
         history: &'a PairHistory,
         sessions: &mut Sessions<'_>,
@@ -166,12 +166,12 @@ impl<'a> Pair<'a> {
     }
 
     /// Lets the sync unit continue.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         self.hold = None;
     }
 
     /// Stops a running sync unit wherever it is, unless it is still held. The fence covers a unit that does not stop.
-    pub async fn hold_again(&mut self) {
+    pub(crate) async fn hold_again(&mut self) {
         let (context, alignment) = (&self.servers.context, &self.history.alignment);
         if self.hold.is_none() && alignment.is_applying(context) {
             let hold = context.apply_gate.hold().await;
@@ -180,13 +180,13 @@ impl<'a> Pair<'a> {
     }
 
     /// Returns [`AppliedState::row_requests`] of this subtask in the target's snapshot.
-    pub fn row_requests(&self) -> u64 {
+    pub(crate) fn row_requests(&self) -> u64 {
         self.bounds.get(&self.servers.own).map_or(0, |bounds| bounds.target.row_requests())
     }
 
     /// Reads the windows up to the current end of each binlog. Without a `plan`, only their DDL is complete. With
     /// `is_open_ended`, which must be the same in all calls, the row changes after both snapshots count too.
-    pub async fn unsettled(
+    pub(crate) async fn unsettled(
         &mut self,
         plan: Option<&TablePlan>,
         is_open_ended: bool,
@@ -364,7 +364,7 @@ fn unknown_position() -> Window {
 }
 
 /// Reads what the target has applied of this subtask's source by now.
-pub async fn read_applied(servers: &Servers) -> TableResult<AppliedState> {
+pub(crate) async fn read_applied(servers: &Servers) -> TableResult<AppliedState> {
     let queries = AppliedState::queries(&servers.sources[servers.own].meta);
     parse_applied(servers, servers.own, servers.target.session().await?.query(&queries).await?)
 }

@@ -9,7 +9,7 @@ use crate::{
     servers::Source,
     session::Session,
 };
-pub use dm_worker_scan::SourceSnapshot;
+pub(super) use dm_worker_scan::SourceSnapshot;
 
 /// On a MySQL source without GTIDs, a snapshot is opened up to this many times to find a moment at which nothing is
 /// committing.
@@ -17,7 +17,7 @@ const QUIET_MOMENT_ATTEMPTS: u32 = 5;
 
 /// Opens a snapshot on `session`. For a MySQL source whose transactions the task identifies by position, `committed`
 /// must be a result of [`wait_for_commits`].
-pub async fn open(
+pub(super) async fn open(
     session: &mut Session<'_>,
     identity: &ServerInfo,
     committed: Option<BinlogPosition>,
@@ -37,7 +37,7 @@ pub async fn open(
 }
 
 /// Reads the end of a source's binlog, waits until everything before it is visible, and returns that position.
-pub async fn wait_for_commits(
+pub(super) async fn wait_for_commits(
     process: &Process,
     source: &Source,
     session: &mut Session<'_>,
@@ -56,7 +56,7 @@ pub async fn wait_for_commits(
 }
 
 /// Returns the reason why differing rows of a source without a binlog cannot be confirmed.
-pub fn no_binlog() -> Interruption {
+pub(super) fn no_binlog() -> Interruption {
     let reason = "some rows differ, and the source has no binlog that could show whether rows have changed";
     Interruption::Incomparable(reason.to_owned())
 }

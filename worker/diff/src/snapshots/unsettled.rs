@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The window of one source.
-pub struct SourceWindow {
+pub(crate) struct SourceWindow {
     pub window: Arc<Window>,
     /// Whether the task is not applying the window, so that a later pair would not help.
     pub is_stalled: bool,
@@ -25,7 +25,7 @@ pub struct SourceWindow {
 
 /// How the windows have changed one row.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct RowChanges {
+pub(crate) struct RowChanges {
     /// The mask of the changed columns. All bits are set if the row may have been inserted or deleted.
     pub columns: u64,
     /// Whether one of the changes is in a stalled window.
@@ -34,11 +34,11 @@ pub struct RowChanges {
 
 /// The windows of all sources of a chunk, by the index of the source.
 #[derive(Default)]
-pub struct Unsettled(pub BTreeMap<usize, SourceWindow>);
+pub(crate) struct Unsettled(pub BTreeMap<usize, SourceWindow>);
 
 impl Unsettled {
     /// Fails if a window has DDL on a source table of `target`, because the two snapshots are then not comparable.
-    pub fn check_ddl(&self, target: &TableName) -> TableResult<()> {
+    pub(crate) fn check_ddl(&self, target: &TableName) -> TableResult<()> {
         match self.0.values().find(|source| source.window.changes.alters(target)) {
             None => Ok(()),
             Some(source) if !source.is_stalled => Err(Interruption::Ddl),
@@ -49,7 +49,7 @@ impl Unsettled {
     }
 
     /// Fails if a window may have DDL on a source table of `target`, also because its changes are unknown.
-    pub fn rule_out_ddl(&self, target: &TableName) -> TableResult<()> {
+    pub(crate) fn rule_out_ddl(&self, target: &TableName) -> TableResult<()> {
         self.check_ddl(target)?;
 
         for source in self.0.values() {
@@ -65,24 +65,30 @@ impl Unsettled {
     }
 
     /// Returns why the changes of a window are unknown, if they are.
-    pub fn unknown_reason(&self) -> Option<&str> {
+    pub(crate) fn unknown_reason(&self) -> Option<&str> {
         self.0.values().find_map(|source| source.window.changes.unknown.as_deref())
     }
 
     /// Returns whether the target's snapshot contains a part of any window.
-    pub fn is_partly_applied(&self) -> bool {
+    pub(crate) fn is_partly_applied(&self) -> bool {
         self.0.values().any(|source| source.window.is_partly_applied)
     }
 
     /// Returns whether a window may have changed any row of the table.
-    pub fn is_active_in(&self, plan: &TablePlan) -> bool {
+    pub(crate) fn is_active_in(&self, plan: &TablePlan) -> bool {
         (0..plan.shards.len())
             .map(|shard| self.shard_changes(plan, shard, || None))
             .any(|row| row.columns != 0)
     }
 
     /// Adds the changes of a row that was read from `side` to `changes`.
-    pub fn add_changes(&self, plan: &TablePlan, side: Side, row: &RowValues, changes: &mut RowChanges) {
+    pub(crate) fn add_changes(
+        &self,
+        plan: &TablePlan,
+        side: Side,
+        row: &RowValues,
+        changes: &mut RowChanges,
+    ) {
         let shards = match side {
             Side::Shard(shard) => shard..shard + 1,
             Side::Target => 0..plan.shards.len(),
@@ -115,7 +121,10 @@ impl Unsettled {
 }
 
 /// Returns the tables whose changes can reach one of `tables` through referential actions.
-pub async fn cascade_ancestors(source: &Source, tables: &[&TableModel]) -> Result<Vec<TableName>, Failure> {
+pub(super) async fn cascade_ancestors(
+    source: &Source,
+    tables: &[&TableModel],
+) -> Result<Vec<TableName>, Failure> {
     let parents = |child: &TableModel| -> Vec<TableName> {
         let cascading = child.foreign_keys.iter().filter(|key| key.cascades);
         cascading

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The transactions of one source that each snapshot of a pair contains.
-pub struct PairBounds {
+pub(crate) struct PairBounds {
     pub source: SourceSnapshot,
     pub target: AppliedState,
 }
@@ -37,7 +37,7 @@ pub struct PairBounds {
 impl PairBounds {
     /// Returns a position before which both snapshots contain every transaction, if that needs no binlog. `applied`
     /// is a position before which the target has every transaction.
-    pub fn known_start(&self, applied: Option<&BinlogPosition>) -> Option<BinlogPosition> {
+    pub(crate) fn known_start(&self, applied: Option<&BinlogPosition>) -> Option<BinlogPosition> {
         let bounds = &self.source.bounds;
         match (applied, &bounds.lower, self.target.executed.resume_point()) {
             (Some(applied), Some(lower), _) => Some(window_start(applied, lower)),
@@ -55,7 +55,7 @@ impl PairBounds {
     /// Returns whether the source still has everything that the target has applied. After a failover to a replica that
     /// lags, the target is the newer server, and a repair would destroy its changes. The source may lack the `tolerated`
     /// GTIDs.
-    pub async fn is_source_complete(
+    pub(crate) async fn is_source_complete(
         &self,
         source: &Source,
         tolerated: Option<GtidSet>,
@@ -88,7 +88,7 @@ impl PairBounds {
 
     /// Has the source find the first transaction that one of the snapshots may lack, for which it scans a binlog
     /// file. Returns `None` for a task without GTIDs.
-    pub async fn search_start(
+    pub(crate) async fn search_start(
         &self,
         process: &Process,
         source: &Source,
@@ -123,7 +123,7 @@ fn window_start(target: &BinlogPosition, snapshot: &BinlogPosition) -> BinlogPos
 
 /// The changes in a window, as far as the binlog has been read.
 #[derive(Clone, Default)]
-pub struct Window {
+pub(crate) struct Window {
     pub changes: Changes,
     /// Whether the target's snapshot contains any of the changes.
     pub is_partly_applied: bool,
@@ -141,25 +141,34 @@ pub struct Window {
 
 impl Window {
     /// Creates a window that is read from `start` on.
-    pub fn new(start: BinlogPosition, is_open_ended: bool, tables: Option<HashSet<TableName>>) -> Self {
+    pub(crate) fn new(
+        start: BinlogPosition,
+        is_open_ended: bool,
+        tables: Option<HashSet<TableName>>,
+    ) -> Self {
         Self { read_to: start, is_open_ended, tables, ..Self::default() }
     }
 
     /// Creates a window in which any row may have changed, for `reason`.
-    pub fn unknown(reason: impl Into<String>) -> Self {
+    pub(crate) fn unknown(reason: impl Into<String>) -> Self {
         let mut window = Self::default();
         window.changes.unknown = Some(reason.into());
         window
     }
 
     /// Returns a position at which the window of any later pair can start.
-    pub fn next_start(&self) -> Option<&BinlogPosition> {
+    pub(crate) fn next_start(&self) -> Option<&BinlogPosition> {
         let start = self.first_change.as_ref().unwrap_or(&self.read_to);
         if start.file.is_empty() { None } else { Some(start) }
     }
 
     /// Reads the binlog up to its current end.
-    pub async fn extend(&mut self, process: &Process, source: &Source, pair: &PairBounds) -> TableResult<()> {
+    pub(crate) async fn extend(
+        &mut self,
+        process: &Process,
+        source: &Source,
+        pair: &PairBounds,
+    ) -> TableResult<()> {
         while self.changes.unknown.is_none() {
             let end = binlog_end(source).await?;
             let known_tables = self.keys.len();
@@ -266,7 +275,7 @@ impl Window {
 }
 
 /// Reads a table's current definition. Returns `None` if it does not exist, or cannot be read or parsed.
-pub async fn read_keys(source: &Source, table: &TableName) -> Result<Option<Arc<TableKeys>>, Failure> {
+pub(super) async fn read_keys(source: &Source, table: &TableName) -> Result<Option<Arc<TableKeys>>, Failure> {
     let create = match definitions::show_create(&source.server, vec![table]).await {
         Ok(mut definitions) => definitions.remove(table),
         Err(Interruption::Failed(failure)) => return Err(failure),

@@ -30,7 +30,7 @@ const REQUEST_OVERHEAD_BYTES: usize = 128 << 10;
 const GUARD_BYTES: usize = 80;
 
 /// A part of a chunk that the target commits atomically.
-pub struct ChunkBatch {
+pub(crate) struct ChunkBatch {
     pub batch: Batch,
     pub rows: u64,
     /// The size of the values as the source sent them.
@@ -40,7 +40,7 @@ pub struct ChunkBatch {
 }
 
 /// The ways in which the rows of one table can be written.
-pub struct RowWriters {
+pub(crate) struct RowWriters {
     pub inserting: LoadWriter,
     /// Set if the rows must replace target rows that have the same key.
     pub replacing: Option<LoadWriter>,
@@ -51,7 +51,7 @@ pub struct RowWriters {
 }
 
 /// Collects one chunk's rows into statements and batches.
-pub struct BatchBuilder<'a> {
+pub(super) struct BatchBuilder<'a> {
     chunk: &'a Chunk,
     table: &'a LoadTable,
     writer: &'a LoadWriter,
@@ -84,7 +84,7 @@ pub struct BatchBuilder<'a> {
 impl<'a> BatchBuilder<'a> {
     /// Creates a builder for one chunk. The batches are enlarged by the factor
     /// `growth` for a target with high latency.
-    pub fn new(
+    pub(super) fn new(
         chunk: &'a Chunk,
         table: &'a LoadTable,
         writers: &'a RowWriters,
@@ -126,28 +126,28 @@ impl<'a> BatchBuilder<'a> {
     }
 
     /// Continues a chunk of which `batches` are already submitted.
-    pub fn continue_after(&mut self, batches: u32) {
+    pub(super) fn continue_after(&mut self, batches: u32) {
         self.batch_number = batches;
     }
 
     /// Keeps the first batch at the base size, because the target is idle until that batch arrives.
-    pub fn start_with_small_batch(&mut self) {
+    pub(super) fn start_with_small_batch(&mut self) {
         self.is_next_batch_small = true;
     }
 
     /// Lets one `LOAD DATA` batch hold an entire chunk of the usual size.
-    pub fn use_chunk_sized_batches(&mut self) {
+    pub(super) fn use_chunk_sized_batches(&mut self) {
         self.load_data_batch_bytes = CHUNK_BYTES as usize;
     }
 
     /// Keeps every batch below `bytes`, unless a single row is larger.
-    pub fn limit_batches(&mut self, bytes: usize) {
+    pub(super) fn limit_batches(&mut self, bytes: usize) {
         self.insert_batch_bytes = self.insert_batch_bytes.min(bytes);
         self.load_data_batch_bytes = self.load_data_batch_bytes.min(bytes);
     }
 
     /// Adds a row, and returns a batch if one is full.
-    pub fn push(&mut self, mut values: Vec<Option<&[u8]>>) -> Result<Option<ChunkBatch>, Failure> {
+    pub(super) fn push(&mut self, mut values: Vec<Option<&[u8]>>) -> Result<Option<ChunkBatch>, Failure> {
         let offset = self.writer.take_offset(&mut values).map_err(|e| self.row_error(&values, &e))?;
         let checked =
             self.writer.take_checked_row(&mut values, offset).map_err(|e| self.row_error(&values, &e))?;
@@ -303,7 +303,7 @@ impl<'a> BatchBuilder<'a> {
     }
 
     /// Returns the number of rows that belong to no finished batch.
-    pub fn pending_rows(&self) -> u64 {
+    pub(super) fn pending_rows(&self) -> u64 {
         self.rows
     }
 
@@ -340,7 +340,7 @@ impl<'a> BatchBuilder<'a> {
 
     /// Returns the current batch with its chunk record, and starts the next batch. `last` marks the chunk as
     /// complete.
-    pub fn finish_batch(&mut self, last: bool) -> ChunkBatch {
+    pub(super) fn finish_batch(&mut self, last: bool) -> ChunkBatch {
         self.finish_statement();
         let mut batch = std::mem::take(&mut self.batch);
 

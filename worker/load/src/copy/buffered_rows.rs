@@ -4,10 +4,10 @@ use dm_worker_scan::{RowQuery, RowReader, row_bytes};
 use mysql_async::{Conn, Row};
 
 /// The maximum size of the rows that are buffered for a non-transactional table. A chunk is usually smaller.
-pub const MAX_BUFFERED_BYTES: usize = 32 << 20;
+pub(crate) const MAX_BUFFERED_BYTES: usize = 32 << 20;
 
 /// The first rows of a chunk of a non-transactional table, as one statement has read them.
-pub struct BufferedRows {
+pub(crate) struct BufferedRows {
     pub(super) rows: Vec<Row>,
     /// Whether the chunk has no further rows.
     pub(super) is_complete: bool,
@@ -15,7 +15,7 @@ pub struct BufferedRows {
 
 impl BufferedRows {
     /// Reads up to `limit` rows. Keeps the first row, and further rows while the `budget` of bytes lasts.
-    pub async fn read(
+    pub(crate) async fn read(
         conn: &mut Conn,
         query: RowQuery<'_>,
         limit: u64,

@@ -13,7 +13,7 @@ use super::{chunk_reader::TableCopy, row_format::RowFormat};
 use crate::plan::{LoadPlan, PREFETCH_TABLES, TableQueue};
 
 /// What a reader does next.
-pub enum ReaderJob {
+pub(super) enum ReaderJob {
     /// Start this table, and read its first chunk if it has any.
     StartTable(Arc<TableCopy>),
     ReadChunk(Arc<TableCopy>, usize),
@@ -23,7 +23,7 @@ pub enum ReaderJob {
 }
 
 /// The chunks that no reader has taken yet.
-pub struct ChunkQueue<'a> {
+pub(super) struct ChunkQueue<'a> {
     context: &'a SubtaskContext,
     rules: &'a Rules,
     plan: &'a Arc<LoadPlan>,
@@ -38,7 +38,7 @@ pub struct ChunkQueue<'a> {
 impl<'a> ChunkQueue<'a> {
     /// Creates a queue with all chunks of `plan`. `shared` names the target tables that have concurrent
     /// writers.
-    pub fn new(
+    pub(super) fn new(
         context: &'a SubtaskContext,
         rules: &'a Rules,
         plan: &'a Arc<LoadPlan>,
@@ -53,7 +53,7 @@ impl<'a> ChunkQueue<'a> {
     ///
     /// A reader stays with its table or starts a new table if it can, because two writers to one table contend for
     /// index pages on the target.
-    pub async fn next_job(
+    pub(super) async fn next_job(
         &mut self,
         reader: usize,
         created: usize,

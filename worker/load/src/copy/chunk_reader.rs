@@ -18,20 +18,20 @@ use crate::{
 };
 
 /// The state that the readers of one table share.
-pub struct TableCopy {
+pub(crate) struct TableCopy {
     pub plan: Arc<LoadPlan>,
     pub plan_index: usize,
     pub format: RowFormat,
 }
 
 impl TableCopy {
-    pub fn table(&self) -> &LoadTable {
+    pub(crate) fn table(&self) -> &LoadTable {
         &self.plan.tables[self.plan_index]
     }
 }
 
 /// The rows of a chunk that the rate limit has admitted.
-pub struct Page {
+pub(crate) struct Page {
     /// The ` WHERE ...` clause of the chunk's rest.
     pub condition: String,
     pub intervals: Vec<String>,
@@ -40,7 +40,7 @@ pub struct Page {
 }
 
 /// The inputs of the task that reads one chunk.
-pub struct ChunkReader {
+pub(crate) struct ChunkReader {
     pub table: Arc<TableCopy>,
     /// The index into the table's chunks.
     pub chunk: usize,
@@ -59,7 +59,7 @@ pub struct ChunkReader {
 
 impl ChunkReader {
     /// Reads the chunk, sends its batches and returns the connection.
-    pub async fn run(self, mut conn: Conn) -> Result<Conn, Failure> {
+    pub(crate) async fn run(self, mut conn: Conn) -> Result<Conn, Failure> {
         let format = &self.table.format;
         let table = self.table.table();
         let chunk = &table.chunks[self.chunk];

@@ -18,7 +18,7 @@ const MAX_RECORD_BYTES: usize = 8100;
 const SHORT_RECORD_BYTES: usize = 100;
 
 /// Returns `statement` with its rows reordered. `rows` are their ranges, which only commas separate.
-pub fn reorder_rows(statement: &[u8], rows: &[Range<usize>]) -> Vec<u8> {
+pub(super) fn reorder_rows(statement: &[u8], rows: &[Range<usize>]) -> Vec<u8> {
     let mut reordered = Vec::with_capacity(statement.len());
     let header_bytes = rows.first().map_or(statement.len(), |row| row.start);
     reordered.extend_from_slice(&statement[..header_bytes]);

@@ -1,11 +1,11 @@
 //! The copy phase: reads the chunks on the snapshot's connections and submits them to the target in batches.
 mod batches;
-pub mod buffered_rows;
+pub(crate) mod buffered_rows;
 mod chunk_queue;
-pub mod chunk_reader;
+pub(crate) mod chunk_reader;
 mod insert_order;
-pub mod pages;
-pub mod row_format;
+pub(crate) mod pages;
+pub(crate) mod row_format;
 mod table_group;
 
 use std::{
@@ -50,7 +50,7 @@ const MAX_READERS_OF_LARGE_BATCHES: usize = 4;
 const MIN_CHUNKS_FOR_LARGE_BATCHES: usize = 8;
 
 /// Copies the rows of a plan with one reader per snapshot connection.
-pub struct Copier<'a> {
+pub(crate) struct Copier<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub ledger: &'a Ledger<'a>,
@@ -76,7 +76,7 @@ pub struct Copier<'a> {
 impl Copier<'_> {
     /// Submits the plan's chunks to the target, and returns the connections whose results were read completely. The
     /// future may be dropped at any time, because every submitted batch is recorded in the ledger.
-    pub async fn run(&self, conns: Vec<Conn>, plan: &Arc<LoadPlan>) -> Result<Vec<Conn>, Failure> {
+    pub(crate) async fn run(&self, conns: Vec<Conn>, plan: &Arc<LoadPlan>) -> Result<Vec<Conn>, Failure> {
         let threads = conns.len().min(self.throttle.readers.lock().get()).max(1);
         let turns = Semaphore::new(threads);
         let queue = Mutex::new(ChunkQueue::new(self.context, self.rules, plan, shared_tables(plan, threads)));

@@ -9,19 +9,19 @@ use crate::plan::LoadTable;
 /// The rows of this size usually fit into one batch.
 const MIN_PAGE_BYTES: u64 = 192 << 10;
 /// Under a high limit, smaller pages would spend their time on round trips.
-pub const PAGES_PER_SECOND: u64 = 16;
+pub(crate) const PAGES_PER_SECOND: u64 = 16;
 /// The statistics of a new table may have no row length.
 const MIN_ROW_BYTES: u64 = 32;
 
 /// The estimated size of a page, which counts against the limit until its real size is known.
-pub struct Reservation<'a> {
+pub(crate) struct Reservation<'a> {
     throttle: &'a Throttle,
     rows: u64,
     bytes: u64,
 }
 
 impl<'a> Reservation<'a> {
-    pub fn new(throttle: &'a Throttle, table: &LoadTable, rows: u64) -> Self {
+    pub(crate) fn new(throttle: &'a Throttle, table: &LoadTable, rows: u64) -> Self {
         let bytes = rows.saturating_mul(table.row_bytes.max(MIN_ROW_BYTES));
         throttle.count(rows, bytes);
         Self { throttle, rows, bytes }
@@ -35,7 +35,7 @@ impl Drop for Reservation<'_> {
 }
 
 /// Returns the rows for each of `queries_per_second`, or `None` if the rate has no limit.
-pub fn admitted_rows(throttle: &Throttle, table: &LoadTable, queries_per_second: u64) -> Option<u64> {
+pub(crate) fn admitted_rows(throttle: &Throttle, table: &LoadTable, queries_per_second: u64) -> Option<u64> {
     let (limit, _) = throttle.limit_and_delay();
     let row_bytes = table.row_bytes.max(MIN_ROW_BYTES);
     let rates = [limit.rows_per_second.saturating_mul(row_bytes), limit.bytes_per_second];

@@ -15,7 +15,7 @@ use crate::{
     switches::uses_tiny_rounds,
 };
 
-pub struct RowFormat {
+pub(crate) struct RowFormat {
     pub writers: RowWriters,
     /// The SQL conditions that select the rows to copy.
     conditions: Vec<String>,
@@ -28,7 +28,7 @@ pub struct RowFormat {
 
 impl RowFormat {
     /// Checks that a table is compatible with its target table, and chooses how to write its rows.
-    pub async fn new(
+    pub(crate) async fn new(
         context: &SubtaskContext,
         rules: &Rules,
         table: &LoadTable,
@@ -88,7 +88,7 @@ impl RowFormat {
     }
 
     /// Returns the query for the rows that a ` WHERE ...` clause selects.
-    pub fn query<'a>(&'a self, flavor: Flavor, table: &'a LoadTable, range: &'a str) -> RowQuery<'a> {
+    pub(crate) fn query<'a>(&'a self, flavor: Flavor, table: &'a LoadTable, range: &'a str) -> RowQuery<'a> {
         let writer = &self.writers.inserting;
         let keys: String = self.extra_key_columns.iter().map(|name| quote_identifier(name) + ",").collect();
         RowQuery {
@@ -107,7 +107,7 @@ impl RowFormat {
     }
 
     /// Returns the key of a selected row, or `None` if the table is not read in key order.
-    pub fn key_of(&self, table: &LoadTable, row: &Row) -> Result<Option<KeyBound>, Failure> {
+    pub(crate) fn key_of(&self, table: &LoadTable, row: &Row) -> Result<Option<KeyBound>, Failure> {
         let Some(key) = table.order() else { return Ok(None) };
         key.bound_of_row(row, &self.key_positions, &table.source).map(Some)
     }

@@ -9,7 +9,7 @@ const MAX_TABLE_BYTES: usize = 10 << 10;
 
 /// Tables that one reader has read completely, and has not submitted yet.
 #[derive(Default)]
-pub struct TableGroup {
+pub(super) struct TableGroup {
     batch: Option<Batch>,
     marker: OriginMarker,
     /// The progress to record once the batch is submitted.
@@ -18,12 +18,12 @@ pub struct TableGroup {
 
 impl TableGroup {
     /// Returns whether `batch` can join a group of at most `max_group_bytes`.
-    pub fn accepts(batch: &Batch, max_group_bytes: usize) -> bool {
+    pub(super) fn accepts(batch: &Batch, max_group_bytes: usize) -> bool {
         batch.is_appendable_chunk() && batch.weight() <= MAX_TABLE_BYTES.min(max_group_bytes / GROUP_TABLES)
     }
 
     /// Adds a batch that [`Self::accepts`].
-    pub fn add(&mut self, batch: Batch, origin: Origin) {
+    pub(super) fn add(&mut self, batch: Batch, origin: Origin) {
         self.marker.origins.insert(origin);
         match &mut self.batch {
             Some(first) => first.append_chunk(batch),
@@ -31,16 +31,16 @@ impl TableGroup {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.batch.is_none()
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| batch.tables.len() >= GROUP_TABLES)
     }
 
     /// Empties the group, and returns its tables as one batch.
-    pub fn take(&mut self) -> Option<Batch> {
+    pub(super) fn take(&mut self) -> Option<Batch> {
         let mut batch = self.batch.take()?;
         batch.origins = std::mem::take(&mut self.marker).encode();
         Some(batch)

@@ -29,7 +29,7 @@ use super::{
 const MAX_BATCH_STATEMENTS: usize = 100;
 const MAX_BATCH_BYTES: usize = 128 << 10;
 /// For fewer tables, extra connections cost more than they save.
-pub const MIN_POOLED_TABLES: usize = 100;
+pub(crate) const MIN_POOLED_TABLES: usize = 100;
 /// These errors say nothing about a definition.
 const ACCESS_DENIED: [u16; 2] = [ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR];
 
@@ -37,7 +37,7 @@ const ACCESS_DENIED: [u16; 2] = [ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED
 /// Existing tables are not changed.
 ///
 /// `on_created` receives the number of tables, from the start of the plan, that exist so far.
-pub async fn create_tables(
+pub(crate) async fn create_tables(
     context: &SubtaskContext,
     attachment: &Attachment,
     plan: &LoadPlan,

@@ -17,7 +17,7 @@ use mysql_async::{Conn, Row};
 
 /// Builds the DDL steps that create the task's sequences on the target and set their values. The steps are
 /// idempotent.
-pub async fn build_steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<DdlStep>, Failure> {
+pub(super) async fn build_steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<DdlStep>, Failure> {
     let mut conn = connect(&context.source).await?;
     let message = "cannot list the sequences on the source";
     let listed = QUERY_TIMEOUT.query(message, catalog::list_sequences(&mut conn)).await?;
@@ -51,13 +51,13 @@ pub async fn build_steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<
 }
 
 /// Returns whether a column default in the table definition uses a sequence.
-pub fn has_sequence_default(create: &str, source: &TableName) -> bool {
+pub(super) fn has_sequence_default(create: &str, source: &TableName) -> bool {
     let parsed = ddl::parse(create, SqlMode::default(), &source.schema);
     parsed.is_ok_and(|all| all.iter().any(|s| s.sequences == SequenceUse::Default))
 }
 
 /// Returns the failure for a table that uses sequences when the target has none.
-pub fn sequences_unsupported_error(source: &TableName, target: &TableName) -> Failure {
+pub(super) fn sequences_unsupported_error(source: &TableName, target: &TableName) -> Failure {
     Failure::new(
         Code::LoadFailed,
         format!(

@@ -32,7 +32,7 @@ fn file_header(charset: &str) -> String {
 }
 
 /// A dump that is being written to [`dump_directory`].
-pub struct DumpWriter {
+pub(super) struct DumpWriter {
     /// The directory of the complete dump.
     path: PathBuf,
     /// The temporary directory. It includes the epoch, because the source's previous worker may still be
@@ -43,7 +43,7 @@ pub struct DumpWriter {
 impl DumpWriter {
     /// Creates the temporary directory, and removes the previous dump and the remains of earlier attempts.
     /// Fails rather than remove files that are not part of a dump.
-    pub async fn prepare(context: &SubtaskContext) -> Result<Self, Failure> {
+    pub(super) async fn prepare(context: &SubtaskContext) -> Result<Self, Failure> {
         let path = dump_directory(context);
         check_dump_format(&path).await?;
         let temporary_path = PathBuf::from(format!("{}{UNFINISHED_INFIX}{}", path.display(), context.epoch));
@@ -62,7 +62,7 @@ impl DumpWriter {
 
     /// Writes a database's definition to `<schema>-schema-create.sql`, or a table's to
     /// `<schema>.<table>-schema.sql`.
-    pub async fn write_definition(
+    pub(super) async fn write_definition(
         &self,
         schema: &str,
         table: Option<&str>,
@@ -80,7 +80,7 @@ impl DumpWriter {
     }
 
     /// Creates a table's data file with the sequence number `number`, and writes its header.
-    pub async fn create_data_file(
+    pub(super) async fn create_data_file(
         &self,
         schema: &str,
         table: &str,
@@ -94,7 +94,7 @@ impl DumpWriter {
 
     /// Writes the snapshot's position to `metadata`, durably renames the directory to its final name, and
     /// returns that path.
-    pub async fn finish(self, started: &str, at: &BinlogLocation) -> Result<PathBuf, Failure> {
+    pub(super) async fn finish(self, started: &str, at: &BinlogLocation) -> Result<PathBuf, Failure> {
         let text = format!(
             "Started dump at: {started}\nSHOW MASTER STATUS:\n\tLog: {}\n\tPos: {}\n\tGTID:{}\n\nFinished dump at: {}\n",
             at.position.file,
@@ -130,7 +130,7 @@ impl fmt::Display for DumpWriter {
 }
 
 /// An open file of a dump.
-pub struct DataFile {
+pub(super) struct DataFile {
     path: PathBuf,
     file: fs::File,
     /// The number of bytes written so far.
@@ -143,14 +143,14 @@ impl DataFile {
         Ok(Self { path, file, bytes: 0 })
     }
 
-    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.file.write_all(bytes).await.map_err(|e| write_error(&self.path, &e))?;
         self.bytes += bytes.len() as u64;
         Ok(())
     }
 
     /// Syncs the file to disk and closes it.
-    pub async fn close(mut self) -> Result<(), Failure> {
+    pub(super) async fn close(mut self) -> Result<(), Failure> {
         self.file.flush().await.map_err(|e| write_error(&self.path, &e))?;
         self.file.sync_all().await.map_err(|e| write_error(&self.path, &e))
     }
@@ -232,7 +232,7 @@ fn read_directory_error(path: &Path, error: &io::Error) -> Failure {
 }
 
 /// Returns the current UTC time in the format of the `metadata` file.
-pub fn metadata_timestamp() -> String {
+pub(super) fn metadata_timestamp() -> String {
     Utc::now().format("%Y-%m-%d %H:%M:%S").to_string()
 }
 

@@ -14,7 +14,7 @@ use crate::errors::history_too_long_error;
 
 /// Reports and limits the speed at which one table is written.
 #[derive(Clone, Copy)]
-pub struct Pace<'a> {
+pub(super) struct Pace<'a> {
     pub progress: &'a Progress,
     /// The table's index in `progress`.
     pub index: usize,
@@ -24,7 +24,7 @@ pub struct Pace<'a> {
 }
 
 /// The writer of one table's data files.
-pub struct TableFileWriter<'a> {
+pub(super) struct TableFileWriter<'a> {
     output: &'a DumpWriter,
     source: &'a TableName,
     writer: LoadWriter,
@@ -45,7 +45,7 @@ pub struct TableFileWriter<'a> {
 impl<'a> TableFileWriter<'a> {
     /// Creates a writer for the rows that match `condition`. Fails if the table's columns cannot be written
     /// as SQL.
-    pub fn new(
+    pub(super) fn new(
         context: &SubtaskContext,
         output: &'a DumpWriter,
         source: &'a TableName,
@@ -76,7 +76,12 @@ impl<'a> TableFileWriter<'a> {
     }
 
     /// Reads the table's rows on a snapshot connection and writes them to files.
-    pub async fn write(mut self, conn: &mut Conn, flavor: Flavor, pace: Pace<'_>) -> Result<(), Failure> {
+    pub(super) async fn write(
+        mut self,
+        conn: &mut Conn,
+        flavor: Flavor,
+        pace: Pace<'_>,
+    ) -> Result<(), Failure> {
         let source = self.source;
         let condition = self.condition.take();
         let query = RowQuery {

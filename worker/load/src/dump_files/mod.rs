@@ -13,13 +13,13 @@ use dm_worker_db::failure::{Failure, RetryPolicy};
 use tokio::fs;
 
 /// The name of the file that a dump writes last.
-pub const METADATA_FILE: &str = "metadata";
+pub(crate) const METADATA_FILE: &str = "metadata";
 const SUPPORTED_FORMAT: u64 = 1;
 /// The prefix of the `metadata` line that contains the format version.
 const FORMAT_LINE_PREFIX: &str = "raft-dm format:";
 
 /// Fails if the directory contains a dump in a newer format. Such a dump is neither loaded nor replaced.
-pub async fn check_dump_format(directory: &Path) -> Result<(), Failure> {
+pub(crate) async fn check_dump_format(directory: &Path) -> Result<(), Failure> {
     let path = directory.join(METADATA_FILE);
     let bytes = match fs::read(&path).await {
         Ok(bytes) => bytes,
@@ -50,12 +50,12 @@ pub async fn check_dump_format(directory: &Path) -> Result<(), Failure> {
 
 /// Returns the subtask's dump directory: the configured `dir`, or `<dir>.<source>` if the task has several
 /// sources, because one worker may serve all of them.
-pub fn dump_directory(context: &SubtaskContext) -> PathBuf {
+pub(crate) fn dump_directory(context: &SubtaskContext) -> PathBuf {
     directory_with_suffix(context, "")
 }
 
 /// Returns the dump directory that earlier releases used, whose name includes the task name.
-pub fn legacy_dump_directory(context: &SubtaskContext) -> PathBuf {
+pub(crate) fn legacy_dump_directory(context: &SubtaskContext) -> PathBuf {
     directory_with_suffix(context, &format!(".{}", escape_file_name(&context.task)))
 }
 
@@ -68,7 +68,7 @@ fn directory_with_suffix(context: &SubtaskContext, suffix: &str) -> PathBuf {
 
 /// Escapes a database or table name for use in a file name. Dots and characters that are special to a file
 /// system become `%XX`.
-pub fn escape_file_name(name: &str) -> String {
+pub(crate) fn escape_file_name(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     for c in name.chars() {
         if c.is_control() || "%./\\:*?\"<>|".contains(c) {
@@ -81,7 +81,7 @@ pub fn escape_file_name(name: &str) -> String {
 }
 
 /// Decodes the `%XX` escapes that dumpling and this program use in file names.
-pub fn unescape_file_name(name: &str) -> String {
+pub(crate) fn unescape_file_name(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     let mut rest = name;
     while let Some(at) = rest.find('%') {

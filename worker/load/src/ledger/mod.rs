@@ -2,8 +2,8 @@
 //!
 //! The memory may be ahead of the target by the requests in flight. That is safe, because a failed request ends the
 //! attempt, and the next attempt reads the target.
-pub mod ranges;
-pub mod table;
+pub(crate) mod ranges;
+pub(crate) mod table;
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -35,14 +35,14 @@ const MAX_FINISHED_RECORDS: usize = 8;
 
 /// How often an attempt has discarded the copied rows of a table.
 #[derive(Default)]
-pub struct Restarts {
+pub(crate) struct Restarts {
     pub count: u32,
     pub last_reason: String,
 }
 
 /// The tables of a load. Replication treats a table that is not listed as complete.
 #[derive(Default)]
-pub struct LedgerState {
+pub(crate) struct LedgerState {
     /// The manifest. Its list has only the tables that an earlier release has recorded as dropped.
     pub header: LoadManifest,
     pub tables: BTreeMap<TableName, TableState>,
@@ -56,25 +56,25 @@ pub struct LedgerState {
 }
 
 impl LedgerState {
-    pub fn manifest(&self) -> LoadManifest {
+    pub(crate) fn manifest(&self) -> LoadManifest {
         let mut manifest = self.header.clone();
         manifest.tables.extend(self.tables.values().map(|table| table.entry.clone()));
         manifest
     }
 
-    pub fn incomplete(&self) -> impl Iterator<Item = (&TableName, &TableState)> {
+    pub(crate) fn incomplete(&self) -> impl Iterator<Item = (&TableName, &TableState)> {
         self.tables.iter().filter(|(_, table)| !table.ranges.is_complete())
     }
 
-    pub fn is_detached(&self, name: &TableName) -> bool {
+    pub(crate) fn is_detached(&self, name: &TableName) -> bool {
         self.tables.get(name).is_some_and(|table| table.entry.is_detached)
     }
 
-    pub fn detached_tables(&self) -> Vec<ManifestTable> {
+    pub(crate) fn detached_tables(&self) -> Vec<ManifestTable> {
         self.tables.values().map(|table| &table.entry).filter(|entry| entry.is_detached).cloned().collect()
     }
 
-    pub fn table_mut(&mut self, name: &TableName) -> Result<&mut TableState, Failure> {
+    pub(crate) fn table_mut(&mut self, name: &TableName) -> Result<&mut TableState, Failure> {
         self.tables
             .get_mut(name)
             .ok_or_else(|| Failure::internal(format!("table {name} is not part of the load")))
@@ -82,7 +82,7 @@ impl LedgerState {
 }
 
 /// A submitted batch of one table.
-pub struct CopiedBatch {
+pub(crate) struct CopiedBatch {
     pub table: TableName,
     pub mark: ChunkMark,
     pub last_key: Option<KeyBound>,
@@ -90,7 +90,7 @@ pub struct CopiedBatch {
     pub bytes: u64,
 }
 
-pub struct Ledger<'a> {
+pub(crate) struct Ledger<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub progress: &'a Progress,
@@ -100,16 +100,20 @@ pub struct Ledger<'a> {
 }
 
 impl<'a> Ledger<'a> {
-    pub fn new(context: &'a SubtaskContext, attachment: &'a Attachment, progress: &'a Progress) -> Self {
+    pub(crate) fn new(
+        context: &'a SubtaskContext,
+        attachment: &'a Attachment,
+        progress: &'a Progress,
+    ) -> Self {
         Self { context, attachment, progress, table_completed: Notify::new(), state: Mutex::default() }
     }
 
-    pub fn lock(&self) -> MutexGuard<'_, LedgerState> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, LedgerState> {
         self.state.lock()
     }
 
     /// Continues the stored load.
-    pub fn restore(&self, mut manifest: LoadManifest, chunks: &[ChunkState]) -> Result<(), Failure> {
+    pub(crate) fn restore(&self, mut manifest: LoadManifest, chunks: &[ChunkState]) -> Result<(), Failure> {
         let mut state = self.lock();
         for entry in manifest.tables.extract_if(.., |entry| !entry.dropped) {
             let ranges = Ranges::from_records(entry.chunk_ids().start, entry.own_chunks(chunks));
@@ -128,7 +132,7 @@ impl<'a> Ledger<'a> {
     }
 
     /// Starts an empty load, which replaces the stored `chunks` and the `previous` manifest.
-    pub fn replace(&self, previous: Option<LoadManifest>, chunks: &[ChunkState]) {
+    pub(crate) fn replace(&self, previous: Option<LoadManifest>, chunks: &[ChunkState]) {
         let previous = previous.unwrap_or_default();
         let shared_targets = previous.all_shared_targets();
         let ended_runs = previous.ended_runs;
@@ -146,13 +150,13 @@ impl<'a> Ledger<'a> {
     }
 
     /// Adds a table of which nothing is copied, in place of any table with the same name.
-    pub fn insert(&self, entry: ManifestTable) {
+    pub(crate) fn insert(&self, entry: ManifestTable) {
         let name = entry.source();
         self.insert_with(entry, |ranges| vec![ranges.record(&name, &ranges.chunks[0])]);
     }
 
     /// Adds a table. `initialise` sets its progress, and returns its chunk records.
-    pub fn insert_with(
+    pub(crate) fn insert_with(
         &self,
         mut entry: ManifestTable,
         initialise: impl FnOnce(&mut Ranges) -> Vec<ChunkState>,
@@ -167,7 +171,7 @@ impl<'a> Ledger<'a> {
         state.tables.insert(entry.source(), TableState::new(entry, ranges, self.progress));
     }
 
-    pub fn remove(&self, name: &TableName) {
+    pub(crate) fn remove(&self, name: &TableName) {
         let mut state = self.lock();
         if let Some(table) = state.tables.remove(name) {
             self.progress.remove_table(table.progress_index);
@@ -177,7 +181,7 @@ impl<'a> Ledger<'a> {
 
     /// Forgets the progress of a table. Its rows stay on the target until [`Self::empty_tables`] runs. Fails if they
     /// can neither be deleted nor be written again.
-    pub fn reset(&self, name: &TableName, reason: &str) -> Result<(), Failure> {
+    pub(crate) fn reset(&self, name: &TableName, reason: &str) -> Result<(), Failure> {
         let (mut entry, is_started) =
             self.lock().table_mut(name).map(|table| (table.entry.clone(), table.ranges.is_started))?;
 
@@ -199,7 +203,7 @@ impl<'a> Ledger<'a> {
     }
 
     /// Atomically stores the manifest, with the tables that were inserted and removed since the last call.
-    pub async fn store(&self) -> Result<(), Failure> {
+    pub(crate) async fn store(&self) -> Result<(), Failure> {
         let manifest;
         let added;
         let removed;
@@ -218,7 +222,7 @@ impl<'a> Ledger<'a> {
     }
 
     /// Replaces all chunk records of `tables`, which must have no batch in flight. Each table changes atomically.
-    pub async fn store_ranges(&self, tables: &[TableName]) -> Result<(), Failure> {
+    pub(crate) async fn store_ranges(&self, tables: &[TableName]) -> Result<(), Failure> {
         let mut records = Vec::new();
         let mut removed = Vec::new();
         for name in tables {
@@ -243,7 +247,7 @@ impl<'a> Ledger<'a> {
     }
 
     /// Merges the records of finished chunks, because every takeover reads them. No batch may be in flight.
-    pub async fn compact(&self) -> Result<(), Failure> {
+    pub(crate) async fn compact(&self) -> Result<(), Failure> {
         let is_due = |table: &&TableState| {
             table.ranges.finished_records > MAX_FINISHED_RECORDS.max(table.ranges.chunks.len())
         };
@@ -254,7 +258,7 @@ impl<'a> Ledger<'a> {
 
     /// Stores the pending changes, and truncates the tables that were reset. After a crash in between, the next attempt
     /// repeats the step.
-    pub async fn empty_tables(&self) -> Result<(), Failure> {
+    pub(crate) async fn empty_tables(&self) -> Result<(), Failure> {
         let entries = Vec::from_iter(
             self.lock().tables.values().map(|table| &table.entry).filter(|entry| entry.must_empty).cloned(),
         );
@@ -291,7 +295,7 @@ impl<'a> Ledger<'a> {
     }
 
     /// Records a submitted batch, and returns whether it completes its table.
-    pub fn advance(&self, batch: CopiedBatch) -> Result<bool, Failure> {
+    pub(crate) fn advance(&self, batch: CopiedBatch) -> Result<bool, Failure> {
         let mut state = self.lock();
         state.batches += 1;
         let table = state.table_mut(&batch.table)?;

@@ -9,7 +9,7 @@ use super::ranges::{RangeKey, Ranges};
 use crate::manifest::ManifestTable;
 
 /// A table that row changes have reset this often is copied from a single snapshot, so that its load ends.
-pub const MAX_RESETS: u32 = 2;
+pub(crate) const MAX_RESETS: u32 = 2;
 /// These engines have no keys, or show a row before it is in the binlog.
 const ALWAYS_LOCKED_ENGINES: [&str; 2] = ["ARCHIVE", "CSV"];
 
@@ -35,7 +35,7 @@ impl ReadMethod {
 
 /// The properties of a table's definition on which its load depends.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TableShape {
+pub(crate) struct TableShape {
     pub method: ReadMethod,
     pub key: Option<Arc<RangeKey>>,
     /// The positions of the key's columns in a row image.
@@ -45,7 +45,7 @@ pub struct TableShape {
 }
 
 impl TableShape {
-    pub fn new(model: &TableModel, needs_single_snapshot: bool) -> Self {
+    pub(crate) fn new(model: &TableModel, needs_single_snapshot: bool) -> Self {
         let engine = model.engine.as_deref().unwrap_or("InnoDB");
         let is_single = needs_single_snapshot
             || ALWAYS_LOCKED_ENGINES.iter().any(|name| name.eq_ignore_ascii_case(engine));
@@ -71,7 +71,7 @@ impl TableShape {
     }
 }
 
-pub struct TableState {
+pub(crate) struct TableState {
     pub entry: ManifestTable,
     pub ranges: Ranges,
     pub shape: Arc<TableShape>,
@@ -84,7 +84,7 @@ pub struct TableState {
 
 impl TableState {
     /// Creates the state, and adds the table to the progress reports.
-    pub fn new(entry: ManifestTable, ranges: Ranges, progress: &Progress) -> Self {
+    pub(crate) fn new(entry: ManifestTable, ranges: Ranges, progress: &Progress) -> Self {
         let progress_index = progress.add_table(&entry.schema, &entry.table, entry.rows);
         progress.add_previous_rows(progress_index, ranges.rows);
         if entry.defers_indexes {
@@ -105,7 +105,7 @@ impl TableState {
     }
 
     /// Derives the shape from the table's definition at the stream's position.
-    pub fn set_definition(&mut self, model: &TableModel, rules: &Rules) {
+    pub(crate) fn set_definition(&mut self, model: &TableModel, rules: &Rules) {
         let is_single = self.is_urgent(rules)
             || self.entry.resets >= MAX_RESETS
             || self.entry.changes_during_read
@@ -118,12 +118,12 @@ impl TableState {
 
     /// Returns whether the result depends on the moment of the copy, because the target deliberately differs from the
     /// source. Such tables are copied first.
-    pub fn is_urgent(&self, rules: &Rules) -> bool {
+    pub(crate) fn is_urgent(&self, rules: &Rules) -> bool {
         self.entry.keeps_rows || !rules.keeps_all_rows(&self.entry.source())
     }
 
     /// Returns why the recorded ranges do not describe the target's rows, if they do not.
-    pub fn invalid_ranges_reason(&self) -> Option<&'static str> {
+    pub(crate) fn invalid_ranges_reason(&self) -> Option<&'static str> {
         if self.ranges.is_complete() {
             None
         } else if self.ranges.key != self.shape.key && self.ranges.key.is_some() {
@@ -136,7 +136,7 @@ impl TableState {
     }
 
     /// Estimates the size of the rows that are not copied yet.
-    pub fn remaining_bytes(&self) -> u64 {
+    pub(crate) fn remaining_bytes(&self) -> u64 {
         self.entry.rows.saturating_sub(self.ranges.rows).saturating_mul(self.entry.row_bytes)
     }
 }

@@ -29,7 +29,7 @@ const TABLES_PER_CONNECTION: usize = 25;
 
 /// Returns a position at which the stream can start, and the tables at that position. Each pass reads only the
 /// definitions that DDL has changed during the previous pass.
-pub async fn read_definitions(
+pub(crate) async fn read_definitions(
     context: &SubtaskContext,
     rules: &Rules,
 ) -> Result<(BinlogLocation, LoadPlan, TargetWriters), Failure> {

@@ -1,8 +1,8 @@
 //! The first phase of a load: fills the ledger, creates the tables, and stores the checkpoint of their stream.
-pub mod definitions;
-pub mod new_load;
+pub(crate) mod definitions;
+pub(crate) mod new_load;
 mod resume;
-pub mod stream_start;
+pub(crate) mod stream_start;
 mod upgrade;
 
 use dm_schema::TableName;
@@ -34,7 +34,11 @@ pub fn has_unfinished_load(resume: &ResumeState) -> bool {
 }
 
 /// Fills the ledger from the target. Returns whether the stored manifest already lists all tables of this load.
-pub async fn open_ledger(load: &Load<'_>, rules: &Rules, resume: &ResumeState) -> Result<bool, Failure> {
+pub(crate) async fn open_ledger(
+    load: &Load<'_>,
+    rules: &Rules,
+    resume: &ResumeState,
+) -> Result<bool, Failure> {
     let Load { context, ledger, .. } = *load;
     let empty = LoadState::default();
     let state = resume.load.as_ref().unwrap_or(&empty);
@@ -106,7 +110,7 @@ async fn recreate_tables(load: &Load<'_>, rules: &Rules, missing: &[TableName]) 
 }
 
 /// Reads the current definitions of those source tables in `names` that exist.
-pub async fn plan_current_tables(
+pub(crate) async fn plan_current_tables(
     conn: &mut Conn,
     rules: &Rules,
     names: &[TableName],
@@ -125,14 +129,14 @@ pub async fn plan_current_tables(
 }
 
 /// Returns the manifest with only the tables that `rules` select, which excludes those of an earlier addition.
-pub fn selected_manifest(ledger: &Ledger<'_>, rules: &Rules) -> LoadManifest {
+pub(crate) fn selected_manifest(ledger: &Ledger<'_>, rules: &Rules) -> LoadManifest {
     let mut manifest = ledger.lock().manifest();
     manifest.tables.retain(|entry| rules.selects_for_load(&entry.source()));
     manifest
 }
 
 /// Creates the manifest's tables with the definitions that they have at the start of their stream.
-pub async fn create_planned_tables(
+pub(crate) async fn create_planned_tables(
     load: &Load<'_>,
     rules: &Rules,
     manifest: &LoadManifest,

@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// The tables of the source, as the rules select and route them.
-pub struct SourceTables {
+pub(crate) struct SourceTables {
     /// The tables that the load copies, each with its target name.
     pub copied: Vec<(TableSize, TableName)>,
     pub writers: TargetWriters,
@@ -38,7 +38,11 @@ pub struct SourceTables {
 
 impl SourceTables {
     /// Applies the rules to the source's tables. Fails if the task would copy a table onto itself.
-    pub fn select(context: &SubtaskContext, rules: &Rules, all: Vec<TableSize>) -> Result<Self, Failure> {
+    pub(crate) fn select(
+        context: &SubtaskContext,
+        rules: &Rules,
+        all: Vec<TableSize>,
+    ) -> Result<Self, Failure> {
         rules.set_loaded_lookalikes(rules.find_lookalikes(all.iter().map(|listed| &listed.name)));
         let writers =
             TargetWriters::new(context, rules.routed_tables(all.iter().map(|listed| &listed.name))?)?;
@@ -58,7 +62,11 @@ impl SourceTables {
 }
 
 /// Reads the definitions of the databases that the plan's tables and later tables need.
-pub async fn read_databases(conn: &mut Conn, rules: &Rules, plan: &mut LoadPlan) -> Result<(), Failure> {
+pub(crate) async fn read_databases(
+    conn: &mut Conn,
+    rules: &Rules,
+    plan: &mut LoadPlan,
+) -> Result<(), Failure> {
     for table in &plan.tables {
         plan.databases.read_if_missing(conn, &table.source.schema, &table.target.schema).await?;
     }
@@ -67,7 +75,7 @@ pub async fn read_databases(conn: &mut Conn, rules: &Rules, plan: &mut LoadPlan)
 
 /// Adds the plan's tables, whose definitions are those at `start`, to the ledger. Records for each target table whether
 /// the load may empty or overwrite it, and fails if a table cannot be loaded safely.
-pub async fn add_tables(
+pub(crate) async fn add_tables(
     load: &Load<'_>,
     rules: &Rules,
     plan: &LoadPlan,

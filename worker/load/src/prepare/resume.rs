@@ -28,7 +28,7 @@ use crate::{
 
 /// Fails if the task's rules have changed in a way that the load cannot follow. Once the stream runs, it adds and
 /// excludes tables like any other stream.
-pub fn check_rules(
+pub(super) fn check_rules(
     context: &SubtaskContext,
     manifest: &LoadManifest,
     resume: &ResumeState,
@@ -42,7 +42,7 @@ pub fn check_rules(
 
 /// Revokes the permission to empty or overwrite each target table that another source may write to. If a source has
 /// left the task since the load started, revokes it for all tables.
-pub async fn protect_shared_tables(
+pub(super) async fn protect_shared_tables(
     context: &SubtaskContext,
     manifest: &mut LoadManifest,
 ) -> Result<(), Failure> {
@@ -76,7 +76,7 @@ pub async fn protect_shared_tables(
 }
 
 /// Forgets the progress of the tables that the operator has emptied or dropped on the target. Returns the dropped ones.
-pub async fn detect_emptied_tables(ledger: &Ledger<'_>) -> Result<Vec<TableName>, Failure> {
+pub(super) async fn detect_emptied_tables(ledger: &Ledger<'_>) -> Result<Vec<TableName>, Failure> {
     let tables: Vec<(ManifestTable, u64)> =
         ledger.lock().tables.values().map(|table| (table.entry.clone(), table.ranges.rows)).collect();
     let targets: Vec<TableName> = tables.iter().map(|(entry, _)| entry.target()).collect();
@@ -95,7 +95,10 @@ pub async fn detect_emptied_tables(ledger: &Ledger<'_>) -> Result<Vec<TableName>
 }
 
 /// Fails unless the source has its binlog since the manifest's first position, and appends its current position.
-pub async fn check_source_history(ledger: &Ledger<'_>, manifest: &mut LoadManifest) -> Result<(), Failure> {
+pub(super) async fn check_source_history(
+    ledger: &Ledger<'_>,
+    manifest: &mut LoadManifest,
+) -> Result<(), Failure> {
     let context = ledger.context;
     if let Some(first) = manifest.snapshots.first() {
         check_binlog_retained(context, &first.point, &manifest.source_fingerprint).await?;

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Returns the first checkpoint of a stream that starts at the manifest's first position.
-pub async fn first_checkpoint(
+pub(crate) async fn first_checkpoint(
     context: &SubtaskContext,
     attachment: &Attachment,
     manifest: &LoadManifest,
@@ -50,7 +50,7 @@ pub async fn first_checkpoint(
 }
 
 /// Starts the stream, or adds the manifest's tables to the existing stream, and updates `resume` accordingly.
-pub async fn start_stream(
+pub(crate) async fn start_stream(
     context: &SubtaskContext,
     attachment: &Attachment,
     manifest: &LoadManifest,

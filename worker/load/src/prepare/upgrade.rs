@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Fills the ledger from the manifest and the chunks of an earlier release.
-pub async fn upgrade(
+pub(super) async fn upgrade(
     load: &Load<'_>,
     rules: &Rules,
     mut manifest: LoadManifest,

@@ -23,21 +23,21 @@ const SAMPLE_BYTES: u64 = 256 << 10;
 
 /// A dump file that contains rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DataFile {
+pub(super) struct DataFile {
     pub path: PathBuf,
     pub bytes: u64,
 }
 
 impl DataFile {
     /// Returns the file name without its directory.
-    pub fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         self.path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
     }
 }
 
 /// The files of one table.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct TableFiles {
+pub(super) struct TableFiles {
     definition: Option<PathBuf>,
     /// The data files, sorted by name.
     pub data_files: Vec<DataFile>,
@@ -45,7 +45,7 @@ pub struct TableFiles {
 
 /// The contents of a complete dump.
 #[derive(Debug, Default)]
-pub struct DumpDirectory {
+pub(super) struct DumpDirectory {
     pub path: PathBuf,
     databases: BTreeMap<String, PathBuf>,
     pub tables: BTreeMap<TableName, TableFiles>,
@@ -70,7 +70,7 @@ enum FileKind {
 impl DumpDirectory {
     /// Lists the subtask's dump directory and reads its `metadata`. Fails if the dump is incomplete or is not
     /// plain SQL.
-    pub async fn open(context: &SubtaskContext) -> Result<Self, Failure> {
+    pub(super) async fn open(context: &SubtaskContext) -> Result<Self, Failure> {
         let mut path = dump_directory(context);
         let legacy = legacy_dump_directory(context);
         if !path.join(METADATA_FILE).exists() && legacy.join(METADATA_FILE).exists() {
@@ -129,14 +129,14 @@ impl DumpDirectory {
     }
 
     /// Formats the dump's binlog position for logs and the progress report.
-    pub fn describe_position(&self) -> String {
+    pub(super) fn describe_position(&self) -> String {
         let position = &self.snapshot.position;
         if position.is_none() { "no binlog position".to_owned() } else { position.text() }
     }
 
     /// Hashes the dump's position and the names and sizes of its data files. The result is the same on every
     /// worker.
-    pub fn fingerprint(&self) -> u64 {
+    pub(super) fn fingerprint(&self) -> u64 {
         let position = &self.snapshot.position;
         let files: Vec<_> =
             self.tables.values().flat_map(|f| &f.data_files).map(|r| json!([r.name(), r.bytes])).collect();
@@ -144,7 +144,7 @@ impl DumpDirectory {
     }
 
     /// Estimates a table's row count from its file sizes and the length of its first rows.
-    pub async fn estimate_rows(&self, files: &TableFiles) -> Result<u64, Failure> {
+    pub(super) async fn estimate_rows(&self, files: &TableFiles) -> Result<u64, Failure> {
         let Some(first) = files.data_files.first() else { return Ok(0) };
         let mut sample = Vec::new();
         let reading =
@@ -157,7 +157,7 @@ impl DumpDirectory {
     }
 
     /// Reads a table's `CREATE TABLE` statement from the dump.
-    pub async fn read_table_definition(
+    pub(super) async fn read_table_definition(
         &self,
         table: &TableName,
         files: &TableFiles,
@@ -178,13 +178,13 @@ impl DumpDirectory {
     }
 
     /// Returns the names of the databases whose definitions are in the dump.
-    pub fn databases(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn databases(&self) -> impl Iterator<Item = &String> {
         self.databases.keys()
     }
 
     /// Reads a database's `CREATE DATABASE` statement. Returns a statement without options if the dump has
     /// none.
-    pub async fn read_database_definition(&self, schema: &str) -> Result<String, Failure> {
+    pub(super) async fn read_database_definition(&self, schema: &str) -> Result<String, Failure> {
         let Some(path) = self.databases.get(schema) else {
             return Ok(format!("CREATE DATABASE {}", dm_schema::quote_identifier(schema)));
         };
@@ -203,7 +203,7 @@ impl DumpDirectory {
     }
 
     /// Returns the failure for a dump without any table that the task migrates.
-    pub fn no_tables_error(&self) -> Failure {
+    pub(super) fn no_tables_error(&self) -> Failure {
         let message = format!("the dump in {} has no table that the task migrates", self.path.display());
         Failure::new(Code::LoadFailed, message).retry_policy(RetryPolicy::Manual).workaround(
             "Check the block-allow-list, and that `dir` in the task's `loaders` refers to the right dump.",
@@ -211,7 +211,7 @@ impl DumpDirectory {
     }
 
     /// Returns the failure for a dump whose files differ from those that the interrupted load read.
-    pub fn files_changed_error(&self, task: &str) -> Failure {
+    pub(super) fn files_changed_error(&self, task: &str) -> Failure {
         let message = format!(
             "cannot resume the load of task {task}: the dump files in {} have changed",
             self.path.display()
@@ -223,7 +223,7 @@ impl DumpDirectory {
     }
 
     /// Returns the failure for a dump that lacks the position at which replication must start.
-    pub fn no_position_error(&self) -> Failure {
+    pub(super) fn no_position_error(&self) -> Failure {
         let message = format!(
             "the {} file of the dump in {} has no binlog position at which to start replication",
             METADATA_FILE,

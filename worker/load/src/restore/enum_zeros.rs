@@ -25,18 +25,18 @@ impl ZeroLiteral {
 }
 
 /// Counts the ENUM values with index 0 in the statements of one table.
-pub struct EnumZeroCounter<'m> {
+pub(super) struct EnumZeroCounter<'m> {
     model: &'m TableModel,
     has_enum: bool,
 }
 
 impl<'m> EnumZeroCounter<'m> {
-    pub fn new(model: &'m TableModel) -> Self {
+    pub(super) fn new(model: &'m TableModel) -> Self {
         Self { model, has_enum: model.columns.iter().any(|c| c.ty.kind == TypeKind::Enum) }
     }
 
     /// Counts the ENUM values with index 0 in `rest`, the part of an `INSERT` after the table name.
-    pub fn count(&self, rest: &[u8]) -> u64 {
+    pub(super) fn count(&self, rest: &[u8]) -> u64 {
         if !self.has_enum {
             return 0;
         }

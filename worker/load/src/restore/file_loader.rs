@@ -24,7 +24,7 @@ use crate::{
 const REQUEST_OVERHEAD_BYTES: usize = 128 << 10;
 
 /// Loads the data files of a dump.
-pub struct FileLoader<'a> {
+pub(super) struct FileLoader<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub progress: &'a Progress,
@@ -38,7 +38,7 @@ pub struct FileLoader<'a> {
 impl FileLoader<'_> {
     /// Loads the plan's chunks concurrently, and waits until the target has committed them. `files` maps each chunk ID
     /// to its file.
-    pub async fn run(&self, plan: &LoadPlan, files: &BTreeMap<u64, DataFile>) -> Result<(), Failure> {
+    pub(super) async fn run(&self, plan: &LoadPlan, files: &BTreeMap<u64, DataFile>) -> Result<(), Failure> {
         let mut target = TargetCatalog::new(self.context);
         let mut writers = Vec::new();
         for (at, table) in plan.tables.iter().enumerate() {

@@ -35,7 +35,7 @@ use super::{
 };
 
 /// A load that reads dump files instead of the source.
-pub struct Restore<'a> {
+pub(crate) struct Restore<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub progress: &'a Progress,
@@ -47,7 +47,7 @@ pub struct Restore<'a> {
 
 impl Restore<'_> {
     /// Loads the dump, or the rest of it, and records on the target that the load has finished.
-    pub async fn run(&self, resume: &ResumeState) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, resume: &ResumeState) -> Result<(), Failure> {
         let Self { context, attachment, progress, throttle, rules, replaces } = *self;
         let directory = DumpDirectory::open(context).await?;
         info!(folder = %directory.path.display(), place = %directory.describe_position(), "loading a dump");

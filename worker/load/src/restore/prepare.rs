@@ -35,7 +35,7 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// The manifest for the load of a dump. The serialised field names are part of the stored format.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct RestoreManifest {
+pub(super) struct RestoreManifest {
     /// See [`DumpDirectory::fingerprint`].
     files: u64,
     /// See [`rules_text`].
@@ -52,7 +52,7 @@ pub struct RestoreManifest {
 }
 
 /// Returns the dump's lookalike tables, except those that an earlier release has left out of an `interrupted` load.
-pub fn dumped_lookalikes(
+pub(super) fn dumped_lookalikes(
     directory: &DumpDirectory,
     rules: &Rules,
     interrupted: Option<&LoadState>,
@@ -68,7 +68,7 @@ pub fn dumped_lookalikes(
 }
 
 /// Plans the dump's migrated tables with one chunk per data file. Also returns the file for each chunk ID.
-pub async fn plan_from_dump(
+pub(super) async fn plan_from_dump(
     directory: &DumpDirectory,
     rules: &Rules,
 ) -> Result<(LoadPlan, BTreeMap<u64, DataFile>), Failure> {
@@ -129,7 +129,7 @@ pub async fn plan_from_dump(
 
 /// Marks the tables whose rows can safely replace existing target rows. When `resuming`, every target table
 /// counts as non-empty.
-pub async fn mark_replacing_tables(
+pub(super) async fn mark_replacing_tables(
     context: &SubtaskContext,
     plan: &mut LoadPlan,
     rules: &Rules,
@@ -152,7 +152,10 @@ pub async fn mark_replacing_tables(
 }
 
 /// Marks the tables whose target has rows, or can receive rows of another table.
-pub async fn mark_keeping_tables(context: &SubtaskContext, plan: &mut LoadPlan) -> Result<(), Failure> {
+pub(super) async fn mark_keeping_tables(
+    context: &SubtaskContext,
+    plan: &mut LoadPlan,
+) -> Result<(), Failure> {
     let own = plan.tables.iter().map(|t| (t.source.clone(), t.target.clone())).collect();
     let writers = TargetWriters::new(context, own)?;
     let found = target_occupancies(context, &plan.targets()).await?;
@@ -165,7 +168,7 @@ pub async fn mark_keeping_tables(context: &SubtaskContext, plan: &mut LoadPlan) 
 
 /// Stores the plan and the manifest of a new load on the target, and returns the manifest. Fails if a table
 /// without a key already has rows there, or if replication could not start at the dump's position.
-pub async fn store_plan(
+pub(super) async fn store_plan(
     context: &SubtaskContext,
     attachment: &Attachment,
     directory: &DumpDirectory,
@@ -199,7 +202,7 @@ pub async fn store_plan(
 
 /// Removes from `plan` what an interrupted load has already written, and returns that load's manifest. Fails if the
 /// files or the task's rules have changed.
-pub async fn resume_plan(
+pub(super) async fn resume_plan(
     context: &SubtaskContext,
     state: &LoadState,
     directory: &DumpDirectory,

@@ -38,7 +38,7 @@ impl LexerState {
 }
 
 /// Reads a file one statement at a time.
-pub struct StatementReader {
+pub(super) struct StatementReader {
     path: PathBuf,
     file: File,
     buffer: Vec<u8>,
@@ -50,7 +50,7 @@ pub struct StatementReader {
 }
 
 impl StatementReader {
-    pub async fn open(path: PathBuf) -> Result<Self, Failure> {
+    pub(super) async fn open(path: PathBuf) -> Result<Self, Failure> {
         let file = File::open(&path).await.map_err(|e| read_error(&path, &e))?;
         Ok(Self {
             path,
@@ -63,12 +63,12 @@ impl StatementReader {
     }
 
     /// Returns the file offset of the next statement.
-    pub fn offset(&self) -> u64 {
+    pub(super) fn offset(&self) -> u64 {
         self.buffer_offset
     }
 
     /// Returns the next statement without its semicolon, or `None` at the end of the file.
-    pub async fn next_statement(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+    pub(super) async fn next_statement(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         loop {
             while let Some(&byte) = self.buffer.get(self.scanned) {
                 let last = self.scanned.checked_sub(1).map_or(0, |at| self.buffer[at]);
@@ -132,7 +132,7 @@ fn skip_leading_comments(text: &[u8]) -> &[u8] {
 
 /// An `INSERT` statement from a dump.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Insert<'t> {
+pub(super) struct Insert<'t> {
     /// The text after the table name.
     pub(super) rest: &'t [u8],
     pub rows: u64,
@@ -141,7 +141,7 @@ pub struct Insert<'t> {
 impl<'t> Insert<'t> {
     /// Parses a statement from a data file. Returns `None` for a comment, a table lock or a compatible
     /// session setting, and an error with the reason for anything else that is not an `INSERT`.
-    pub fn parse(text: &'t [u8]) -> Result<Option<Self>, String> {
+    pub(super) fn parse(text: &'t [u8]) -> Result<Option<Self>, String> {
         let text = skip_leading_comments(text);
         let excerpt = || String::from_utf8_lossy(&text[..text.len().min(60)]).into_owned();
         if text.is_empty()
@@ -166,7 +166,7 @@ impl<'t> Insert<'t> {
     }
 
     /// Counts the rows in the `VALUES` lists of `text`, which may be truncated anywhere.
-    pub fn count_rows(text: &[u8]) -> u64 {
+    pub(super) fn count_rows(text: &[u8]) -> u64 {
         let mut state = LexerState::default();
         let mut last = 0;
         let mut depth = 0_u32;
@@ -197,7 +197,7 @@ impl<'t> Insert<'t> {
     }
 
     /// Rewrites the statement to write to `table`, as `REPLACE` if `replace` is set.
-    pub fn for_table(&self, table: &TableName, replace: bool) -> Vec<u8> {
+    pub(super) fn for_table(&self, table: &TableName, replace: bool) -> Vec<u8> {
         let verb: &[u8] = if replace { b"REPLACE INTO " } else { b"INSERT INTO " };
         [verb, table.quoted().as_bytes(), self.rest].concat()
     }

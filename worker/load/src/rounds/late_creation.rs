@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Returns whether a new load has many tables, and can copy them in the order of their creation.
-pub fn can_create_late(load: &Load<'_>) -> bool {
+pub(crate) fn can_create_late(load: &Load<'_>) -> bool {
     if load.may_have_foreign_keys() {
         return false;
     }

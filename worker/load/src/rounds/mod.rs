@@ -8,14 +8,14 @@ mod announced_keys;
 mod ddl;
 mod deferral;
 mod kept_ranges;
-pub mod late_creation;
+pub(crate) mod late_creation;
 mod open;
-pub mod order;
+pub(crate) mod order;
 mod rebuild;
 mod round;
-pub mod row_filter;
+pub(crate) mod row_filter;
 mod settle;
-pub mod state;
+pub(crate) mod state;
 
 use std::{convert::Infallible, time::Duration};
 
@@ -56,7 +56,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 const BEHIND: &str = "the replication of the copied rows has not caught up with the source";
 
 impl<'a> Rounds<'a> {
-    pub fn new(load: &'a Load<'a>) -> Self {
+    pub(crate) fn new(load: &'a Load<'a>) -> Self {
         Self {
             load,
             phase: Mutex::default(),

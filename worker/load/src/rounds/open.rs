@@ -44,7 +44,7 @@ const GAP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The global read lock remains for an account that has RELOAD, but not LOCK TABLES.
 const LOCK_METHODS: [LockMethod; 3] = [LockMethod::Tables, LockMethod::FlushTables, LockMethod::Global];
 
-pub struct RoundRequest<'a> {
+pub(super) struct RoundRequest<'a> {
     pub kind: RoundKind,
     pub groups: Vec<Group>,
     pub readers: usize,
@@ -59,7 +59,7 @@ pub struct RoundRequest<'a> {
 }
 
 /// The open snapshots of a round.
-pub struct OpenRound {
+pub(super) struct OpenRound {
     pub kind: RoundKind,
     pub snapshot: Snapshot,
     pub guard: SnapshotGuard,
@@ -70,7 +70,7 @@ pub struct OpenRound {
     pub started: Instant,
 }
 
-pub enum Opening {
+pub(super) enum Opening {
     Open(Box<OpenRound>),
     /// DDL has changed the tables, or is waiting for them.
     Disturbed,

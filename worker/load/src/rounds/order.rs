@@ -11,13 +11,13 @@ use dm_worker_scan::{CHUNK_BYTES, SHORT_SNAPSHOT_BYTES, TableGraph};
 use crate::ledger::table::ReadMethod;
 
 /// For each statement, the server searches all metadata locks of the session.
-pub const MAX_TABLES: usize = 500;
+pub(crate) const MAX_TABLES: usize = 500;
 /// A round locks no more tables than it can hope to copy.
 const MAX_BYTES: u64 = 4 << 30;
 
 /// The foreign keys between the target's tables.
 #[derive(Default)]
-pub struct ForeignKeyOrder {
+pub(crate) struct ForeignKeyOrder {
     /// The edges from each child to all its parents.
     pub parents: TableGraph,
     /// The edges from each child to the parents that must be complete before it has a row.
@@ -30,7 +30,7 @@ pub struct ForeignKeyOrder {
 
 impl ForeignKeyOrder {
     /// Builds the graphs from `(child, parent, cascades)` triples. All keys of a child count if it `is_checked`.
-    pub fn new(
+    pub(crate) fn new(
         keys: &[ForeignKeyEdge],
         logs_cascades: bool,
         is_checked: impl Fn(&TableName) -> bool,
@@ -68,7 +68,7 @@ pub struct Candidate {
 
 /// The kinds of rounds, in the order in which they run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RoundKind {
+pub(crate) enum RoundKind {
     /// The round copies all tables whose result depends on the moment of their copy.
     Urgent,
     Short,
@@ -139,7 +139,7 @@ pub fn ready_groups(incomplete: &[Candidate], prerequisites: &TableGraph) -> Vec
 }
 
 /// Returns the kind and the groups of the next round, or `None` if no group is `ready`.
-pub fn choose_round(mut ready: Vec<Group>, readers: usize) -> Option<(RoundKind, Vec<Group>)> {
+pub(crate) fn choose_round(mut ready: Vec<Group>, readers: usize) -> Option<(RoundKind, Vec<Group>)> {
     let kind = ready.iter().map(Group::kind).min()?;
     ready.retain(|group| group.kind() == kind);
 

@@ -52,7 +52,7 @@ const MAX_FAILED_OPENINGS: u32 = 10;
 
 /// The reasons why the last rounds have copied nothing.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Setbacks {
+pub(super) struct Setbacks {
     /// The rounds in which every table had a change that the window could not supply.
     spoiled: u32,
     /// The rounds that DDL has prevented.
@@ -61,7 +61,7 @@ pub struct Setbacks {
 }
 
 impl Setbacks {
-    pub fn retry_delay(self) -> Duration {
+    pub(super) fn retry_delay(self) -> Duration {
         Duration::from_millis(u64::from(self.spoiled + 25 * (self.disturbed + self.failed)))
     }
 }

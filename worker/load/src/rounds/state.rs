@@ -25,7 +25,7 @@ pub(super) enum Phase {
 }
 
 /// A load that runs with the binlog stream.
-pub struct Rounds<'a> {
+pub(crate) struct Rounds<'a> {
     pub(super) load: &'a Load<'a>,
     /// The lock order is `phase`, `order`, then the ledger.
     pub(super) phase: Mutex<Phase>,
@@ -41,7 +41,7 @@ pub struct Rounds<'a> {
 }
 
 /// The changes of a round's tables between the bounds of its snapshots.
-pub struct OpenWindow {
+pub(crate) struct OpenWindow {
     /// The bounds of each reader's snapshot.
     pub(super) snapshots: Vec<SnapshotBounds>,
     /// Whether a lock has waited for all changes of the tables, including those that become visible late.
@@ -53,7 +53,7 @@ pub struct OpenWindow {
 }
 
 impl OpenWindow {
-    pub fn new(
+    pub(crate) fn new(
         snapshots: Vec<SnapshotBounds>,
         was_locked: bool,
         tables: impl Iterator<Item = TableName>,
@@ -73,13 +73,13 @@ impl OpenWindow {
                 .is_some_and(|window| !window.is_spoiled && (is_uncertain || window.has_rows()))
     }
 
-    pub fn spoil(&mut self, table: &TableName) {
+    pub(crate) fn spoil(&mut self, table: &TableName) {
         if let Some(window) = self.tables.get_mut(table) {
             window.spoil();
         }
     }
 
-    pub fn record(&mut self, table: &TableName, rows: Vec<WindowRow>, max_packet: usize) {
+    pub(crate) fn record(&mut self, table: &TableName, rows: Vec<WindowRow>, max_packet: usize) {
         let Some(window) = self.tables.get_mut(table) else { return };
         for row in rows {
             self.bytes += window.record(row);

@@ -53,7 +53,7 @@ pub struct SwitchFacts<'a> {
 }
 
 /// Compares the accounts of one snapshot.
-pub struct AccessCheck<'a> {
+pub(super) struct AccessCheck<'a> {
     pub snapshot: &'a AccountSnapshot,
     pub switch: &'a SwitchFacts<'a>,
     /// The results of [`fold_name`] for the target's tables, views and routines.
@@ -79,7 +79,7 @@ impl Client<'_> {
 }
 
 impl AccessCheck<'_> {
-    pub fn run(&self) -> Result<Vec<Problem>, Failure> {
+    pub(super) fn run(&self) -> Result<Vec<Problem>, Failure> {
         let AccountSnapshot { source, .. } = self.snapshot;
         let plans = if self.copies_accounts { plan_accounts(self.snapshot) } else { Vec::new() };
 
@@ -432,7 +432,7 @@ impl AccessCheck<'_> {
 }
 
 /// The grant tables can spell a name in another case than the catalog.
-pub fn fold_name(name: &TableName) -> String {
+pub(super) fn fold_name(name: &TableName) -> String {
     name.quoted().to_lowercase()
 }
 

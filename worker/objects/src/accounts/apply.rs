@@ -27,10 +27,10 @@ use super::{
 const MAX_PASSES: usize = 3;
 
 /// The target's error for each step that it has rejected. No message contains a hash.
-pub type Refusals = BTreeMap<(Account, Step), ServerError>;
+pub(super) type Refusals = BTreeMap<(Account, Step), ServerError>;
 
 /// Changes the held accounts until only rejected steps remain, and updates `snapshot` with the result.
-pub async fn converge(conn: &mut Conn, snapshot: &mut AccountSnapshot) -> Result<Refusals, Failure> {
+pub(super) async fn converge(conn: &mut Conn, snapshot: &mut AccountSnapshot) -> Result<Refusals, Failure> {
     if snapshot.target.is_mariadb || !snapshot.target.has_roles {
         // Otherwise a GRANT to a user that was just dropped would create it, unlocked and without a password.
         let sql = "SET SESSION sql_mode = 'NO_AUTO_CREATE_USER'";

@@ -93,7 +93,7 @@ impl QueryResults {
 
 /// A user or role, without its rights.
 #[derive(Clone)]
-pub struct Definition {
+pub(super) struct Definition {
     pub is_role: bool,
     pub locked: bool,
     pub credential: Credential,
@@ -105,7 +105,7 @@ pub struct Definition {
 }
 
 /// The accounts of a server, and what the server supports.
-pub struct AccountCatalog {
+pub(super) struct AccountCatalog {
     pub accounts: BTreeMap<Account, Definition>,
     /// The direct rights of each grantee. Rows can exist for a grantee that is not an account.
     rights: BTreeMap<Account, BTreeSet<Right>>,
@@ -126,7 +126,7 @@ pub struct AccountCatalog {
 
 impl AccountCatalog {
     /// Reads the catalog. Fails unless the account can read every grant table.
-    pub async fn read(conn: &mut Conn) -> Result<Self> {
+    pub(super) async fn read(conn: &mut Conn) -> Result<Self> {
         let results = QueryResults::read(conn).await?;
         let mut catalog = Self::without_accounts(&results, ServerInfo::read(conn).await?)?;
 
@@ -277,19 +277,19 @@ impl AccountCatalog {
     }
 
     /// Returns the rights that are granted directly.
-    pub fn rights(&self, grantee: &Account) -> &BTreeSet<Right> {
+    pub(super) fn rights(&self, grantee: &Account) -> &BTreeSet<Right> {
         static NONE: BTreeSet<Right> = BTreeSet::new();
         self.rights.get(grantee).unwrap_or(&NONE)
     }
 
     /// Returns whether a grantee's global privilege is revoked on a database.
-    pub fn is_revoked(&self, grantee: &Account, privilege: &str, schema: &str) -> bool {
+    pub(super) fn is_revoked(&self, grantee: &Account, privilege: &str, schema: &str) -> bool {
         let database = if self.names.folds_names { schema.to_lowercase() } else { schema.to_owned() };
         self.rights(grantee).contains(&Right::PartialRevoke { database, name: privilege.to_owned() })
     }
 
     /// Returns the roles that are granted directly, and for a user also the mandatory roles.
-    pub fn roles(&self, account: &Account) -> BTreeSet<&Account> {
+    pub(super) fn roles(&self, account: &Account) -> BTreeSet<&Account> {
         let is_user = self.accounts.get(account).is_some_and(|definition| !definition.is_role);
         let granted = self.rights(account).iter().filter_map(|right| match right {
             Right::Role { role, .. } => Some(role),
@@ -299,7 +299,7 @@ impl AccountCatalog {
     }
 
     /// Returns those of [`Self::roles`] that are active after a login.
-    pub fn login_roles(&self, account: &Account) -> BTreeSet<&Account> {
+    pub(super) fn login_roles(&self, account: &Account) -> BTreeSet<&Account> {
         let mut roles = self.roles(account);
         roles.retain(|role| {
             self.activates_all_roles
@@ -310,7 +310,7 @@ impl AccountCatalog {
     }
 
     /// Returns `accounts` and all roles that they have, directly or through other roles.
-    pub fn with_roles<'a>(
+    pub(super) fn with_roles<'a>(
         &'a self,
         accounts: impl IntoIterator<Item = &'a Account>,
     ) -> BTreeSet<&'a Account> {
@@ -325,7 +325,7 @@ impl AccountCatalog {
     }
 
     /// Returns whether the account has a right after a login, possibly through a role or at a wider level.
-    pub fn has_right(&self, account: &Account, right: &Right) -> bool {
+    pub(super) fn has_right(&self, account: &Account, right: &Right) -> bool {
         let is_overridden = |grantee: &Account, held: &Right| match (held, right) {
             (Right::Privilege { level: Level::Global, name }, Right::Privilege { level, .. }) => {
                 self.is_revoked(grantee, name, &level.object().schema)
@@ -348,7 +348,7 @@ impl AccountCatalog {
 
     /// Returns the other grantees whose privileges below the global level may apply to this user's sessions. Servers
     /// match those privileges by the client's host, and an empty user name in them matches every user.
-    pub fn namesakes<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = &'a Account> {
+    pub(super) fn namesakes<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = &'a Account> {
         let named = |user: &'a str| {
             self.rights
                 .range(Account::new(user, "")..)
@@ -360,19 +360,19 @@ impl AccountCatalog {
             .filter(move |other| *other != account && !self.is_mariadb_role(other))
     }
 
-    pub fn is_system(&self, account: &Account) -> bool {
+    pub(super) fn is_system(&self, account: &Account) -> bool {
         account.is_system(&self.server)
     }
 
     /// Before 8.5.6, TiDB stores column privileges and ignores them.
-    pub fn enforces_column_privileges(&self) -> bool {
+    pub(super) fn enforces_column_privileges(&self) -> bool {
         let release = self.server.version.rsplit("TiDB-v").next().unwrap_or_default();
         !self.server.is_tidb()
             || release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok()).ge([8, 5, 6])
     }
 
     /// Forgets the privileges on dropped columns, which servers keep but cannot grant again.
-    pub async fn forget_dropped_columns(&mut self, conn: &mut Conn) -> Result<()> {
+    pub(super) async fn forget_dropped_columns(&mut self, conn: &mut Conn) -> Result<()> {
         let column_of = |right: &Right| match right {
             Right::Privilege { level: Level::Column(table, name), .. } => Some((table.clone(), name.clone())),
             _ => None,
@@ -396,12 +396,12 @@ impl AccountCatalog {
         Ok(())
     }
 
-    pub fn is_mariadb_role(&self, account: &Account) -> bool {
+    pub(super) fn is_mariadb_role(&self, account: &Account) -> bool {
         self.is_mariadb && self.accounts.get(account).is_some_and(|definition| definition.is_role)
     }
 
     /// Returns a name for SQL. MariaDB would read a role with an empty host as the user `role@%`.
-    pub fn quote(&self, account: &Account) -> String {
+    pub(super) fn quote(&self, account: &Account) -> String {
         if self.is_mariadb && account.host.is_empty() {
             quote_identifier(&account.user)
         } else {
@@ -411,7 +411,7 @@ impl AccountCatalog {
 }
 
 /// Returns the role that every user of MariaDB has.
-pub fn public_role() -> Account {
+pub(super) fn public_role() -> Account {
     Account::new("PUBLIC", "")
 }
 

@@ -36,20 +36,20 @@ use super::{
 use crate::read::list_objects;
 
 /// The result of reading the accounts of both servers.
-pub enum Reading {
+pub(super) enum Reading {
     Complete(Box<AccountSnapshot>),
     /// A blocker for each server whose accounts the task may not read.
     Denied(Vec<Problem>),
 }
 
 /// The connections of one comparison.
-pub struct Connections {
+pub(super) struct Connections {
     source: Conn,
     pub target: Conn,
 }
 
 impl Connections {
-    pub async fn open(source: &SourceConfig, subtask: &SubtaskConfig) -> Result<Self, Failure> {
+    pub(super) async fn open(source: &SourceConfig, subtask: &SubtaskConfig) -> Result<Self, Failure> {
         Ok(Self {
             source: dm_worker_db::source::connect(source).await?,
             target: dm_worker_core::target_server::connect(subtask).await?,
@@ -57,7 +57,7 @@ impl Connections {
     }
 
     /// Reads the accounts of both servers, and selects those that the target should have.
-    pub async fn read(
+    pub(super) async fn read(
         &mut self,
         subtask: &SubtaskConfig,
         definers: &BTreeSet<Account>,
@@ -113,7 +113,7 @@ impl Connections {
     }
 
     /// Lists the target's tables, views and routines, on which alone a privilege can be granted.
-    pub async fn list_target_objects(
+    pub(super) async fn list_target_objects(
         &mut self,
         snapshot: &AccountSnapshot,
     ) -> Result<Vec<TableName>, Failure> {
@@ -128,7 +128,7 @@ impl Connections {
     }
 
     /// Describes the differences in a snapshot.
-    pub async fn checklist(
+    pub(super) async fn checklist(
         &mut self,
         snapshot: &AccountSnapshot,
         progress: Progress<'_>,

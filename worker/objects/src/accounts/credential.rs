@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::grant_row::GrantRow;
 
-pub const NATIVE: &str = "mysql_native_password";
-pub const CACHING_SHA2: &str = "caching_sha2_password";
+pub(super) const NATIVE: &str = "mysql_native_password";
+pub(super) const CACHING_SHA2: &str = "caching_sha2_password";
 
 /// Well-formed hashes that were not computed from a password, so nobody knows a password for them. They also mark
 /// an account whose password has not been set, and must therefore never change.
@@ -22,7 +22,7 @@ struct Method {
 
 /// How a user authenticates.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Credential {
+pub(super) struct Credential {
     /// Only MariaDB has more than one method. Any of them is sufficient.
     methods: Vec<Method>,
     pub expired: bool,
@@ -31,7 +31,7 @@ pub struct Credential {
 
 impl Credential {
     /// Reads a row of `mysql.user`, its `User_attributes`, and its document in `mysql.global_priv`.
-    pub fn read(row: &GrantRow, attributes: &Value, document: &Value) -> Self {
+    pub(super) fn read(row: &GrantRow, attributes: &Value, document: &Value) -> Self {
         let method = |plugin: &str, hash: &str| Method {
             plugin: if plugin.is_empty() { NATIVE } else { plugin }.to_owned(),
             hash: hash.to_owned(),
@@ -56,29 +56,29 @@ impl Credential {
     }
 
     /// Returns a credential with which nobody can log in. `IDENTIFIED BY` later keeps its plugin.
-    pub fn placeholder(caching_sha2: bool) -> Self {
+    pub(super) fn placeholder(caching_sha2: bool) -> Self {
         let (plugin, hash) =
             if caching_sha2 { (CACHING_SHA2, SHA2_PLACEHOLDER) } else { (NATIVE, NATIVE_PLACEHOLDER) };
         let methods = vec![Method { plugin: plugin.to_owned(), hash: hash.to_owned() }];
         Self { methods, expired: false, multi_factor: false }
     }
 
-    pub fn is_placeholder(&self) -> bool {
+    pub(super) fn is_placeholder(&self) -> bool {
         self.methods.iter().all(|method| matches!(&*method.hash, NATIVE_PLACEHOLDER | SHA2_PLACEHOLDER))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.methods.iter().all(|method| method.hash.is_empty())
     }
 
     /// Names the plugins, for messages.
-    pub fn plugins(&self) -> String {
+    pub(super) fn plugins(&self) -> String {
         let plugins: Vec<&str> = self.methods.iter().map(|method| method.plugin.as_str()).collect();
         plugins.join(" or ") + if self.multi_factor { " with a second factor" } else { "" }
     }
 
     /// Returns the methods that a server with these active plugins can use, or `None` if there are none.
-    pub fn supported_by(&self, plugins: &BTreeSet<String>, is_mariadb: bool) -> Option<Self> {
+    pub(super) fn supported_by(&self, plugins: &BTreeSet<String>, is_mariadb: bool) -> Option<Self> {
         let usable = self.methods.iter().filter(|method| plugins.contains(&method.plugin.to_lowercase()));
         let methods: Vec<Method> = usable.take(if is_mariadb { usize::MAX } else { 1 }).cloned().collect();
         if methods.is_empty() || self.multi_factor {
@@ -88,7 +88,7 @@ impl Credential {
     }
 
     /// Returns whether both have the same password, or `None` if different plugins or salts hide that.
-    pub fn has_same_password(&self, other: &Self) -> Option<bool> {
+    pub(super) fn has_same_password(&self, other: &Self) -> Option<bool> {
         let is_unsalted = self.methods.iter().all(|method| matches!(&*method.plugin, NATIVE | "ed25519"));
         let is_equal = self.methods == other.methods;
         let is_comparable =
@@ -97,7 +97,7 @@ impl Credential {
     }
 
     /// Returns the IDENTIFIED clause. Salts consist of 7-bit characters, so a string literal can hold every hash.
-    pub fn secret_clause(&self) -> String {
+    pub(super) fn secret_clause(&self) -> String {
         let clause =
             |method: &Method| format!("{} AS {}", quote_string(&method.plugin), quote_string(&method.hash));
         let methods: Vec<String> = self.methods.iter().map(clause).collect();

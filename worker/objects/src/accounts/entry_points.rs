@@ -33,7 +33,7 @@ struct EntryPoint {
 }
 
 /// The entry points that the connected account can see.
-pub struct EntryPoints {
+pub(super) struct EntryPoints {
     visible: Vec<EntryPoint>,
     databases: Vec<TableName>,
     server: ServerInfo,
@@ -41,7 +41,7 @@ pub struct EntryPoints {
 }
 
 impl EntryPoints {
-    pub async fn read(conn: &mut Conn, server: &ServerInfo) -> Result<Self> {
+    pub(super) async fn read(conn: &mut Conn, server: &ServerInfo) -> Result<Self> {
         let mut databases = list_user_databases(conn).await?;
         databases.extend(server.grants.revoked_schemas().map(str::to_owned));
         // TiDB has no stored programs, and its views are not updatable.
@@ -55,7 +55,7 @@ impl EntryPoints {
     }
 
     /// Returns the definers as which the holder of a privilege can act.
-    pub fn definers(&self, level: &Level, privilege: &str) -> Vec<&Account> {
+    pub(super) fn definers(&self, level: &Level, privilege: &str) -> Vec<&Account> {
         let usable = self.visible.iter().filter(|entry| {
             entry.privileges.contains(&privilege) && level.overlaps(&entry.object, self.names)
         });
@@ -63,7 +63,7 @@ impl EntryPoints {
     }
 
     /// Returns whether a privilege may apply to an entry point that the connected account cannot see.
-    pub fn may_be_hidden(&self, level: &Level, privilege: &str) -> bool {
+    pub(super) fn may_be_hidden(&self, level: &Level, privilege: &str) -> bool {
         if self.server.is_tidb() || !(privilege == "EXECUTE" || DML_AND_SELECT.contains(&privilege)) {
             return false;
         }

@@ -20,7 +20,7 @@ use super::{Account, timeouts::TARGET_TIMEOUT};
 
 /// What one source needs of an account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
+pub(super) struct Claim {
     pub source: String,
     /// The account is an unlocked user on this source.
     pub unlock: bool,
@@ -30,7 +30,7 @@ pub struct Claim {
 
 /// The stored state of an account.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccountRecord {
+pub(super) struct AccountRecord {
     /// False until the CREATE statement is known to have succeeded.
     pub created: bool,
     /// The sources that have the account. The first provides the password and the settings.
@@ -41,7 +41,7 @@ pub struct AccountRecord {
 }
 
 /// The records of all sources of a task.
-pub struct AccountLedger {
+pub(super) struct AccountLedger {
     table: TableName,
     pub records: BTreeMap<Account, AccountRecord>,
 }
@@ -52,7 +52,7 @@ fn table_name(subtask: &SubtaskConfig) -> TableName {
 
 impl AccountLedger {
     /// Reads the records. There are none if the table does not exist.
-    pub async fn read(target: &mut Conn, subtask: &SubtaskConfig) -> mysql_async::Result<Self> {
+    pub(super) async fn read(target: &mut Conn, subtask: &SubtaskConfig) -> mysql_async::Result<Self> {
         let table = table_name(subtask);
         let rows: Vec<(String, String, String)> =
             target.query_rows(format!("SELECT `user`, `host`, `record` FROM {table}")).await?;
@@ -69,7 +69,7 @@ impl AccountLedger {
     }
 
     /// Returns the accounts that the task has created, and that were copied from `source`.
-    pub fn copied_from(&self, source: &str) -> BTreeSet<Account> {
+    pub(super) fn copied_from(&self, source: &str) -> BTreeSet<Account> {
         let records = self
             .records
             .iter()
@@ -78,7 +78,7 @@ impl AccountLedger {
     }
 
     /// Writes or deletes an account's record, unless it is unchanged. The caller must hold the [`lock`].
-    pub async fn store(
+    pub(super) async fn store(
         &mut self,
         target: &mut Conn,
         account: &Account,
@@ -130,7 +130,7 @@ impl AccountLedger {
 }
 
 /// Takes the user lock that serialises a task's changes to accounts. Closing the connection releases it.
-pub async fn lock(target: &mut Conn, subtask: &SubtaskConfig) -> Result<(), Failure> {
+pub(super) async fn lock(target: &mut Conn, subtask: &SubtaskConfig) -> Result<(), Failure> {
     let message = "cannot wait for another connection of the task to finish copying accounts";
     let seconds = TARGET_TIMEOUT.duration().as_secs();
     // With `wait_timeout`, the server closes the connection of a frozen worker and so releases its lock.

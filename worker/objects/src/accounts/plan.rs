@@ -13,7 +13,7 @@ use super::{
 
 /// One change to an account. A step never contains a hash.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub(super) enum Step {
     CreateUser,
     CreateRole,
     Password,
@@ -26,7 +26,7 @@ pub enum Step {
 
 impl Step {
     /// Returns the statement for the operator, with a placeholder instead of a password.
-    pub fn sql(&self, account: &Account, target: &AccountCatalog) -> String {
+    pub(super) fn sql(&self, account: &Account, target: &AccountCatalog) -> String {
         let name = target.quote(account);
         match self {
             Self::CreateUser => format!("CREATE USER {name} IDENTIFIED BY '<password>'"),
@@ -45,7 +45,7 @@ impl Step {
     }
 
     /// Describes the difference that the step removes.
-    pub fn difference(&self) -> String {
+    pub(super) fn difference(&self) -> String {
         match self {
             Self::CreateUser | Self::CreateRole => "does not exist".to_owned(),
             Self::Password => "has another password".to_owned(),
@@ -57,14 +57,14 @@ impl Step {
         }
     }
 
-    pub fn is_create(&self) -> bool {
+    pub(super) fn is_create(&self) -> bool {
         matches!(self, Self::CreateUser | Self::CreateRole)
     }
 }
 
 /// Why the password on the target may not be the source's, apart from a pending [`Step::Password`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PasswordState {
+pub(super) enum PasswordState {
     Settled,
     /// The target cannot use the hash, and the operator has not set a password.
     Unset,
@@ -75,13 +75,13 @@ pub enum PasswordState {
 }
 
 impl PasswordState {
-    pub fn needs_operator(self) -> bool {
+    pub(super) fn needs_operator(self) -> bool {
         matches!(self, Self::Unset | Self::Outdated)
     }
 }
 
 /// The differences of one account.
-pub struct AccountPlan {
+pub(super) struct AccountPlan {
     pub account: Account,
     /// The task has created or will create the account, and nobody can use it yet.
     pub is_held: bool,
@@ -99,7 +99,7 @@ pub struct AccountPlan {
 }
 
 /// Returns a plan for each wanted account, and for each copied account that the source no longer has.
-pub fn plan_accounts(snapshot: &AccountSnapshot) -> Vec<AccountPlan> {
+pub(super) fn plan_accounts(snapshot: &AccountSnapshot) -> Vec<AccountPlan> {
     let mut accounts = snapshot.ledger.copied_from(&snapshot.source_id);
     accounts.extend(snapshot.wanted.keys().cloned());
 

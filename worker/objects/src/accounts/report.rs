@@ -30,13 +30,13 @@ const FILL_IN_PASSWORD: &str = "Replace <password> with the account's password."
 
 /// Whether the task has attempted the steps that remain.
 #[derive(Clone, Copy)]
-pub enum Progress<'a> {
+pub(super) enum Progress<'a> {
     Planned,
     Applied(&'a Refusals),
 }
 
 /// Builds the checklist.
-pub struct Reporter<'a> {
+pub(super) struct Reporter<'a> {
     pub snapshot: &'a AccountSnapshot,
     pub progress: Progress<'a>,
     /// The source's accounts that can change migrated tables.
@@ -44,7 +44,7 @@ pub struct Reporter<'a> {
 }
 
 impl Reporter<'_> {
-    pub fn checklist(&self, plans: &[AccountPlan]) -> Vec<Problem> {
+    pub(super) fn checklist(&self, plans: &[AccountPlan]) -> Vec<Problem> {
         let mut lines = Vec::from_iter(self.privileges_line(plans));
         for plan in plans {
             lines.extend(self.password_line(plan));
@@ -345,7 +345,7 @@ fn summarize(steps: &[&Step]) -> String {
 
 /// Returns the diff's entry for an account, unless the account is equal on both servers.
 /// Only the checklist reports ungrantable privileges and incomparable passwords, which would fail every diff.
-pub fn difference(plan: &AccountPlan, snapshot: &AccountSnapshot) -> Option<DiffObject> {
+pub(super) fn difference(plan: &AccountPlan, snapshot: &AccountSnapshot) -> Option<DiffObject> {
     let password = plan.password.needs_operator().then_some(&Step::Password);
     let mut steps: Vec<&Step> = plan.steps.iter().chain(&plan.manual_steps).chain(password).collect();
     steps.retain(|step| !is_optional_grant(step) || missing_rights(step, &snapshot.target).is_empty());
@@ -368,7 +368,7 @@ pub fn difference(plan: &AccountPlan, snapshot: &AccountSnapshot) -> Option<Diff
 }
 
 /// Converts the blocker for unreadable grant tables into an entry of the diff.
-pub fn not_compared(blocker: &Problem) -> DiffObject {
+pub(super) fn not_compared(blocker: &Problem) -> DiffObject {
     DiffObject {
         kind: "account".to_owned(),
         is_substitute: false,

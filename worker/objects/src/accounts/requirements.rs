@@ -8,7 +8,7 @@ use super::{
 };
 
 /// Returns the rights that a step needs and that the task's account lacks.
-pub fn missing_rights(step: &Step, target: &AccountCatalog) -> Vec<Right> {
+pub(super) fn missing_rights(step: &Step, target: &AccountCatalog) -> Vec<Right> {
     let mut needed = match step {
         Step::Grant(right) | Step::Revoke(right) => rights_to_grant(right, target),
         Step::DefaultRoles(_) if target.is_mariadb => {
@@ -53,7 +53,7 @@ fn rights_to_grant(right: &Right, target: &AccountCatalog) -> Vec<Right> {
 }
 
 /// Returns the statements that give `rights` to the task's account.
-pub fn grant_statements(rights: &BTreeSet<Right>, target: &AccountCatalog) -> Vec<String> {
+pub(super) fn grant_statements(rights: &BTreeSet<Right>, target: &AccountCatalog) -> Vec<String> {
     let own = target.own.quoted();
     let mut statements = Vec::new();
     let mut by_level: BTreeMap<Level, BTreeSet<&str>> = BTreeMap::new();

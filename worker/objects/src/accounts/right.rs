@@ -6,14 +6,14 @@ use dm_worker_db::privileges::NameMatching;
 
 use super::Account;
 
-pub const GRANT_OPTION: &str = "GRANT OPTION";
+pub(super) const GRANT_OPTION: &str = "GRANT OPTION";
 
 /// The privileges that change a table's rows or its definition.
-pub const WRITE_PRIVILEGES: [&str; 9] =
+pub(super) const WRITE_PRIVILEGES: [&str; 9] =
     ["INSERT", "UPDATE", "DELETE", "DELETE HISTORY", "CREATE", "ALTER", "DROP", "INDEX", "TRIGGER"];
 
 /// Returns whether a privilege concerns tables or views.
-pub fn is_table_privilege(name: &str) -> bool {
+pub(super) fn is_table_privilege(name: &str) -> bool {
     WRITE_PRIVILEGES.contains(&name) || ["SELECT", "REFERENCES", "CREATE VIEW", "SHOW VIEW"].contains(&name)
 }
 
@@ -26,7 +26,7 @@ fn is_data_privilege(name: &str) -> bool {
 
 /// What a privilege applies to. Names of columns and routines are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub(super) enum Level {
     Global,
     /// The databases that match a pattern.
     Database(String),
@@ -38,7 +38,7 @@ pub enum Level {
 
 impl Level {
     /// Returns the text that follows ON.
-    pub fn sql(&self) -> String {
+    pub(super) fn sql(&self) -> String {
         match self {
             Self::Global => "*.*".to_owned(),
             Self::Database(pattern) => format!("{}.*", quote_identifier(pattern)),
@@ -48,7 +48,7 @@ impl Level {
     }
 
     /// Returns the object or database. Wildcards remain in the name, where only an equally wide pattern matches them.
-    pub fn object(&self) -> TableName {
+    pub(super) fn object(&self) -> TableName {
         match self {
             Self::Global => TableName::schema_only("%"),
             Self::Database(pattern) => TableName::schema_only(unescape_pattern(pattern)),
@@ -57,7 +57,7 @@ impl Level {
     }
 
     /// Returns whether the level includes any part of an object or a database.
-    pub fn overlaps(&self, object: &TableName, names: NameMatching) -> bool {
+    pub(super) fn overlaps(&self, object: &TableName, names: NameMatching) -> bool {
         let in_database = |name: &TableName| names.equal(&name.schema, &object.schema);
         match self {
             Self::Global => true,
@@ -85,7 +85,7 @@ impl Level {
 }
 
 /// Returns the pattern that matches only the database `name`.
-pub fn escape_pattern(name: &str) -> String {
+pub(super) fn escape_pattern(name: &str) -> String {
     name.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
 }
 
@@ -101,7 +101,7 @@ fn unescape_pattern(pattern: &str) -> String {
 /// The smallest unit that can be granted. Rights are granted in ascending order and revoked in descending order,
 /// because a partial revoke exists only together with its global privilege.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Right {
+pub(super) enum Right {
     Privilege { level: Level, name: String },
     Dynamic { name: String, grantable: bool },
     PartialRevoke { database: String, name: String },
@@ -110,12 +110,12 @@ pub enum Right {
 }
 
 impl Right {
-    pub fn privilege(level: Level, name: impl Into<String>) -> Self {
+    pub(super) fn privilege(level: Level, name: impl Into<String>) -> Self {
         Self::Privilege { level, name: name.into() }
     }
 
     /// Returns the name of a static or dynamic privilege on `*.*`.
-    pub fn global_name(&self) -> Option<&str> {
+    pub(super) fn global_name(&self) -> Option<&str> {
         match self {
             Self::Privilege { level: Level::Global, name } | Self::Dynamic { name, .. } => Some(name),
             _ => None,
@@ -123,13 +123,13 @@ impl Right {
     }
 
     /// Returns whether this is a privilege on the contents of user databases.
-    pub fn concerns_data(&self) -> bool {
+    pub(super) fn concerns_data(&self) -> bool {
         matches!(self, Self::Privilege { level, name }
             if is_data_privilege(name) && !is_system_schema(&level.object().schema))
     }
 
     /// Returns whether the right can be granted before any table, routine or role exists.
-    pub fn needs_no_object(&self) -> bool {
+    pub(super) fn needs_no_object(&self) -> bool {
         matches!(
             self,
             Self::Privilege { level: Level::Global | Level::Database(_), .. } | Self::Dynamic { .. }
@@ -137,7 +137,7 @@ impl Right {
     }
 
     /// Returns whether the holder of this right also has `other`.
-    pub fn includes(&self, other: &Self, names: NameMatching) -> bool {
+    pub(super) fn includes(&self, other: &Self, names: NameMatching) -> bool {
         match (self, other) {
             (Self::Privilege { level, name }, Self::Privilege { level: inner, name: wanted }) => {
                 name == wanted && level.includes(inner, names)
@@ -174,7 +174,7 @@ impl Right {
     }
 
     /// Returns the text that identifies the right in messages. The ledger stores it, so it must not change.
-    pub fn label(&self) -> String {
+    pub(super) fn label(&self) -> String {
         let kind = match self {
             Self::PartialRevoke { .. } => "partial revoke of ",
             Self::Role { .. } => "role ",
@@ -184,7 +184,7 @@ impl Right {
     }
 
     /// Returns the statement that adds the right to the quoted `grantee`.
-    pub fn grant_sql(&self, grantee: &str) -> String {
+    pub(super) fn grant_sql(&self, grantee: &str) -> String {
         match self {
             Self::PartialRevoke { .. } => format!("REVOKE {} FROM {grantee}", self.subject()),
             _ => format!("GRANT {} TO {grantee}{}", self.subject(), self.option()),
@@ -192,7 +192,7 @@ impl Right {
     }
 
     /// Returns the statement that removes the right from the quoted `grantee`.
-    pub fn revoke_sql(&self, grantee: &str) -> String {
+    pub(super) fn revoke_sql(&self, grantee: &str) -> String {
         match self {
             Self::PartialRevoke { .. } => format!("GRANT {} TO {grantee}", self.subject()),
             _ => format!("REVOKE {} FROM {grantee}", self.subject()),
@@ -201,7 +201,7 @@ impl Right {
 }
 
 /// Returns the database-level privileges that apply to a database. Servers use only the most specific pattern.
-pub fn database_privileges(
+pub(super) fn database_privileges(
     rights: &BTreeSet<Right>,
     database: &str,
     names: NameMatching,

@@ -13,7 +13,7 @@ use super::{
 use crate::routes::names_object;
 
 /// Where the migrated objects are on the target.
-pub struct GrantRouter {
+pub(super) struct GrantRouter {
     rules: Rules,
     target_names: NameMatching,
     /// The target name of each migrated database.
@@ -28,7 +28,7 @@ pub struct GrantRouter {
 
 impl GrantRouter {
     /// Routes the source's `databases` and `tables`.
-    pub fn new(
+    pub(super) fn new(
         rules: Rules,
         target_names: NameMatching,
         databases: Vec<String>,
@@ -60,17 +60,17 @@ impl GrantRouter {
     }
 
     /// Returns the target name of each migrated database.
-    pub fn databases(&self) -> &BTreeMap<String, String> {
+    pub(super) fn databases(&self) -> &BTreeMap<String, String> {
         &self.databases
     }
 
     /// Returns the source names of the migrated tables and databases.
-    pub fn source_objects(&self) -> Vec<TableName> {
+    pub(super) fn source_objects(&self) -> Vec<TableName> {
         self.databases.keys().map(TableName::schema_only).chain(self.tables.keys().cloned()).collect()
     }
 
     /// Returns whether `right`, one of a target account's `rights`, is in effect on a migrated database.
-    pub fn affects_migrated_database(&self, right: &Right, rights: &BTreeSet<Right>) -> bool {
+    pub(super) fn affects_migrated_database(&self, right: &Right, rights: &BTreeSet<Right>) -> bool {
         let names = self.target_names;
         self.databases.values().any(|migrated| match right {
             Right::Privilege { level, name } => {
@@ -84,7 +84,7 @@ impl GrantRouter {
     }
 
     /// Returns false for a right of the target on a table or an object that the task does not migrate.
-    pub fn may_be_copied(&self, right: &Right) -> bool {
+    pub(super) fn may_be_copied(&self, right: &Right) -> bool {
         match right {
             Right::Privilege { level: Level::Table(name) | Level::Column(name, _), .. } => {
                 self.tables.values().any(|table| table == name)
@@ -119,7 +119,7 @@ impl GrantRouter {
     }
 
     /// Returns the target's equivalent of a grantee's direct privileges, without roles and PROXY.
-    pub fn route_rights(
+    pub(super) fn route_rights(
         &self,
         source: &AccountCatalog,
         grantee: &Account,
@@ -172,7 +172,7 @@ impl GrantRouter {
 
     /// Returns the global privileges that are granted for each database instead, because they are partially revoked
     /// and the target cannot express that.
-    pub fn narrowed_privileges(&self, rights: &BTreeSet<Right>) -> BTreeSet<String> {
+    pub(super) fn narrowed_privileges(&self, rights: &BTreeSet<Right>) -> BTreeSet<String> {
         let names = rights.iter().filter_map(|right| match right {
             Right::PartialRevoke { name, .. } if !self.target_names.literal_names => Some(name.clone()),
             _ => None,

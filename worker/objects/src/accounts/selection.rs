@@ -20,7 +20,7 @@ const SYNONYMS: [&[&str]; 4] = [
 ];
 
 /// An account as the target should have it.
-pub struct WantedAccount {
+pub(super) struct WantedAccount {
     pub definition: Definition,
     pub rights: BTreeSet<Right>,
     /// Descriptions of what the target cannot express.
@@ -28,7 +28,7 @@ pub struct WantedAccount {
 }
 
 /// The accounts of both servers, and the routed privileges of each source account.
-pub struct AccountSelector<'a> {
+pub(super) struct AccountSelector<'a> {
     source: &'a AccountCatalog,
     target: &'a AccountCatalog,
     router: &'a GrantRouter,
@@ -36,7 +36,7 @@ pub struct AccountSelector<'a> {
 }
 
 impl<'a> AccountSelector<'a> {
-    pub fn new(
+    pub(super) fn new(
         source: &'a AccountCatalog,
         target: &'a AccountCatalog,
         router: &'a GrantRouter,
@@ -51,7 +51,7 @@ impl<'a> AccountSelector<'a> {
     /// Returns the accounts to copy, by their names on the target. An account in `copied` stays selected for as long
     /// as the source has it. After a switch, global privileges select no account: it would be the server's own, and the
     /// next switch would give it all databases of the other server.
-    pub fn select(
+    pub(super) fn select(
         &self,
         definers: &BTreeSet<Account>,
         copied: &BTreeSet<Account>,
@@ -271,7 +271,7 @@ impl<'a> AccountSelector<'a> {
 }
 
 /// Returns a right as `server` names it, or `None` if the server does not have it.
-pub fn supported_right(right: &Right, server: &AccountCatalog) -> Option<Right> {
+pub(super) fn supported_right(right: &Right, server: &AccountCatalog) -> Option<Right> {
     let name = match right {
         Right::Privilege { level: Level::Routine(..), .. } | Right::Proxy { .. }
             if server.server.is_tidb() =>

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::grant_row::GrantRow;
 
 /// The name of the setting that holds the TLS requirements.
-pub const TLS: &str = "REQUIRE";
+pub(super) const TLS: &str = "REQUIRE";
 
 /// The column of `mysql.user` and the keywords of each resource limit.
 const LIMITS: [(&str, &str); 5] = [
@@ -19,15 +19,15 @@ const LIMITS: [(&str, &str); 5] = [
 ];
 
 /// The value of each setting that the server supports, by the keywords that precede the value.
-pub type Settings = BTreeMap<&'static str, String>;
+pub(super) type Settings = BTreeMap<&'static str, String>;
 
 /// Returns whether a new account has this value.
-pub fn is_default(value: &str) -> bool {
+pub(super) fn is_default(value: &str) -> bool {
     matches!(value, "NONE" | "DEFAULT" | "0" | "0.000000")
 }
 
 /// Reads the settings from a row of `mysql.user`, its `User_attributes`, and its document in `mysql.global_priv`.
-pub fn read_settings(row: &GrantRow, attributes: &Value, document: &Value) -> Settings {
+pub(super) fn read_settings(row: &GrantRow, attributes: &Value, document: &Value) -> Settings {
     let mut settings = Settings::from([(TLS, tls_requirements(row, document))]);
     settings.extend(LIMITS.iter().filter_map(|(column, name)| Some((*name, row.get(column)?.to_owned()))));
 

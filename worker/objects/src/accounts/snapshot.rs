@@ -6,7 +6,7 @@ use super::{
 };
 
 /// The accounts of both servers at one time.
-pub struct AccountSnapshot {
+pub(super) struct AccountSnapshot {
     pub source_id: String,
     pub source: AccountCatalog,
     pub target: AccountCatalog,

@@ -11,12 +11,12 @@ use easy_ext::ext;
 use mysql_async::{Row, Value, prelude::Queryable as _};
 use serde_json::Value as Json;
 
-pub const TASK: &str = "move";
-pub const SOURCES: [&str; 2] = ["source-01", "source-02"];
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const TASK: &str = "move";
+pub(crate) const SOURCES: [&str; 2] = ["source-01", "source-02"];
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs `scenario` with an empty database `shop` on each of `sources` servers. The task has not been started.
-pub async fn with_migration(
+pub(crate) async fn with_migration(
     pair: Pair,
     sources: usize,
     scenario: impl AsyncFnOnce(&mut Migration) -> Result<()>,
@@ -32,7 +32,7 @@ pub async fn with_migration(
 }
 
 /// Returns the rows of a query, with spaces between the values and `; ` between the rows.
-pub async fn select(server: &Database, sql: &str) -> Result<String> {
+pub(crate) async fn select(server: &Database, sql: &str) -> Result<String> {
     let rows: Vec<Row> = server.conn().await?.query(sql).await.context(sql.to_owned())?;
     let text = |value| match value {
         Value::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -42,13 +42,13 @@ pub async fn select(server: &Database, sql: &str) -> Result<String> {
     Ok(Vec::from_iter(rows.into_iter().map(line)).join("; "))
 }
 
-pub fn parse_files(source: &SourceFile, task: &TaskFile) -> Result<(SourceConfig, SubtaskConfig)> {
+pub(crate) fn parse_files(source: &SourceFile, task: &TaskFile) -> Result<(SourceConfig, SubtaskConfig)> {
     let subtask = TaskConfig::parse(&task.yaml())?.subtask(&source.id).context("no subtask")?;
     Ok((SourceConfig::parse(&source.yaml())?, subtask))
 }
 
 #[ext(ObjectCommands)]
-pub impl Migration {
+pub(crate) impl Migration {
     fn configs(&self) -> Result<(SourceConfig, SubtaskConfig)> {
         parse_files(&SourceFile::new(SOURCES[0], &self.source), &self.task)
     }

@@ -7,18 +7,18 @@ use dm_replication::{BinlogClient, Password, ReplicationConfig, ReplicationError
 use dm_tests::{Database, DatabaseOptions, Flavor, SOURCE_USER, ServerChoice};
 use mysql_async::prelude::Queryable as _;
 
-pub fn binlog_flavor(flavor: Flavor) -> dm_binlog::Flavor {
+pub(crate) fn binlog_flavor(flavor: Flavor) -> dm_binlog::Flavor {
     match flavor {
         Flavor::MySql => dm_binlog::Flavor::MySql,
         Flavor::MariaDb => dm_binlog::Flavor::MariaDb,
     }
 }
 
-pub async fn start_source(server: impl ServerChoice, options: DatabaseOptions) -> Database {
+pub(crate) async fn start_source(server: impl ServerChoice, options: DatabaseOptions) -> Database {
     Database::start(server, options).await.unwrap()
 }
 
-pub fn config(db: &Database, start: StartAt) -> ReplicationConfig {
+pub(crate) fn config(db: &Database, start: StartAt) -> ReplicationConfig {
     ReplicationConfig {
         host: "127.0.0.1".into(),
         port: db.port(),
@@ -35,7 +35,7 @@ pub fn config(db: &Database, start: StartAt) -> ReplicationConfig {
 }
 
 /// Returns the source's executed GTID set.
-pub async fn executed_gtids(db: &Database) -> GtidSet {
+pub(crate) async fn executed_gtids(db: &Database) -> GtidSet {
     let sql = match db.flavor() {
         Flavor::MySql => "SELECT @@global.gtid_executed",
         Flavor::MariaDb => "SELECT @@global.gtid_binlog_pos",
@@ -45,7 +45,7 @@ pub async fn executed_gtids(db: &Database) -> GtidSet {
 }
 
 /// Returns the position at which the source's binlog ends.
-pub async fn end_position(db: &Database) -> StartAt {
+pub(crate) async fn end_position(db: &Database) -> StartAt {
     let sql = db.server().show_binlog_status();
     let row: mysql_async::Row = db.conn().await.unwrap().query_first(sql).await.unwrap().unwrap();
     StartAt::Position(BinlogPosition { file: row.get(0).unwrap(), pos: row.get(1).unwrap() })
@@ -53,7 +53,7 @@ pub async fn end_position(db: &Database) -> StartAt {
 
 /// A row change, with the column values of both images as text.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Change {
+pub(crate) struct Change {
     pub kind: RowsKind,
     pub table: String,
     pub before: Option<Vec<Option<Vec<u8>>>>,
@@ -61,7 +61,7 @@ pub struct Change {
 }
 
 /// A stream with its decoder.
-pub struct Stream {
+pub(crate) struct Stream {
     pub client: BinlogClient,
     pub decoder: Decoder,
     pub hints: Vec<ColumnHint>,
@@ -74,11 +74,11 @@ pub struct Stream {
 }
 
 impl Stream {
-    pub async fn open(db: &Database, start: StartAt) -> Result<Self, ReplicationError> {
+    pub(crate) async fn open(db: &Database, start: StartAt) -> Result<Self, ReplicationError> {
         Self::with(config(db, start)).await
     }
 
-    pub async fn with(config: ReplicationConfig) -> Result<Self, ReplicationError> {
+    pub(crate) async fn with(config: ReplicationConfig) -> Result<Self, ReplicationError> {
         Ok(Self {
             client: BinlogClient::connect(&config).await?,
             decoder: Decoder::new(config.flavor),
@@ -93,7 +93,7 @@ impl Stream {
     }
 
     /// Reads until a statement that creates table `end`, and returns the changes before.
-    pub async fn read_until_table(&mut self, end: &str) -> Result<Vec<Change>, ReplicationError> {
+    pub(crate) async fn read_until_table(&mut self, end: &str) -> Result<Vec<Change>, ReplicationError> {
         let mut changes = Vec::new();
         loop {
             let bytes = self.client.next().await?;

@@ -22,7 +22,7 @@ const HOLD_LOCK_TIMEOUT: QueryTimeout =
 
 /// Opens the snapshot with the first locking method that the task and the source allow, or else without a lock. Also
 /// acquires `read_lock`, which stays held afterwards.
-pub async fn open(
+pub(super) async fn open(
     context: &SubtaskContext,
     snapshot: &mut Snapshot,
     read_lock: &ReadLock,
@@ -68,7 +68,10 @@ pub async fn open(
 
 /// Returns the end of the binlog. A task without replication gets an empty position instead of an error,
 /// because it needs no position and its account may lack the privilege.
-pub async fn read_position(context: &SubtaskContext, conn: &mut Conn) -> Result<BinlogLocation, Failure> {
+pub(super) async fn read_position(
+    context: &SubtaskContext,
+    conn: &mut Conn,
+) -> Result<BinlogLocation, Failure> {
     match mysql_position(conn).await {
         Err(_) if !context.subtask.task_mode.syncs() => Ok(BinlogLocation::default()),
         result => result,

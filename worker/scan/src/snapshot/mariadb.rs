@@ -23,7 +23,7 @@ use tracing::warn;
 use super::{Snapshot, begin_snapshot, no_binlog_position_error};
 use crate::{QUERY_TIMEOUT, SCAN_TIMEOUT};
 
-pub const POSITION_SQL: &str = "SHOW STATUS LIKE 'binlog_snapshot_%'";
+pub(crate) const POSITION_SQL: &str = "SHOW STATUS LIKE 'binlog_snapshot_%'";
 const OPEN_ERROR: &str = "cannot open a snapshot on the source";
 /// The attempts to start all connections' snapshots without a commit between them. Later attempts accept fewer readers.
 const ATTEMPTS_WITH_ALL_READERS: usize = 30;
@@ -36,7 +36,7 @@ const READINGS: usize = 3;
 
 /// Starts a snapshot on the connections, and keeps those that are proven to be at one position. `witness` is another
 /// connection to the same server.
-pub async fn open(
+pub(crate) async fn open(
     context: &SubtaskContext,
     snapshot: &mut Snapshot,
     witness: &mut Conn,
@@ -92,7 +92,7 @@ pub async fn open(
 }
 
 /// Starts a snapshot on a single connection. Without a binlog, nothing shows whether two snapshots are equal.
-pub async fn open_without_binlog(snapshot: &mut Snapshot) -> Result<(), Failure> {
+pub(crate) async fn open_without_binlog(snapshot: &mut Snapshot) -> Result<(), Failure> {
     snapshot.conns.truncate(1);
     snapshot.method = "MariaDB consistent snapshot, one reader".to_owned();
     QUERY_TIMEOUT.run(OPEN_ERROR, begin_snapshot(&mut snapshot.conns[0])).await
@@ -104,7 +104,7 @@ pub async fn open_without_binlog(snapshot: &mut Snapshot) -> Result<(), Failure>
 /// By now, a session outside a snapshot can only supply `after` or a later position, and an older snapshot only `before`
 /// or an earlier one. What remains is a snapshot from the same moment, whose session would have to replace every reading.
 /// The worker's own readers cannot, because they are asked one at a time.
-pub async fn position_between(
+pub(crate) async fn position_between(
     conn: &mut Conn,
     before: &BinlogPosition,
     after: &BinlogPosition,
@@ -124,7 +124,7 @@ pub async fn position_between(
 
 /// Returns a position before which every transaction is visible. It is the latest one, unless another session has
 /// replaced it. `conn` must have no open snapshot.
-pub async fn visible_position(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
+pub(crate) async fn visible_position(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
     // During a rotation, the file and the offset of one reading can come from different sessions.
     let first = read_position(conn).await?;
     let second = read_position(conn).await?;
@@ -139,7 +139,7 @@ async fn read_position(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
 }
 
 /// Interprets the result of [`POSITION_SQL`].
-pub fn parse_position(rows: &[Row]) -> Option<BinlogPosition> {
+pub(crate) fn parse_position(rows: &[Row]) -> Option<BinlogPosition> {
     let text = |row: &Row, column: usize| row.get_opt::<String, _>(column)?.ok();
     let value = |name: &str| {
         let row = rows.iter().find(|row| text(row, 0).is_some_and(|own| own.eq_ignore_ascii_case(name)))?;
@@ -156,7 +156,7 @@ async fn logged_gtids(conn: &mut Conn) -> Result<String, Failure> {
 }
 
 /// Returns a MariaDB binlog position together with the GTID position that corresponds to it.
-pub async fn with_gtids(
+pub(crate) async fn with_gtids(
     context: &SubtaskContext,
     conn: &mut Conn,
     position: BinlogPosition,

@@ -1,13 +1,13 @@
 //! A consistent snapshot of the source on several connections, and its binlog position.
-pub mod bounds;
-pub mod connections;
-pub mod guard;
+pub(crate) mod bounds;
+pub(crate) mod connections;
+pub(crate) mod guard;
 mod locked;
-pub mod mariadb;
-pub mod read_lock;
-pub mod table_fingerprints;
+pub(crate) mod mariadb;
+pub(crate) mod read_lock;
+pub(crate) mod table_fingerprints;
 mod unlocked;
-pub mod write_lock;
+pub(crate) mod write_lock;
 
 use dm_binlog::{BinlogLocation, BinlogPosition, Flavor};
 use dm_dial::Query as _;

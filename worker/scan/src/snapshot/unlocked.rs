@@ -16,7 +16,7 @@ use crate::QUERY_TIMEOUT;
 const MAX_ATTEMPTS: usize = 20;
 
 /// Opens the snapshot on one connection, in a moment in which nothing commits. Returns false if there is no such moment.
-pub async fn open(context: &SubtaskContext, snapshot: &mut Snapshot) -> Result<bool, Failure> {
+pub(super) async fn open(context: &SubtaskContext, snapshot: &mut Snapshot) -> Result<bool, Failure> {
     snapshot.conns.truncate(1);
     let conn = &mut snapshot.conns[0];
     for _ in 0..MAX_ATTEMPTS {

@@ -42,13 +42,13 @@ pub(super) struct Splicer<'t, 'a> {
 }
 
 impl<'t, 'a> Splicer<'t, 'a> {
-    pub fn new(source: &ParserInput<'t, 'a>) -> Self {
+    pub(super) fn new(source: &ParserInput<'t, 'a>) -> Self {
         let ParserInput { sql, tokens, comments, .. } = *source;
         Splicer { sql, tokens, comments, splices: Vec::new(), table: None }
     }
 
     /// Replaces the table name at `start..end` with its qualified form. An empty range inserts the name.
-    pub fn replace_name(&mut self, start: usize, end: usize, name: TableName) {
+    pub(super) fn replace_name(&mut self, start: usize, end: usize, name: TableName) {
         self.splices.push(Splice { range: start..end, replacement: Replacement::Name(name) });
     }
 
@@ -58,13 +58,13 @@ impl<'t, 'a> Splicer<'t, 'a> {
 
     /// Records that the statement defines columns of `table`. The table qualifier is removed from their
     /// names, because the table may have a different name on the target.
-    pub fn set_defined_table(&mut self, table: TableName) {
+    pub(super) fn set_defined_table(&mut self, table: TableName) {
         self.table = Some(table);
     }
 
     /// Qualifies the name of a sequence in the expression that starts with `first`. `NEXT VALUE FOR s`
     /// becomes `NEXTVAL(s)`, which has no keywords that could be mistaken for identifiers.
-    pub fn replace_sequence(&mut self, first: &Token<'_>, sequence: super::names::SpannedName) {
+    pub(super) fn replace_sequence(&mut self, first: &Token<'_>, sequence: super::names::SpannedName) {
         if first.is_word("NEXT") || first.is_word("PREVIOUS") {
             let function = if first.is_word("NEXT") { "NEXTVAL(" } else { "LASTVAL(" };
             self.replace_text(first.start..sequence.start, function);
@@ -74,13 +74,13 @@ impl<'t, 'a> Splicer<'t, 'a> {
     }
 
     /// Removes `start..end`.
-    pub fn remove(&mut self, start: usize, end: usize) {
+    pub(super) fn remove(&mut self, start: usize, end: usize) {
         self.replace_text(start..end, "");
     }
 
     /// Applies the changes and builds the statement. Text before the first token and after the last token is
     /// dropped.
-    pub fn build(mut self, kind: DdlKind, class: DdlClass) -> DdlStatement {
+    pub(super) fn build(mut self, kind: DdlKind, class: DdlClass) -> DdlStatement {
         self.normalise_quotes();
         self.unqualify_columns();
         self.splices.sort_by_key(|splice| (splice.range.start, splice.range.end));

@@ -49,7 +49,7 @@ pub(super) struct NameWalker<'t, 'a> {
 
 impl<'t, 'a> NameWalker<'t, 'a> {
     /// Records the names in a CREATE TABLE, ALTER TABLE, CREATE INDEX or DROP INDEX. Other statements have none.
-    pub fn walk(tokens: &'t [Token<'a>]) -> Self {
+    pub(super) fn walk(tokens: &'t [Token<'a>]) -> Self {
         let mut walker = Self::new(tokens);
         match AlterTable::from_tokens(tokens) {
             Ok(alter) if alter.header.has_ignore_before_online() => {}
@@ -72,7 +72,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
     }
 
     /// Consumes and returns the next token if it is an identifier, and records it if it is unquoted.
-    pub fn eat_name(&mut self) -> Option<String> {
+    pub(super) fn eat_name(&mut self) -> Option<String> {
         let token = self.cursor.peek()?;
         match token.kind {
             TokenKind::Word if self.cursor.is_any_word(&TABLE_NAME_KEYWORDS) => return None,

@@ -38,7 +38,7 @@ pub(super) struct TargetTable<'t, 'a> {
 }
 
 impl<'t, 'a> TargetTable<'t, 'a> {
-    pub fn parse(text: Edits<'t, 'a>) -> Option<Self> {
+    pub(super) fn parse(text: Edits<'t, 'a>) -> Option<Self> {
         let outline = Outline::parse(&text)?;
         let checks = checks::find_checks(&text, &outline);
         Some(Self { text, outline, checks })

@@ -43,19 +43,19 @@ impl CheckConstraint {
     }
 
     /// Returns the indexes of the tokens in the expression that name a column.
-    pub fn column_names(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
+    pub(super) fn column_names(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
         self.expression.clone().filter(|at| edits.tokens[*at].kind == TokenKind::QuotedIdent).collect()
     }
 
     /// Returns the column if the constraint is exactly `json_valid(column)`, which MariaDB adds to every JSON
     /// column.
-    pub fn json_column(&self, edits: &Edits<'_, '_>) -> Option<String> {
+    pub(super) fn json_column(&self, edits: &Edits<'_, '_>) -> Option<String> {
         let at = self.expression.start;
         (self.expression.len() == 6 && edits.is_words(at + 1, &["json_valid"])).then(|| edits.name(at + 3))
     }
 
     /// Returns whether a MySQL table has this constraint in place of the one in the definition of a MariaDB column.
-    pub fn belongs_to(&self, edits: &Edits<'_, '_>, column: &str) -> bool {
+    pub(super) fn belongs_to(&self, edits: &Edits<'_, '_>, column: &str) -> bool {
         let Some(suffix) = self.name.as_deref().and_then(generated_name_suffix) else { return false };
         // CREATE TABLE ... LIKE numbers the constraints, and so did earlier releases.
         let is_json = self.json_column(edits).is_some_and(|json| same_name(&json, column));

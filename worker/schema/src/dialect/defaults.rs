@@ -37,7 +37,7 @@ pub(super) enum TypeClass {
 }
 
 impl TypeClass {
-    pub fn for_column(edits: &Edits<'_, '_>, column: &ColumnClause) -> Self {
+    pub(super) fn for_column(edits: &Edits<'_, '_>, column: &ColumnClause) -> Self {
         let ty = column.name + 1;
         if edits.is_any_word(ty, &LARGE_OBJECTS) {
             Self::LargeObject

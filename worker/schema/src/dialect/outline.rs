@@ -17,7 +17,7 @@ pub(super) struct Clause {
 
 impl Clause {
     /// Returns whether the clause is an element of a parenthesized list, where it needs no ADD.
-    pub fn is_listed(&self) -> bool {
+    pub(super) fn is_listed(&self) -> bool {
         self.operation.is_none()
     }
 }
@@ -38,23 +38,23 @@ pub(super) struct ColumnClause {
 
 impl ColumnClause {
     /// Returns the token index of the first attribute that is one of these keywords.
-    pub fn find_attribute(&self, edits: &Edits<'_, '_>, words: &[&str]) -> Option<usize> {
+    pub(super) fn find_attribute(&self, edits: &Edits<'_, '_>, words: &[&str]) -> Option<usize> {
         self.attributes.iter().copied().find(|at| edits.is_any_word(*at, words))
     }
 
     /// Returns the tokens of the `NULL` or `NOT NULL` attribute.
-    pub fn nullability(&self, edits: &Edits<'_, '_>) -> Option<Range<usize>> {
+    pub(super) fn nullability(&self, edits: &Edits<'_, '_>) -> Option<Range<usize>> {
         let is_attribute =
             |at: &usize| edits.is_words(*at, &["NULL"]) && !edits.is_words(at - 1, &["DEFAULT"]);
         let null = self.attributes.iter().copied().rfind(is_attribute)?;
         Some(null - usize::from(edits.is_words(null - 1, &["NOT"]))..null + 1)
     }
 
-    pub fn is_not_null(&self, edits: &Edits<'_, '_>) -> bool {
+    pub(super) fn is_not_null(&self, edits: &Edits<'_, '_>) -> bool {
         self.nullability(edits).is_some_and(|words| words.len() == 2)
     }
 
-    pub fn is_generated(&self, edits: &Edits<'_, '_>) -> bool {
+    pub(super) fn is_generated(&self, edits: &Edits<'_, '_>) -> bool {
         self.find_attribute(edits, &["AS"]).is_some()
     }
 }
@@ -76,7 +76,7 @@ pub(super) struct Outline {
 impl Outline {
     /// Locates the clauses and columns of a CREATE TABLE or ALTER TABLE. Returns `None` for any other
     /// statement.
-    pub fn parse(edits: &Edits<'_, '_>) -> Option<Self> {
+    pub(super) fn parse(edits: &Edits<'_, '_>) -> Option<Self> {
         let mut outline = match AlterTable::from_tokens(edits.tokens) {
             Ok(alter) => Self::of_alter_table(edits, &alter),
             Err(_) => Self::of_create_table(edits)?,
@@ -136,17 +136,17 @@ impl Outline {
         })
     }
 
-    pub fn column(&self, edits: &Edits<'_, '_>, name: &str) -> Option<&ColumnClause> {
+    pub(super) fn column(&self, edits: &Edits<'_, '_>, name: &str) -> Option<&ColumnClause> {
         self.columns.iter().find(|column| same_name(&edits.name(column.name), name))
     }
 
     /// Returns the column that a clause defines.
-    pub fn column_defined_by(&self, clause: &Clause) -> Option<&ColumnClause> {
+    pub(super) fn column_defined_by(&self, clause: &Clause) -> Option<&ColumnClause> {
         self.columns.iter().find(|column| column.clause.range == clause.range)
     }
 
     /// Returns the indexes of the tokens outside parentheses that may be table options.
-    pub fn options(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
+    pub(super) fn options(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
         if self.is_create {
             return edits.top_level(self.tail..edits.tokens.len());
         }

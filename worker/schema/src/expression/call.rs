@@ -15,7 +15,7 @@ const UNKNOWN_CASE_MAPPING: &str =
 const ZERO_DATE: &str = "the result of DATE() for a zero day or month depends on the source's sql_mode";
 
 impl Call {
-    pub fn evaluate<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
+    pub(super) fn evaluate<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
         let inexact = |why| EvaluationError { part: self.part.clone(), why };
         match (&self.operation, self.arguments.as_slice()) {
             // Like the servers, evaluate only the arguments that are needed.

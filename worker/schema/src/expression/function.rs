@@ -67,7 +67,7 @@ pub(super) fn current_time_is_date_only(name: &str, has_parentheses: bool) -> Op
 
 impl Function {
     /// Looks up a function, ignoring case, and returns it with its minimum and maximum number of arguments.
-    pub fn from_name(name: &str) -> Option<(Self, usize, usize)> {
+    pub(super) fn from_name(name: &str) -> Option<(Self, usize, usize)> {
         Some(match name.to_ascii_uppercase().as_str() {
             "LENGTH" | "OCTET_LENGTH" => (Self::Length, 1, 1),
             "CHAR_LENGTH" | "CHARACTER_LENGTH" => (Self::CharLength, 1, 1),

@@ -28,7 +28,7 @@ pub(super) struct LikePattern {
 impl LikePattern {
     /// Compiles a LIKE pattern for a column with this collation. The column's character set must be able to
     /// encode `text`.
-    pub fn new(text: &str, escape: char, collation: Collation) -> Result<Self, String> {
+    pub(super) fn new(text: &str, escape: char, collation: Collation) -> Result<Self, String> {
         let encoding = match collation.encoding() {
             Some(encoding @ (CharEncoding::Utf8 | CharEncoding::Latin1 | CharEncoding::Bytes)) => encoding,
             _ => return Err("LIKE is not supported for the column's character set".to_owned()),
@@ -75,7 +75,7 @@ impl LikePattern {
     /// If the equality of some characters is unknown, the match is tried with all of them equal and with none
     /// equal, and fails if the results differ. That suffices because an additional equality never prevents a
     /// match.
-    pub fn matches(&self, bytes: &[u8]) -> Result<bool, &'static str> {
+    pub(super) fn matches(&self, bytes: &[u8]) -> Result<bool, &'static str> {
         let text: Vec<&[u8]> = match self.encoding {
             CharEncoding::Utf8 => {
                 let text = std::str::from_utf8(bytes)

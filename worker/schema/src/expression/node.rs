@@ -64,7 +64,7 @@ pub(super) struct Call {
 }
 
 impl Node {
-    pub fn evaluate<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
+    pub(super) fn evaluate<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
         match self {
             Node::Column { index, name, ty, labels } => {
                 let inexact = |why| EvaluationError { part: name.clone(), why };
@@ -91,7 +91,7 @@ impl Node {
     }
 
     /// Evaluates the node as a condition. `None` stands for NULL.
-    pub fn evaluate_condition(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, EvaluationError> {
+    pub(super) fn evaluate_condition(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, EvaluationError> {
         match self {
             Node::Column { .. } | Node::Literal(_) | Node::Now { .. } | Node::Call(_) => {
                 let value = self.evaluate(row)?;

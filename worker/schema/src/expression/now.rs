@@ -28,7 +28,7 @@ pub(super) enum IntervalUnit {
 }
 
 impl IntervalUnit {
-    pub fn from_name(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         Some(match name.to_ascii_uppercase().as_str() {
             "SECOND" => Self::Seconds(1),
             "MINUTE" => Self::Seconds(60),
@@ -55,7 +55,7 @@ pub(super) struct Now {
 }
 
 impl Clock {
-    pub fn set(&self, utc: i64, utc_offset: i64) {
+    pub(super) fn set(&self, utc: i64, utc_offset: i64) {
         self.utc.store(utc, Ordering::Relaxed);
         self.utc_offset.store(utc_offset, Ordering::Relaxed);
     }
@@ -64,7 +64,7 @@ impl Clock {
 impl Now {
     /// Returns the clock's time plus the intervals as a packed DATETIME, in UTC if `utc` is set and in local
     /// time otherwise.
-    pub fn evaluate(&self, clock: &Clock, utc: bool) -> i64 {
+    pub(super) fn evaluate(&self, clock: &Clock, utc: bool) -> i64 {
         let utc_offset = if utc { 0 } else { clock.utc_offset.load(Ordering::Relaxed) };
         let mut seconds = clock.utc.load(Ordering::Relaxed) + utc_offset;
         if self.date_only {

@@ -16,7 +16,7 @@ pub(super) struct ExactNumber {
 impl ExactNumber {
     /// Parses `[-]digits[.digits]` within the limits of DECIMAL. Returns `None` for any other form, such as
     /// an exponent.
-    pub fn parse(text: &[u8]) -> Option<Self> {
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
         let (negative, digits) = match text.strip_prefix(b"-") {
             Some(rest) => (true, rest),
             None => (false, text),
@@ -38,14 +38,14 @@ impl ExactNumber {
         Some(Self { negative, integer, fraction })
     }
 
-    pub fn from_integer(n: i128) -> Self {
+    pub(super) fn from_integer(n: i128) -> Self {
         let digits = if n == 0 { Vec::new() } else { n.unsigned_abs().to_string().into_bytes() };
         Self { negative: n < 0, integer: digits, fraction: Vec::new() }
     }
 
     /// Returns `units` divided by 10 to the power of `scale`, or `None` if that exceeds the limits of
     /// DECIMAL.
-    pub fn from_scaled(units: i128, scale: usize) -> Option<Self> {
+    pub(super) fn from_scaled(units: i128, scale: usize) -> Option<Self> {
         let digits = format!("{:0>width$}", units.unsigned_abs(), width = scale + 1);
         let (whole, fraction) = digits.split_at(digits.len() - scale);
         let sign = if units < 0 { "-" } else { "" };
@@ -54,7 +54,7 @@ impl ExactNumber {
 
     /// Returns the number multiplied by 10 to the power of `scale`, or `None` if that overflows or is not an
     /// integer.
-    pub fn to_scaled(&self, scale: usize) -> Option<i128> {
+    pub(super) fn to_scaled(&self, scale: usize) -> Option<i128> {
         let zeros = scale.checked_sub(self.fraction.len())?;
         let mut units: i128 = 0;
         for digit in self.integer.iter().chain(&self.fraction).chain(std::iter::repeat_n(&b'0', zeros)) {
@@ -64,29 +64,29 @@ impl ExactNumber {
     }
 
     /// Returns the number of decimal places.
-    pub fn scale(&self) -> usize {
+    pub(super) fn scale(&self) -> usize {
         self.fraction.len()
     }
 
-    pub fn is_negative(&self) -> bool {
+    pub(super) fn is_negative(&self) -> bool {
         self.negative
     }
 
-    pub fn absolute(&self) -> Self {
+    pub(super) fn absolute(&self) -> Self {
         Self { negative: false, ..self.clone() }
     }
 
-    pub fn is_zero(&self) -> bool {
+    pub(super) fn is_zero(&self) -> bool {
         self.integer.is_empty() && self.fraction.is_empty()
     }
 
     /// Returns the number of stored digits, which is an upper bound on the significant digits.
-    pub fn digits(&self) -> usize {
+    pub(super) fn digits(&self) -> usize {
         self.integer.len() + self.fraction.len()
     }
 
     /// Returns the nearest DOUBLE.
-    pub fn to_double(&self) -> Option<f64> {
+    pub(super) fn to_double(&self) -> Option<f64> {
         let text = [&self.integer[..], b".", &self.fraction[..]].concat();
         let value: f64 = match text.as_slice() {
             b"." => 0.0,
@@ -95,7 +95,7 @@ impl ExactNumber {
         Some(if self.negative { -value } else { value })
     }
 
-    pub fn compare(&self, other: &Self) -> Ordering {
+    pub(super) fn compare(&self, other: &Self) -> Ordering {
         let compare_magnitudes = |a: &Self, b: &Self| {
             let whole = a.integer.len().cmp(&b.integer.len()).then_with(|| a.integer.cmp(&b.integer));
             whole.then_with(|| a.fraction.cmp(&b.fraction))

@@ -69,7 +69,7 @@ pub(super) enum ComparisonType {
 
 impl OperandType {
     /// Returns the operand type of a column, or the reason why the column cannot be used.
-    pub fn for_column(column: &Column) -> Result<Self, String> {
+    pub(super) fn for_column(column: &Column) -> Result<Self, String> {
         use TypeKind::*;
         let refuse = || Err(format!("column {} of type {:?} is not supported", column.name, column.ty.kind));
         Ok(match column.ty.kind {
@@ -109,11 +109,11 @@ impl OperandType {
         })
     }
 
-    pub fn is_number(&self) -> bool {
+    pub(super) fn is_number(&self) -> bool {
         self.is_exact() || *self == OperandType::Double
     }
 
-    pub fn is_exact(&self) -> bool {
+    pub(super) fn is_exact(&self) -> bool {
         matches!(
             self,
             OperandType::Exact

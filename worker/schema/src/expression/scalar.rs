@@ -27,7 +27,7 @@ const ROUNDED_COMPARISON: &str = "the source rounds a number of more than 15 dig
 
 impl<'a> Scalar<'a> {
     /// Converts a value of a row image. `labels` are the members of an ENUM or SET column.
-    pub fn from_value(
+    pub(super) fn from_value(
         ty: &OperandType,
         labels: &'a [String],
         value: &Value<'a>,
@@ -90,7 +90,7 @@ impl<'a> Scalar<'a> {
         }
     }
 
-    pub fn to_exact(&self) -> Result<Cow<'_, ExactNumber>, &'static str> {
+    pub(super) fn to_exact(&self) -> Result<Cow<'_, ExactNumber>, &'static str> {
         match self {
             Scalar::Int(n) => Ok(Cow::Owned(ExactNumber::from_integer(*n))),
             Scalar::Exact(n) => Ok(Cow::Borrowed(n)),
@@ -98,7 +98,7 @@ impl<'a> Scalar<'a> {
         }
     }
 
-    pub fn to_double(&self) -> Result<f64, &'static str> {
+    pub(super) fn to_double(&self) -> Result<f64, &'static str> {
         match self {
             Scalar::Double(x) => Ok(*x),
             other => other.to_exact()?.to_double().ok_or(TYPE_MISMATCH),
@@ -106,7 +106,7 @@ impl<'a> Scalar<'a> {
     }
 
     /// Returns whether a number is non-zero, or `None` for NULL.
-    pub fn to_bool(&self) -> Result<Option<bool>, &'static str> {
+    pub(super) fn to_bool(&self) -> Result<Option<bool>, &'static str> {
         Ok(Some(match self {
             Scalar::Null => return Ok(None),
             Scalar::Double(x) => *x != 0.0,
@@ -115,7 +115,7 @@ impl<'a> Scalar<'a> {
     }
 
     /// Returns whether two non-NULL values are equal. Fails if the source's result is not certain.
-    pub fn equal(&self, other: &Self, comparison: ComparisonType) -> Result<bool, &'static str> {
+    pub(super) fn equal(&self, other: &Self, comparison: ComparisonType) -> Result<bool, &'static str> {
         match (comparison, self, other) {
             (ComparisonType::Text(collation), Scalar::Bytes(a), Scalar::Bytes(b)) => collation.equal(a, b),
             (ComparisonType::Unordered, a, b) => Ok(a == b),
@@ -124,7 +124,7 @@ impl<'a> Scalar<'a> {
     }
 
     /// Orders two non-NULL values. Fails if the source's result is not certain.
-    pub fn order(&self, other: &Self, comparison: ComparisonType) -> Result<Ordering, &'static str> {
+    pub(super) fn order(&self, other: &Self, comparison: ComparisonType) -> Result<Ordering, &'static str> {
         match (comparison, self, other) {
             (ComparisonType::Exact, Scalar::Int(a), Scalar::Int(b)) => Ok(a.cmp(b)),
             (ComparisonType::Packed, Scalar::Packed(a), Scalar::Packed(b)) => Ok(a.cmp(b)),

@@ -43,7 +43,7 @@ pub(super) const UNKNOWN_COLLATION: &str =
 
 impl Collation {
     /// The collation of binary strings.
-    pub const BINARY: Self = Self {
+    pub(super) const BINARY: Self = Self {
         rule: EqualityRule::Bytes,
         pad_space: false,
         encoding: Some(CharEncoding::Bytes),
@@ -51,7 +51,7 @@ impl Collation {
     };
 
     /// Returns the comparison rules of a character column. Fails if its collation is not supported.
-    pub fn for_column(column: &Column) -> Result<Self, String> {
+    pub(super) fn for_column(column: &Column) -> Result<Self, String> {
         let charset = column.charset.as_deref();
         let encoding = charset.and_then(CharEncoding::for_charset);
         let byte_ordered = matches!(charset, Some("utf8mb4" | "utf8mb3" | "ascii" | "latin1"));
@@ -78,14 +78,14 @@ impl Collation {
     }
 
     /// Adapts the rules to ENUM labels, which the table model stores as UTF-8.
-    pub fn for_enum_labels(mut self) -> Self {
+    pub(super) fn for_enum_labels(mut self) -> Self {
         self.byte_ordered &= self.encoding == Some(CharEncoding::Utf8);
         self.encoding = Some(CharEncoding::Utf8);
         self
     }
 
     /// Encodes a literal in the column's character set, or returns `None` if it cannot be converted.
-    pub fn encode(&self, text: &str) -> Option<Vec<u8>> {
+    pub(super) fn encode(&self, text: &str) -> Option<Vec<u8>> {
         match self.encoding {
             Some(encoding) => encoding.encode(text),
             None => text.is_ascii().then(|| text.as_bytes().to_vec()),
@@ -93,7 +93,7 @@ impl Collation {
     }
 
     /// Returns whether two strings are equal under the collation. Fails if the result is not certain.
-    pub fn equal(&self, a: &[u8], b: &[u8]) -> Result<bool, &'static str> {
+    pub(super) fn equal(&self, a: &[u8], b: &[u8]) -> Result<bool, &'static str> {
         let a = self.trim_padding(a);
         let b = self.trim_padding(b);
         if a == b {
@@ -119,12 +119,12 @@ impl Collation {
     }
 
     /// Returns the encoding of the column's character set, if it is supported.
-    pub fn encoding(&self) -> Option<CharEncoding> {
+    pub(super) fn encoding(&self) -> Option<CharEncoding> {
         self.encoding
     }
 
     /// Returns whether LIKE treats two characters as equal. Spaces are significant.
-    pub fn equal_character(&self, a: &[u8], b: &[u8]) -> Result<bool, &'static str> {
+    pub(super) fn equal_character(&self, a: &[u8], b: &[u8]) -> Result<bool, &'static str> {
         if a == b && self.rule != EqualityRule::Unknown {
             return Ok(true);
         }
@@ -138,7 +138,7 @@ impl Collation {
     }
 
     /// Orders two strings under the collation. Fails if the result is not certain.
-    pub fn order(&self, a: &[u8], b: &[u8]) -> Result<Ordering, &'static str> {
+    pub(super) fn order(&self, a: &[u8], b: &[u8]) -> Result<Ordering, &'static str> {
         let a = self.trim_padding(a);
         let b = self.trim_padding(b);
         if a == b {

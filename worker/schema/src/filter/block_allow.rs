@@ -87,14 +87,14 @@ pub(super) struct TableMatcher {
 }
 
 impl TableMatcher {
-    pub fn new(pattern: &TablePattern, case_sensitive: bool) -> Result<Self, FilterError> {
+    pub(super) fn new(pattern: &TablePattern, case_sensitive: bool) -> Result<Self, FilterError> {
         Ok(Self {
             schema: Pattern::new(&pattern.schema, case_sensitive)?,
             table: Pattern::new(&pattern.table, case_sensitive)?,
         })
     }
 
-    pub fn matches(&self, schema: &str, table: &str) -> bool {
+    pub(super) fn matches(&self, schema: &str, table: &str) -> bool {
         self.schema.matches(schema) && self.table.matches(table)
     }
 }

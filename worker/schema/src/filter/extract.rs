@@ -34,14 +34,14 @@ pub(super) struct Extractor {
 }
 
 impl Extractor {
-    pub fn new(rule: &ExtractRule) -> Result<Self, FilterError> {
+    pub(super) fn new(rule: &ExtractRule) -> Result<Self, FilterError> {
         let regexp = Regex::new(&rule.regexp)
             .map_err(|e| FilterError::Regex { pattern: rule.regexp.clone(), reason: e.to_string() })?;
         Ok(Extractor { rule: rule.clone(), regexp })
     }
 
     /// Computes the value of the target column from the name of a source table or the source ID.
-    pub fn extract(&self, table: &TableName, source: &str) -> ExtractedColumn {
+    pub(super) fn extract(&self, table: &TableName, source: &str) -> ExtractedColumn {
         let name = match self.rule.from {
             NamePart::Table => &table.table,
             NamePart::Schema => &table.schema,

@@ -50,7 +50,7 @@ enum PatternKind {
 }
 
 impl Pattern {
-    pub fn new(text: &str, case_sensitive: bool) -> Result<Self, FilterError> {
+    pub(super) fn new(text: &str, case_sensitive: bool) -> Result<Self, FilterError> {
         let expression = match text.strip_prefix('~') {
             Some(expression) => Some(expression.to_owned()),
             None if text.contains(['*', '?', '[']) => Some(wildcard_to_regex(text)),
@@ -69,7 +69,7 @@ impl Pattern {
         Ok(Pattern { kind, case_sensitive })
     }
 
-    pub fn matches(&self, name: &str) -> bool {
+    pub(super) fn matches(&self, name: &str) -> bool {
         match &self.kind {
             PatternKind::Exact(exact) if self.case_sensitive => exact == name,
             PatternKind::Exact(exact) => *exact == name.to_lowercase(),
@@ -78,13 +78,13 @@ impl Pattern {
     }
 
     /// Returns whether the pattern is a literal name.
-    pub fn is_exact(&self) -> bool {
+    pub(super) fn is_exact(&self) -> bool {
         matches!(self.kind, PatternKind::Exact(_))
     }
 
     /// Returns an example of a matching name, with which other rules can be tested, or `None` if none is
     /// found.
-    pub fn sample(&self) -> Option<String> {
+    pub(super) fn sample(&self) -> Option<String> {
         let name = match &self.kind {
             PatternKind::Exact(exact) => exact.clone(),
             PatternKind::Regex(regex) => sample_match(&regex_syntax::parse(regex.as_str()).ok()?),

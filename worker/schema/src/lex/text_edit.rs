@@ -11,15 +11,15 @@ pub(crate) struct TextEdit {
 }
 
 impl TextEdit {
-    pub fn new(range: Range<usize>, text: impl Into<String>) -> Self {
+    pub(crate) fn new(range: Range<usize>, text: impl Into<String>) -> Self {
         Self { range, text: text.into() }
     }
 
-    pub fn replace(token: &Token<'_>, text: impl Into<String>) -> Self {
+    pub(crate) fn replace(token: &Token<'_>, text: impl Into<String>) -> Self {
         Self::new(token.start..token.end, text)
     }
 
-    pub fn insert(offset: usize, text: impl Into<String>) -> Self {
+    pub(crate) fn insert(offset: usize, text: impl Into<String>) -> Self {
         Self::new(offset..offset, text)
     }
 }

@@ -50,7 +50,7 @@ impl Clause {
     }
 
     /// Returns the operation with which the current text starts.
-    pub fn operation(&self) -> Operation {
+    pub(crate) fn operation(&self) -> Operation {
         first_clause(&self.text).map_or(Operation::Unknown, |clause| clause.operation)
     }
 }
@@ -66,7 +66,7 @@ pub(crate) struct AlterStatement {
 impl AlterStatement {
     /// Splits an ALTER TABLE, CREATE INDEX or DROP INDEX into clauses. Returns `None` for other statements
     /// and for invalid syntax.
-    pub fn parse(sql: &str) -> Option<Self> {
+    pub(crate) fn parse(sql: &str) -> Option<Self> {
         let tokens = tokenize(sql, SqlMode::default()).ok()?;
         let text = |range: Range<usize>| {
             let first = tokens.get(range.start)?;
@@ -110,7 +110,7 @@ impl AlterStatement {
 
     /// Sorts the clauses so that they can be applied one by one. For example, a statement may list an index before
     /// the column that it uses.
-    pub fn sort_clauses(&mut self) {
+    pub(crate) fn sort_clauses(&mut self) {
         self.clauses.sort_by_key(|part| match part.kind {
             ClauseKind::DropKey(_) | ClauseKind::DropConstraint(_) => 0,
             ClauseKind::TableOption => 1,
@@ -121,12 +121,12 @@ impl AlterStatement {
     }
 
     /// Returns `false` for CREATE INDEX and DROP INDEX.
-    pub fn is_alter_table(&self) -> bool {
+    pub(crate) fn is_alter_table(&self) -> bool {
         !self.head.is_empty()
     }
 
     /// Returns a statement on the same table that has only the given clauses.
-    pub fn sql_with(&self, parts: &[String]) -> String {
+    pub(crate) fn sql_with(&self, parts: &[String]) -> String {
         if self.head.is_empty() { parts.join("; ") } else { format!("{} {}", self.head, parts.join(", ")) }
     }
 }

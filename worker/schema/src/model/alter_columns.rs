@@ -59,7 +59,7 @@ pub(super) struct AlterOutcome {
 }
 
 impl AlterState {
-    pub fn new(model: &TableModel, mode: SqlMode) -> Self {
+    pub(super) fn new(model: &TableModel, mode: SqlMode) -> Self {
         AlterState {
             foreign_key_names: ForeignKeyNames::for_table(model, mode),
             mariadb: mode.is_mariadb(),
@@ -73,7 +73,7 @@ impl AlterState {
     }
 
     /// Records the DROP, MODIFY, CHANGE or RENAME of an existing column.
-    pub fn record_column_change(
+    pub(super) fn record_column_change(
         &mut self,
         model: &mut TableModel,
         sql: &str,
@@ -135,7 +135,7 @@ impl AlterState {
 
     /// Applies the recorded column changes to the model and its indexes. Moved columns are absent until
     /// [`Self::insert_moved_column`] inserts them.
-    pub fn apply_column_changes(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
+    pub(super) fn apply_column_changes(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
         self.update_references_to_columns(model);
 
         let mut columns = Vec::with_capacity(model.columns.len());
@@ -205,7 +205,7 @@ impl AlterState {
     }
 
     /// Inserts the column of a MODIFY or CHANGE clause, if the clause has FIRST or AFTER.
-    pub fn insert_moved_column(
+    pub(super) fn insert_moved_column(
         &mut self,
         model: &mut TableModel,
         clause: &AlterClause<'_>,
@@ -224,7 +224,7 @@ impl AlterState {
 
     /// Applies an ADD clause. Columns are added immediately, while indexes and foreign keys are queued for
     /// their own passes.
-    pub fn apply_add_clause(
+    pub(super) fn apply_add_clause(
         &mut self,
         model: &mut TableModel,
         sql: &str,
@@ -338,7 +338,7 @@ impl AlterState {
     }
 
     /// Moves the queued indexes into the model.
-    pub fn add_queued_keys(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
+    pub(super) fn add_queued_keys(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
         self.move_invisible_key_first(model);
         for key in self.keys.drain(..) {
             self.outcome.replaced_keys.extend(model.add_key(key)?);
@@ -347,7 +347,7 @@ impl AlterState {
     }
 
     /// Moves the queued foreign keys into the model.
-    pub fn add_queued_foreign_keys(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
+    pub(super) fn add_queued_foreign_keys(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
         self.move_invisible_key_first(model);
         for key in self.foreign_keys.drain(..) {
             self.outcome.replaced_keys.extend(model.add_foreign_key(key, &mut self.foreign_key_names)?);

@@ -13,7 +13,7 @@ pub(super) struct ForeignKeyNames {
 
 impl ForeignKeyNames {
     /// Starts after the highest generated name that `table` already uses.
-    pub fn for_table(table: &TableModel, mode: SqlMode) -> Self {
+    pub(super) fn for_table(table: &TableModel, mode: SqlMode) -> Self {
         let prefix = format!("{}{GENERATED_NAME_INFIX}", table.name.table);
         let numbers = table.foreign_keys.iter().filter_map(|f| f.name.as_deref()?.strip_prefix(&prefix));
         Self { last: numbers.filter_map(|n| n.parse().ok()).max().unwrap_or(0), mariadb: mode.is_mariadb() }

@@ -17,7 +17,7 @@ pub(crate) enum InitialValue {
 
 impl InitialValue {
     /// Returns the value that existing rows get when `column` is added.
-    pub fn for_column(column: &Column) -> Self {
+    pub(crate) fn for_column(column: &Column) -> Self {
         let Some(text) = column.default.as_deref().map(str::trim) else {
             if column.nullable {
                 return InitialValue::Null;
@@ -84,7 +84,7 @@ impl InitialValue {
     }
 
     /// Returns whether every row gets the same value, whenever the column is added.
-    pub fn is_constant(&self) -> bool {
+    pub(crate) fn is_constant(&self) -> bool {
         matches!(self, Self::Null | Self::Value(_))
     }
 }

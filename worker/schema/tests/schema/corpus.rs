@@ -12,7 +12,7 @@ const FILES: [(&str, &str); 6] = [
 
 /// A statement and its expected classification. Each test that includes this module uses only some fields.
 #[allow(dead_code)]
-pub struct Case {
+pub(crate) struct Case {
     /// File and line.
     pub place: String,
     /// Statements that must have run before.
@@ -28,7 +28,7 @@ pub struct Case {
 }
 
 /// Returns the cases of all corpus files, in order.
-pub fn corpus() -> Vec<Case> {
+pub(crate) fn corpus() -> Vec<Case> {
     FILES.iter().flat_map(|(file, text)| read(file, text)).collect()
 }
 

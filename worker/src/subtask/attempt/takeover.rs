@@ -25,7 +25,7 @@ impl Attempt {
     /// A paused subtask runs no unit that would do so. The source's previous worker, if partitioned from the
     /// masters, could keep writing while the task is reported as paused. So could a commit of this worker
     /// that was in flight when its connection was lost.
-    pub async fn fence(self) -> Result<UnitEnd, Failure> {
+    pub(crate) async fn fence(self) -> Result<UnitEnd, Failure> {
         let Some(attachment) = self.until_drained(self.take_over_again()).await? else {
             return Ok(UnitEnd::Drained);
         };

@@ -18,7 +18,7 @@ use crate::shard_state::end_staging;
 impl ApplyState<'_> {
     /// Obeys the pauses that the leader requests, and ends the others. A pause is confirmed once the table's earlier
     /// changes are applied.
-    pub async fn follow_pauses(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn follow_pauses(&mut self) -> Result<(), Failure> {
         if !self.catalog().merges_shards || self.is_loading {
             return Ok(());
         }
@@ -45,7 +45,10 @@ impl ApplyState<'_> {
 
     /// Stops writing to the staging columns that the operator has dropped or renamed, and marks their tables as outdated.
     /// The table of the `open` statement is left to that statement's turn, because it may have promoted the column.
-    pub async fn follow_removed_staging_columns(&mut self, open: Option<&ShardDdl>) -> Result<(), Failure> {
+    pub(crate) async fn follow_removed_staging_columns(
+        &mut self,
+        open: Option<&ShardDdl>,
+    ) -> Result<(), Failure> {
         let open = open.map(|ddl| TableName::new(&ddl.target_schema, &ddl.target_table));
         let catalog = self.catalog();
         let mut staged: BTreeMap<TableName, Vec<StoredTable>> = BTreeMap::new();
@@ -84,7 +87,7 @@ impl ApplyState<'_> {
     }
 
     /// Waits while a transaction has rows for a paused table. Returns false if the subtask stops first.
-    pub async fn wait_while_paused(&mut self, transaction: &Transaction) -> Result<bool, Failure> {
+    pub(crate) async fn wait_while_paused(&mut self, transaction: &Transaction) -> Result<bool, Failure> {
         self.follow_pauses().await?;
         if self.blocking_statement(transaction)?.is_none() {
             return Ok(true);

@@ -64,19 +64,19 @@ impl PositionState {
 
 /// Maps executed sets to binlog positions, and builds DM's checkpoint row from them.
 #[derive(Debug, Default)]
-pub struct AppliedPositions {
+pub(crate) struct AppliedPositions {
     state: Mutex<PositionState>,
 }
 
 impl AppliedPositions {
     /// Sets the position at which the stream starts.
-    pub fn set_start(&self, start: BinlogPosition) {
+    pub(crate) fn set_start(&self, start: BinlogPosition) {
         self.lock().low = start;
     }
 
     /// Starts maintaining DM's checkpoint row. `until` is the end of the source's binlog, if transactions
     /// after the start may already be applied.
-    pub fn enable_dm_row(&self, context: &SubtaskContext, until: Option<BinlogLocation>) {
+    pub(crate) fn enable_dm_row(&self, context: &SubtaskContext, until: Option<BinlogLocation>) {
         let mut state = self.lock();
         let name = TableName::new(
             context.subtask.meta_schema.as_str(),
@@ -89,14 +89,14 @@ impl AppliedPositions {
 
     /// Records the end of a transaction. The caller must pass every transaction, in binlog order and before
     /// applying it.
-    pub fn record_end(&self, txn: &TxnId, end: &BinlogPosition, already_applied: bool) {
+    pub(crate) fn record_end(&self, txn: &TxnId, end: &BinlogPosition, already_applied: bool) {
         let unapplied = if already_applied { None } else { Some(txn.clone()) };
         self.push(unapplied, end);
     }
 
     /// Marks a recorded transaction as a hole: one that may stay unapplied while later transactions are
     /// applied, such as a concurrent DDL statement or a prepared XA transaction.
-    pub fn mark_hole(&self, txn: &TxnId) {
+    pub(crate) fn mark_hole(&self, txn: &TxnId) {
         let mut state = self.lock();
         if let Some(end) = state.ends.iter_mut().rev().find(|end| end.txn.as_ref() == Some(txn)) {
             end.hole = true;
@@ -105,14 +105,14 @@ impl AppliedPositions {
 
     /// Returns the end of the last transaction before the first one that `low` lacks. The position is empty
     /// if it is unknown.
-    pub fn applied_position(&self, low: &ExecutedSet) -> BinlogPosition {
+    pub(crate) fn applied_position(&self, low: &ExecutedSet) -> BinlogPosition {
         let mut state = self.lock();
         state.trim(low);
         state.low.clone()
     }
 
     /// Records in a source fingerprint whether all transactions before its event are applied too.
-    pub fn mark_if_contiguous(
+    pub(crate) fn mark_if_contiguous(
         &self,
         mut fingerprint: SourceFingerprint,
         low: &ExecutedSet,
@@ -129,7 +129,7 @@ impl AppliedPositions {
     /// Records that the source has sent everything up to `position`. `omits_applied` is true if the source omits
     /// applied transactions, as in GTID mode. Does nothing once the stream has passed the `until` of
     /// [`Self::enable_dm_row`].
-    pub fn record_sent_up_to(&self, position: &BinlogPosition, omits_applied: bool) {
+    pub(crate) fn record_sent_up_to(&self, position: &BinlogPosition, omits_applied: bool) {
         if self.lock().until.is_none() {
             return;
         }
@@ -141,7 +141,7 @@ impl AppliedPositions {
     }
 
     /// Records that the source is idle, and has no transaction between the last recorded end and `position`.
-    pub fn record_idle_position(&self, position: &BinlogPosition) {
+    pub(crate) fn record_idle_position(&self, position: &BinlogPosition) {
         let state = self.lock();
         let moved = state.ends.back().map_or(&state.low, |end| &end.position) < position;
         drop(state);
@@ -192,7 +192,7 @@ impl AppliedPositions {
     ///
     /// `low` holds the transactions before the first unapplied one, where DM would resume. `applied` holds
     /// all applied transactions, up to the last of which DM would run in safe mode.
-    pub fn dm_row_statements(&self, low: &ExecutedSet, applied: &ExecutedSet) -> Vec<String> {
+    pub(crate) fn dm_row_statements(&self, low: &ExecutedSet, applied: &ExecutedSet) -> Vec<String> {
         let mut state = self.lock();
         state.trim(low);
         if state.table.is_empty() || state.low.file.is_empty() {

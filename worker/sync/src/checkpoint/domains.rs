@@ -9,7 +9,7 @@ use dm_worker_db::failure::Failure;
 
 /// Whether a transaction is new, in a stream that may start before the last applied transaction.
 #[derive(Debug, PartialEq, Eq)]
-pub enum GtidOccurrence {
+pub(super) enum GtidOccurrence {
     /// The transaction is new. The value is the previous GTID of its domain.
     New(Option<Gtid>),
     /// The transaction was already applied when the stream started.
@@ -18,7 +18,7 @@ pub enum GtidOccurrence {
 
 /// The last transaction of each domain.
 #[derive(Debug, Default)]
-pub struct DomainTracker {
+pub(super) struct DomainTracker {
     last: BTreeMap<u32, Gtid>,
     /// The domains in which the stream started before the last applied transaction and has not reached it
     /// yet.
@@ -27,7 +27,7 @@ pub struct DomainTracker {
 
 impl DomainTracker {
     /// Starts from the last applied GTID of each domain. Other kinds of executed set have no domains.
-    pub fn new(executed: &ExecutedSet) -> Self {
+    pub(super) fn new(executed: &ExecutedSet) -> Self {
         let mut domains = Self::default();
         if let ExecutedSet::MariaDb(set) = executed {
             for gtid in set.last() {
@@ -38,14 +38,14 @@ impl DomainTracker {
     }
 
     /// Records `gtid` and returns the previous GTID of its domain, without comparing their sequence numbers.
-    pub fn record(&mut self, gtid: &Gtid) -> Option<Gtid> {
+    pub(super) fn record(&mut self, gtid: &Gtid) -> Option<Gtid> {
         let Gtid::MariaDb { domain, .. } = *gtid else { return None };
         self.last.insert(domain, gtid.clone()).filter(|last| last != gtid)
     }
 
     /// Records `gtid` for a stream in GTID mode, where sequence numbers increase. A stream that starts before
     /// the last applied transaction must reach it, so this fails if the source has another GTID in its place.
-    pub fn check_and_record(&mut self, gtid: &Gtid) -> Result<GtidOccurrence, Failure> {
+    pub(super) fn check_and_record(&mut self, gtid: &Gtid) -> Result<GtidOccurrence, Failure> {
         let Gtid::MariaDb { domain, seq, .. } = *gtid else { return Ok(GtidOccurrence::New(None)) };
         let Some(last) = self.last.get(&domain) else { return Ok(GtidOccurrence::New(self.record(gtid))) };
 

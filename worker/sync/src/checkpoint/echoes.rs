@@ -14,7 +14,7 @@ const MAX_CHECKPOINT_AGE: Duration = Duration::from_secs(900);
 
 /// Tracks whether a stream has read anything but echoes since its last checkpoint.
 #[derive(Debug, Default)]
-pub struct EchoTracker {
+pub(crate) struct EchoTracker {
     /// The last transaction that is not an echo, until a checkpoint has it.
     unrecorded: Option<TxnId>,
     /// The binlog file of the last transaction.
@@ -24,7 +24,7 @@ pub struct EchoTracker {
 }
 
 impl EchoTracker {
-    pub fn record_transaction(&mut self, txn: &TxnId, transaction: &Transaction) {
+    pub(crate) fn record_transaction(&mut self, txn: &TxnId, transaction: &Transaction) {
         // The checkpoint must reach each new file, because the source may purge the previous one.
         let is_in_new_file = self.file != transaction.end.file;
         if is_in_new_file {
@@ -39,18 +39,18 @@ impl EchoTracker {
     }
 
     /// Records that the stream has reached a new file, which may stay without a transaction.
-    pub fn record_rotation(&mut self) {
+    pub(crate) fn record_rotation(&mut self) {
         self.is_last_an_echo = false;
     }
 
     /// Records a checkpoint that has at least the transactions of `executed`.
-    pub fn record_checkpoint(&mut self, executed: &ExecutedSet) {
+    pub(crate) fn record_checkpoint(&mut self, executed: &ExecutedSet) {
         self.unrecorded.take_if(|txn| executed.contains(txn));
         self.last_checkpoint = Some(Instant::now());
     }
 
     /// Returns whether a checkpoint would add only echoes to the last one.
-    pub fn has_only_echoes(&self) -> bool {
+    pub(crate) fn has_only_echoes(&self) -> bool {
         let is_recent = self.last_checkpoint.is_some_and(|written| written.elapsed() < MAX_CHECKPOINT_AGE);
         self.is_last_an_echo && self.unrecorded.is_none() && is_recent
     }

@@ -15,14 +15,14 @@ use super::{
 
 /// The event that completes a transaction.
 #[derive(Clone, Copy)]
-pub struct FinalEvent {
+pub(crate) struct FinalEvent {
     /// The offset of the event in its binlog file.
     pub begin: u64,
     pub hash: u64,
 }
 
 /// Creates a fingerprint candidate for each transaction that can be requested from the source by position.
-pub struct FingerprintCandidates {
+pub(crate) struct FingerprintCandidates {
     /// The identity of the source server.
     server: String,
     flavor: Flavor,
@@ -37,7 +37,7 @@ pub struct FingerprintCandidates {
 }
 
 impl FingerprintCandidates {
-    pub fn new(identity: &ServerInfo, executed: &ExecutedSet) -> Self {
+    pub(crate) fn new(identity: &ServerInfo, executed: &ExecutedSet) -> Self {
         Self {
             server: identity.unique_id(),
             flavor: identity.flavor,
@@ -50,12 +50,12 @@ impl FingerprintCandidates {
     }
 
     /// Returns the creation time of the current binlog file, or 0 before its first event.
-    pub fn file_created_at(&self) -> u32 {
+    pub(crate) fn file_created_at(&self) -> u32 {
         self.created
     }
 
     /// Returns the fingerprint of the current binlog file, whose name is `file`.
-    pub fn file_fingerprint(&self, file: &str) -> SourceFingerprint {
+    pub(crate) fn file_fingerprint(&self, file: &str) -> SourceFingerprint {
         SourceFingerprint {
             server: self.server.clone(),
             file: file.to_owned(),
@@ -65,7 +65,7 @@ impl FingerprintCandidates {
     }
 
     /// Records the file creation time or the commit time that an event carries.
-    pub fn record_times(&mut self, header: &EventHeader, event: &Event<'_>) {
+    pub(crate) fn record_times(&mut self, header: &EventHeader, event: &Event<'_>) {
         match event {
             Event::Format(_) => self.created = header.timestamp,
             Event::Gtid(gtid) => self.committed = gtid.original_commit_us,
@@ -79,7 +79,7 @@ impl FingerprintCandidates {
 
     /// Returns the fingerprint candidate for the transaction that was just read, if it is suitable. Fails if the
     /// source has another GTID in place of an applied one.
-    pub async fn candidate_for(
+    pub(crate) async fn candidate_for(
         &mut self,
         transaction: &Transaction,
         txn: &TxnId,
@@ -131,7 +131,7 @@ impl FingerprintCandidates {
 
     /// Returns whether the tracked positions in `file` are exact. Events have only the low 32 bits, so after
     /// omitted transactions this depends on the size of the file, which is queried from the source.
-    pub async fn has_exact_positions(
+    pub(crate) async fn has_exact_positions(
         &mut self,
         file: &str,
         assembler: &mut Assembler,

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// A completely read transaction that can become the source fingerprint once it is applied.
 #[derive(Debug, Clone)]
-pub struct FingerprintCandidate {
+pub(crate) struct FingerprintCandidate {
     pub txn: TxnId,
     pub gtid: Option<Gtid>,
     pub before: Option<Gtid>,
@@ -72,18 +72,18 @@ impl Slots {
 /// The current source fingerprint and two candidates for the next, which is enough to keep up with the
 /// stream.
 #[derive(Debug, Default)]
-pub struct LatestFingerprint {
+pub(crate) struct LatestFingerprint {
     slots: Mutex<Slots>,
 }
 
 impl LatestFingerprint {
     /// Sets the stored fingerprint, which must be of the same server.
-    pub fn initialise(&self, fingerprint: Option<SourceFingerprint>) {
+    pub(crate) fn initialise(&self, fingerprint: Option<SourceFingerprint>) {
         self.lock().last = fingerprint;
     }
 
     /// Moves the stored fingerprint to the identity that its server has now.
-    pub fn follow_identity(&self, server: &str) {
+    pub(crate) fn follow_identity(&self, server: &str) {
         let mut slots = self.lock();
         if let Some(last) = slots.last.as_mut().filter(|last| last.server != server) {
             server.clone_into(&mut last.server);
@@ -92,7 +92,7 @@ impl LatestFingerprint {
     }
 
     /// Adds to the fingerprint that the stream has reached `file`, which has the creation time `created`.
-    pub fn record_rotation(&self, file: &str, created: u32) {
+    pub(crate) fn record_rotation(&self, file: &str, created: u32) {
         let mut slots = self.lock();
         let Some(last) = &mut slots.last else { return };
         let known = last.reached.as_ref().map_or(&last.file, |reached| &reached.file);
@@ -105,21 +105,21 @@ impl LatestFingerprint {
     }
 
     /// Adds the candidate for the transaction that was read last.
-    pub fn offer(&self, candidate: FingerprintCandidate) {
+    pub(crate) fn offer(&self, candidate: FingerprintCandidate) {
         let mut slots = self.lock();
         let slot = if slots.waiting.is_none() { &mut slots.waiting } else { &mut slots.newest };
         *slot = Some(candidate);
     }
 
     /// Adds the stream's current location, which is stored once everything before it is applied.
-    pub fn offer_location(&self, location: ResumeLocation) {
+    pub(crate) fn offer_location(&self, location: ResumeLocation) {
         let mut slots = self.lock();
         slots.locations.truncate(1);
         slots.locations.push(location);
     }
 
     /// Sets the fingerprint unless there is one of the current server.
-    pub fn set_if_missing(&self, fingerprint: SourceFingerprint) {
+    pub(crate) fn set_if_missing(&self, fingerprint: SourceFingerprint) {
         self.lock().last.get_or_insert(fingerprint);
     }
 
@@ -128,7 +128,7 @@ impl LatestFingerprint {
     ///
     /// Only an applied transaction qualifies, because a source that crashes may lose transactions that were
     /// merely read.
-    pub fn take_update(&self, executed: &ExecutedSet) -> Option<SourceFingerprint> {
+    pub(crate) fn take_update(&self, executed: &ExecutedSet) -> Option<SourceFingerprint> {
         let mut slots = self.lock();
         while let Some(waiting) = slots.waiting.take_if(|candidate| executed.contains(&candidate.txn)) {
             let SourceFingerprint { resume_at, reached, .. } = slots.last.take().unwrap_or_default();

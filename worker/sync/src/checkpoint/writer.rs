@@ -35,7 +35,7 @@ struct PendingCheckpoint {
 
 /// Collects and writes the contents of the next checkpoint. The lock is held during a write, so that older
 /// contents never overwrite newer ones.
-pub struct CheckpointWriter<'a> {
+pub(crate) struct CheckpointWriter<'a> {
     target: SyncTarget<'a>,
     state: Mutex<PendingCheckpoint>,
     pub fingerprint: LatestFingerprint,
@@ -48,7 +48,7 @@ pub struct CheckpointWriter<'a> {
 }
 
 impl<'a> CheckpointWriter<'a> {
-    pub fn new(target: SyncTarget<'a>, source: &ServerInfo) -> Self {
+    pub(crate) fn new(target: SyncTarget<'a>, source: &ServerInfo) -> Self {
         Self {
             target,
             state: Mutex::default(),
@@ -61,27 +61,27 @@ impl<'a> CheckpointWriter<'a> {
     }
 
     /// Sets the definitions that the meta schema already has. Call this before anything is stored.
-    pub async fn initialise(&self, persisted: PersistedDefinitions) {
+    pub(crate) async fn initialise(&self, persisted: PersistedDefinitions) {
         self.state.lock().await.persisted = persisted;
     }
 
     /// Queues table definitions for the next checkpoint, which writes those that have changed.
-    pub async fn store_definitions(&self, definitions: StoredTables) {
+    pub(crate) async fn store_definitions(&self, definitions: StoredTables) {
         self.state.lock().await.definitions = Some(definitions);
     }
 
     /// Queues the identity of the source server for the next checkpoint.
-    pub async fn set_identity(&self, identity: String) {
+    pub(crate) async fn set_identity(&self, identity: String) {
         self.state.lock().await.identity = Some(identity);
     }
 
     /// Queues the list of this source's tables, which the task's other sources read, for the next checkpoint.
-    pub async fn store_listed<'n>(&self, names: impl Iterator<Item = &'n TableName>) {
+    pub(crate) async fn store_listed<'n>(&self, names: impl Iterator<Item = &'n TableName>) {
         self.state.lock().await.tables = Some(encode_listed_tables(names, self.target.max_packet()));
     }
 
     /// Writes a checkpoint immediately, with everything that is queued.
-    pub async fn write(&self) -> Result<(), Failure> {
+    pub(crate) async fn write(&self) -> Result<(), Failure> {
         let mut state = self.state.lock().await;
 
         // Read the set first, so that the fingerprint is never ahead of the executed set that is written with
@@ -119,7 +119,7 @@ impl<'a> CheckpointWriter<'a> {
     }
 
     /// Serialises a fingerprint of the current source server.
-    pub fn fingerprint_text(&self, fingerprint: SourceFingerprint) -> String {
+    pub(crate) fn fingerprint_text(&self, fingerprint: SourceFingerprint) -> String {
         SourceFingerprint { previous_ids: self.previous_ids.clone(), ..fingerprint }.to_text()
     }
 
@@ -132,13 +132,13 @@ impl<'a> CheckpointWriter<'a> {
 
     /// Waits for a running write, and blocks further writes. Drop [`Self::run`] only while holding the
     /// returned guard, because an interrupted write loses the attachment to the target.
-    pub async fn pause(&self) -> impl Drop + '_ {
+    pub(crate) async fn pause(&self) -> impl Drop + '_ {
         self.state.lock().await
     }
 
     /// Writes checkpoints and calls `observe` periodically until a write fails, and returns that failure.
     /// Records the time between checkpoints in `intervals`.
-    pub async fn run(&self, intervals: &Histogram, mut observe: impl FnMut()) -> Failure {
+    pub(crate) async fn run(&self, intervals: &Histogram, mut observe: impl FnMut()) -> Failure {
         let mut ticks = tokio::time::interval(CHECKPOINT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut progress_ticks = tokio::time::interval(PROGRESS_INTERVAL);

@@ -18,7 +18,7 @@ use super::{plan::Plan, tokens::is_any_keyword};
 
 /// Returns the lower-case names of the target tables whose rows must wait for the plan, including tables
 /// connected by foreign keys. Returns `None` if all tables must wait.
-pub async fn affected_tables(
+pub(super) async fn affected_tables(
     tables: &mut TableRegistry,
     plan: &Plan,
 ) -> Result<Option<Vec<TableName>>, Failure> {
@@ -32,7 +32,7 @@ pub async fn affected_tables(
 
 /// Returns the target tables whose cached definitions are outdated after a CREATE TABLE without foreign keys. Returns
 /// `None` for any other plan, which outdates all.
-pub async fn tables_outdated_by_creation(
+pub(super) async fn tables_outdated_by_creation(
     tables: &mut TableRegistry,
     plan: &Plan,
 ) -> Result<Option<Vec<TableName>>, Failure> {
@@ -60,7 +60,7 @@ async fn tables_of_plan(tables: &mut TableRegistry, plan: &Plan) -> Result<Optio
 }
 
 /// Returns whether no part of a statement is replicated, regardless of the table definitions.
-pub fn is_excluded(rules: &Rules, statement: &Statement) -> Result<bool, Failure> {
+pub(super) fn is_excluded(rules: &Rules, statement: &Statement) -> Result<bool, Failure> {
     for part in &statement.statements {
         if matches!(part.kind, DdlKind::Skip(_)) {
             continue;
@@ -97,7 +97,7 @@ fn changes_only_tables(rules: &Rules, targets: &[TableName], pending: &PendingDd
 
 /// Returns whether the rows of the plan's own table may overtake it. A non-unique index changes the result of no row
 /// change. If the target cannot build it online, the rows wait for the target's lock instead.
-pub fn allows_writes(
+pub(super) fn allows_writes(
     context: &SubtaskContext,
     catalog: &SchemaTracker,
     plan: &Plan,

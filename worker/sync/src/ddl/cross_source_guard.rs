@@ -36,7 +36,7 @@ fn cross_source_conflict(message: impl Into<String>, advice: &str) -> Failure {
 /// Fails with a retryable error if another source uses a target table that this statement removes, or removes
 /// one that it creates. In the second case, first waits up to [`REMOVAL_TIMEOUT`] for the removal. Must be
 /// called after `pending` is stored in the checkpoint and before the statement is executed.
-pub async fn check_other_sources(
+pub(super) async fn check_other_sources(
     context: &SubtaskContext,
     state: &mut ApplyState<'_>,
     runner: &mut RuleRunner<'_>,

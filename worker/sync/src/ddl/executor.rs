@@ -39,7 +39,7 @@ use crate::{
 };
 
 /// Plans the DDL events of one attempt and executes them on the target.
-pub struct DdlExecutor<'a> {
+pub(crate) struct DdlExecutor<'a> {
     context: &'a SubtaskContext,
     metrics: &'a SubtaskSyncMetrics,
     checkpoint: &'a CheckpointWriter<'a>,
@@ -52,7 +52,7 @@ pub struct DdlExecutor<'a> {
 }
 
 impl<'a> DdlExecutor<'a> {
-    pub fn new(
+    pub(crate) fn new(
         context: &'a SubtaskContext,
         metrics: &'a SubtaskSyncMetrics,
         checkpoint: &'a CheckpointWriter<'a>,
@@ -75,7 +75,7 @@ impl<'a> DdlExecutor<'a> {
     ///
     /// The DDL may still be running on return; see [`Self::execute_plan`]. If the subtask stops while the
     /// statement waits for other shards, returns `Ok` without applying it.
-    pub async fn apply_ddl(
+    pub(crate) async fn apply_ddl(
         &mut self,
         state: &mut ApplyState<'a>,
         rows: &mut RowApplier<'a>,
@@ -160,7 +160,7 @@ impl<'a> DdlExecutor<'a> {
     ///
     /// A plan that affects only some tables is started and left running, so that only their rows wait for it. Any other
     /// plan blocks the stream.
-    pub async fn execute_plan(
+    pub(crate) async fn execute_plan(
         &mut self,
         state: &mut ApplyState<'a>,
         mut plan: Plan,
@@ -220,7 +220,7 @@ impl<'a> DdlExecutor<'a> {
     }
 
     /// Returns the coordinator for one statement that may alter a merged table.
-    pub fn shard_coordinator<'s>(
+    pub(crate) fn shard_coordinator<'s>(
         &'s mut self,
         state: &'s mut ApplyState<'a>,
         operators: &'s PendingOperators<'a>,

@@ -18,7 +18,7 @@ use super::zone_rules::ZoneRules;
 
 /// Everything that a rule may read apart from the statement. A method fails with [`RuleError::MissingFact`]
 /// until its query has run.
-pub struct Facts<'a> {
+pub(crate) struct Facts<'a> {
     /// The source's table definitions at this binlog position, and the task's filters and routes.
     pub catalog: &'a SchemaTracker,
     /// The flavour, version and settings of the source server.
@@ -32,14 +32,14 @@ pub struct Facts<'a> {
 
 /// One of the task's two servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Side {
+pub(crate) enum Side {
     Source,
     Target,
 }
 
 /// A query that reads a table of the target.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TargetScan {
+pub(crate) struct TargetScan {
     pub query: String,
     /// A SET statement that runs first.
     pub setup: Option<String>,
@@ -47,7 +47,7 @@ pub struct TargetScan {
 
 /// A fact that a rule needs from a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FactRequest {
+pub(crate) enum FactRequest {
     /// The source's current definition of a table.
     SourceTable(TableName),
     /// The names of all tables of the source.
@@ -80,7 +80,7 @@ pub enum FactRequest {
 
 /// The reason why a rule has returned no result.
 #[derive(Debug)]
-pub enum RuleError {
+pub(crate) enum RuleError {
     /// The rule must be called again once this fact is available.
     MissingFact(FactRequest),
     /// The statement cannot be executed.
@@ -96,7 +96,7 @@ impl From<Failure> for RuleError {
 /// The query results for one evaluation of a rule. A map value of `None` means that the object does not
 /// exist.
 #[derive(Debug, Default)]
-pub struct FactCache {
+pub(crate) struct FactCache {
     pub source_tables: BTreeMap<TableName, Option<TableModel>>,
     pub source_table_names: Option<Vec<TableName>>,
     pub source_charsets: Option<Vec<(String, String)>>,
@@ -116,7 +116,7 @@ pub struct FactCache {
 
 impl<'a> Facts<'a> {
     /// Returns a table's current definition on the source, which may be newer than the statement.
-    pub fn source_table(&self, name: &TableName) -> Result<Option<&'a TableModel>, RuleError> {
+    pub(crate) fn source_table(&self, name: &TableName) -> Result<Option<&'a TableModel>, RuleError> {
         let known = self.cache.source_tables.get(name);
         known
             .map(Option::as_ref)
@@ -124,17 +124,17 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the names of all tables that currently exist on the source.
-    pub fn source_table_names(&self) -> Result<&'a [TableName], RuleError> {
+    pub(crate) fn source_table_names(&self) -> Result<&'a [TableName], RuleError> {
         self.cache.source_table_names.as_deref().ok_or(RuleError::MissingFact(FactRequest::SourceTableNames))
     }
 
     /// Returns the name and the current default character set of each source database.
-    pub fn source_charsets(&self) -> Result<&'a [(String, String)], RuleError> {
+    pub(crate) fn source_charsets(&self) -> Result<&'a [(String, String)], RuleError> {
         self.cache.source_charsets.as_deref().ok_or(RuleError::MissingFact(FactRequest::SourceCharsets))
     }
 
     /// Returns a table's current `SHOW CREATE TABLE` on the source.
-    pub fn source_create_table(&self, name: &TableName) -> Result<Option<&'a str>, RuleError> {
+    pub(crate) fn source_create_table(&self, name: &TableName) -> Result<Option<&'a str>, RuleError> {
         let known = self.cache.source_create_tables.get(name);
         known
             .map(Option::as_deref)
@@ -143,25 +143,25 @@ impl<'a> Facts<'a> {
 
     /// Returns the statements after the current one that change its table or database `name`, or `None` if the
     /// backlog is too long to read.
-    pub fn later_ddl(&self, name: &TableName) -> Result<Option<&'a [DdlStatement]>, RuleError> {
+    pub(crate) fn later_ddl(&self, name: &TableName) -> Result<Option<&'a [DdlStatement]>, RuleError> {
         // The first unapplied statement is the one that is being planned.
         Ok(self.unapplied_ddl(name)?.map(|parts| parts.get(1..).unwrap_or_default()))
     }
 
     /// Works like [`Self::later_ddl`], but includes the current statement if it changes `name`.
-    pub fn unapplied_ddl(&self, name: &TableName) -> Result<Option<&'a [DdlStatement]>, RuleError> {
+    pub(crate) fn unapplied_ddl(&self, name: &TableName) -> Result<Option<&'a [DdlStatement]>, RuleError> {
         let known = self.cache.later_ddl.get(name);
         known.map(Option::as_deref).ok_or_else(|| RuleError::MissingFact(FactRequest::LaterDdl(name.clone())))
     }
 
     /// Returns the current value of a global variable of the source.
-    pub fn source_global(&self, variable: &'static str) -> Result<Option<&'a str>, RuleError> {
+    pub(crate) fn source_global(&self, variable: &'static str) -> Result<Option<&'a str>, RuleError> {
         let known = self.cache.source_globals.get(variable);
         known.map(Option::as_deref).ok_or(RuleError::MissingFact(FactRequest::SourceGlobal(variable)))
     }
 
     /// Returns the rules of a time zone on one server, or `None` if that server does not know the name.
-    pub fn time_zone(&self, side: Side, name: &str) -> Result<Option<&'a ZoneRules>, RuleError> {
+    pub(crate) fn time_zone(&self, side: Side, name: &str) -> Result<Option<&'a ZoneRules>, RuleError> {
         let known = self.cache.time_zones.get(&(side, name.to_owned()));
         known
             .map(Option::as_ref)
@@ -170,47 +170,47 @@ impl<'a> Facts<'a> {
 
     /// Returns the result of a query for two integer columns, run on the target after all earlier rows are
     /// applied.
-    pub fn target_scan(&self, query: String) -> Result<&'a [(i64, i64)], RuleError> {
+    pub(crate) fn target_scan(&self, query: String) -> Result<&'a [(i64, i64)], RuleError> {
         self.target_scan_with_setup(TargetScan { query, setup: None })
     }
 
     /// Returns the result of a query on the target like [`Self::target_scan`], after an optional SET
     /// statement.
-    pub fn target_scan_with_setup(&self, scan: TargetScan) -> Result<&'a [(i64, i64)], RuleError> {
+    pub(crate) fn target_scan_with_setup(&self, scan: TargetScan) -> Result<&'a [(i64, i64)], RuleError> {
         let known = self.cache.target_scans.get(&scan);
         known.map(Vec::as_slice).ok_or(RuleError::MissingFact(FactRequest::TargetScan(scan)))
     }
 
     /// Returns whether `old_alter_table` is enabled on the source. The binlog does not record the variable,
     /// so the global value stands in for the session's.
-    pub fn source_has_old_alter_table(&self) -> Result<bool, RuleError> {
+    pub(crate) fn source_has_old_alter_table(&self) -> Result<bool, RuleError> {
         Ok(self.source_global("old_alter_table")?.is_some_and(|value| ["ON", "1", "COPY"].contains(&value)))
     }
 
-    pub fn source_is_mysql_57(&self) -> bool {
+    pub(crate) fn source_is_mysql_57(&self) -> bool {
         self.source.version.starts_with("5.")
     }
 
     /// Returns whether the source is MySQL 8.0 or later.
-    pub fn source_is_mysql_8(&self) -> bool {
+    pub(crate) fn source_is_mysql_8(&self) -> bool {
         self.source.flavor == dm_binlog::Flavor::MySql && !self.source_is_mysql_57()
     }
 
     /// Returns whether the target is MySQL 8.0 or later.
-    pub fn target_is_mysql_8(&self) -> bool {
+    pub(crate) fn target_is_mysql_8(&self) -> bool {
         !self.target.mariadb && !self.target_is_tidb() && !self.target_is_mysql_57()
     }
 
-    pub fn target_is_tidb(&self) -> bool {
+    pub(crate) fn target_is_tidb(&self) -> bool {
         self.target.ddl == DdlTracking::Jobs
     }
 
-    pub fn target_is_mysql_57(&self) -> bool {
+    pub(crate) fn target_is_mysql_57(&self) -> bool {
         !self.target.mariadb && self.target.version.starts_with("5.")
     }
 
     /// Returns the parsed definition of a target table, or `None` if the table does not exist.
-    pub fn target_table(&self, name: &TableName) -> Result<Option<&'a TableModel>, RuleError> {
+    pub(crate) fn target_table(&self, name: &TableName) -> Result<Option<&'a TableModel>, RuleError> {
         let known = self.cache.target_tables.get(name);
         known
             .map(Option::as_ref)
@@ -219,7 +219,7 @@ impl<'a> Facts<'a> {
 
     /// Returns a table's `SHOW CREATE TABLE` on the target. `zone` is a `SET time_zone` statement, which
     /// affects TIMESTAMP defaults.
-    pub fn target_create_table(
+    pub(crate) fn target_create_table(
         &self,
         name: &TableName,
         zone: Option<&str>,
@@ -233,7 +233,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the options and objects of a target database, or `None` if it does not exist.
-    pub fn target_database(&self, schema: &str) -> Result<Option<&'a DatabaseContents>, RuleError> {
+    pub(crate) fn target_database(&self, schema: &str) -> Result<Option<&'a DatabaseContents>, RuleError> {
         let known = self.cache.target_databases.get(schema);
         known
             .map(Option::as_ref)
@@ -241,18 +241,18 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns whether a target table has rows after all earlier changes are applied.
-    pub fn target_has_rows(&self, name: &TableName) -> Result<bool, RuleError> {
+    pub(crate) fn target_has_rows(&self, name: &TableName) -> Result<bool, RuleError> {
         let known = self.cache.target_has_rows.get(name);
         known.copied().ok_or_else(|| RuleError::MissingFact(FactRequest::TargetHasRows(name.clone())))
     }
 
     /// Returns the tables and pending removals of the task's other sources, by source id.
-    pub fn other_sources(&self) -> Result<&'a OtherSourcesSnapshot, RuleError> {
+    pub(crate) fn other_sources(&self) -> Result<&'a OtherSourcesSnapshot, RuleError> {
         self.cache.other_sources.as_ref().ok_or(RuleError::MissingFact(FactRequest::OtherSources))
     }
 
     /// Returns the facts from which the permits of a DDL statement on these target tables follow.
-    pub fn table_facts(&self, tables: &[TableName]) -> Result<Vec<TableFacts>, RuleError> {
+    pub(crate) fn table_facts(&self, tables: &[TableName]) -> Result<Vec<TableFacts>, RuleError> {
         let known = tables.iter().map(|table| self.cache.table_facts.get(table).cloned());
         known
             .collect::<Option<_>>()
@@ -261,7 +261,7 @@ impl<'a> Facts<'a> {
 
     /// Returns a source table's definition before the statement: the stored one, or else that of its target
     /// table. Returns `None` for a table that is not migrated, which the account may not be allowed to read.
-    pub fn table_before(&self, table: &TableName) -> Result<Option<TableModel>, RuleError> {
+    pub(crate) fn table_before(&self, table: &TableName) -> Result<Option<TableModel>, RuleError> {
         if let Some(known) = self.catalog.get(table) {
             return Ok(Some(known.model()?));
         }

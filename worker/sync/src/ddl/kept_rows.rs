@@ -10,7 +10,7 @@ use dm_worker_core::{tables::SchemaTracker, verification::TableEvent};
 use dm_worker_db::failure::Failure;
 
 /// A part of a DDL event that should remove rows from a target table.
-pub struct RowRemoval {
+pub(super) struct RowRemoval {
     /// The ordinal of the part, or `None` for a statement on a database.
     ordinal: Option<usize>,
     target: TableName,
@@ -19,7 +19,7 @@ pub struct RowRemoval {
 
 impl RowRemoval {
     /// Returns the event that records the kept rows, unless one of `steps` removes them.
-    pub fn unless_executed(self, steps: &[DdlStep]) -> Option<TableEvent> {
+    pub(super) fn unless_executed(self, steps: &[DdlStep]) -> Option<TableEvent> {
         let is_executed = steps.iter().any(|step| match self.ordinal {
             Some(ordinal) => step.ordinal as usize == ordinal,
             None => step.objects.iter().any(|object| object.schema == self.target.schema),
@@ -32,7 +32,10 @@ impl RowRemoval {
 }
 
 /// Returns the removals of an event. Call it before planning, while the catalog knows a dropped database's tables.
-pub fn row_removals(catalog: &SchemaTracker, parts: &[DdlStatement]) -> Result<Vec<RowRemoval>, Failure> {
+pub(super) fn row_removals(
+    catalog: &SchemaTracker,
+    parts: &[DdlStatement],
+) -> Result<Vec<RowRemoval>, Failure> {
     let mut removals = Vec::new();
     if catalog.online_ddls().iter().any(|change| change.is_drop_swap(parts)) {
         // The source still has the rows, in the shadow table.
@@ -66,7 +69,7 @@ pub fn row_removals(catalog: &SchemaTracker, parts: &[DdlStatement]) -> Result<V
 }
 
 /// Describes a statement that removes rows from its subject, and returns `None` for any other.
-pub fn removing_action(part: &DdlStatement) -> Option<&'static str> {
+pub(super) fn removing_action(part: &DdlStatement) -> Option<&'static str> {
     match part.kind {
         _ if part.new_name.is_some() => Some("a RENAME"),
         DdlKind::TruncateTable => Some("a TRUNCATE"),

@@ -13,7 +13,7 @@ const READ_AHEAD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the statements up to `until` that change the table or database `name` and are not in `executed`.
 /// Returns `None` after a timeout.
-pub async fn read_later_ddl(
+pub(super) async fn read_later_ddl(
     context: &SubtaskContext,
     executed: &ExecutedSet,
     until: &BinlogPosition,

@@ -38,10 +38,10 @@ mod table_events;
 mod tokens;
 mod zone_rules;
 
-pub use executor::DdlExecutor;
-pub use origins::DdlOrigins;
-pub use plan::{DdlEvent, Plan, set_event_position};
-pub use planning::catalog_changes::no_catalog_changes;
-pub use planning::routing::catalog_changes_of_skipped_event;
-pub use shards::{coordinator::Coordination, registration::register_shards};
+pub(crate) use executor::DdlExecutor;
+pub(crate) use origins::DdlOrigins;
+pub(crate) use plan::{DdlEvent, Plan, set_event_position};
+pub(crate) use planning::catalog_changes::no_catalog_changes;
+pub(crate) use planning::routing::catalog_changes_of_skipped_event;
+pub(crate) use shards::{coordinator::Coordination, registration::register_shards};
 pub use suspicions::removes_rows;

@@ -13,7 +13,7 @@ use crate::apply_state::ApplyState;
 
 /// The origins of the last DDL statement that a marker in the binlog announced.
 #[derive(Default)]
-pub struct DdlOrigins {
+pub(crate) struct DdlOrigins {
     announced: OriginMarker,
 }
 
@@ -24,7 +24,7 @@ impl DdlOrigins {
     ///
     /// The task stops at the announcement instead of the statement. Otherwise the checkpoint would move past
     /// the marker, and the next attempt would not recognise the statement.
-    pub fn check_and_mark(
+    pub(crate) fn check_and_mark(
         &mut self,
         state: &ApplyState<'_>,
         loops: &LoopGuard<'_>,

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 /// A parsed DDL statement with the transaction in which it is applied.
 #[derive(Clone, Copy)]
-pub struct DdlEvent<'a> {
+pub(crate) struct DdlEvent<'a> {
     pub txn: &'a TxnId,
     pub transaction: &'a Transaction,
     pub statement: &'a Statement,
@@ -24,7 +24,7 @@ pub struct DdlEvent<'a> {
 
 impl DdlEvent<'_> {
     /// Returns whether the transaction also has row events, as that of CREATE TABLE ... SELECT does.
-    pub fn has_rows(&self) -> bool {
+    pub(crate) fn has_rows(&self) -> bool {
         !self.transaction.events.is_empty()
     }
 }
@@ -32,7 +32,7 @@ impl DdlEvent<'_> {
 /// The statements to execute on the target for one DDL event, and the resulting changes to the source's
 /// definitions.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The statements in execution order. The list is empty if the whole event is filtered out.
     pub steps: Vec<DdlStep>,
     /// The changes that take effect in the catalog once the steps have run.
@@ -53,7 +53,7 @@ pub struct Plan {
 
 /// A log message about a difference between the source's statement and what the target executes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PlanNote {
+pub(crate) struct PlanNote {
     pub sql: String,
     pub text: String,
     /// Whether the difference may need the operator's attention.
@@ -62,25 +62,25 @@ pub struct PlanNote {
 
 /// Why a statement would give another result on the target than on the source, and what the user can do.
 #[derive(Debug)]
-pub struct ResultMismatch {
+pub(super) struct ResultMismatch {
     pub reason: String,
     pub advice: String,
 }
 
 impl PlanNote {
     /// Creates a note on the statement `sql` that is logged at the INFO level.
-    pub fn info(sql: &str, text: impl Into<String>) -> Self {
+    pub(crate) fn info(sql: &str, text: impl Into<String>) -> Self {
         Self { sql: abbreviate_sql(sql), text: text.into(), is_warning: false }
     }
 
     /// Creates a note on the statement `sql` that is logged at the WARN level.
-    pub fn warning(sql: &str, text: impl Into<String>) -> Self {
+    pub(crate) fn warning(sql: &str, text: impl Into<String>) -> Self {
         Self { is_warning: true, ..Self::info(sql, text) }
     }
 }
 
 impl Plan {
-    pub fn new(steps: Vec<DdlStep>, pending: PendingDdl) -> Self {
+    pub(crate) fn new(steps: Vec<DdlStep>, pending: PendingDdl) -> Self {
         Self {
             steps,
             pending,
@@ -94,13 +94,13 @@ impl Plan {
     }
 
     /// Returns the SQL of all steps, separated by semicolons.
-    pub fn joined_sql(&self) -> String {
+    pub(crate) fn joined_sql(&self) -> String {
         let text: Vec<_> = self.steps.iter().map(|s| String::from_utf8_lossy(&s.sql)).collect();
         text.join("; ")
     }
 
     /// Logs the plan's notes and removes them.
-    pub fn log_notes(&mut self) {
+    pub(crate) fn log_notes(&mut self) {
         for PlanNote { sql, text, is_warning } in self.notes.drain(..) {
             if is_warning {
                 warn!(ddl = %sql, "{text}");
@@ -112,12 +112,12 @@ impl Plan {
 }
 
 /// Builds the failure for a statement that cannot be replicated. The pipeline adds its position and SQL.
-pub fn ddl_rejection(reason: &str) -> Failure {
+pub(super) fn ddl_rejection(reason: &str) -> Failure {
     Failure::new(Code::DdlUnparseable, reason)
 }
 
 /// Stores the binlog position of a transaction in its pending catalog changes.
-pub fn set_event_position(pending: &mut PendingDdl, transaction: &Transaction) {
+pub(crate) fn set_event_position(pending: &mut PendingDdl, transaction: &Transaction) {
     pending.file.clone_from(&transaction.start.file);
     pending.pos = transaction.start.pos;
     pending.statement_pos = Some(transaction.position().pos);
@@ -125,7 +125,7 @@ pub fn set_event_position(pending: &mut PendingDdl, transaction: &Transaction) {
 
 /// Builds the step that executes `sql`, the target's form of `part`, after the SET statements in `session`.
 /// `ordinal` identifies the step within its transaction.
-pub fn new_step(
+pub(super) fn new_step(
     txn: &TxnId,
     ordinal: usize,
     part: &DdlStatement,
@@ -146,7 +146,7 @@ pub fn new_step(
 }
 
 /// Returns how crash recovery treats a statement: by comparing definitions, by repeating it, or neither.
-pub fn recovery_class(part: &DdlStatement) -> dm_target::DdlClass {
+pub(super) fn recovery_class(part: &DdlStatement) -> dm_target::DdlClass {
     match part.class {
         DdlClass::Decidable => dm_target::DdlClass::Decidable,
         DdlClass::Repeatable => dm_target::DdlClass::Repeatable,
@@ -156,20 +156,23 @@ pub fn recovery_class(part: &DdlStatement) -> dm_target::DdlClass {
 
 /// Returns the second of two steps that replace `first`. Its ordinal depends only on that of `first`, so that the record
 /// of an executed step matches after a restart.
-pub fn second_step(first: &DdlStep, sql: String, class: dm_target::DdlClass) -> DdlStep {
+pub(super) fn second_step(first: &DdlStep, sql: String, class: dm_target::DdlClass) -> DdlStep {
     const SECOND_STEP_ORDINAL: u32 = 1 << 20;
     DdlStep { ordinal: first.ordinal | SECOND_STEP_ORDINAL, sql: sql.into_bytes(), class, ..first.clone() }
 }
 
 /// Returns the target table that a step changes.
-pub fn step_table(step: &DdlStep) -> Option<TableName> {
+pub(super) fn step_table(step: &DdlStep) -> Option<TableName> {
     let object = step.objects.first()?;
     Some(TableName::new(&object.schema, object.table.as_ref()?))
 }
 
 /// Returns the target tables and databases that a statement changes. These exclude the parent of a foreign
 /// key and the template of CREATE TABLE ... LIKE.
-pub fn changed_objects(part: &DdlStatement, catalog: &SchemaTracker) -> Result<Vec<DdlObject>, Failure> {
+pub(super) fn changed_objects(
+    part: &DdlStatement,
+    catalog: &SchemaTracker,
+) -> Result<Vec<DdlObject>, Failure> {
     let new_name = part.new_name.as_ref().map(|new| &new.name);
 
     let mut objects = Vec::new();

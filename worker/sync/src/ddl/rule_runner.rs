@@ -25,7 +25,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const SCAN_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(6 * 3600));
 
 /// Evaluates DDL rules, and runs the queries that they request.
-pub struct RuleRunner<'a> {
+pub(crate) struct RuleRunner<'a> {
     context: &'a SubtaskContext,
     dialect: Dialect,
     /// The time zones that have been read; `None` for a name that the server does not know.
@@ -33,19 +33,19 @@ pub struct RuleRunner<'a> {
 }
 
 impl<'a> RuleRunner<'a> {
-    pub fn new(context: &'a SubtaskContext) -> Self {
+    pub(crate) fn new(context: &'a SubtaskContext) -> Self {
         Self { context, dialect: translation::binlog_dialect(context), time_zones: BTreeMap::new() }
     }
 
     /// Returns the translation from the source's SQL dialect to the target's.
-    pub fn dialect(&self) -> &Dialect {
+    pub(crate) fn dialect(&self) -> &Dialect {
         &self.dialect
     }
 
     /// Calls a rule repeatedly, each time running the server query whose result it lacks, until the rule
     /// returns a result or rejects the statement. A query of the target's rows first waits until all earlier
     /// changes are applied.
-    pub async fn run<T>(
+    pub(crate) async fn run<T>(
         &mut self,
         state: &mut ApplyState<'_>,
         rule: impl Fn(&Facts<'_>) -> Result<T, RuleError>,

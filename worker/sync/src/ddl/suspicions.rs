@@ -20,7 +20,7 @@ use super::{
 };
 
 /// Returns whether the task may heal every table of a statement.
-pub fn can_heal(
+pub(super) fn can_heal(
     status: &SubtaskStatus,
     catalog: &SchemaTracker,
     parts: &[DdlStatement],
@@ -36,7 +36,7 @@ pub fn can_heal(
 }
 
 /// Returns the events that keep renamed tables protected. The task's history knows only their old names.
-pub fn inherited_exclusions(
+pub(super) fn inherited_exclusions(
     status: &SubtaskStatus,
     catalog: &SchemaTracker,
     parts: &[DdlStatement],
@@ -56,7 +56,7 @@ pub fn inherited_exclusions(
 }
 
 /// Returns a suspicion for each table that exists after a statement. The target must still have its previous tables.
-pub fn suspect_tables(
+pub(super) fn suspect_tables(
     facts: &Facts<'_>,
     plan: &Plan,
     parts: &[DdlStatement],
@@ -103,7 +103,7 @@ pub fn suspect_tables(
 
 /// Returns the events for MEMORY tables whose emptying by a restart the source has logged in a transaction with rows.
 /// The source logs that at the commit, but new rows of such a table at once, so the TRUNCATE may come after them.
-pub fn late_truncate_risks(plan: &Plan, heals: bool) -> Vec<TableEvent> {
+pub(super) fn late_truncate_risks(plan: &Plan, heals: bool) -> Vec<TableEvent> {
     let reason = "the source may have logged new rows of the MEMORY table before its emptying by a restart";
     let event = |table| {
         if heals {

@@ -18,7 +18,7 @@ use super::{
 };
 
 /// Returns the events of a plan's steps. There are none for statements that leave all stored values as they are.
-pub fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEvent>, RuleError> {
+pub(super) fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEvent>, RuleError> {
     let steps = &plan.steps;
     let may_convert = steps.iter().any(|step| redefines_columns(&String::from_utf8_lossy(&step.sql)));
 
@@ -60,18 +60,18 @@ pub fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEvent>, R
 }
 
 /// Returns `None` for an unsupported definition. Every redefined column then counts as converted.
-pub fn parse_definition(create: &str) -> Option<TableModel> {
+pub(super) fn parse_definition(create: &str) -> Option<TableModel> {
     TableModel::parse_create(create, SqlMode::default(), "", &TableDefaults::default()).ok()
 }
 
 /// Returns whether `sql` has these keywords in a row, outside quotes. [`AlterTable`] has the clauses of an ALTER TABLE.
-pub fn has_words(sql: &str, words: &[&str]) -> bool {
+pub(super) fn has_words(sql: &str, words: &[&str]) -> bool {
     let tokens = tokenize_or_empty(sql, SqlMode::default());
     tokens.windows(words.len()).any(|run| run.iter().zip(words).all(|(token, word)| token.is_word(word)))
 }
 
 /// Returns whether `sql` is an ALTER TABLE that can give existing columns another type or character set.
-pub fn redefines_columns(sql: &str) -> bool {
+pub(super) fn redefines_columns(sql: &str) -> bool {
     AlterTable::recognise(sql).is_some_and(|alter| alter.redefines_columns())
 }
 

@@ -9,14 +9,14 @@ use dm_schema::quote_string;
 use mysql_async::{Conn, Error, Result};
 
 /// Seconds since 1970, in UTC or in local time.
-pub type Period = RangeInclusive<i64>;
+pub(super) type Period = RangeInclusive<i64>;
 
 /// Every instant that a TIMESTAMP can hold.
-pub const ALL_TIME: Period = 0..=i32::MAX as i64;
+pub(super) const ALL_TIME: Period = 0..=i32::MAX as i64;
 
 /// The offsets of a time zone from UTC, in seconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ZoneRules {
+pub(crate) struct ZoneRules {
     pub initial_offset: i64,
     /// Each instant at which the offset changes, in order, with the new offset.
     pub transitions: Vec<(i64, i64)>,
@@ -24,18 +24,18 @@ pub struct ZoneRules {
 
 impl ZoneRules {
     /// Creates a time zone with a constant offset from UTC, in seconds.
-    pub fn fixed(offset: i64) -> Self {
+    pub(crate) fn fixed(offset: i64) -> Self {
         Self { initial_offset: offset, transitions: Vec::new() }
     }
 
     /// Returns the offset from UTC at a Unix time, in seconds.
-    pub fn offset_at(&self, instant: i64) -> i64 {
+    pub(crate) fn offset_at(&self, instant: i64) -> i64 {
         let passed = self.transitions.partition_point(|(at, _)| *at <= instant);
         self.transitions[..passed].last().map_or(self.initial_offset, |(_, offset)| *offset)
     }
 
     /// Returns whether both zones have the same offset at every instant of a period.
-    pub fn agrees_with(&self, other: &Self, period: &Period) -> bool {
+    pub(crate) fn agrees_with(&self, other: &Self, period: &Period) -> bool {
         let changes = self.transitions.iter().chain(&other.transitions).map(|(at, _)| *at);
         let mut instants = changes.filter(|at| period.contains(at)).chain([*period.start()]);
         instants.all(|at| self.offset_at(at) == other.offset_at(at))
@@ -43,7 +43,7 @@ impl ZoneRules {
 
     /// Returns the instants that a period of local time can mean. Where a transition repeats or skips a local time, the
     /// result includes the transition.
-    pub fn instants_of(&self, local: &Period) -> Period {
+    pub(crate) fn instants_of(&self, local: &Period) -> Period {
         const DAY: i64 = 86_400;
         let nearby = |local: i64| [self.offset_at(local - DAY), self.offset_at(local + DAY)];
         let [before_start, after_start] = nearby(*local.start());
@@ -56,7 +56,7 @@ impl ZoneRules {
 }
 
 /// Formats an offset as the servers accept it: `+02:00`.
-pub fn format_offset(seconds: i64) -> String {
+pub(super) fn format_offset(seconds: i64) -> String {
     let minutes = seconds.abs() / 60;
     format!("{}{:02}:{:02}", if seconds < 0 { '-' } else { '+' }, minutes / 60, minutes % 60)
 }
@@ -66,7 +66,7 @@ const SEARCH_STEPS: [i64; 3] = [4 * 86_400, 3600, 60];
 
 /// Reads the rules of a time zone from a server, or returns `None` if the server does not know the name.
 /// Needs no privilege, and leaves the connection in that time zone.
-pub async fn read_zone_rules(conn: &mut Conn, name: &str) -> Result<Option<ZoneRules>> {
+pub(super) async fn read_zone_rules(conn: &mut Conn, name: &str) -> Result<Option<ZoneRules>> {
     match conn.query_drop(format!("SET time_zone = {}", quote_string(name))).await {
         Err(Error::Server(e)) if e.code == ER_UNKNOWN_TIME_ZONE => return Ok(None),
         set => set?,

@@ -27,7 +27,7 @@ const FOREIGN_KEYS_TIMEOUT: Duration = Duration::from_secs(10);
 type RowCounts = BTreeMap<TableName, ChangedTable>;
 
 /// Sets the statement and the tables of `failed`.
-pub async fn describe_contents(
+pub(super) async fn describe_contents(
     context: &SubtaskContext,
     transaction: &Transaction,
     failed: &mut FailedTransaction,
@@ -47,7 +47,7 @@ pub async fn describe_contents(
 }
 
 /// Sets the DDL statement of `failed` and its default database, if the transaction has a statement to show.
-pub fn set_ddl_statement(transaction: &Transaction, failed: &mut FailedTransaction) {
+pub(super) fn set_ddl_statement(transaction: &Transaction, failed: &mut FailedTransaction) {
     let (statement, schema) = ddl_statement(transaction).unwrap_or_default();
     failed.statement = statement;
     failed.statement_schema = schema;

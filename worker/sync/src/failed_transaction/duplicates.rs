@@ -41,7 +41,7 @@ const MAX_REQUEST_BYTES: usize = 64 << 10;
 
 /// Adds the conflicting rows to `failed`, and clears `can_overwrite` if an overwrite would fail too. After an error,
 /// `failed` has the conflicts that were found before it.
-pub async fn add_duplicates(
+pub(super) async fn add_duplicates(
     context: &SubtaskContext,
     mut tables: TableRegistry,
     transaction: &Transaction,

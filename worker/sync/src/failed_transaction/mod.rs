@@ -23,7 +23,7 @@ use crate::{stop_point::with_failed_transaction, validate::explain_duplicate_key
 
 /// Adds the transaction to a failure that has a stop point. `tables` are those of the failed pipeline. If the
 /// transaction cannot be read, its counts are marked as incomplete.
-pub async fn describe_failed_transaction(
+pub(crate) async fn describe_failed_transaction(
     context: &SubtaskContext,
     attachment: &Attachment,
     tables: Option<TableRegistry>,
@@ -98,7 +98,7 @@ fn faulty_tables(
 }
 
 /// Works like [`describe_failed_transaction`] for a DDL transaction that is still in memory.
-pub fn describe_blocked_ddl(
+pub(crate) fn describe_blocked_ddl(
     context: &SubtaskContext,
     transaction: &Transaction,
     failure: Failure,

@@ -20,7 +20,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the transaction at `stop`. For an XA COMMIT, it has the prepared rows. It has a deferred failure if some
 /// of its events could not be read.
-pub async fn read_transaction(
+pub(super) async fn read_transaction(
     context: &SubtaskContext,
     stop: &StopPoint,
     executed: &ExecutedSet,

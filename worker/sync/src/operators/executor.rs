@@ -41,7 +41,7 @@ struct UserStatements {
 }
 
 /// Applies one transaction for which a binlog operator is set.
-pub struct OperatorExecutor<'s, 'a> {
+pub(crate) struct OperatorExecutor<'s, 'a> {
     context: &'a SubtaskContext,
     state: &'s mut ApplyState<'a>,
     rows: &'s mut RowApplier<'a>,
@@ -50,7 +50,7 @@ pub struct OperatorExecutor<'s, 'a> {
 }
 
 impl<'s, 'a> OperatorExecutor<'s, 'a> {
-    pub fn new(
+    pub(crate) fn new(
         context: &'a SubtaskContext,
         state: &'s mut ApplyState<'a>,
         rows: &'s mut RowApplier<'a>,
@@ -63,7 +63,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
     /// Applies the transaction as its binlog operator requests. The binlog operator is consumed
     /// when the transaction enters the executed set, because the transaction is never applied again after
     /// that.
-    pub async fn apply_operator(
+    pub(crate) async fn apply_operator(
         &mut self,
         operator: &ErrorOperator,
         txn: &TxnId,

@@ -29,7 +29,7 @@ enum SourceTable {
 }
 
 /// A definition that is to replace the tracked one.
-pub struct GivenDefinition<'a> {
+pub(super) struct GivenDefinition<'a> {
     pub context: &'a SubtaskContext,
     pub executed: &'a ExecutedSet,
     pub tracked: Option<&'a StoredTable>,
@@ -40,7 +40,7 @@ pub struct GivenDefinition<'a> {
 impl GivenDefinition<'_> {
     /// Returns the definition to store. If it would misread rows, the target's definition is corrected, and a file is
     /// rejected.
-    pub async fn check(self) -> Result<StoredTable, Failure> {
+    pub(super) async fn check(self) -> Result<StoredTable, Failure> {
         // A tracked definition that cannot be parsed is a reason to run the command.
         let tracked = self.tracked.and_then(|table| match table.replaced {
             Some(_) => table.replaced_model().ok()?,
@@ -187,7 +187,7 @@ impl GivenDefinition<'_> {
 
 /// Returns a warning if `given` has columns that neither the target nor the source has. Row events usually lack column
 /// names, so nothing else reveals a misspelt one. It is no error, because the source may have dropped the column since.
-pub async fn unknown_columns_warning(
+pub(super) async fn unknown_columns_warning(
     context: &SubtaskContext,
     given: &StoredTable,
 ) -> Result<Option<String>, Failure> {

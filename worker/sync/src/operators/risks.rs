@@ -14,7 +14,7 @@ use dm_worker_db::failure::Failure;
 
 /// Returns a risk for each table of the transaction and of the user's `steps`, or for all tables if the
 /// transaction's tables are unknown.
-pub async fn operator_risks(
+pub(super) async fn operator_risks(
     tables: &mut TableRegistry,
     kind: OperatorKind,
     txn: &TxnId,

@@ -15,14 +15,14 @@ use tracing::warn;
 use super::Pipeline;
 
 /// The checkpoint values with which the task continues by position.
-pub struct PositionSwitch {
+pub(crate) struct PositionSwitch {
     pub executed: ExecutedSet,
     pub fingerprint: String,
 }
 
 impl Pipeline<'_> {
     /// Returns the switch for which [`Self::run`] has returned, if any. The caller must store it.
-    pub fn take_position_switch(&mut self) -> Option<PositionSwitch> {
+    pub(crate) fn take_position_switch(&mut self) -> Option<PositionSwitch> {
         self.position_switch.take()
     }
 

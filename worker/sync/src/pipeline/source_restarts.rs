@@ -25,7 +25,7 @@ pub(super) struct SourceRuns {
 }
 
 impl SourceRuns {
-    pub fn new(context: &SubtaskContext, fingerprint: Option<&SourceFingerprint>) -> Self {
+    pub(super) fn new(context: &SubtaskContext, fingerprint: Option<&SourceFingerprint>) -> Self {
         let own = fingerprint.filter(|fingerprint| context.identity.has_binlog_of(&fingerprint.server));
         let passed_position = own.map(|SourceFingerprint { file, applied, .. }| {
             BinlogPosition::new(file, applied.as_ref().map_or(4, |applied| applied.end))

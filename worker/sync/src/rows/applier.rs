@@ -31,7 +31,7 @@ use super::{
 use crate::{apply_state::ApplyState, target::with_detail};
 
 /// Converts row events to SQL and adds them to the open batch.
-pub struct RowApplier<'a> {
+pub(crate) struct RowApplier<'a> {
     context: &'a SubtaskContext,
     metrics: &'a SubtaskSyncMetrics,
     safe_mode: SafeMode,
@@ -46,7 +46,11 @@ pub struct RowApplier<'a> {
 }
 
 impl<'a> RowApplier<'a> {
-    pub fn new(context: &'a SubtaskContext, metrics: &'a SubtaskSyncMetrics, safe_mode: SafeMode) -> Self {
+    pub(crate) fn new(
+        context: &'a SubtaskContext,
+        metrics: &'a SubtaskSyncMetrics,
+        safe_mode: SafeMode,
+    ) -> Self {
         Self {
             context,
             metrics,
@@ -59,18 +63,18 @@ impl<'a> RowApplier<'a> {
         }
     }
 
-    pub fn safe_mode(&self) -> &SafeMode {
+    pub(crate) fn safe_mode(&self) -> &SafeMode {
         &self.safe_mode
     }
 
     /// Returns the guard against replication loops.
-    pub fn loop_guard(&self) -> &LoopGuard<'a> {
+    pub(crate) fn loop_guard(&self) -> &LoopGuard<'a> {
         &self.loops
     }
 
     /// Adds the row changes of a transaction to the open batch. A transaction that is too large for one batch
     /// is submitted in parts; parts that an earlier attempt has applied are skipped.
-    pub async fn apply_rows(
+    pub(crate) async fn apply_rows(
         &mut self,
         state: &mut ApplyState<'_>,
         txn: &TxnId,
@@ -131,7 +135,7 @@ impl<'a> RowApplier<'a> {
     }
 
     /// Submits the events that the load has deferred. Returns early if the subtask stops.
-    pub async fn apply_deferred(&mut self, state: &mut ApplyState<'_>) -> Result<(), Failure> {
+    pub(crate) async fn apply_deferred(&mut self, state: &mut ApplyState<'_>) -> Result<(), Failure> {
         let Some((txn, transaction)) = self.deferred.take()? else { return Ok(()) };
         let mut events = transaction.events.read()?;
         while let Some(SpooledEvent::Rows(rows)) = events.next_event()?
@@ -147,7 +151,7 @@ impl<'a> RowApplier<'a> {
 
     /// Applies a transaction like [`Self::apply_rows`], deletes the target rows that conflict with its rows, and
     /// waits for the commit.
-    pub async fn overwrite_rows(
+    pub(crate) async fn overwrite_rows(
         &mut self,
         state: &mut ApplyState<'_>,
         txn: &TxnId,
@@ -369,7 +373,7 @@ async fn drain_after_token_switch(
 
 /// Returns whether a test switch stops a DDL statement and the rows of its tables from waiting for each other. The
 /// switch is a negative control for the tests.
-pub fn is_ddl_ordering_disabled() -> bool {
+pub(crate) fn is_ddl_ordering_disabled() -> bool {
     #[cfg(feature = "test-switches")]
     return dm_worker_core::test_switches::disabled_guarantees().ddl_overtakes;
     #[cfg(not(feature = "test-switches"))]

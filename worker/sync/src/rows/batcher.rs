@@ -44,7 +44,7 @@ const UNBATCHED_RETRY_TRANSACTIONS: u64 = 10_000;
 const BASE_SIZE_RETRY_TRANSACTIONS: u64 = 300_000;
 
 /// Returns the maximum number of row changes in a batch for a target with low latency.
-pub fn base_row_limit(context: &SubtaskContext) -> u64 {
+pub(crate) fn base_row_limit(context: &SubtaskContext) -> u64 {
     u64::from(context.subtask.syncer.batch).max(MIN_ROW_LIMIT)
 }
 
@@ -57,7 +57,7 @@ struct BatchLimits {
 
 /// Collects transactions into batches. A batch holds one transaction while the task is caught up, and grows
 /// to its limits while the task lags.
-pub struct Batcher<'a> {
+pub(crate) struct Batcher<'a> {
     target: SyncTarget<'a>,
     stats: &'a SyncStats,
     /// Transactions of the batch that is being collected.
@@ -84,7 +84,7 @@ pub struct Batcher<'a> {
 }
 
 impl<'a> Batcher<'a> {
-    pub fn new(target: SyncTarget<'a>, context: &'a SubtaskContext, resume: &ResumeState) -> Self {
+    pub(crate) fn new(target: SyncTarget<'a>, context: &'a SubtaskContext, resume: &ResumeState) -> Self {
         let syncer = &context.subtask.syncer;
         let max_allowed_packet = resume.max_allowed_packet;
         let max_bytes = (max_allowed_packet / 2).min(MAX_BATCH_BYTES).min(context.profile.max_batch_bytes());
@@ -117,17 +117,17 @@ impl<'a> Batcher<'a> {
     }
 
     /// Returns how far an earlier attempt has applied a large transaction, if it has started it.
-    pub fn applied_part(&self, txn: &TxnId) -> Option<&PartMark> {
+    pub(crate) fn applied_part(&self, txn: &TxnId) -> Option<&PartMark> {
         self.applied_parts.get(txn)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.txns.is_empty() && self.merger.row_count() == 0
     }
 
     /// Returns whether a transaction's changes must be submitted as a separate part. The limit is lower once
     /// the transaction `is_split`, because each part is held in several copies, unless each part costs a table scan.
-    pub fn exceeds_batch_size(&self, changes: &TransactionChanges, is_split: bool) -> bool {
+    pub(crate) fn exceeds_batch_size(&self, changes: &TransactionChanges, is_split: bool) -> bool {
         let part_bytes = COLLECT_BYTES.min(PART_BYTES * self.distance.size_factor());
         let limit =
             if is_split && !changes.has_scans { self.max_bytes.min(part_bytes) } else { self.max_bytes };
@@ -136,14 +136,14 @@ impl<'a> Batcher<'a> {
 
     /// Returns whether the changes so far must be submitted before an event of `event_bytes` is added to them. Escaping
     /// can double the size of its values.
-    pub fn may_exceed_packet(&self, changes: &TransactionChanges, event_bytes: usize) -> bool {
+    pub(crate) fn may_exceed_packet(&self, changes: &TransactionChanges, event_bytes: usize) -> bool {
         !changes.encoded.is_empty()
             && changes.sql_bytes() + 2 * event_bytes + OVERHEAD_BYTES > self.max_allowed_packet
     }
 
     /// Fails if the changes exceed the target's `max_allowed_packet`. The target would otherwise close the
     /// connection on every retry.
-    pub fn check_max_allowed_packet(&self, changes: &TransactionChanges) -> Result<(), Failure> {
+    pub(crate) fn check_max_allowed_packet(&self, changes: &TransactionChanges) -> Result<(), Failure> {
         if changes.sql_bytes().saturating_add(OVERHEAD_BYTES) <= self.max_allowed_packet {
             return Ok(());
         }
@@ -161,7 +161,7 @@ impl<'a> Batcher<'a> {
 
     /// Submits `changes` as one part of a large transaction. The transaction's commit event must have been
     /// read.
-    pub async fn submit_part(
+    pub(crate) async fn submit_part(
         &mut self,
         txn: &TxnId,
         changes: &mut TransactionChanges,
@@ -179,13 +179,13 @@ impl<'a> Batcher<'a> {
 
     /// Makes a transaction, such as an XA PREPARE, enter the executed set atomically with the next added
     /// transaction.
-    pub fn attach_to_next(&mut self, txn: TxnId) {
+    pub(crate) fn attach_to_next(&mut self, txn: TxnId) {
         self.attached_txns.push(txn);
     }
 
     /// Adds a complete transaction, or its last part, to the batch, and submits the batch if it is full.
     /// `rows` is the transaction's total number of changes.
-    pub async fn add_transaction(
+    pub(crate) async fn add_transaction(
         &mut self,
         txn: TxnId,
         changes: &mut TransactionChanges,
@@ -239,7 +239,7 @@ impl<'a> Batcher<'a> {
     }
 
     /// Adds changes whose transactions were submitted without them.
-    pub async fn add_deferred(&mut self, changes: &mut TransactionChanges) -> Result<(), Failure> {
+    pub(crate) async fn add_deferred(&mut self, changes: &mut TransactionChanges) -> Result<(), Failure> {
         self.check_max_allowed_packet(changes)?;
         if self.merger.row_count() >= self.max_rows
             || self.merger.sql_bytes() + changes.sql_bytes() > self.max_bytes.min(COLLECT_BYTES)
@@ -253,7 +253,7 @@ impl<'a> Batcher<'a> {
     }
 
     /// Submits the collected transactions to the target as one batch, without waiting for the commit.
-    pub async fn flush(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn flush(&mut self) -> Result<(), Failure> {
         if self.is_empty() {
             return Ok(());
         }
@@ -283,7 +283,7 @@ impl<'a> Batcher<'a> {
 
 /// Checks that the skipped row changes of a partly applied transaction match the count and the checksum
 /// recorded on the target.
-pub fn check_applied_part(part: &PartMark, changes: &TransactionChanges) -> Result<(), Failure> {
+pub(crate) fn check_applied_part(part: &PartMark, changes: &TransactionChanges) -> Result<(), Failure> {
     if part.ordinal == changes.ordinal && part.checksum == changes.checksum {
         return Ok(());
     }

@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{merge::Merger, replay::ReplayMode};
 
 /// One row change as SQL fragments.
-pub struct TableChange {
+pub(crate) struct TableChange {
     pub table: Arc<ReplicatedTable>,
     pub change: EncodedChange,
     /// Indices into [`TransactionChanges::tokens`] and [`TransactionChanges::rules`].
@@ -29,7 +29,7 @@ pub struct TableChange {
 }
 
 /// The numbers of an event's rows that were encoded, and that an expression filter has skipped.
-pub struct EncodedRows {
+pub(crate) struct EncodedRows {
     pub written: u64,
     pub filtered: u64,
 }
@@ -42,7 +42,7 @@ struct ZonedTable {
 
 /// The changes of one transaction, or of one part, before they are added to a batch.
 #[derive(Default)]
-pub struct TransactionChanges {
+pub(crate) struct TransactionChanges {
     pub fragments: SqlFragments,
     pub encoded: Vec<TableChange>,
     pub tokens: Vec<u64>,
@@ -85,17 +85,17 @@ const STATEMENT_OVERHEAD_BYTES: usize = 160;
 
 impl TransactionChanges {
     /// Adds a conflict token that also orders the changes encoded so far.
-    pub fn add_token(&mut self, token: u64) {
+    pub(crate) fn add_token(&mut self, token: u64) {
         self.extra_tokens.push(token);
     }
 
     /// Returns an upper bound of the size of the changes as SQL, in bytes.
-    pub fn sql_bytes(&self) -> usize {
+    pub(crate) fn sql_bytes(&self) -> usize {
         self.bytes
     }
 
     /// Resets the tokens, the rules and the counts after the changes have been moved into a batch.
-    pub fn reset_after_move(&mut self) {
+    pub(crate) fn reset_after_move(&mut self) {
         self.tokens.clear();
         self.rules.clear();
         self.has_scans = false;
@@ -104,19 +104,19 @@ impl TransactionChanges {
     }
 
     /// Counts the rows of an event that is filtered out or already applied, and returns their number.
-    pub fn skip_event(&mut self, rows: &RowsEvent<'_>) -> u64 {
+    pub(crate) fn skip_event(&mut self, rows: &RowsEvent<'_>) -> u64 {
         let count = rows.count();
         self.count_event(rows, count);
         count
     }
 
     /// Counts the rows of an event that the assembler has discarded.
-    pub fn count_discarded(&mut self, passed: &ExcludedRows) {
+    pub(crate) fn count_discarded(&mut self, passed: &ExcludedRows) {
         self.count_rows(passed.kind, &passed.table, passed.rows);
     }
 
     /// Encodes an event's rows as SQL.
-    pub fn encode_event(
+    pub(crate) fn encode_event(
         &mut self,
         rows: &RowsEvent<'_>,
         table: &Arc<ReplicatedTable>,
@@ -249,7 +249,7 @@ impl TransactionChanges {
 
     /// Encodes one row change with its conflict tokens. `cascades` means that the target must run the foreign
     /// key actions, as the source has.
-    pub fn encode_change(
+    pub(crate) fn encode_change(
         &mut self,
         change: RowChange<'_, '_>,
         table: &Arc<ReplicatedTable>,
@@ -367,7 +367,7 @@ impl TransactionChanges {
 }
 
 /// Returns an insert, update or delete, depending on which row images are present.
-pub fn change_from_images<'r, 'v>(
+pub(crate) fn change_from_images<'r, 'v>(
     before: Option<RowImage<'r, 'v>>,
     after: Option<RowImage<'r, 'v>>,
 ) -> Option<RowChange<'r, 'v>> {
@@ -380,7 +380,7 @@ pub fn change_from_images<'r, 'v>(
 }
 
 /// Converts an error in encoding a row of `table` to a failure of the subtask.
-pub fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> Failure {
+pub(crate) fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> Failure {
     match error {
         WriteError::Decode(error) => row_decode_failure(table, error),
         error @ WriteError::DoesNotFit(_) => unwritable_value_error(

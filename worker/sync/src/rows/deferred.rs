@@ -9,18 +9,23 @@ use dm_worker_core::{
 use dm_worker_db::failure::Failure;
 
 /// The events of many transactions as one, which has the ID and the positions of the last.
-pub struct DeferredRows {
+pub(crate) struct DeferredRows {
     space: Arc<SpoolSpace>,
     txn: Option<TxnId>,
     transaction: Transaction,
 }
 
 impl DeferredRows {
-    pub fn new(context: &SubtaskContext) -> Self {
+    pub(crate) fn new(context: &SubtaskContext) -> Self {
         Self { space: SpoolSpace::for_subtask(context), txn: None, transaction: Transaction::default() }
     }
 
-    pub fn push(&mut self, rows: &SpooledRows, txn: &TxnId, from: &Transaction) -> Result<(), Failure> {
+    pub(crate) fn push(
+        &mut self,
+        rows: &SpooledRows,
+        txn: &TxnId,
+        from: &Transaction,
+    ) -> Result<(), Failure> {
         self.txn = Some(txn.clone());
         self.transaction.start.clone_from(&from.start);
         self.transaction.end.clone_from(&from.end);
@@ -32,11 +37,11 @@ impl DeferredRows {
     }
 
     /// Returns whether the stream must wait for the end of the copy after all.
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.txn.is_some() && self.space.is_half_full()
     }
 
-    pub fn take(&mut self) -> Result<Option<(TxnId, Transaction)>, Failure> {
+    pub(crate) fn take(&mut self) -> Result<Option<(TxnId, Transaction)>, Failure> {
         self.transaction.events.seal()?;
         Ok(self.txn.take().map(|txn| (txn, std::mem::take(&mut self.transaction))))
     }

@@ -43,7 +43,7 @@ struct SnapshotPoint {
 }
 
 /// The snapshots of one load, and the range of snapshots from which each table was copied.
-pub struct LoadSnapshots {
+pub(super) struct LoadSnapshots {
     points: Vec<SnapshotPoint>,
     tables: BTreeMap<TableName, LoadedTable>,
     added: Option<RuleChange>,
@@ -51,7 +51,7 @@ pub struct LoadSnapshots {
 }
 
 impl LoadSnapshots {
-    pub fn new(context: &SubtaskContext, loaded: LoadOverlap) -> Result<Self, Failure> {
+    pub(super) fn new(context: &SubtaskContext, loaded: LoadOverlap) -> Result<Self, Failure> {
         let mut points = Vec::new();
         let server = context.identity.unique_id();
         for mut point in loaded.points {
@@ -79,7 +79,7 @@ impl LoadSnapshots {
     }
 
     /// Returns the index of the first snapshot that contains a transaction.
-    pub fn first_snapshot_containing(&self, transaction: &Transaction) -> Option<usize> {
+    pub(super) fn first_snapshot_containing(&self, transaction: &Transaction) -> Option<usize> {
         let has_transaction = |SnapshotPoint { location, gtids }: &SnapshotPoint| {
             if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
                 return gtids.contains(gtid);
@@ -96,7 +96,12 @@ impl LoadSnapshots {
 
     /// Returns how to apply a table's rows in a transaction that first appears in `snapshot`, or `None` to
     /// skip them. `ordinary` is the mode for rows that the load has not copied.
-    pub fn replay_mode(&self, map: &TableMap, snapshot: usize, ordinary: ReplayMode) -> Option<ReplayMode> {
+    pub(super) fn replay_mode(
+        &self,
+        map: &TableMap,
+        snapshot: usize,
+        ordinary: ReplayMode,
+    ) -> Option<ReplayMode> {
         match self.copy_state(&TableName::new(map.schema_lossy(), map.table_lossy()), snapshot) {
             CopyState::NotCopied => Some(ordinary),
             CopyState::MaybeCopied => Some(ReplayMode::AfterLoad),
@@ -120,7 +125,7 @@ impl LoadSnapshots {
     /// Returns whether the load has copied a DDL statement's tables after the statement. Fails if the
     /// statement involves both such a table and another one, because it can then be neither skipped nor
     /// executed.
-    pub fn includes_ddl(
+    pub(super) fn includes_ddl(
         &self,
         statement: &Statement,
         transaction: &Transaction,

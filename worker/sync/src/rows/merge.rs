@@ -45,7 +45,7 @@ struct MergedChange {
 /// because it then affects the same rows as in its original position. Several changes of one row are combined if no other
 /// change has touched any of its keys. A batch commits atomically, so readers of the target cannot observe the reordering.
 #[derive(Default)]
-pub struct Merger {
+pub(super) struct Merger {
     fragments: SqlFragments,
     changes: Vec<MergedChange>,
     change_tokens: Vec<u64>,
@@ -66,24 +66,24 @@ pub struct Merger {
 
 impl Merger {
     /// Returns an upper bound of the size of the batch as SQL, in bytes.
-    pub fn sql_bytes(&self) -> usize {
+    pub(super) fn sql_bytes(&self) -> usize {
         // The text of combined changes still occupies memory.
         self.bytes.max(self.fragments.len())
     }
 
     /// Returns the number of source row changes added so far, before merging.
-    pub fn row_count(&self) -> u64 {
+    pub(super) fn row_count(&self) -> u64 {
         self.rows
     }
 
     /// Returns the conflict tokens of the changed rows, and of the barriers that they must not pass.
-    pub fn tokens(&self) -> impl Iterator<Item = u64> {
+    pub(super) fn tokens(&self) -> impl Iterator<Item = u64> {
         let barriers = self.groups.iter().filter_map(StatementGroup::table_token).map(barrier_token);
         self.last_use.keys().copied().chain(barriers)
     }
 
     /// Moves the changes of one transaction or part into the merger. `txn` is the transaction's index in the batch.
-    pub fn add_changes(&mut self, changes: &mut TransactionChanges, txn: usize) {
+    pub(super) fn add_changes(&mut self, changes: &mut TransactionChanges, txn: usize) {
         let text_offset = self.fragments.append(&mut changes.fragments);
         self.rows += changes.rows;
         self.last_use.reserve(changes.tokens.len());
@@ -225,7 +225,7 @@ impl Merger {
 
     /// Finds the changes that depend on none of the tokens `in_flight`, so that their statements come first. `is_part`
     /// means that the batch has to wait for another one even without a conflict.
-    pub fn find_independent_changes(&mut self, in_flight: Vec<u64>, is_part: bool) {
+    pub(super) fn find_independent_changes(&mut self, in_flight: Vec<u64>, is_part: bool) {
         // The tokens do not cover the rows that a REPLACE deletes.
         if !self.batch_tokens.is_empty() || self.groups.iter().any(|group| group.first.is_replay()) {
             return;
@@ -296,7 +296,7 @@ impl Merger {
     }
 
     /// Returns the queries for [`Batch::reads`].
-    pub fn page_reads(&self) -> PageReads {
+    pub(super) fn page_reads(&self) -> PageReads {
         let mut reads = PageReads::default();
         for is_early in [true, false] {
             for group in &self.groups {
@@ -317,7 +317,7 @@ impl Merger {
     }
 
     /// Writes the statements into `batch`, and resets the merger. With `strict`, any change that matches no row fails the batch.
-    pub fn move_into(&mut self, batch: &mut Batch, strict: bool) {
+    pub(super) fn move_into(&mut self, batch: &mut Batch, strict: bool) {
         let default_checks = self.groups.first().is_some_and(|group| group.table.foreign_key_checks);
         let mut writer = StatementWriter::new(batch, &self.fragments, strict, default_checks);
 

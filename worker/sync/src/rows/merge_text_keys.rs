@@ -2,7 +2,7 @@
 use dm_schema::collation::{CharEncoding, Fold};
 
 /// The key values. Depending on the collation, the values on one line, or their prefixes, can be equal.
-pub const TEXTS: [&str; 22] = [
+pub(super) const TEXTS: [&str; 22] = [
     "", " ", "  ", //
     "a", "A", "á", "a ", "Á ", //
     "ss", "ß", "SS", "sS ", //
@@ -12,11 +12,11 @@ pub const TEXTS: [&str; 22] = [
 ];
 
 /// A row: id (the key), u (a unique key, or NULL), v.
-pub type Row = (&'static str, Option<&'static str>, i64);
+pub(super) type Row = (&'static str, Option<&'static str>, i64);
 
 /// The rules by which a server compares keys.
 #[derive(Debug, Clone, Copy)]
-pub struct Collation {
+pub(super) struct Collation {
     pub name: &'static str,
     /// Whether case, accents and all other differences in [`TEXTS`] are significant.
     exact: bool,
@@ -54,15 +54,15 @@ impl Collation {
 
 /// The collations of a table's two keys, and the prefix length of the key on `u`.
 #[derive(Debug, Clone, Copy)]
-pub struct Keys {
+pub(super) struct Keys {
     pub id: Collation,
     pub u: Collation,
     pub prefix: usize,
 }
 
 /// A prefix length that covers every value.
-pub const NO_PREFIX: usize = 99;
-pub const KEYS: [Keys; 5] = [
+pub(super) const NO_PREFIX: usize = 99;
+pub(super) const KEYS: [Keys; 5] = [
     Keys { id: UNICODE, u: UNICODE, prefix: 2 },
     Keys { id: UCA_0900, u: UCA_0900_CS, prefix: 1 },
     Keys { id: UCA_0900_CS, u: UCA_0900, prefix: NO_PREFIX },
@@ -71,7 +71,7 @@ pub const KEYS: [Keys; 5] = [
 ];
 
 impl Keys {
-    pub fn same_id(&self, a: &str, b: &str) -> bool {
+    pub(super) fn same_id(&self, a: &str, b: &str) -> bool {
         self.id.comparison_key(a, NO_PREFIX) == self.id.comparison_key(b, NO_PREFIX)
     }
 
@@ -82,7 +82,7 @@ impl Keys {
     }
 
     /// Inserts a row, or fails on a duplicate key.
-    pub fn insert(&self, rows: &mut Vec<Row>, row: Row) -> Result<(), String> {
+    pub(super) fn insert(&self, rows: &mut Vec<Row>, row: Row) -> Result<(), String> {
         if let Some(other) = rows.iter().find(|r| self.same_id(r.0, row.0) || self.same_u(r.1, row.1)) {
             return Err(format!("{row:?} duplicates {other:?}"));
         }
@@ -99,7 +99,7 @@ fn parse_literal(literal: &str) -> Option<&'static str> {
 }
 
 /// Executes a generated statement on in-memory tables, and returns the number of affected rows.
-pub fn execute(target: &mut [Vec<Row>], sql: &str) -> Result<usize, String> {
+pub(super) fn execute(target: &mut [Vec<Row>], sql: &str) -> Result<usize, String> {
     let number = sql.split_once("`d`.`t").unwrap().1.chars().next().unwrap();
     let number = number.to_digit(10).unwrap() as usize;
     let (keys, rows) = (&KEYS[number], &mut target[number]);

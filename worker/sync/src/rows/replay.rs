@@ -12,7 +12,7 @@ use tracing::warn;
 
 /// Whether the changes of a transaction may have been applied before.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ReplayMode {
+pub(crate) enum ReplayMode {
     /// The changes are new.
     #[default]
     Off,
@@ -28,7 +28,7 @@ pub enum ReplayMode {
 impl ReplayMode {
     /// Returns whether a change is rewritten so that it can be applied twice. If it cannot be, and this mode requires
     /// that, encoding it fails.
-    pub fn rewrites(self, table: &ReplicatedTable, change: RowChange<'_, '_>) -> bool {
+    pub(crate) fn rewrites(self, table: &ReplicatedTable, change: RowChange<'_, '_>) -> bool {
         match self {
             Self::Off => false,
             Self::Required | Self::AfterLoad => !table.writer.is_keyless(),
@@ -37,7 +37,7 @@ impl ReplayMode {
     }
 
     /// Fails if this mode requires idempotent writes and the table does not allow them.
-    pub fn check_table(self, table: &ReplicatedTable) -> Result<(), Failure> {
+    pub(crate) fn check_table(self, table: &ReplicatedTable) -> Result<(), Failure> {
         if self == Self::Off || table.sequence {
             return Ok(());
         }

@@ -34,7 +34,7 @@ struct OverlappingLoad {
 }
 
 /// Chooses the replay mode of each transaction.
-pub struct SafeMode {
+pub(crate) struct SafeMode {
     /// Whether the task file sets `safe-mode`.
     requested: bool,
     /// The end of the `safe_mode_time_duration` of a start, as a Unix time.
@@ -53,7 +53,7 @@ pub struct SafeMode {
 }
 
 impl SafeMode {
-    pub async fn new(
+    pub(crate) async fn new(
         context: &SubtaskContext,
         before: impl IntoIterator<Item = AppliedBefore>,
     ) -> Result<Self, Failure> {
@@ -109,7 +109,7 @@ impl SafeMode {
 
     /// Chooses the replay mode for a transaction. The mode depends only on its GTID, position or time, so neither a
     /// restart nor a different order of transactions changes it.
-    pub fn begin_transaction(&mut self, transaction: &Transaction) {
+    pub(crate) fn begin_transaction(&mut self, transaction: &Transaction) {
         self.is_explicit = self.requested || u64::from(transaction.timestamp) < self.requested_until;
         let replay = match &self.window {
             Some(window) if self.is_in_window(window, transaction) => {
@@ -139,7 +139,7 @@ impl SafeMode {
 
     /// Returns the replay mode for a table's rows in the current transaction, or `None` if the load has
     /// already copied their result.
-    pub fn replay_mode(&self, map: &TableMap) -> Option<ReplayMode> {
+    pub(crate) fn replay_mode(&self, map: &TableMap) -> Option<ReplayMode> {
         let mut replay = self.current_mode;
         for load in &self.loads {
             if let Some(snapshot) = load.first_containing {
@@ -151,7 +151,7 @@ impl SafeMode {
 
     /// Returns whether a replayed row must not be written with REPLACE, which could remove the row of another writer. Warns
     /// instead if the user has asked for safe mode.
-    pub fn protects_other_rows(&self, table: &ReplicatedTable, catalog: &SchemaTracker) -> bool {
+    pub(crate) fn protects_other_rows(&self, table: &ReplicatedTable, catalog: &SchemaTracker) -> bool {
         if !table.writer.replaces_other_rows() {
             return false;
         }
@@ -167,7 +167,7 @@ impl SafeMode {
     }
 
     /// Returns whether a load has already copied the result of a DDL statement.
-    pub fn load_includes_ddl(
+    pub(crate) fn load_includes_ddl(
         &self,
         statement: &Statement,
         transaction: &Transaction,

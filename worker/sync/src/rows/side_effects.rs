@@ -18,19 +18,19 @@ use dm_worker_objects::count_object_changes;
 const HIDDEN_SIDE_EFFECTS: &str = "hidden_side_effects";
 
 /// Detects triggers, functions and foreign key cascades that change migrated tables without a row event.
-pub struct SideEffectGuard<'a> {
+pub(crate) struct SideEffectGuard<'a> {
     context: &'a SubtaskContext,
     /// The source objects that are known to have no side effects.
     harmless_objects: SideEffectChecker,
 }
 
 impl<'a> SideEffectGuard<'a> {
-    pub fn new(context: &'a SubtaskContext) -> Self {
+    pub(crate) fn new(context: &'a SubtaskContext) -> Self {
         Self { context, harmless_objects: SideEffectChecker::default() }
     }
 
     /// Rejects a statement-format write that may reach a migrated table through a trigger, a view or a function.
-    pub async fn check_statement_writes(
+    pub(crate) async fn check_statement_writes(
         &mut self,
         tables: &mut TableRegistry,
         transaction: &Transaction,
@@ -42,7 +42,7 @@ impl<'a> SideEffectGuard<'a> {
     }
 
     /// Discards what is known about the source's privileges, triggers, views and functions, which DDL can change.
-    pub fn clear_caches(&mut self, tables: &mut TableRegistry) {
+    pub(crate) fn clear_caches(&mut self, tables: &mut TableRegistry) {
         tables.source_grants = None;
         self.harmless_objects = SideEffectChecker::default();
     }
@@ -50,7 +50,7 @@ impl<'a> SideEffectGuard<'a> {
     /// Rejects a transaction that may have fired a trigger hidden from the task's account, or a foreign key
     /// cascade that the target would miss. Must be called before any part of the transaction is applied. A
     /// DDL statement only clears the caches, unless it shares its transaction with the rows of other tables.
-    pub async fn check_side_effects(
+    pub(crate) async fn check_side_effects(
         &mut self,
         tables: &mut TableRegistry,
         transaction: &Transaction,

@@ -10,7 +10,7 @@ const MAX_STATEMENT_BYTES: usize = 256 << 10;
 const MAX_CASCADING_ROWS: usize = 32;
 
 /// Changes that can share a statement.
-pub struct StatementGroup {
+pub(super) struct StatementGroup {
     pub table: Arc<ReplicatedTable>,
     /// Whether the target must run foreign key actions, as the source has.
     pub cascades: bool,
@@ -26,7 +26,7 @@ pub struct StatementGroup {
 
 impl StatementGroup {
     /// Creates an empty group for changes like `first`.
-    pub fn new(table: Arc<ReplicatedTable>, cascades: bool, first: EncodedChange) -> Self {
+    pub(super) fn new(table: Arc<ReplicatedTable>, cascades: bool, first: EncodedChange) -> Self {
         Self {
             table,
             cascades,
@@ -40,24 +40,24 @@ impl StatementGroup {
     }
 
     /// Records that the group has a change of the batch's latest transaction, whose index is `txn`.
-    pub fn include_transaction(&mut self, txn: usize) {
+    pub(super) fn include_transaction(&mut self, txn: usize) {
         self.first_transaction = self.first_transaction.min(txn);
         self.last_transaction = txn;
     }
 
     /// Returns the indexes of the group's first and last transaction in the batch.
-    pub fn transactions(&self) -> (usize, usize) {
+    pub(super) fn transactions(&self) -> (usize, usize) {
         (self.first_transaction, self.last_transaction)
     }
 
-    pub fn table_token(&self) -> Option<u64> {
+    pub(super) fn table_token(&self) -> Option<u64> {
         match self.table.writer.token_mode() {
             TokenMode::Table { token, .. } => Some(*token),
             TokenMode::Keys => None,
         }
     }
 
-    pub fn has_room_for(&self, change: &EncodedChange) -> bool {
+    pub(super) fn has_room_for(&self, change: &EncodedChange) -> bool {
         let writer = &self.table.writer;
         let max_rows = if self.cascades { MAX_CASCADING_ROWS } else { writer.max_rows_per_statement(change) };
         let is_scan = writer.is_keyless() && change.kind != RowKind::Insert;

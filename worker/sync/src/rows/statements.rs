@@ -10,7 +10,7 @@ use super::statement_group::StatementGroup;
 const EXTRA_SCAN_TIMEOUTS: u32 = 3;
 
 /// Appends statements to a batch.
-pub struct StatementWriter<'a> {
+pub(super) struct StatementWriter<'a> {
     pub batch: &'a mut Batch,
     fragments: &'a SqlFragments,
     /// Whether any change that matches no row fails the batch.
@@ -28,7 +28,7 @@ pub struct StatementWriter<'a> {
 }
 
 impl<'a> StatementWriter<'a> {
-    pub fn new(
+    pub(super) fn new(
         batch: &'a mut Batch,
         fragments: &'a SqlFragments,
         strict: bool,
@@ -48,7 +48,7 @@ impl<'a> StatementWriter<'a> {
     }
 
     /// Appends the statements for some changes of a group.
-    pub fn write(&mut self, group: &StatementGroup, changes: &[EncodedChange]) {
+    pub(super) fn write(&mut self, group: &StatementGroup, changes: &[EncodedChange]) {
         let Some(first) = changes.first() else { return };
         let writer = &group.table.writer;
         let fragments = self.fragments;
@@ -99,7 +99,7 @@ impl<'a> StatementWriter<'a> {
     }
 
     /// Restores the session's settings. Returns whether the batch has a scan, and so needs a fallback.
-    pub fn finish(mut self) -> bool {
+    pub(super) fn finish(mut self) -> bool {
         self.set_offset(0);
         self.set_checks(self.default_checks);
         self.has_scans

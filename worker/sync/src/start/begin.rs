@@ -30,7 +30,7 @@ use crate::rows::safe_mode::SafeMode;
 
 /// Starts a new stream at the first of these that exists: `--start-time`, DM's checkpoint, `meta` in the task
 /// file, or (as in DM) the current end of the binlog for an incremental task.
-pub async fn start_new_stream(
+pub(super) async fn start_new_stream(
     context: &SubtaskContext,
     attachment: &Attachment,
     dm: &DmTables,
@@ -66,7 +66,7 @@ pub async fn start_new_stream(
 }
 
 /// Starts a new stream at DM's checkpoint, in safe mode unless DM stopped cleanly.
-pub async fn start_from_dm_checkpoint(
+pub(super) async fn start_from_dm_checkpoint(
     context: &SubtaskContext,
     attachment: &Attachment,
     tables: &DmTables,

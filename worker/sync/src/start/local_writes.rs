@@ -32,7 +32,7 @@ struct LastApplied {
 }
 
 /// Fails at the first such transaction that changes a migrated table and has no binlog operator.
-pub async fn check_local_writes(
+pub(super) async fn check_local_writes(
     context: &SubtaskContext,
     source: &SourceGtids,
     executed: &ExecutedSet,

@@ -14,7 +14,7 @@ use dm_worker_db::source::{SourceFingerprint, SourceGtids};
 use super::rows::safe_mode::SafeMode;
 
 /// The initial state of the pipeline.
-pub struct StreamStart {
+pub(crate) struct StreamStart {
     pub at: StartAt,
     /// The GTID position at `at`, if a MariaDB GTID stream starts at a file position.
     pub gtids_at_start: Option<MariaDbGtidPos>,

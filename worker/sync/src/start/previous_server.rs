@@ -19,7 +19,7 @@ use tracing::{info, warn};
 const RELAY_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The relay log of a previous source server, from the task's checkpoint on.
-pub struct PreviousServer {
+pub(crate) struct PreviousServer {
     /// The subtask's context with the previous server's identity.
     pub context: SubtaskContext,
     pub stream: PreviousStream,
@@ -27,7 +27,7 @@ pub struct PreviousServer {
     pub missing_binlog: Failure,
 }
 
-pub struct PreviousStream {
+pub(crate) struct PreviousStream {
     pub feed: BinlogFeed,
     /// The transactions of the current server. The log may end with others, which the failover has lost.
     pub surviving: SourceGtids,
@@ -35,7 +35,10 @@ pub struct PreviousStream {
 
 impl PreviousServer {
     /// Opens the log if the source has failed over, and only that log has the next transactions.
-    pub async fn open(context: &SubtaskContext, resume: &ResumeState) -> Result<Option<Self>, Failure> {
+    pub(crate) async fn open(
+        context: &SubtaskContext,
+        resume: &ResumeState,
+    ) -> Result<Option<Self>, Failure> {
         let Some(relay) = context.process.statuses.relay(&context.source_id) else { return Ok(None) };
         let Some(checkpoint) = &resume.checkpoint else { return Ok(None) };
         let ResumePoint::Gtid(applied) = resume.executed.resume_point() else { return Ok(None) };

@@ -25,7 +25,7 @@ use crate::{rows::safe_mode::SafeMode, stop_point::with_stop_point};
 
 /// Returns the pipeline's initial state from the checkpoint, after resolving any unfinished DDL and checking
 /// the source. Starts a new stream if there is no checkpoint, or if DM's checkpoint is ahead.
-pub async fn prepare_stream_start(
+pub(crate) async fn prepare_stream_start(
     context: &SubtaskContext,
     attachment: &Attachment,
     resume: &ResumeState,

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The result of recovering an unfinished DDL statement.
-pub enum DdlRecovery {
+pub(crate) enum DdlRecovery {
     /// The statement counts as executed.
     Executed,
     /// The record was discarded, so the stream processes the transaction again.
@@ -35,7 +35,7 @@ pub enum DdlRecovery {
 }
 
 /// Where an unfinished DDL statement is in the binlog. The positions are empty if the checkpoint lacks them.
-pub struct DdlLocation<'a> {
+pub(crate) struct DdlLocation<'a> {
     pub statement: BinlogPosition,
     pub transaction: BinlogPosition,
     pub gtid: Option<&'a Gtid>,
@@ -43,7 +43,7 @@ pub struct DdlLocation<'a> {
 
 impl<'a> DdlLocation<'a> {
     /// `pending` is the statement that the checkpoint has announced, which may be another one.
-    pub fn of_record(record: &'a DdlRecord, pending: Option<&PendingDdl>) -> Self {
+    pub(crate) fn of_record(record: &'a DdlRecord, pending: Option<&PendingDdl>) -> Self {
         let gtid = match &record.txn {
             Some(TxnId::Gtid(gtid)) => Some(gtid),
             _ => None,
@@ -61,7 +61,7 @@ impl<'a> DdlLocation<'a> {
 
 /// Resolves a DDL statement whose outcome is not recorded, from the target's definitions and any binlog
 /// operator. May execute the statement, or its remainder, on the target. Fails if the user has to decide.
-pub async fn recover_unfinished_ddl(
+pub(crate) async fn recover_unfinished_ddl(
     context: &SubtaskContext,
     attachment: &Attachment,
     record: &DdlRecord,

@@ -72,7 +72,7 @@ async fn poll_until(interval: Duration, has_reason: impl Fn() -> bool) {
 impl Validator<'_> {
     /// Compares pending rows in rounds until a failure occurs. Notifies `found` when it has recorded a row
     /// error.
-    pub async fn run_comparisons(&self, found: &tokio::sync::Notify) -> Result<(), Failure> {
+    pub(super) async fn run_comparisons(&self, found: &tokio::sync::Notify) -> Result<(), Failure> {
         let mut rounds = tokio::time::interval(self.settings.interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

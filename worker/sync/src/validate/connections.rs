@@ -17,11 +17,11 @@ use parking_lot::Mutex;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Columns of one row as text.
-pub type Columns = Vec<Option<Vec<u8>>>;
+pub(super) type Columns = Vec<Option<Vec<u8>>>;
 
 /// The server to read from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Server {
+pub(crate) enum Server {
     Source,
     Target,
 }
@@ -61,14 +61,14 @@ impl From<QueryError> for Failure {
 }
 
 /// The idle connections to both servers. The pool grows to the number of concurrent queries.
-pub struct ConnectionPool {
+pub(crate) struct ConnectionPool {
     context: SubtaskContext,
     idle_on_source: Mutex<Vec<Conn>>,
     idle_on_target: Mutex<Vec<Conn>>,
 }
 
 impl ConnectionPool {
-    pub fn new(context: SubtaskContext) -> Self {
+    pub(crate) fn new(context: SubtaskContext) -> Self {
         Self { context, idle_on_source: Mutex::default(), idle_on_target: Mutex::default() }
     }
 
@@ -113,7 +113,7 @@ impl ConnectionPool {
 
     /// Sends `query_count` single-row queries, separated by `;`, and returns the row of each, if any. The
     /// connection is discarded after an error.
-    pub async fn query_rows(
+    pub(crate) async fn query_rows(
         &self,
         server: Server,
         sql: Vec<u8>,
@@ -147,7 +147,7 @@ impl ConnectionPool {
     }
 
     /// Returns the current end of the source's binlog.
-    pub async fn binlog_end(&self) -> Result<BinlogPosition, Failure> {
+    pub(crate) async fn binlog_end(&self) -> Result<BinlogPosition, Failure> {
         let mut conn = self.acquire(Server::Source).await?;
         let end = QueryTimeout::source(QUERY_TIMEOUT)
             .run("cannot read the current binlog position of the source", read_binlog_status(&mut conn))
@@ -159,7 +159,7 @@ impl ConnectionPool {
 }
 
 /// Configures a session to return strings as stored, and to survive the idle time between rounds.
-pub async fn configure_session(conn: &mut Conn, scope: Scope) -> Result<(), Failure> {
+pub(super) async fn configure_session(conn: &mut Conn, scope: Scope) -> Result<(), Failure> {
     for sql in ["SET NAMES binary", "SET SESSION wait_timeout = 28800"] {
         conn.query_drop(sql)
             .await

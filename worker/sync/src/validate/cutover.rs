@@ -7,7 +7,7 @@ use super::{validator::Validator, watermark::Watermark};
 impl Validator<'_> {
     /// Returns whether the binlog has been read up to the cutover point, and rows from before it are pending. The user
     /// then waits for the result, so neither `validate-interval` nor `row-error-delay` applies.
-    pub fn is_at_cutover(&self) -> bool {
+    pub(super) fn is_at_cutover(&self) -> bool {
         let desired = self.context.desired.borrow();
         let Some(desired) = desired.as_ref().and_then(|desired| desired.validation.as_ref()) else {
             return false;
@@ -32,7 +32,11 @@ impl Validator<'_> {
 }
 
 /// Returns the cutover position and the cutover GTID set. Each is empty if it is not set or has been reached.
-pub fn pending_cutover(desired: &Validation, report: &ValidationReport, flavor: Flavor) -> (String, String) {
+pub(super) fn pending_cutover(
+    desired: &Validation,
+    report: &ValidationReport,
+    flavor: Flavor,
+) -> (String, String) {
     let wanted_position = BinlogPosition::parse(&desired.cutover_binlog);
     let is_behind = wanted_position
         .is_some_and(|wanted| BinlogPosition::parse(&report.binlog).is_none_or(|done| done < wanted));

@@ -7,7 +7,7 @@ use dm_worker_core::desired::DesiredSubtask;
 
 /// The combination of the leader's desired state and the task file's `validator` settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DesiredValidation {
+pub(super) struct DesiredValidation {
     /// The mode to run in, or `None` if the validation is stopped.
     pub mode: Option<ValidationMode>,
     /// The mode to report, even while the validation is stopped.
@@ -19,7 +19,7 @@ pub struct DesiredValidation {
 
 impl DesiredValidation {
     /// Combines the desired state with the task file. Returns `None` if validation was never requested.
-    pub fn resolve(desired: Option<&DesiredSubtask>, subtask: &SubtaskConfig) -> Option<Self> {
+    pub(super) fn resolve(desired: Option<&DesiredSubtask>, subtask: &SubtaskConfig) -> Option<Self> {
         let desired = desired.and_then(|subtask| subtask.validation.as_ref());
         let mode_in_file = subtask.validator.mode;
         if desired.is_none() && mode_in_file.is_none() {
@@ -43,6 +43,6 @@ impl DesiredValidation {
 }
 
 /// Returns the user's requests to ignore, resolve or clear row errors.
-pub fn row_verdicts(desired: Option<&DesiredSubtask>) -> Vec<RowVerdict> {
+pub(super) fn row_verdicts(desired: Option<&DesiredSubtask>) -> Vec<RowVerdict> {
     desired.and_then(|d| d.validation.as_ref()).map(|v| v.verdicts.clone()).unwrap_or_default()
 }

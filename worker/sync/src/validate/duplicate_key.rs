@@ -43,7 +43,7 @@ struct InsertComparison {
 
 /// Adds to a duplicate key failure how the rows of its transaction compare with the target's, and matching
 /// advice. Returns the failure unchanged if they cannot be compared.
-pub async fn explain_duplicate_key(context: &SubtaskContext, failure: Failure) -> Failure {
+pub(crate) async fn explain_duplicate_key(context: &SubtaskContext, failure: Failure) -> Failure {
     let Some(at) = failure.stop_point.clone() else { return failure };
     let start = BinlogPosition { file: at.file, pos: at.pos };
     match tokio::time::timeout(EXPLAIN_TIMEOUT, compare_inserted_rows(context, &start)).await {

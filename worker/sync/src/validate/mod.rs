@@ -22,7 +22,7 @@ mod task;
 mod validator;
 mod watermark;
 
-pub use connections::{ConnectionPool, Server};
-pub use duplicate_key::explain_duplicate_key;
-pub use sync_link::{SyncLink, SyncOrigin};
-pub use task::{ValidationTask, queue_validation_start};
+pub(crate) use connections::{ConnectionPool, Server};
+pub(crate) use duplicate_key::explain_duplicate_key;
+pub(crate) use sync_link::{SyncLink, SyncOrigin};
+pub(crate) use task::{ValidationTask, queue_validation_start};

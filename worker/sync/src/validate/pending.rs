@@ -16,7 +16,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 200;
 
 /// One row of the source: its table, and the condition that finds it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct RowId {
+pub(super) struct RowId {
     /// Number of the table, see [`super::tables`].
     pub table: u32,
     pub condition: Box<[u8]>,
@@ -24,13 +24,13 @@ pub struct RowId {
 
 /// A row with the sequence number of its last change. A comparison says nothing about a later version.
 #[derive(Debug, Clone)]
-pub struct VersionedRow {
+pub(super) struct VersionedRow {
     pub id: Arc<RowId>,
     pub version: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ChangeKind {
+pub(super) enum ChangeKind {
     Insert,
     Update,
     Delete,
@@ -38,7 +38,7 @@ pub enum ChangeKind {
 
 /// One change of a row.
 #[derive(Debug, Clone)]
-pub struct RowChanged {
+pub(super) struct RowChanged {
     pub row: RowId,
     pub kind: ChangeKind,
     /// A bit mask of the changed columns. It includes [`ROW_EXISTENCE_BIT`] if the row was inserted or deleted.
@@ -66,7 +66,7 @@ struct PendingRow {
 
 /// The result of rechecking a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RecheckOutcome {
+pub(super) enum RecheckOutcome {
     /// The row is equal, keeps changing, or has not differed for long enough.
     NoError,
     /// The row has differed in unchanged columns for the whole error delay.
@@ -75,7 +75,7 @@ pub enum RecheckOutcome {
 
 /// The rows that await validation.
 #[derive(Debug, Default)]
-pub struct PendingRows {
+pub(super) struct PendingRows {
     rows: HashMap<Arc<RowId>, PendingRow>,
     /// The rows that have not been compared since they changed, each once and in binlog order.
     unchecked: VecDeque<Arc<RowId>>,
@@ -90,12 +90,12 @@ pub struct PendingRows {
 
 impl PendingRows {
     /// Creates an empty set, with all changes before `from` counted as processed.
-    pub fn new(from: Watermark, processed: RowCounts) -> Self {
+    pub(super) fn new(from: Watermark, processed: RowCounts) -> Self {
         Self { marks: Watermarks::new(from), processed, ..Self::default() }
     }
 
     /// Records a row change of the transaction that ends at `end`.
-    pub fn record(&mut self, change: RowChanged, end: &BinlogPosition) {
+    pub(super) fn record(&mut self, change: RowChanged, end: &BinlogPosition) {
         self.version += 1;
         let row = Arc::new(change.row);
         let mark = self.marks.pin();
@@ -133,7 +133,7 @@ impl PendingRows {
 
     /// Records a change only if its row is already pending, and returns whether it was. This is used when the
     /// set is full.
-    pub fn record_if_pending(&mut self, change: RowChanged, end: &BinlogPosition) -> bool {
+    pub(super) fn record_if_pending(&mut self, change: RowChanged, end: &BinlogPosition) -> bool {
         let known = self.rows.contains_key(&change.row);
         if known {
             self.record(change, end);
@@ -143,7 +143,7 @@ impl PendingRows {
 
     /// Marks all pending rows of `tables` (all tables if `None`) as changed. DDL and XA commits can change
     /// rows without row events.
-    pub fn touch_tables(&mut self, tables: Option<&[u32]>) {
+    pub(super) fn touch_tables(&mut self, tables: Option<&[u32]>) {
         for (row, entry) in &mut self.rows {
             if tables.is_none_or(|tables| tables.contains(&row.table)) {
                 entry.touched = !0;
@@ -152,33 +152,33 @@ impl PendingRows {
     }
 
     /// Records that the binlog has been read up to `mark`.
-    pub fn advance_watermark(&mut self, mark: Watermark) {
+    pub(super) fn advance_watermark(&mut self, mark: Watermark) {
         self.marks.push(mark);
     }
 
     /// Keeps the validated position from passing the latest watermark, as a prepared XA transaction requires.
     /// Returns the number to pass to [`Self::unpin_watermark`].
-    pub fn pin_watermark(&mut self) -> u64 {
+    pub(super) fn pin_watermark(&mut self) -> u64 {
         self.marks.pin()
     }
 
     /// Releases a watermark that [`Self::pin_watermark`] returned.
-    pub fn unpin_watermark(&mut self, mark: u64) {
+    pub(super) fn unpin_watermark(&mut self, mark: u64) {
         self.marks.unpin(mark);
     }
 
     /// Returns the watermark before which every change has been processed.
-    pub fn processed_up_to(&mut self) -> &Watermark {
+    pub(super) fn processed_up_to(&mut self) -> &Watermark {
         self.marks.oldest_pinned()
     }
 
     /// Returns the watermark up to which the binlog has been read.
-    pub fn read_up_to(&self) -> Option<&Watermark> {
+    pub(super) fn read_up_to(&self) -> Option<&Watermark> {
         self.marks.latest()
     }
 
     /// Dequeues up to `limit` unchecked rows whose change `is_applied`, each with its current version.
-    pub fn take_unchecked(
+    pub(super) fn take_unchecked(
         &mut self,
         limit: usize,
         is_applied: impl Fn(&BinlogPosition) -> bool,
@@ -205,14 +205,14 @@ impl PendingRows {
     }
 
     /// Removes a row that was equal on both servers, unless it has changed since `version`.
-    pub fn mark_equal(&mut self, row: &RowId, version: u64) {
+    pub(super) fn mark_equal(&mut self, row: &RowId, version: u64) {
         if self.rows.get(row).is_some_and(|e| e.version == version) {
             self.remove(row);
         }
     }
 
     /// Queues a row for a recheck, because it differed or could not be read.
-    pub fn mark_suspect(&mut self, row: &RowId) {
+    pub(super) fn mark_suspect(&mut self, row: &RowId) {
         let Some((row, _)) = self.rows.get_key_value(row) else { return };
         let row = Arc::clone(row);
         if let Some(entry) = self.rows.get_mut(&row)
@@ -224,13 +224,13 @@ impl PendingRows {
     }
 
     /// Returns the number of rows that await a recheck.
-    pub fn suspect_count(&self) -> usize {
+    pub(super) fn suspect_count(&self) -> usize {
         self.suspects.len()
     }
 
     /// Returns up to `limit` suspect rows in round-robin order, and starts tracking their changes for
     /// [`Self::finish_recheck`].
-    pub fn begin_recheck(&mut self, limit: usize) -> Vec<VersionedRow> {
+    pub(super) fn begin_recheck(&mut self, limit: usize) -> Vec<VersionedRow> {
         let count = self.suspects.len().min(limit);
         let mut chosen = Vec::with_capacity(count);
         for row in self.suspects.drain(..count).collect::<Vec<_>>() {
@@ -248,7 +248,7 @@ impl PendingRows {
     /// `differs` is the bit mask of differing columns. Columns that the binlog has changed since the recheck
     /// began, or that are in `changed_on_source`, do not count. Any other difference is an error once it has
     /// lasted for `delay`.
-    pub fn finish_recheck(
+    pub(super) fn finish_recheck(
         &mut self,
         row: &RowId,
         version: u64,
@@ -282,7 +282,7 @@ impl PendingRows {
     }
 
     /// Removes a row that cannot be compared, and returns how many of its changes go unvalidated.
-    pub fn abandon(&mut self, row: &RowId) -> u64 {
+    pub(super) fn abandon(&mut self, row: &RowId) -> u64 {
         let Some(PendingRow { counts, .. }) = self.remove(row) else { return 0 };
         for (kind, n) in [
             (ChangeKind::Insert, counts.inserted),
@@ -310,27 +310,27 @@ impl PendingRows {
         Some(entry)
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.rows.len()
     }
 
     /// Returns the estimated memory of the pending rows.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns the number of rows that await their first comparison.
-    pub fn unchecked_count(&self) -> usize {
+    pub(super) fn unchecked_count(&self) -> usize {
         self.unchecked.len()
     }
 
     /// Returns whether some rows await their first comparison or are in it, so that the set may shrink soon.
-    pub fn awaits_first_results(&self) -> bool {
+    pub(super) fn awaits_first_results(&self) -> bool {
         !self.unchecked.is_empty() || self.rows.len() > self.suspects.len()
     }
 
     /// Returns the numbers of pending changes and of processed changes.
-    pub fn counts(&self) -> (RowCounts, RowCounts) {
+    pub(super) fn counts(&self) -> (RowCounts, RowCounts) {
         (self.waiting, self.processed)
     }
 }
@@ -353,7 +353,7 @@ fn counter_mut(counts: &mut RowCounts, kind: ChangeKind) -> &mut u64 {
 }
 
 /// The difference mask of a row that exists on only one server.
-pub const ROW_MISSING: u64 = ROW_EXISTENCE_BIT;
+pub(super) const ROW_MISSING: u64 = ROW_EXISTENCE_BIT;
 
 #[cfg(test)]
 mod tests;

@@ -35,7 +35,7 @@ struct ErrorRow<'a> {
 }
 
 /// Resolves the errors of one request.
-pub struct ErrorResolver<'a> {
+pub(super) struct ErrorResolver<'a> {
     context: &'a SubtaskContext,
     tables: ValidatedTables,
     connections: ConnectionPool,
@@ -45,7 +45,7 @@ pub struct ErrorResolver<'a> {
 }
 
 impl<'a> ErrorResolver<'a> {
-    pub fn new(context: &'a SubtaskContext, verdict: &RowVerdict) -> Result<Self, Failure> {
+    pub(super) fn new(context: &'a SubtaskContext, verdict: &RowVerdict) -> Result<Self, Failure> {
         Ok(Self {
             context,
             tables: ValidatedTables::new(context, true)?,
@@ -56,7 +56,7 @@ impl<'a> ErrorResolver<'a> {
     }
 
     /// Queues the updates that resolve the errors of equal rows, and counts the errors that remain.
-    pub async fn run(
+    pub(super) async fn run(
         mut self,
         store: &ValidationStore,
         conn: &mut Conn,

@@ -7,19 +7,19 @@ const KEYWORDS: [&[u8]; 5] = [b"AND", b"AS", b"BINARY", b"USING", b"utf8mb4"];
 
 /// A source table, and the condition that finds one of its rows.
 #[derive(Debug, PartialEq, Eq)]
-pub struct RowKey {
+pub(super) struct RowKey {
     pub table: TableName,
     pub condition: Vec<u8>,
 }
 
 impl RowKey {
-    pub fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         [self.table.schema.as_bytes(), self.table.table.as_bytes(), &self.condition].join(&0)
     }
 
     /// Returns `None` unless the condition only compares columns with literals. Otherwise an account that can write
     /// to the target's meta schema could run SQL on the source.
-    pub fn decode(stored: &[u8]) -> Option<Self> {
+    pub(super) fn decode(stored: &[u8]) -> Option<Self> {
         let mut parts = stored.splitn(3, |byte| *byte == 0);
         let mut name = || std::str::from_utf8(parts.next()?).ok();
         let table = TableName::new(name()?, name()?);

@@ -25,7 +25,7 @@ const ERRORS_PER_PAGE: usize = 200;
 
 /// The progress that an earlier attempt has stored.
 #[derive(Debug, Clone)]
-pub struct StoredProgress {
+pub(super) struct StoredProgress {
     /// The revision of the desired state that started the validation.
     pub revision: u64,
     pub mark: Watermark,
@@ -36,7 +36,7 @@ pub struct StoredProgress {
 
 /// A summary of the row errors that are stored on the target.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StoredErrors {
+pub(super) struct StoredErrors {
     /// The numbers of new, ignored and resolved errors.
     pub counts: [u64; 3],
     pub last_id: u64,
@@ -45,7 +45,7 @@ pub struct StoredErrors {
 }
 
 /// A stored row error that is new or ignored.
-pub struct UnresolvedError {
+pub(super) struct UnresolvedError {
     pub id: u64,
     pub is_ignored: bool,
     /// The encoded [`RowKey`]. Earlier releases did not store it.
@@ -54,7 +54,7 @@ pub struct UnresolvedError {
 
 /// Reads the validator's tables, and builds the SQL that writes them, for one source.
 #[derive(Debug, Clone)]
-pub struct ValidationStore {
+pub(super) struct ValidationStore {
     progress: String,
     errors: String,
     source: String,
@@ -73,7 +73,7 @@ fn map_target_error(message: &'static str) -> impl Fn(mysql_async::Error) -> Fai
 }
 
 impl ValidationStore {
-    pub fn new(context: &SubtaskContext) -> Self {
+    pub(super) fn new(context: &SubtaskContext) -> Self {
         let table = |table: MetaTable| {
             let name = table.name(&context.task);
             TableName::new(context.subtask.meta_schema.as_str(), name).quoted()
@@ -89,7 +89,7 @@ impl ValidationStore {
     }
 
     /// Creates the tables if they are missing. This needs no fence, because empty tables are harmless.
-    pub async fn create_tables(&mut self, conn: &mut Conn) -> Result<(), Failure> {
+    pub(super) async fn create_tables(&mut self, conn: &mut Conn) -> Result<(), Failure> {
         const SOURCE_ID_TYPE: &str = "VARCHAR(191) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
         const TABLE_OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
         /// Verdicts refer to id ranges, but each TiDB server would allocate ids from its own range. Other
@@ -147,7 +147,7 @@ impl ValidationStore {
     }
 
     /// Returns the first page of the unresolved errors with ids from `first` to `last`, in ascending order.
-    pub async fn read_unresolved(
+    pub(super) async fn read_unresolved(
         &self,
         conn: &mut Conn,
         first: u64,
@@ -171,7 +171,7 @@ impl ValidationStore {
     }
 
     /// Returns the SQL that marks these errors as resolved, unless there are none.
-    pub fn resolve_sql(&self, ids: &[u64]) -> Option<String> {
+    pub(super) fn resolve_sql(&self, ids: &[u64]) -> Option<String> {
         if ids.is_empty() {
             return None;
         }
@@ -181,7 +181,7 @@ impl ValidationStore {
     }
 
     /// Returns the progress that an earlier attempt has stored, if any.
-    pub async fn read_progress(&self, conn: &mut Conn) -> Result<Option<StoredProgress>, Failure> {
+    pub(super) async fn read_progress(&self, conn: &mut Conn) -> Result<Option<StoredProgress>, Failure> {
         let sql = format!(
             "SELECT `revision`, `server`, `binlog_name`, `binlog_pos`, `gtids`, `inserted`, `updated`, `deleted` \
              FROM {} WHERE `source_id` = {}",
@@ -209,7 +209,7 @@ impl ValidationStore {
     }
 
     /// Returns the counts of the stored row errors, and the most recent errors.
-    pub async fn read_errors(&self, conn: &mut Conn) -> Result<StoredErrors, Failure> {
+    pub(super) async fn read_errors(&self, conn: &mut Conn) -> Result<StoredErrors, Failure> {
         let map_error = map_target_error("cannot read the validation's row errors from the target");
         let sql = format!(
             "SELECT `state`, COUNT(*), MAX(`id`) FROM {} WHERE `source_id` = {} GROUP BY `state`",
@@ -244,7 +244,7 @@ impl ValidationStore {
     }
 
     /// Returns the SQL that records that all changes before `mark` are processed.
-    pub fn progress_sql(&self, revision: u64, mark: &Watermark, processed: RowCounts) -> String {
+    pub(super) fn progress_sql(&self, revision: u64, mark: &Watermark, processed: RowCounts) -> String {
         let gtids = mark.gtids.as_ref().map_or("NULL".to_owned(), |set| utf8_literal(&set.to_string()));
         let values = format!(
             "`revision` = {revision}, `server` = {}, `binlog_name` = {}, `binlog_pos` = {}, `gtids` = {gtids}, \
@@ -264,7 +264,7 @@ impl ValidationStore {
 
     /// Returns the SQL that stores a row error. A resolved error of the same row becomes new again, and an
     /// ignored one stays ignored.
-    pub fn row_error_sql(&self, hash: u128, key: &RowKey, error: &RowError) -> String {
+    pub(super) fn row_error_sql(&self, hash: u128, key: &RowKey, error: &RowError) -> String {
         let cut = |value: &str| utf8_literal(&value.chars().take(MAX_STORED_ROW_CHARS).collect::<String>());
         let new = RowErrorState::RowErrorNew as i32;
         let resolved = RowErrorState::RowErrorResolved as i32;
@@ -292,7 +292,7 @@ impl ValidationStore {
     }
 
     /// Returns the SQL that ignores or clears a range of row errors, as the user has requested.
-    pub fn verdict_sql(&self, verdict: &RowVerdict) -> Option<String> {
+    pub(super) fn verdict_sql(&self, verdict: &RowVerdict) -> Option<String> {
         let which = format!(
             "WHERE `source_id` = {} AND `id` BETWEEN {} AND {}",
             self.source, verdict.first, verdict.last

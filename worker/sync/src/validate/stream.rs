@@ -47,7 +47,11 @@ pub(super) struct ValidationStream<'a> {
 }
 
 impl<'a> ValidationStream<'a> {
-    pub fn new(validator: &'a Validator<'a>, at: &StartAt, gtids: Option<GtidSet>) -> Result<Self, Failure> {
+    pub(super) fn new(
+        validator: &'a Validator<'a>,
+        at: &StartAt,
+        gtids: Option<GtidSet>,
+    ) -> Result<Self, Failure> {
         let context = validator.context;
         Ok(Self {
             validator,
@@ -64,7 +68,7 @@ impl<'a> ValidationStream<'a> {
     }
 
     /// Records the row changes in the binlog from `at` on, until a failure occurs.
-    pub async fn run(mut self, at: StartAt) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, at: StartAt) -> Result<(), Failure> {
         let context = self.validator.context;
         let client = connect_binlog(&context.source, &context.identity, at).await?;
         let mut reader = BinlogReader::start(BinlogFeed::from_client(client));

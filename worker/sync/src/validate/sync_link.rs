@@ -11,7 +11,7 @@ const MAX_BYTES_PER_CHECKPOINT: usize = 256 << 10;
 
 /// Where the sync unit started to read. This attempt has applied nothing before it.
 #[derive(Debug, Clone)]
-pub struct SyncOrigin {
+pub(crate) struct SyncOrigin {
     pub at: StartAt,
     /// The GTIDs before the start, or `None` if the source has no GTIDs.
     pub gtids: Option<GtidSet>,
@@ -41,7 +41,7 @@ struct Outbox {
 /// Passes the start position to the validator, and the validator's SQL to the checkpoints, for one attempt of
 /// the sync unit.
 #[derive(Debug)]
-pub struct SyncLink {
+pub(crate) struct SyncLink {
     origin: watch::Sender<Option<SyncOrigin>>,
     outbox: Mutex<Outbox>,
     /// The number of statements that have been committed.
@@ -56,19 +56,19 @@ impl Default for SyncLink {
 
 impl SyncLink {
     /// Publishes where the sync unit starts.
-    pub fn set_origin(&self, origin: SyncOrigin) {
+    pub(crate) fn set_origin(&self, origin: SyncOrigin) {
         self.origin.send_replace(Some(origin));
     }
 
     /// Waits until the sync unit has published where it starts.
-    pub async fn wait_for_origin(&self) -> Option<SyncOrigin> {
+    pub(crate) async fn wait_for_origin(&self) -> Option<SyncOrigin> {
         let mut origin = self.origin.subscribe();
         let known = origin.wait_for(Option::is_some).await;
         known.ok().and_then(|origin| origin.clone())
     }
 
     /// Queues statements for the next checkpoints, and returns how many have been queued so far.
-    pub fn enqueue(&self, statements: impl IntoIterator<Item = String>) -> u64 {
+    pub(crate) fn enqueue(&self, statements: impl IntoIterator<Item = String>) -> u64 {
         let mut outbox = self.lock();
         for statement in statements {
             outbox.statements.push(statement);
@@ -78,7 +78,7 @@ impl SyncLink {
     }
 
     /// Queues a progress update, which replaces any update that is not written yet.
-    pub fn enqueue_progress(&self, statement: String) {
+    pub(crate) fn enqueue_progress(&self, statement: String) {
         let mut outbox = self.lock();
         if outbox.last_progress != statement {
             outbox.last_progress.clone_from(&statement);
@@ -87,12 +87,12 @@ impl SyncLink {
     }
 
     /// Returns whether anything but a progress update waits for a checkpoint.
-    pub fn has_statements(&self) -> bool {
+    pub(crate) fn has_statements(&self) -> bool {
         !self.lock().statements.is_empty()
     }
 
     /// Waits until all statements that have been queued so far are committed on the target.
-    pub async fn wait_until_all_committed(&self) {
+    pub(crate) async fn wait_until_all_committed(&self) {
         let number = self.lock().total_queued;
         // The wait cannot fail, because `self` owns the sender.
         let _ = self.committed.subscribe().wait_for(|n| *n >= number).await;
@@ -100,7 +100,7 @@ impl SyncLink {
 
     /// Dequeues the statements for the next checkpoint, with the count to pass to [`Self::mark_committed`]
     /// afterwards.
-    pub fn take_batch(&self) -> (Vec<String>, u64) {
+    pub(crate) fn take_batch(&self) -> (Vec<String>, u64) {
         let mut outbox = self.lock();
         let mut bytes = 0;
         let mut count = 0;
@@ -117,7 +117,7 @@ impl SyncLink {
     }
 
     /// Records that `count` more statements are committed.
-    pub fn mark_committed(&self, count: u64) {
+    pub(crate) fn mark_committed(&self, count: u64) {
         if count > 0 {
             self.committed.send_modify(|n| *n += count);
         }

@@ -33,7 +33,7 @@ const MAX_CACHED_TABLE_MAPS: usize = 4096;
 
 /// How rows of one table are compared.
 #[derive(Debug)]
-pub struct TableComparer {
+pub(super) struct TableComparer {
     pub comparer: RowComparer,
     /// Whether other tables also write to the target table, so that an extra row there may be theirs.
     pub shared: bool,
@@ -44,7 +44,11 @@ pub struct TableComparer {
 
 impl TableComparer {
     /// Returns one query for each condition, separated by `;`.
-    pub fn row_queries<'c>(&self, server: Server, conditions: impl Iterator<Item = &'c [u8]>) -> Vec<u8> {
+    pub(super) fn row_queries<'c>(
+        &self,
+        server: Server,
+        conditions: impl Iterator<Item = &'c [u8]>,
+    ) -> Vec<u8> {
         let mut sql = Vec::new();
         for condition in conditions {
             if !sql.is_empty() {
@@ -84,7 +88,7 @@ struct TableState {
 
 /// How the validator handles the row events of a table.
 #[derive(Debug, Clone)]
-pub enum RowEventHandling {
+pub(super) enum RowEventHandling {
     /// The rows are tracked, under this table number and key.
     Track { table: u32, finder: Arc<RowFinder> },
     /// The table is validated, but these rows cannot be compared.
@@ -95,14 +99,14 @@ pub enum RowEventHandling {
 
 /// Whether the rows of a table can be compared.
 #[derive(Debug, Clone)]
-pub enum TableReadiness {
+pub(super) enum TableReadiness {
     Ready(Arc<TableComparer>),
     RetryLater,
     Abandon,
 }
 
 /// All tables of one subtask whose rows have changed.
-pub struct ValidatedTables {
+pub(super) struct ValidatedTables {
     rules: Rules,
     others: Vec<Rules>,
     source: SourceCatalog,
@@ -126,7 +130,7 @@ fn parse_definition(name: &TableName, create: &str) -> Result<TableModel, String
 }
 
 impl ValidatedTables {
-    pub fn new(context: &SubtaskContext, compares_all_columns: bool) -> Result<Self, Failure> {
+    pub(super) fn new(context: &SubtaskContext, compares_all_columns: bool) -> Result<Self, Failure> {
         Ok(Self {
             rules: Rules::for_attempt(context)?,
             others: context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?,
@@ -143,7 +147,7 @@ impl ValidatedTables {
     }
 
     /// Discards all cached definitions, because any table may have changed.
-    pub fn invalidate_all(&mut self) {
+    pub(super) fn invalidate_all(&mut self) {
         self.by_map.clear();
         self.listed = None;
         for state in self.states.values_mut() {
@@ -152,7 +156,7 @@ impl ValidatedTables {
     }
 
     /// Discards the cached definitions of the named tables, and returns their table numbers.
-    pub fn invalidate(&mut self, names: &[TableName]) -> Vec<u32> {
+    pub(super) fn invalidate(&mut self, names: &[TableName]) -> Vec<u32> {
         let altered: Vec<_> = names.iter().map(TableName::folded).collect();
         // One of the tables may be new, and share its target with other tables.
         self.listed = None;
@@ -170,7 +174,7 @@ impl ValidatedTables {
 
     /// Records the tables that a statement drops or renames, and forgets the oldest such tables. The pending rows of a
     /// forgotten table are abandoned.
-    pub fn record_removals(&mut self, parts: &[DdlStatement]) {
+    pub(super) fn record_removals(&mut self, parts: &[DdlStatement]) {
         for name in removed_names(parts) {
             let numbers = if name.is_schema() {
                 let in_database = self.states.iter().filter(|(_, state)| state.source.schema == name.schema);
@@ -198,7 +202,7 @@ impl ValidatedTables {
     }
 
     /// Returns whether the rows of a table map are tracked, and by which key. The result is cached.
-    pub async fn handling_for(&mut self, map: &Arc<TableMap>) -> Result<RowEventHandling, Failure> {
+    pub(super) async fn handling_for(&mut self, map: &Arc<TableMap>) -> Result<RowEventHandling, Failure> {
         if let Some((cached, handling)) = self.by_map.get(&map.table_id)
             && cached == map
         {
@@ -302,7 +306,7 @@ impl ValidatedTables {
 
     /// Returns the comparer of a table, building it if necessary, or else whether to retry or to abandon its
     /// rows.
-    pub async fn readiness(&mut self, number: u32) -> Result<TableReadiness, Failure> {
+    pub(super) async fn readiness(&mut self, number: u32) -> Result<TableReadiness, Failure> {
         let Some(state) = self.states.get(&number) else { return Ok(TableReadiness::Abandon) };
         if state.stopped.is_some() {
             return Ok(TableReadiness::Abandon);
@@ -351,7 +355,7 @@ impl ValidatedTables {
     }
 
     /// Builds the comparer of a source table whose rows need not have changed.
-    pub async fn comparer_of(
+    pub(super) async fn comparer_of(
         &mut self,
         name: &TableName,
     ) -> Result<Result<TableComparer, Incomparable>, Failure> {
@@ -420,7 +424,7 @@ impl ValidatedTables {
 
     /// Records why a table cannot be compared at present. Its definitions are read again before the next
     /// query.
-    pub fn record_obstacle(&mut self, number: u32, reason: String) {
+    pub(super) fn record_obstacle(&mut self, number: u32, reason: String) {
         if let Some(state) = self.states.get_mut(&number) {
             state.comparable = None;
             let first_seen =
@@ -430,14 +434,14 @@ impl ValidatedTables {
     }
 
     /// Records that the rows of a table could be read.
-    pub fn clear_obstacle(&mut self, number: u32) {
+    pub(super) fn clear_obstacle(&mut self, number: u32) {
         if let Some(state) = self.states.get_mut(&number) {
             state.obstacle = None;
         }
     }
 
     /// Counts `changes` changes of a table as not compared, for `reason`.
-    pub fn record_skipped(&mut self, number: u32, changes: u64, reason: &str) {
+    pub(super) fn record_skipped(&mut self, number: u32, changes: u64, reason: &str) {
         if changes > 0
             && let Some(state) = self.states.get_mut(&number)
         {
@@ -450,7 +454,7 @@ impl ValidatedTables {
 
     /// Returns the state of up to [`MAX_REPORTED_TABLES`] tables for the validation report, with stopped
     /// tables first. Tables that occur in `errors` include their column names.
-    pub fn to_report(&self, errors: &[RowError]) -> Vec<ValidatedTable> {
+    pub(super) fn to_report(&self, errors: &[RowError]) -> Vec<ValidatedTable> {
         let mut tables: Vec<ValidatedTable> =
             self.states.values().map(|state| state.to_report(errors)).collect();
         tables.sort_by_key(|table| (!table.stopped, table.message.is_empty()));

@@ -44,13 +44,13 @@ const STORE_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(60)
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Owns the validator's async task, whose failures never affect the sync unit.
-pub struct ValidationTask {
+pub(crate) struct ValidationTask {
     stop: CancellationToken,
     task: Option<JoinHandle<()>>,
 }
 
 impl ValidationTask {
-    pub fn start(context: &SubtaskContext, sync_link: Arc<SyncLink>) -> Self {
+    pub(crate) fn start(context: &SubtaskContext, sync_link: Arc<SyncLink>) -> Self {
         let stop = CancellationToken::new();
         let context = SubtaskContext { drain: stop.clone(), ..context.clone() };
         let validation = async move {
@@ -65,7 +65,7 @@ impl ValidationTask {
     }
 
     /// Stops the validation and waits until its connections are closed. Aborts it after a timeout.
-    pub async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         self.stop.cancel();
         if let Some(mut task) = self.task.take()
             && tokio::time::timeout(STOP_TIMEOUT, &mut task).await.is_err()
@@ -87,7 +87,7 @@ impl Drop for ValidationTask {
 /// Queues `origin` as the validator's progress, if a validation is requested and has none. Returns whether it has.
 ///
 /// The validator starts after the load, and would otherwise skip the changes that the stream has applied until then.
-pub async fn queue_validation_start(
+pub(crate) async fn queue_validation_start(
     context: &SubtaskContext,
     sync_link: &SyncLink,
     origin: &SyncOrigin,

@@ -40,7 +40,7 @@ pub(super) struct Validator<'a> {
 }
 
 impl<'a> Validator<'a> {
-    pub fn new(
+    pub(super) fn new(
         context: &'a SubtaskContext,
         sync_link: &'a SyncLink,
         store: &'a ValidationStore,
@@ -62,19 +62,19 @@ impl<'a> Validator<'a> {
         })
     }
 
-    pub fn pending(&self) -> MutexGuard<'_, PendingRows> {
+    pub(super) fn pending(&self) -> MutexGuard<'_, PendingRows> {
         self.pending.lock()
     }
 
     /// Returns whether the pending rows have reached `max-pending-row-count` or `max-pending-row-size`.
-    pub fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         let pending = self.pending();
         pending.len() as u64 >= self.settings.max_pending_rows
             || pending.bytes() as u64 >= self.settings.max_pending_bytes
     }
 
     /// Queues the progress for the next checkpoint, and returns it.
-    pub fn enqueue_progress(&self) -> Progress {
+    pub(super) fn enqueue_progress(&self) -> Progress {
         let mut pending = self.pending();
         let mark = pending.processed_up_to().clone();
         let (waiting, processed) = pending.counts();
@@ -87,7 +87,7 @@ impl<'a> Validator<'a> {
     }
 
     /// Updates the report and the metrics, and queues the progress for the next checkpoint.
-    pub async fn update_report(&self, report: &mut ValidationReport) {
+    pub(super) async fn update_report(&self, report: &mut ValidationReport) {
         let Progress { mark, waiting, processed } = self.enqueue_progress();
         let applied = self.context.status.sync.positions().1;
         let task = &self.context.task;

@@ -5,7 +5,7 @@ use dm_binlog::{BinlogPosition, GtidSet};
 
 /// A point between two transactions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Watermark {
+pub(super) struct Watermark {
     pub position: BinlogPosition,
     /// The GTIDs before the position, or `None` if the source has no GTIDs.
     pub gtids: Option<GtidSet>,
@@ -13,7 +13,7 @@ pub struct Watermark {
 
 impl Watermark {
     /// Returns whether the watermark has a position or GTID set at which a stream can start.
-    pub fn is_known(&self) -> bool {
+    pub(super) fn is_known(&self) -> bool {
         !self.position.file.is_empty() || self.gtids.is_some()
     }
 }
@@ -40,12 +40,12 @@ impl Default for Watermarks {
 }
 
 impl Watermarks {
-    pub fn new(mark: Watermark) -> Self {
+    pub(super) fn new(mark: Watermark) -> Self {
         Self { marks: VecDeque::from([PinnedMark { mark, pins: 0 }]), first: 0 }
     }
 
     /// Appends a later watermark. It replaces the last one if that is not pinned.
-    pub fn push(&mut self, mark: Watermark) {
+    pub(super) fn push(&mut self, mark: Watermark) {
         match self.marks.back_mut() {
             Some(last) if last.mark.position == mark.position => {}
             Some(last) if last.pins == 0 => last.mark = mark,
@@ -55,7 +55,7 @@ impl Watermarks {
 
     /// Keeps [`Self::oldest_pinned`] from passing the latest watermark, and returns the number to pass to
     /// [`Self::unpin`].
-    pub fn pin(&mut self) -> u64 {
+    pub(super) fn pin(&mut self) -> u64 {
         if let Some(last) = self.marks.back_mut() {
             last.pins += 1;
         }
@@ -63,11 +63,11 @@ impl Watermarks {
     }
 
     /// Returns the watermark up to which the binlog has been read.
-    pub fn latest(&self) -> Option<&Watermark> {
+    pub(super) fn latest(&self) -> Option<&Watermark> {
         self.marks.back().map(|last| &last.mark)
     }
 
-    pub fn unpin(&mut self, number: u64) {
+    pub(super) fn unpin(&mut self, number: u64) {
         let index = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
         if let Some(mark) = self.marks.get_mut(index) {
             mark.pins = mark.pins.saturating_sub(1);
@@ -75,7 +75,7 @@ impl Watermarks {
     }
 
     /// Returns the oldest pinned watermark, or the latest if none is pinned, and drops all earlier ones.
-    pub fn oldest_pinned(&mut self) -> &Watermark {
+    pub(super) fn oldest_pinned(&mut self) -> &Watermark {
         while self.marks.len() > 1 && self.marks[0].pins == 0 {
             self.marks.pop_front();
             self.first += 1;

@@ -109,7 +109,7 @@ fn applier_process() {
 }
 
 /// Takes over and applies the missing transactions of `history`, up to number `until`.
-pub async fn apply(
+pub(crate) async fn apply(
     spec: &TargetSpec,
     schema: &str,
     history: &History,

@@ -6,14 +6,14 @@ use dm_binlog::BinlogPosition;
 use dm_target::{Batch, DdlClass, DdlObject, DdlStep, TxnId, TxnIdMode};
 
 /// Accounts whose value depends on the order of their updates.
-pub const ACCOUNTS: u64 = 12;
+pub(crate) const ACCOUNTS: u64 = 12;
 
 /// The `ddl_every` value for a history without DDL in which no unique key would reject a duplicate.
-pub const NO_KEYS: u64 = u64::MAX;
+pub(crate) const NO_KEYS: u64 = u64::MAX;
 
 /// One row change.
 #[derive(Debug, Clone, Copy)]
-pub enum Op {
+pub(crate) enum Op {
     /// Updates `acc` with n = (n * 31 + d) % 1000003, so that a repeated or reordered update changes the
     /// result.
     Account { id: u64, d: u64 },
@@ -29,7 +29,7 @@ pub enum Op {
 
 /// One source transaction.
 #[derive(Debug, Clone)]
-pub enum Change {
+pub(crate) enum Change {
     /// Rows.
     Rows(Vec<Op>),
     /// A new column of `log`.
@@ -42,7 +42,7 @@ pub enum Change {
 
 /// What the tables hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Tables {
+pub(crate) struct Tables {
     pub accounts: BTreeMap<u64, u64>,
     pub log: Vec<u64>,
     pub bag: BTreeMap<u64, u64>,
@@ -55,7 +55,7 @@ pub struct Tables {
 
 /// The history: transaction `i` is `changes[i - 1]`.
 #[derive(Debug)]
-pub struct History {
+pub(crate) struct History {
     pub changes: Vec<Change>,
     pub expected: Tables,
 }
@@ -76,7 +76,7 @@ impl Random {
 impl History {
     /// Generates `count` transactions, of which every `ddl_every`th is DDL. There is no DDL with 0 or
     /// [`NO_KEYS`].
-    pub fn new(seed: u64, count: u64, ddl_every: u64) -> Self {
+    pub(crate) fn new(seed: u64, count: u64, ddl_every: u64) -> Self {
         let mut random = Random(seed);
         let mut tables = Tables::default();
         for id in 0..ACCOUNTS {
@@ -145,7 +145,7 @@ impl History {
     }
 
     /// Returns the id of transaction `i`, counted from 1.
-    pub fn txn(mode: TxnIdMode, generation: u64, i: u64) -> TxnId {
+    pub(crate) fn txn(mode: TxnIdMode, generation: u64, i: u64) -> TxnId {
         match mode {
             TxnIdMode::MySqlGtid => {
                 TxnId::parse(mode, &format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{i}")).unwrap()
@@ -159,7 +159,7 @@ impl History {
     }
 
     /// Returns a start position for `txn` that is not before the previous transaction's end.
-    pub fn start(txn: &TxnId) -> BinlogPosition {
+    pub(crate) fn start(txn: &TxnId) -> BinlogPosition {
         match txn {
             TxnId::Gtid(_) => BinlogPosition::default(),
             TxnId::Position { end, .. } => BinlogPosition::new(&end.file, end.pos.saturating_sub(299)),
@@ -167,7 +167,7 @@ impl History {
     }
 
     /// Appends the row changes of a transaction to a batch.
-    pub fn add_rows(batch: &mut Batch, schema: &str, ops: &[Op], strict: bool) {
+    pub(crate) fn add_rows(batch: &mut Batch, schema: &str, ops: &[Op], strict: bool) {
         for op in ops {
             let (sql, token) = match op {
                 Op::Account { id, d } => (
@@ -187,7 +187,7 @@ impl History {
     }
 
     /// Returns the DDL step for `change`, or `None` for row changes.
-    pub fn ddl(change: &Change, schema: &str, txn: TxnId) -> Option<DdlStep> {
+    pub(crate) fn ddl(change: &Change, schema: &str, txn: TxnId) -> Option<DdlStep> {
         let object = |table: &str| DdlObject { schema: schema.to_owned(), table: Some(table.to_owned()) };
         let (sql, class, objects) = match change {
             Change::Rows(_) => return None,
@@ -216,7 +216,7 @@ impl History {
     }
 
     /// Returns the table id if `change` is DDL that may run concurrently with row changes.
-    pub fn ddl_table(change: &Change) -> Option<u64> {
+    pub(crate) fn ddl_table(change: &Change) -> Option<u64> {
         match change {
             Change::AddColumn(_) => Some(LOG),
             Change::Truncate => Some(TMP),
@@ -226,12 +226,12 @@ impl History {
 }
 
 /// The ids of the tables `log` and `tmp`.
-pub const LOG: u64 = 2;
-pub const TMP: u64 = 4;
+pub(crate) const LOG: u64 = 2;
+pub(crate) const TMP: u64 = 4;
 
 impl Op {
     /// Returns the id of the changed table.
-    pub fn table(&self) -> u64 {
+    pub(crate) fn table(&self) -> u64 {
         match self {
             Self::Account { .. } => 1,
             Self::Log { .. } => LOG,

@@ -13,7 +13,7 @@ use crate::applier::apply;
 use crate::history::History;
 use crate::support::{gtid_mode, prepare, read_tables, spec, start_target};
 
-pub fn empty_start_point(spec: &TargetSpec) -> StartPoint {
+pub(crate) fn empty_start_point(spec: &TargetSpec) -> StartPoint {
     StartPoint {
         executed: ExecutedSet::empty(spec.mode, 1),
         source_identity: "synthetic".to_owned(),
@@ -51,7 +51,7 @@ async fn four_lanes_equal_serial_execution_on_mariadb() {
 }
 
 /// Returns transaction `i` as a batch that increments account `id`.
-pub fn account_batch(mode: TxnIdMode, schema: &str, i: u64, id: u64) -> Batch {
+pub(crate) fn account_batch(mode: TxnIdMode, schema: &str, i: u64, id: u64) -> Batch {
     let mut batch = Batch::new();
     batch.txns.push(History::txn(mode, 1, i));
     let sql = format!("UPDATE {schema}.acc SET n = n + 1 WHERE id = {id}");

@@ -9,21 +9,21 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::history::{ACCOUNTS, Tables};
 
-pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn start_target(flavor: Flavor) -> Database {
+pub(crate) async fn start_target(flavor: Flavor) -> Database {
     Database::start_target(flavor, DatabaseOptions::default()).await.unwrap()
 }
 
 /// Returns the GTID mode of a source of this flavour. The mode does not depend on the target.
-pub fn gtid_mode(flavor: Flavor) -> TxnIdMode {
+pub(crate) fn gtid_mode(flavor: Flavor) -> TxnIdMode {
     match flavor {
         Flavor::MySql => TxnIdMode::MySqlGtid,
         Flavor::MariaDb => TxnIdMode::MariaDbGtid,
     }
 }
 
-pub fn spec(db: &Database, task: &str, epoch: u64, mode: TxnIdMode) -> TargetSpec {
+pub(crate) fn spec(db: &Database, task: &str, epoch: u64, mode: TxnIdMode) -> TargetSpec {
     let address = TargetAddress {
         activity: Default::default(),
         host: "127.0.0.1".to_owned(),
@@ -37,7 +37,7 @@ pub fn spec(db: &Database, task: &str, epoch: u64, mode: TxnIdMode) -> TargetSpe
 }
 
 /// Creates the tables of the history in database `schema`, and the meta tables of task `schema`.
-pub async fn prepare(db: &Database, schema: &str, mode: TxnIdMode) {
+pub(crate) async fn prepare(db: &Database, schema: &str, mode: TxnIdMode) {
     let mut conn = db.conn().await.unwrap();
     for sql in [
         format!("CREATE DATABASE {schema}"),
@@ -58,7 +58,7 @@ pub async fn prepare(db: &Database, schema: &str, mode: TxnIdMode) {
 }
 
 /// Reads the contents of the history's tables from the target.
-pub async fn read_tables(db: &Database, schema: &str) -> Tables {
+pub(crate) async fn read_tables(db: &Database, schema: &str) -> Tables {
     let mut conn = db.conn().await.unwrap();
     let pairs = |rows: Vec<(u64, u64)>| rows.into_iter().collect();
     let tables = Tables {
@@ -87,7 +87,7 @@ pub async fn read_tables(db: &Database, schema: &str) -> Tables {
 
 /// A child process that applies the history (see `applier.rs`).
 #[derive(Debug, Clone)]
-pub struct Child {
+pub(crate) struct Child {
     pub schema: String,
     pub epoch: u64,
     pub mode: TxnIdMode,
@@ -99,7 +99,7 @@ pub struct Child {
 }
 
 impl Child {
-    pub fn new(db: &Database, schema: &str, mode: TxnIdMode, count: u64, ddl_every: u64) -> Self {
+    pub(crate) fn new(db: &Database, schema: &str, mode: TxnIdMode, count: u64, ddl_every: u64) -> Self {
         Self {
             schema: schema.to_owned(),
             epoch: 1,
@@ -112,7 +112,7 @@ impl Child {
         }
     }
 
-    pub fn start(&self, db: &Database) -> ChildProcess {
+    pub(crate) fn start(&self, db: &Database) -> ChildProcess {
         Program::new(std::env::current_exe().unwrap())
             .args(["applier::applier_process", "--exact", "--ignored", "--nocapture"])
             .env("APPLIER_PORT", db.port().to_string())
@@ -131,21 +131,21 @@ impl Child {
     }
 
     /// Returns the path of the file whose creation lets a stopped applier continue.
-    pub fn resume_file(&self) -> PathBuf {
+    pub(crate) fn resume_file(&self) -> PathBuf {
         self.log.with_extension("go")
     }
 
-    pub fn output(&self) -> String {
+    pub(crate) fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
     /// Runs the applier until it exits.
-    pub async fn run(&self, db: &Database) {
+    pub(crate) async fn run(&self, db: &Database) {
         self.start(db).wait_for_exit(TEST_TIMEOUT).await.unwrap();
     }
 
     /// Runs the applier with the next epoch, and asserts that it applies the whole history.
-    pub async fn finish(&mut self, db: &Database) {
+    pub(crate) async fn finish(&mut self, db: &Database) {
         self.hold.clear();
         self.epoch += 1;
         self.run(db).await;

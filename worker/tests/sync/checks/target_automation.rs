@@ -37,7 +37,7 @@ const WITHOUT_PARENT_DELETES: (&str, &str) = (
 );
 
 /// Returns the warnings and failures of one pre-check item.
-pub async fn warnings_and_failures(fixture: &WorkerFixture, name: &str) -> Result<Vec<CheckItem>> {
+pub(super) async fn warnings_and_failures(fixture: &WorkerFixture, name: &str) -> Result<Vec<CheckItem>> {
     let items = run_pre_check(fixture).await?.items;
     assert!(items.iter().any(|item| item.name == name), "no item {name}: {items:?}");
     Ok(items.into_iter().filter(|item| item.name == name && item.state != "success").collect())
@@ -45,7 +45,7 @@ pub async fn warnings_and_failures(fixture: &WorkerFixture, name: &str) -> Resul
 
 /// Asserts that pre-check item `name` has a result in `state` whose message contains all the `words`, and
 /// returns it.
-pub async fn assert_item(
+pub(super) async fn assert_item(
     fixture: &WorkerFixture,
     name: &str,
     state: &str,
@@ -57,13 +57,13 @@ pub async fn assert_item(
     found.cloned().with_context(|| format!("no {state} with {words:?}: {items:?}"))
 }
 
-pub async fn assert_passes(fixture: &WorkerFixture, name: &str) -> Result<()> {
+pub(super) async fn assert_passes(fixture: &WorkerFixture, name: &str) -> Result<()> {
     assert_eq!(warnings_and_failures(fixture, name).await?, []);
     Ok(())
 }
 
 /// Waits until the task has stopped, and returns its error.
-pub async fn stop_error(leader: &Leader, code: i32) -> Result<ProcessError> {
+pub(super) async fn stop_error(leader: &Leader, code: i32) -> Result<ProcessError> {
     let stopped = leader.wait_for_subtask("the task stops", CATCH_UP_TIMEOUT, |s| {
         s.stage() == Stage::Paused && !s.errors.is_empty()
     });
@@ -73,7 +73,7 @@ pub async fn stop_error(leader: &Leader, code: i32) -> Result<ProcessError> {
 }
 
 /// Waits until the task runs and has a finding with these words.
-pub async fn wait_for_finding(leader: &Leader, words: &str) -> Result<()> {
+pub(super) async fn wait_for_finding(leader: &Leader, words: &str) -> Result<()> {
     let reported = leader.wait_for_subtask(words, CATCH_UP_TIMEOUT, |s| {
         s.stage() == Stage::Running && s.findings.iter().any(|finding| finding.message.contains(words))
     });
@@ -81,18 +81,18 @@ pub async fn wait_for_finding(leader: &Leader, words: &str) -> Result<()> {
 }
 
 /// Returns `synced` as `query-status` shows it.
-pub async fn is_synced(fixture: &WorkerFixture) -> Result<bool> {
+pub(super) async fn is_synced(fixture: &WorkerFixture) -> Result<bool> {
     let mut client = WorkerClient::connect(format!("http://{}", fixture.address)).await?;
     let status = client.query_status(QueryStatusRequest { name: TASK.to_owned() }).await?.into_inner();
     Ok(status.sub_task_status.iter().any(|s| matches!(&s.status, Some(Status::Sync(sync)) if sync.synced)))
 }
 
-pub async fn wait_for_synced(fixture: &WorkerFixture) -> Result<()> {
+pub(super) async fn wait_for_synced(fixture: &WorkerFixture) -> Result<()> {
     wait_until(CATCH_UP_TIMEOUT, "synced", async || is_synced(fixture).await).await
 }
 
 /// Polls `query-status` until the task stops, and fails if it ever reports `synced`.
-pub async fn stops_without_synced(
+pub(super) async fn stops_without_synced(
     fixture: &WorkerFixture,
     leader: &Leader,
     code: i32,
@@ -106,7 +106,7 @@ pub async fn stops_without_synced(
 }
 
 /// Returns what `doctor` finds about the task.
-pub async fn doctor(fixture: &WorkerFixture) -> Result<Vec<Finding>> {
+pub(super) async fn doctor(fixture: &WorkerFixture) -> Result<Vec<Finding>> {
     let request = ExamineRequest {
         source_id: "s1".to_owned(),
         source_config: fixture.source_config(),
@@ -119,7 +119,7 @@ pub async fn doctor(fixture: &WorkerFixture) -> Result<Vec<Finding>> {
 
 /// Restarts the worker with the task marked as created by an earlier release. `change` runs on the target in
 /// between.
-pub async fn simulate_upgrade(fixture: &mut WorkerFixture, change: &[&str]) -> Result<Leader> {
+pub(super) async fn simulate_upgrade(fixture: &mut WorkerFixture, change: &[&str]) -> Result<Leader> {
     fixture.worker().kill9()?;
     fixture.target.run(&[&format!("ALTER TABLE dm_meta.{TASK}_lane COMMENT ''")]).await?;
     fixture.target.run(change).await?;

@@ -13,11 +13,11 @@ use crate::{
     repair::operators::{binlog_operator, set_operator},
 };
 
-pub const SELECT_A: &str = "SELECT * FROM shop.a";
-pub const SELECT_B: &str = "SELECT * FROM shop.b";
+pub(crate) const SELECT_A: &str = "SELECT * FROM shop.a";
+pub(crate) const SELECT_B: &str = "SELECT * FROM shop.b";
 
 /// Starts the servers and calls [`start_task_and_lock_a`].
-pub async fn start_with_locked_table(
+pub(crate) async fn start_with_locked_table(
     source: impl ServerChoice,
     target: impl ServerChoice,
     gtid: bool,
@@ -27,7 +27,7 @@ pub async fn start_with_locked_table(
 
 /// Starts the task, replicates the tables `a` and `b`, and locks `a` on the target. The returned connection
 /// holds the lock.
-pub async fn start_task_and_lock_a(fixture: WorkerFixture) -> Result<(WorkerFixture, Leader, Conn)> {
+pub(crate) async fn start_task_and_lock_a(fixture: WorkerFixture) -> Result<(WorkerFixture, Leader, Conn)> {
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source
@@ -55,7 +55,7 @@ async fn write_b(fixture: &WorkerFixture, ids: std::ops::Range<u32>) -> Result<(
 }
 
 /// Writes rows to `b` on the source and waits until they reach the target.
-pub async fn assert_b_replicates(fixture: &WorkerFixture, ids: std::ops::Range<u32>) -> Result<()> {
+pub(crate) async fn assert_b_replicates(fixture: &WorkerFixture, ids: std::ops::Range<u32>) -> Result<()> {
     write_b(fixture, ids.clone()).await?;
     wait_until(CATCH_UP_TIMEOUT, "rows of the other table", async || {
         let mut conn = fixture.target.conn().await?;
@@ -68,7 +68,7 @@ pub async fn assert_b_replicates(fixture: &WorkerFixture, ids: std::ops::Range<u
 }
 
 /// Waits until the status shows a blocking DDL that contains `text`, or no blocking DDL if `text` is empty.
-pub async fn wait_for_blocking_ddl(leader: &Leader, text: &str) -> Result<()> {
+pub(crate) async fn wait_for_blocking_ddl(leader: &Leader, text: &str) -> Result<()> {
     let shows = |sql: &str| if text.is_empty() { sql.is_empty() } else { sql.contains(text) };
     leader
         .wait_for_subtask("the status shows the DDL", CATCH_UP_TIMEOUT, |s| {

@@ -11,10 +11,10 @@ use crate::{
     repair::operators::{binlog_operator, set_operator, wait_for_operator_consumed, wait_for_stop_point},
 };
 
-pub const DDL_CONTEXT_ERROR: i32 = 51101;
+pub(super) const DDL_CONTEXT_ERROR: i32 = 51101;
 
 /// Starts the task and creates the database `d` on the source.
-pub async fn start_replicating(fixture: &WorkerFixture) -> Result<Leader> {
+pub(super) async fn start_replicating(fixture: &WorkerFixture) -> Result<Leader> {
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["CREATE DATABASE d CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"]).await?;
     Ok(leader)
@@ -27,7 +27,7 @@ async fn start((source, target): Pair) -> Result<(WorkerFixture, Leader)> {
 }
 
 /// Runs the statements in one session in `d`, and waits until the target has them. Fails at once if the task stops.
-pub async fn replicate(fixture: &WorkerFixture, leader: &Leader, statements: &[&str]) -> Result<()> {
+pub(super) async fn replicate(fixture: &WorkerFixture, leader: &Leader, statements: &[&str]) -> Result<()> {
     fixture.source.run(&[&["USE d"], statements].concat()).await?;
     let stop =
         leader.wait_for_subtask("a stop", 2 * CATCH_UP_TIMEOUT, |report| report.stage() == Stage::Paused);
@@ -37,7 +37,7 @@ pub async fn replicate(fixture: &WorkerFixture, leader: &Leader, statements: &[&
     }
 }
 
-pub async fn assert_same(fixture: &WorkerFixture, queries: &[&str]) -> Result<()> {
+pub(super) async fn assert_same(fixture: &WorkerFixture, queries: &[&str]) -> Result<()> {
     for query in queries {
         assert_same_rows(fixture, query, query).await?;
     }
@@ -46,7 +46,7 @@ pub async fn assert_same(fixture: &WorkerFixture, queries: &[&str]) -> Result<()
 
 /// Runs the statements in `d`, and asserts that the task stops with error 51101 and `fragment` in the
 /// message.
-pub async fn assert_ddl_rejected(
+pub(super) async fn assert_ddl_rejected(
     fixture: &WorkerFixture,
     leader: &Leader,
     statements: &[&str],

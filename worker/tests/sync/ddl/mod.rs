@@ -1,6 +1,6 @@
 //! Replication of DDL statements.
 
-pub mod barrier;
+pub(crate) mod barrier;
 mod barrier_source_lost;
 mod cross_flavor_ddl;
 mod database_ddl;

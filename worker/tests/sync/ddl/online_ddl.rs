@@ -23,7 +23,7 @@ const COLUMN_DEFINITIONS: &str = "SELECT COLUMN_NAME, ORDINAL_POSITION, COLUMN_T
      information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop' AND TABLE_NAME = 't'";
 
 /// Waits for the target to catch up, and asserts that it equals the source but has none of the tools' tables.
-pub async fn assert_equal_without_shadow_tables(fixture: &WorkerFixture) -> Result<()> {
+pub(super) async fn assert_equal_without_shadow_tables(fixture: &WorkerFixture) -> Result<()> {
     fixture.wait_caught_up().await?;
     let diff = fixture.compare(&["shop"]).await?;
     assert!(diff.tables_compared > 0 && diff.only_in_target.is_empty() && diff.tables.is_empty(), "{diff}");
@@ -39,7 +39,7 @@ pub async fn assert_equal_without_shadow_tables(fixture: &WorkerFixture) -> Resu
 }
 
 /// Statements that create and fill the table to be altered.
-pub const SETUP: [&str; 3] = [
+pub(super) const SETUP: [&str; 3] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.t (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(20), w INT)",
     "INSERT INTO shop.t (v, w) VALUES ('one', 1), ('two', 2), ('three', 3), ('four', 4)",
@@ -47,7 +47,7 @@ pub const SETUP: [&str; 3] = [
 
 /// Runs gh-ost's statements up to the cut-over. gh-ost applies binlog changes as ordinary statements on the
 /// ghost table.
-pub async fn run_ghost_copy(source: &Database, alter: &[&str], columns: &str) -> Result<()> {
+pub(super) async fn run_ghost_copy(source: &Database, alter: &[&str], columns: &str) -> Result<()> {
     source
         .run(&[
             "drop /* gh-ost */ table if exists `shop`.`_t_gho`",
@@ -79,14 +79,14 @@ pub async fn run_ghost_copy(source: &Database, alter: &[&str], columns: &str) ->
         .await
 }
 
-pub const GHOST_SENTRY: [&str; 2] = [
+pub(super) const GHOST_SENTRY: [&str; 2] = [
     "create /* gh-ost */ table `shop`.`_t_del` (id int auto_increment primary key) engine=InnoDB comment='ghost-cut-over-sentry'",
     "drop /* gh-ost */ table if exists `shop`.`_t_del`",
 ];
-pub const GHOST_SWAP: &str =
+pub(super) const GHOST_SWAP: &str =
     "rename /* gh-ost */ table `shop`.`t` to `shop`.`_t_del`, `shop`.`_t_gho` to `shop`.`t`";
 
-pub async fn run_ghost_cut_over(source: &Database) -> Result<()> {
+pub(super) async fn run_ghost_cut_over(source: &Database) -> Result<()> {
     source.run(&GHOST_SENTRY).await?;
     source.run(&[GHOST_SWAP, "drop /* gh-ost */ table if exists `shop`.`_t_ghc`"]).await
 }
@@ -135,7 +135,7 @@ async fn assert_ghost_changes_replicate(flavor: Flavor, gtid: bool) -> Result<()
 }
 
 /// Starts a workload that writes to `shop.t` until `stop` is set and tolerates new columns.
-pub fn spawn_writer(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u32>> {
+pub(super) fn spawn_writer(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u32>> {
     let (stop, opts) = (Arc::clone(stop), source.opts());
     tokio::spawn(async move {
         let mut conn = mysql_async::Conn::new(opts).await?;

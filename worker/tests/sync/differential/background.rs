@@ -15,7 +15,7 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits for one more complete pass, and returns the alarms after `offset` in the worker's log. The oracle has found no
 /// difference at any comparison of the case, so an alarm is false unless the oracle cannot see its cause.
-pub async fn find_false_alarms(servers: &Servers, offset: u64) -> Result<Vec<String>> {
+pub(super) async fn find_false_alarms(servers: &Servers, offset: u64) -> Result<Vec<String>> {
     let wanted = read_log(servers, offset)?.passes + 2;
     let is_off = || {
         let background = servers.report().and_then(|report| report.verification?.background);

@@ -13,11 +13,11 @@ const MAX_ATTEMPTS: usize = 6;
 const SERVER_TAGS: [&str; 3] = ["my57", "my8", "maria"];
 
 /// The weighted alternatives of each rule that one source version accepts.
-pub struct Grammar(BTreeMap<String, Vec<(u32, String)>>);
+pub(super) struct Grammar(BTreeMap<String, Vec<(u32, String)>>);
 
 impl Grammar {
     /// Parses a grammar and keeps the alternatives that apply to the version `source`.
-    pub fn parse(text: &str, source: Server) -> Result<Self> {
+    pub(super) fn parse(text: &str, source: Server) -> Result<Self> {
         let tag = match source {
             Server::MySql57 => "my57",
             Server::MySql80 | Server::MySql84 | Server::MySql97 => "my8",
@@ -66,7 +66,7 @@ struct Scope {
 }
 
 /// The random choices of one case.
-pub struct Generator<'a> {
+pub(super) struct Generator<'a> {
     grammar: &'a Grammar,
     pub random: StdRng,
     serial: u32,
@@ -74,12 +74,12 @@ pub struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    pub fn new(grammar: &'a Grammar, seed: u64) -> Self {
+    pub(super) fn new(grammar: &'a Grammar, seed: u64) -> Self {
         Self { grammar, random: StdRng::seed_from_u64(seed), serial: 0, scope: Scope::default() }
     }
 
     /// Returns the script lines of one expansion of `rule`, or none if the source has no table that the rule fits.
-    pub fn lines(&mut self, rule: &str, source: &Snapshot) -> Result<Vec<String>> {
+    pub(super) fn lines(&mut self, rule: &str, source: &Snapshot) -> Result<Vec<String>> {
         self.scope = Scope::default();
         let text = self.expand_rule(rule, source)?.unwrap_or_default();
         Ok(text.split("&&").map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect())

@@ -16,7 +16,7 @@ use super::regressions::assert_outcomes;
 use crate::harness::{fixture::WorkerFixture, leader::Leader};
 
 /// Waits for the end of the healing. A task that gives up reports the table first, and its error once it has stopped.
-pub async fn wait_for_result(leader: &Leader) -> Result<SubtaskReport> {
+pub(super) async fn wait_for_result(leader: &Leader) -> Result<SubtaskReport> {
     let report = leader.wait_until_healed().await?;
     if !report.findings.iter().any(|finding| finding.message.contains("healing has failed twice")) {
         return Ok(report);
@@ -27,7 +27,7 @@ pub async fn wait_for_result(leader: &Leader) -> Result<SubtaskReport> {
 }
 
 /// Returns the task's error, or else its finding about a table that it has left to the user.
-pub fn needs_operator(report: SubtaskReport) -> Option<ProcessError> {
+pub(super) fn needs_operator(report: SubtaskReport) -> Option<ProcessError> {
     let codes = [Code::TablesDiffer, Code::VerificationNeeded].map(Code::number);
     // The oracle must still see a difference that only the background verification has noticed.
     let is_only_reported = report
@@ -40,7 +40,7 @@ pub fn needs_operator(report: SubtaskReport) -> Option<ProcessError> {
 }
 
 /// Returns whether a task has stopped because its target cannot store the source's definition or rows.
-pub fn is_unstorable(error: &ProcessError, script: &[String]) -> bool {
+pub(super) fn is_unstorable(error: &ProcessError, script: &[String]) -> bool {
     let codes = [Code::DefinitionRejected, Code::ValueNotRepresentable].map(Code::number);
     // MariaDB can store a system-versioned table, which only the product rejects.
     let rejects_table = error.workaround.contains("the target cannot create")
@@ -55,7 +55,7 @@ pub fn is_unstorable(error: &ProcessError, script: &[String]) -> bool {
 }
 
 /// Returns the source names of the tables that the status shows as outdated or different.
-pub fn unverified_tables(report: &SubtaskReport) -> Vec<String> {
+pub(super) fn unverified_tables(report: &SubtaskReport) -> Vec<String> {
     let tables = report.verification.iter().flat_map(|verification| &verification.tables);
     tables
         .filter(|table| table.state != "never-verified")
@@ -64,7 +64,7 @@ pub fn unverified_tables(report: &SubtaskReport) -> Vec<String> {
 }
 
 /// Returns the repairs and rebuilds that the worker has logged after `offset`, as comments of a script.
-pub fn read_remedies(fixture: &WorkerFixture, offset: &mut u64) -> Result<Vec<String>> {
+pub(super) fn read_remedies(fixture: &WorkerFixture, offset: &mut u64) -> Result<Vec<String>> {
     let mut log = File::open(fixture.log_path())?;
     let mut new = Vec::new();
     log.seek(SeekFrom::Start(*offset))?;

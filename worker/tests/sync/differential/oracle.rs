@@ -6,20 +6,20 @@ use dm_tests::{Flavor, Pair, Server};
 
 use super::snapshot::{Definition, Observer, Property, Snapshot, Table};
 
-pub struct Oracle {
+pub(super) struct Oracle {
     pub pair: Pair,
     pub target_collations: BTreeSet<String>,
 }
 
 impl Oracle {
-    pub async fn new(pair: Pair, target: &mut Observer) -> Result<Self> {
+    pub(super) async fn new(pair: Pair, target: &mut Observer) -> Result<Self> {
         let collations =
             "SELECT REPLACE(COLLATION_NAME, 'utf8_', 'utf8mb3_') FROM information_schema.COLLATIONS";
         Ok(Self { pair, target_collations: target.column(collations).await?.into_iter().collect() })
     }
 
     /// Describes every difference between a source and a target that has caught up.
-    pub fn differences(&self, source: &Snapshot, target: &Snapshot) -> Vec<String> {
+    pub(super) fn differences(&self, source: &Snapshot, target: &Snapshot) -> Vec<String> {
         let mut found = Vec::new();
         for name in source.databases.keys().chain(target.databases.keys()).collect::<BTreeSet<_>>() {
             match (source.databases.get(name), target.databases.get(name)) {
@@ -51,7 +51,7 @@ impl Oracle {
     /// Describes what a stopped stream has written although the source never had it, or has removed although the
     /// source always had it. `states` are the source's states since the last comparison. Tables and keys advance
     /// independently, so the target need not equal any single state.
-    pub fn damage(&self, states: &[Snapshot], target: &Snapshot) -> Vec<String> {
+    pub(super) fn damage(&self, states: &[Snapshot], target: &Snapshot) -> Vec<String> {
         let mut found = Vec::new();
         for key in
             states.iter().chain([target]).flat_map(|state| state.tables.keys()).collect::<BTreeSet<_>>()
@@ -85,7 +85,7 @@ impl Oracle {
     }
 
     /// Describes the rows that a stopped load has written although the source does not have them.
-    pub fn load_damage(source: &Snapshot, target: &Snapshot) -> Vec<String> {
+    pub(super) fn load_damage(source: &Snapshot, target: &Snapshot) -> Vec<String> {
         let foreign = target.tables.iter().filter_map(|(key, table)| {
             let known =
                 |row: &&String| source.tables.get(key).is_some_and(|original| original.rows.contains(row));
@@ -95,7 +95,7 @@ impl Oracle {
         foreign.collect()
     }
 
-    pub fn definition_differences(&self, source: &Definition, target: &Definition) -> Vec<String> {
+    pub(super) fn definition_differences(&self, source: &Definition, target: &Definition) -> Vec<String> {
         let keys: BTreeSet<_> = source.properties.keys().chain(target.properties.keys()).collect();
         let differences = keys.into_iter().filter_map(|key| {
             let (object, property) = key;
@@ -143,7 +143,7 @@ impl Oracle {
     }
 }
 
-pub fn row_difference(source: &[String], target: &[String]) -> Option<String> {
+pub(super) fn row_difference(source: &[String], target: &[String]) -> Option<String> {
     if source == target {
         return None;
     }

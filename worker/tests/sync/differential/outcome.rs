@@ -5,7 +5,7 @@ use dm_proto::worker::ProcessError;
 
 /// How a case ended.
 #[derive(Debug)]
-pub enum Outcome {
+pub(super) enum Outcome {
     Equal,
     /// The pre-check failed.
     Refused(ProcessError),
@@ -17,7 +17,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// The name under which the outcome is counted.
-    pub fn label(&self) -> String {
+    pub(super) fn label(&self) -> String {
         match self {
             Self::Equal => "equal".to_owned(),
             Self::Refused(error) => format!("refused {}", error.code),
@@ -42,7 +42,7 @@ impl fmt::Display for Outcome {
 }
 
 /// Returns the outcome of a stopped task, which is `Different` if the target was damaged before the stop.
-pub fn stop_outcome(error: ProcessError, mut damage: Vec<String>) -> Outcome {
+pub(super) fn stop_outcome(error: ProcessError, mut damage: Vec<String>) -> Outcome {
     if damage.is_empty() {
         return Outcome::Stopped(error);
     }

@@ -8,7 +8,7 @@ use super::servers::Servers;
 type Regression<'a> = (&'a str, &'a str, &'a str);
 
 /// Runs each script with `d1` as the default database.
-pub async fn assert_outcomes(pair: Pair, cases: &[Regression<'_>]) -> Result<()> {
+pub(super) async fn assert_outcomes(pair: Pair, cases: &[Regression<'_>]) -> Result<()> {
     // With GTIDs, MySQL 5.7 rejects CREATE TABLE ... SELECT.
     let gtid =
         pair.0 != dm_tests::Server::MySql57 || !cases.iter().any(|(.., script)| script.contains("AS SELECT"));

@@ -45,7 +45,7 @@ const CASE_USER: &str = "dm_case";
 
 impl Servers {
     /// Runs a complete script, which ends with an implicit `compare`.
-    pub async fn replay(&mut self, script: &str) -> Result<Outcome> {
+    pub(super) async fn replay(&mut self, script: &str) -> Result<Outcome> {
         let mut case = Case::new(self);
         case.run_steps(script).await?;
         // A case whose statement the source has rejected would end equal without testing anything.
@@ -74,7 +74,7 @@ enum Phase {
 }
 
 /// One migration. Steps after its outcome is known do nothing.
-pub struct Case<'a> {
+pub(super) struct Case<'a> {
     servers: &'a mut Servers,
     /// The steps so far, with the source's errors as comments.
     pub script: Vec<String>,
@@ -103,7 +103,7 @@ pub struct Case<'a> {
 }
 
 impl<'a> Case<'a> {
-    pub fn new(servers: &'a mut Servers) -> Self {
+    pub(super) fn new(servers: &'a mut Servers) -> Self {
         servers.epoch += 1;
         Self {
             servers,
@@ -129,18 +129,18 @@ impl<'a> Case<'a> {
     }
 
     /// Returns the current state of the source.
-    pub fn source(&self) -> &Snapshot {
+    pub(super) fn source(&self) -> &Snapshot {
         &self.states[self.states.len() - 1]
     }
 
-    pub async fn run_steps(&mut self, script: &str) -> Result<()> {
+    pub(super) async fn run_steps(&mut self, script: &str) -> Result<()> {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")) {
             self.run_step(line).await?;
         }
         Ok(())
     }
 
-    pub async fn run_step(&mut self, line: &str) -> Result<()> {
+    pub(super) async fn run_step(&mut self, line: &str) -> Result<()> {
         if self.outcome.is_some() {
             return Ok(());
         }
@@ -191,7 +191,7 @@ impl<'a> Case<'a> {
     }
 
     /// Compares a last time, and restores the servers for the next case.
-    pub async fn finish(&mut self) -> Result<Outcome> {
+    pub(super) async fn finish(&mut self) -> Result<Outcome> {
         if self.script.last().is_none_or(|line| line != "compare") {
             self.run_step("compare").await?;
         }
@@ -489,7 +489,7 @@ impl<'a> Case<'a> {
 }
 
 /// Appends a YAML line unless its key is already there.
-pub fn add_line(lines: &mut String, indent: &str, line: &str) {
+pub(super) fn add_line(lines: &mut String, indent: &str, line: &str) {
     let key = line.split(':').next();
     if !lines.lines().any(|other| other.trim().split(':').next() == key) {
         lines.push_str(&format!("{indent}{line}\n"));

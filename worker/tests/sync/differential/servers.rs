@@ -13,7 +13,7 @@ const NAMED_ZONE: &str = "INSERT INTO mysql.time_zone VALUES (1, 'N'); \
     INSERT INTO mysql.time_zone_transition VALUES (1, 1741503600, 1), (1, 1762063200, 0)";
 
 /// Two servers and a worker, which many cases use in turn.
-pub struct Servers {
+pub(super) struct Servers {
     pub fixture: WorkerFixture,
     pub leader: Leader,
     pub source: Observer,
@@ -25,7 +25,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    pub async fn start(pair: Pair, gtid: bool) -> Result<Self> {
+    pub(super) async fn start(pair: Pair, gtid: bool) -> Result<Self> {
         let source = DatabaseOptions { gtid, ..DatabaseOptions::default() };
         let mut fixture = WorkerFixture::start_with(pair.0, source, pair.1).await?;
         fixture.load_first();
@@ -42,7 +42,7 @@ impl Servers {
         Ok(Self { fixture, leader, source, target, oracle, epoch: 0, log_offset: 0 })
     }
 
-    pub async fn restart_worker(&mut self) -> Result<()> {
+    pub(super) async fn restart_worker(&mut self) -> Result<()> {
         self.fixture.worker().kill9()?;
         self.fixture.start_worker()?;
         self.epoch += 1;
@@ -50,17 +50,17 @@ impl Servers {
         Ok(())
     }
 
-    pub fn has_load_ended(&self) -> bool {
+    pub(super) fn has_load_ended(&self) -> bool {
         self.stop_error().is_some() || self.report().is_some_and(|report| report.unit == "Sync")
     }
 
     /// Returns the worker's latest report for the current case.
-    pub fn report(&self) -> Option<SubtaskReport> {
+    pub(super) fn report(&self) -> Option<SubtaskReport> {
         let report = self.leader.reports.borrow();
         report.sources.iter().find(|source| source.epoch == self.epoch)?.subtasks.first().cloned()
     }
 
-    pub fn stop_error(&self) -> Option<ProcessError> {
+    pub(super) fn stop_error(&self) -> Option<ProcessError> {
         self.report().filter(|report| report.stage() == Stage::Paused)?.errors.into_iter().next()
     }
 }

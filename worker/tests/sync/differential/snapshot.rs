@@ -15,7 +15,7 @@ const INTEGER_TYPES: [&str; 5] = ["tinyint", "smallint", "mediumint", "int", "bi
 
 /// One aspect of a definition. The documented translations are stated per aspect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Property {
+pub(super) enum Property {
     Kind,
     ColumnOrder,
     Type,
@@ -33,10 +33,10 @@ pub enum Property {
 }
 
 /// The value of each property, by the name of the column, index or constraint. The table itself has the empty name.
-pub type Properties = BTreeMap<(String, Property), String>;
+pub(super) type Properties = BTreeMap<(String, Property), String>;
 
 #[derive(Clone)]
-pub struct Column {
+pub(super) struct Column {
     pub name: String,
     /// Selects the grammar's rule for values, such as `int_value`.
     pub class: String,
@@ -46,7 +46,7 @@ pub struct Column {
 }
 
 #[derive(Clone, Default)]
-pub struct Definition {
+pub(super) struct Definition {
     pub create: String,
     pub properties: Properties,
     pub columns: Vec<Column>,
@@ -57,7 +57,7 @@ pub struct Definition {
 }
 
 #[derive(Clone)]
-pub struct Table {
+pub(super) struct Table {
     pub definition: Arc<Definition>,
     /// The rows in sorted order, including duplicates.
     pub rows: Vec<String>,
@@ -65,7 +65,7 @@ pub struct Table {
 
 /// The migrated databases of one server at one moment, under the names that they have on the source.
 #[derive(Clone, Default)]
-pub struct Snapshot {
+pub(super) struct Snapshot {
     /// The default collation of each database.
     pub databases: BTreeMap<String, String>,
     pub tables: BTreeMap<(String, String), Table>,
@@ -81,7 +81,7 @@ impl Record {
 }
 
 /// A root session that is opened before a case changes any global variable, and that does not write to the binlog.
-pub struct Observer {
+pub(super) struct Observer {
     conn: Conn,
     flavor: Flavor,
     /// Whether the source has a binary JSON type, whose numbers each version prints in its own way.
@@ -92,7 +92,7 @@ pub struct Observer {
 }
 
 impl Observer {
-    pub async fn open(database: &Database, source: Flavor) -> Result<Self> {
+    pub(super) async fn open(database: &Database, source: Flavor) -> Result<Self> {
         let mut observer = Self {
             conn: database.conn().await?,
             flavor: database.flavor(),
@@ -105,7 +105,7 @@ impl Observer {
         Ok(observer)
     }
 
-    pub async fn run(&mut self, sql: &str) -> Result<()> {
+    pub(super) async fn run(&mut self, sql: &str) -> Result<()> {
         within(QUERY_TIMEOUT, sql, async {
             let mut result = self.conn.query_iter(sql).await?;
             while !result.is_empty() {
@@ -117,7 +117,7 @@ impl Observer {
     }
 
     /// Returns the first column of every row.
-    pub async fn column(&mut self, sql: &str) -> Result<Vec<String>> {
+    pub(super) async fn column(&mut self, sql: &str) -> Result<Vec<String>> {
         within(QUERY_TIMEOUT, sql, self.conn.query(sql)).await
     }
 
@@ -137,7 +137,7 @@ impl Observer {
     }
 
     /// Reads databases `d1` and `d2`. On this server `d1` has the name `first_database`.
-    pub async fn snapshot(&mut self, first_database: &str) -> Result<Snapshot> {
+    pub(super) async fn snapshot(&mut self, first_database: &str) -> Result<Snapshot> {
         let mut snapshot = Snapshot::default();
         let databases = "SELECT SCHEMA_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA";
         for record in self.records(databases).await? {
@@ -164,7 +164,7 @@ impl Observer {
         Ok(snapshot)
     }
 
-    pub fn clear_cache(&mut self) {
+    pub(super) fn clear_cache(&mut self) {
         self.definitions.clear();
     }
 
@@ -414,7 +414,7 @@ fn as_quoted_string(text: &str) -> String {
         .map_or_else(|| text.to_owned(), |bound| format!("'{bound}'"))
 }
 
-pub fn quote(name: &str) -> String {
+pub(super) fn quote(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 

@@ -26,7 +26,9 @@ async fn killed_while_writing((source, target): Pair, gtid: bool) -> Result<()> 
 
 /// Kills the worker repeatedly during writes to the source, and compares the tables. Returns the last leader
 /// session.
-pub async fn kill_repeatedly_during_writes(mut fixture: WorkerFixture) -> Result<(WorkerFixture, Leader)> {
+pub(crate) async fn kill_repeatedly_during_writes(
+    mut fixture: WorkerFixture,
+) -> Result<(WorkerFixture, Leader)> {
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture
         .source

@@ -1,6 +1,6 @@
 //! Crashes, takeovers and unavailable servers: every change is applied exactly once.
 
-pub mod crash;
+pub(crate) mod crash;
 mod in_flight_commits;
 mod random;
 mod rejections;

@@ -10,7 +10,7 @@ use crate::harness::fixture::{WorkerFixture, assert_same_rows};
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Values that a line-based reader, a character set or session settings could corrupt.
-pub const TYPES: [&str; 8] = [
+pub(crate) const TYPES: [&str; 8] = [
     "CREATE DATABASE `odd names`",
     "CREATE TABLE `odd names`.`t 1` (id INT PRIMARY KEY AUTO_INCREMENT, s VARCHAR(50), b BLOB, f FLOAT, d DOUBLE, \
      n DECIMAL(30,10), e ENUM('a','b;'), m SET('x','y'), bits BIT(9), at TIMESTAMP(6) NULL, day DATE, \

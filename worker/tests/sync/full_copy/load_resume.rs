@@ -21,12 +21,12 @@ use crate::{
     repair::operators::binlog_operator,
 };
 
-pub const TIMEOUT: Duration = Duration::from_secs(120);
-pub const KEYED: &str = "SELECT id, u, v FROM shop.k";
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const KEYED: &str = "SELECT id, u, v FROM shop.k";
 /// A query for the IDs of the worker's connections.
 const WORKER_CONNECTIONS: &str =
     "SELECT ID FROM information_schema.PROCESSLIST WHERE USER IN ('dm_source', 'dm_target')";
-pub const KEYLESS: &str = "SELECT a, v, COUNT(*) FROM shop.n GROUP BY 1, 2";
+pub(crate) const KEYLESS: &str = "SELECT a, v, COUNT(*) FROM shop.n GROUP BY 1, 2";
 
 /// Creates `shop.k`, with two unique keys, and the keyless `shop.n`, with the given numbers of 500-byte rows.
 async fn fill_source(fixture: &WorkerFixture, keyed: u32, keyless: u32) -> Result<()> {
@@ -108,11 +108,16 @@ impl Writer {
 }
 
 /// Creates a fixture for a load, with filled source tables and failpoints enabled.
-pub async fn load_fixture(source: Flavor, gtid: bool, keyed: u32, keyless: u32) -> Result<WorkerFixture> {
+pub(crate) async fn load_fixture(
+    source: Flavor,
+    gtid: bool,
+    keyed: u32,
+    keyless: u32,
+) -> Result<WorkerFixture> {
     load_fixture_between((source.as_source(), Server::MariaDb), gtid, keyed, keyless).await
 }
 
-pub async fn load_fixture_between(
+pub(crate) async fn load_fixture_between(
     (source, target): Pair,
     gtid: bool,
     keyed: u32,
@@ -128,14 +133,14 @@ pub async fn load_fixture_between(
 }
 
 /// Opens a session and assigns the task. Epoch 1 is the task's first start.
-pub async fn assign_task(fixture: &WorkerFixture, epoch: u64) -> Result<Leader> {
+pub(crate) async fn assign_task(fixture: &WorkerFixture, epoch: u64) -> Result<Leader> {
     let leader = fixture.leader(epoch).await?;
     let meta = if epoch == 1 { MetaStage::MetaNone } else { MetaStage::MetaCreated };
     leader.assign(fixture.bound_sources(epoch, meta)).await?;
     Ok(leader)
 }
 
-pub async fn wait_for_sync_unit(leader: &Leader) -> Result<()> {
+pub(crate) async fn wait_for_sync_unit(leader: &Leader) -> Result<()> {
     leader
         .wait_for_subtask("the sync unit runs", TIMEOUT, |s| s.unit == "Sync" && s.stage() == Stage::Running)
         .await?;
@@ -179,7 +184,7 @@ async fn mysql_80_to_84_gtid_killed_at_every_step() -> Result<()> {
 }
 
 /// A load in which the first chunk of `shop.k` is blocked and another chunk has finished.
-pub struct BlockedLoad {
+pub(crate) struct BlockedLoad {
     leader: Leader,
     /// Holds a lock on the first chunk's record.
     pub lock: mysql_async::Conn,
@@ -188,7 +193,7 @@ pub struct BlockedLoad {
 }
 
 /// Starts a load, blocks the first chunk of `shop.k`, and waits until another chunk has finished.
-pub async fn start_blocked_load(fixture: &WorkerFixture) -> Result<BlockedLoad> {
+pub(crate) async fn start_blocked_load(fixture: &WorkerFixture) -> Result<BlockedLoad> {
     start_load_blocking_table(fixture, "").await
 }
 
@@ -227,13 +232,13 @@ async fn start_load_blocking_table(fixture: &WorkerFixture, table: &str) -> Resu
 }
 
 /// Starts a load and kills the worker when `shop.k` is partially copied.
-pub async fn interrupt_load(fixture: &mut WorkerFixture) -> Result<()> {
+pub(crate) async fn interrupt_load(fixture: &mut WorkerFixture) -> Result<()> {
     interrupt_load_before_table(fixture, "").await
 }
 
 /// Starts a load and kills the worker when `shop.k` is partially copied and `table` has no rows on the
 /// target.
-pub async fn interrupt_load_before_table(fixture: &mut WorkerFixture, table: &str) -> Result<()> {
+pub(crate) async fn interrupt_load_before_table(fixture: &mut WorkerFixture, table: &str) -> Result<()> {
     let mut half = start_load_blocking_table(fixture, table).await?;
     fixture.worker().kill9()?;
     if !table.is_empty() {

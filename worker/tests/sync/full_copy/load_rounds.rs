@@ -19,7 +19,7 @@ use crate::{
 const SHORT_WAITS: &str = "SET SESSION lock_wait_timeout = 2";
 
 /// Starts a load that stalls after its first batch.
-pub async fn start_slow_load(fixture: &WorkerFixture) -> Result<Leader> {
+pub(super) async fn start_slow_load(fixture: &WorkerFixture) -> Result<Leader> {
     start_limited_load(fixture, 1).await
 }
 
@@ -36,7 +36,7 @@ async fn start_limited_load(fixture: &WorkerFixture, rows_per_second: u64) -> Re
     Ok(leader)
 }
 
-pub async fn finish_and_compare(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
+pub(super) async fn finish_and_compare(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
     leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
     let report = leader
         .wait_for_subtask("the end of the load", TIMEOUT, |s| s.unit == "Sync" || !s.errors.is_empty())
@@ -48,7 +48,7 @@ pub async fn finish_and_compare(fixture: &WorkerFixture, leader: &Leader) -> Res
     Ok(())
 }
 
-pub fn log_count(fixture: &WorkerFixture, text: &str) -> Result<usize> {
+pub(super) fn log_count(fixture: &WorkerFixture, text: &str) -> Result<usize> {
     Ok(std::fs::read_to_string(fixture.log_path())?.matches(text).count())
 }
 

@@ -21,7 +21,7 @@ use crate::{
 const WRITERS: u32 = 4;
 
 /// Switches to a source account that can read and replicate, but cannot take locks.
-pub async fn use_account_without_reload(fixture: &mut WorkerFixture) -> Result<()> {
+pub(super) async fn use_account_without_reload(fixture: &mut WorkerFixture) -> Result<()> {
     let user = format!("CREATE USER few IDENTIFIED BY '{}'", fixture.source.password());
     fixture.source.run(&[&user, "GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO few"]).await?;
     fixture.source_user = "few";

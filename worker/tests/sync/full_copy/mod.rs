@@ -1,6 +1,6 @@
 //! The load, and dump files.
 
-pub mod dump;
+pub(crate) mod dump;
 mod load;
 mod load_deferred_indexes;
 mod load_dump_files;
@@ -8,7 +8,7 @@ mod load_key_changes;
 mod load_limits;
 mod load_long_rows;
 mod load_many_tables;
-pub mod load_resume;
+pub(crate) mod load_resume;
 mod load_resume_safety;
 mod load_rounds;
 mod load_source;

@@ -18,13 +18,13 @@ const PARTIAL_TRANSACTION: &str = "SELECT la.serial FROM (SELECT serial, COUNT(*
      UNION ALL SELECT lb.serial FROM d.lb LEFT JOIN d.la ON la.serial = lb.serial AND la.i = 0 WHERE la.serial IS NULL LIMIT 1";
 
 /// A background reader that fails if it sees a partial transaction on the target.
-pub struct AtomicityChecker {
+pub(crate) struct AtomicityChecker {
     stop: Arc<AtomicBool>,
     task: tokio::task::JoinHandle<Result<u64>>,
 }
 
 impl AtomicityChecker {
-    pub fn start(target: Opts) -> Self {
+    pub(crate) fn start(target: Opts) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopping = Arc::clone(&stop);
         let task = tokio::spawn(async move {
@@ -46,7 +46,7 @@ impl AtomicityChecker {
     }
 
     /// Stops the checker and returns the number of different states that it saw.
-    pub async fn finish(self) -> Result<u64> {
+    pub(crate) async fn finish(self) -> Result<u64> {
         self.stop.store(true, Ordering::Relaxed);
         tokio::time::timeout(Duration::from_secs(60), self.task).await.context("the reader hangs")??
     }

@@ -2,7 +2,7 @@
 use dm_tests::{Flavor, Pair, Server};
 
 /// A table's name, its columns except `id`, and its rows as SET lists. Omitted columns are NULL.
-pub type TypeTable = (&'static str, &'static str, &'static [&'static str]);
+pub(crate) type TypeTable = (&'static str, &'static str, &'static [&'static str]);
 
 const COMMON: &[TypeTable] = &[
     (
@@ -154,7 +154,7 @@ const MYSQL_97: &[TypeTable] = &[(
 )];
 
 /// Returns the tables that both the source and the target support.
-pub fn supported_tables((source, target): Pair) -> Vec<TypeTable> {
+pub(crate) fn supported_tables((source, target): Pair) -> Vec<TypeTable> {
     let both = |has: fn(Server) -> bool| has(source) && has(target);
     let groups = [
         (true, COMMON),

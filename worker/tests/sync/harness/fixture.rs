@@ -16,12 +16,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::harness::leader::{Leader, request_pre_check};
 
-pub const CLUSTER: &str = "cluster-1";
-pub const TASK: &str = "t1";
-pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const CLUSTER: &str = "cluster-1";
+pub(crate) const TASK: &str = "t1";
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A source, a target and a worker without a cluster: the test itself acts as the leader.
-pub struct WorkerFixture {
+pub(crate) struct WorkerFixture {
     pub source: Database,
     pub target: Database,
     /// The TiDB stand-in between the worker and the target, if `RAFT_DM_STAND_IN` is set.
@@ -60,12 +60,16 @@ pub struct WorkerFixture {
 
 impl WorkerFixture {
     /// Starts both servers and the worker. The task is incremental, and is not assigned yet.
-    pub async fn start(source: impl ServerChoice, target: impl ServerChoice, gtid: bool) -> Result<Self> {
+    pub(crate) async fn start(
+        source: impl ServerChoice,
+        target: impl ServerChoice,
+        gtid: bool,
+    ) -> Result<Self> {
         Self::start_with(source, DatabaseOptions { gtid, ..DatabaseOptions::default() }, target).await
     }
 
     /// Starts the fixture with options for the source.
-    pub async fn start_with(
+    pub(crate) async fn start_with(
         source: impl ServerChoice,
         options: DatabaseOptions,
         target: impl ServerChoice,
@@ -74,7 +78,7 @@ impl WorkerFixture {
     }
 
     /// Starts the fixture with options for both servers.
-    pub async fn start_between(
+    pub(crate) async fn start_between(
         source: (impl ServerChoice, DatabaseOptions),
         target: (impl ServerChoice, DatabaseOptions),
     ) -> Result<Self> {
@@ -117,14 +121,14 @@ impl WorkerFixture {
     }
 
     /// Starts two MariaDB servers with GTIDs, and calls [`Self::replicate_keyless_table`].
-    pub async fn start_replicating() -> Result<(Self, Leader)> {
+    pub(crate) async fn start_replicating() -> Result<(Self, Leader)> {
         let fixture = Self::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
         let leader = fixture.replicate_keyless_table().await?;
         Ok((fixture, leader))
     }
 
     /// Starts the task and replicates `shop.n`, a table without a key that has two equal rows.
-    pub async fn replicate_keyless_table(&self) -> Result<Leader> {
+    pub(crate) async fn replicate_keyless_table(&self) -> Result<Leader> {
         let leader = self.start_sync(1, 1, MetaStage::MetaNone).await?;
         let rows =
             ["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT)", "INSERT INTO shop.n VALUES (1), (1)"];
@@ -135,19 +139,19 @@ impl WorkerFixture {
 
     /// Sets the task's rules: `instance` has lines of its `mysql-instances` entry, and `sections` has
     /// top-level sections.
-    pub fn set_rules(&mut self, instance: &str, sections: &str) {
+    pub(crate) fn set_rules(&mut self, instance: &str, sections: &str) {
         self.rules = format!("{instance}\u{0}{sections}");
     }
 
     /// Sets the task's start position to the current end of the source's binlog.
-    pub async fn mark_start(&mut self) -> Result<()> {
+    pub(crate) async fn mark_start(&mut self) -> Result<()> {
         let (file, pos) = self.binlog_end().await?;
         self.start = format!("    meta:\n      binlog-name: {file}\n      binlog-pos: {pos}\n");
         Ok(())
     }
 
     /// Sets the task's start position, which has the form `(file, pos)`.
-    pub fn start_at(&mut self, position: &str) -> Result<()> {
+    pub(crate) fn start_at(&mut self, position: &str) -> Result<()> {
         let inner = position.strip_prefix('(').and_then(|p| p.strip_suffix(')'));
         let (file, pos) = inner.and_then(|p| p.split_once(", ")).context("no position")?;
         self.start = format!("    meta:\n      binlog-name: {file}\n      binlog-pos: {pos}\n");
@@ -155,7 +159,7 @@ impl WorkerFixture {
     }
 
     /// Returns the file and position of the current end of the source's binlog.
-    pub async fn binlog_end(&self) -> Result<(String, u64)> {
+    pub(crate) async fn binlog_end(&self) -> Result<(String, u64)> {
         let mut conn = self.source.conn().await?;
         let sql = self.source.server().show_binlog_status();
         let row: mysql_async::Row = conn.query_first(sql).await?.context("no binlog")?;
@@ -164,7 +168,7 @@ impl WorkerFixture {
     }
 
     /// Returns the GTID set that the source has executed.
-    pub async fn gtids(&self) -> Result<String> {
+    pub(crate) async fn gtids(&self) -> Result<String> {
         let sql = match self.source.flavor() {
             Flavor::MySql => "SELECT @@gtid_executed",
             Flavor::MariaDb => "SELECT @@gtid_binlog_pos",
@@ -177,7 +181,7 @@ impl WorkerFixture {
 
     /// Stops the task and starts it as a new task, as `start-task` does. `configure` can change the subtask
     /// first.
-    pub async fn recreate_task(
+    pub(crate) async fn recreate_task(
         &self,
         leader: &Leader,
         epoch: u64,
@@ -190,7 +194,7 @@ impl WorkerFixture {
     }
 
     /// Removes the task, and waits until the worker has stopped it.
-    pub async fn stop_task(&self, leader: &Leader) -> Result<()> {
+    pub(crate) async fn stop_task(&self, leader: &Leader) -> Result<()> {
         leader.assign(Vec::new()).await?;
         let mut reports = leader.reports.clone();
         let ended = |s: &SourceReport| s.subtasks.iter().all(|t| t.stage() == Stage::Stopped);
@@ -200,24 +204,24 @@ impl WorkerFixture {
     }
 
     /// Sets `task-mode: all`, which loads the tables and then replicates.
-    pub fn load_first(&mut self) {
+    pub(crate) fn load_first(&mut self) {
         self.mode = "all";
         self.start.clear();
     }
 
     /// Sets `task-mode: full`, which only loads the tables.
-    pub fn load_only(&mut self) {
+    pub(crate) fn load_only(&mut self) {
         self.mode = "full";
         self.start.clear();
     }
 
     /// Sets `task-mode: dump`, with `dir` as the loader's directory.
-    pub fn dump_into(&mut self, dir: &Path) {
+    pub(crate) fn dump_into(&mut self, dir: &Path) {
         self.load_from("dump", dir);
     }
 
     /// Sets the task mode, with `dir` as the loader's directory of dump files.
-    pub fn load_from(&mut self, mode: &'static str, dir: &Path) {
+    pub(crate) fn load_from(&mut self, mode: &'static str, dir: &Path) {
         self.mode = mode;
         self.start.clear();
         let section = format!("loaders:\n  files:\n    dir: {}\n", dir.display());
@@ -225,25 +229,25 @@ impl WorkerFixture {
     }
 
     /// Appends to the rules of [`Self::set_rules`].
-    pub fn add_rules(&mut self, instance: &str, sections: &str) {
+    pub(crate) fn add_rules(&mut self, instance: &str, sections: &str) {
         let (before, rest) = self.rules.split_once('\u{0}').unwrap_or(("", ""));
         self.rules = format!("{before}{instance}\u{0}{rest}{sections}");
     }
 
     /// Makes the task incremental from this binlog position, and clears its rules.
-    pub fn replicate_from(&mut self, file: &str, pos: &str) -> Result<()> {
+    pub(crate) fn replicate_from(&mut self, file: &str, pos: &str) -> Result<()> {
         self.mode = "incremental";
         self.set_rules("", "");
         self.start_at(&format!("({file}, {pos})"))
     }
 
-    pub fn start_worker(&mut self) -> Result<()> {
+    pub(crate) fn start_worker(&mut self) -> Result<()> {
         self.worker = Some(self.spawn_worker("w1", &self.address, &self.log_path())?);
         Ok(())
     }
 
     /// Starts a second worker process, `w2`, and returns its address.
-    pub fn start_second(&mut self) -> Result<String> {
+    pub(crate) fn start_second(&mut self) -> Result<String> {
         let address = format!("127.0.0.1:{}", free_port());
         self.second_worker =
             Some(self.spawn_worker("w2", &address, &self.scratch.path().join("second.log"))?);
@@ -251,7 +255,7 @@ impl WorkerFixture {
     }
 
     /// Kills the second worker process, if there is one.
-    pub fn kill_second(&mut self) -> Result<()> {
+    pub(crate) fn kill_second(&mut self) -> Result<()> {
         self.second_worker.take().map_or(Ok(()), |mut second| second.kill9())
     }
 
@@ -275,47 +279,47 @@ impl WorkerFixture {
             .start()
     }
 
-    pub fn hold_file(&self, name: &str) -> Result<PathBuf> {
+    pub(crate) fn hold_file(&self, name: &str) -> Result<PathBuf> {
         let dir = self.scratch.path().join("holds").join("w1");
         std::fs::create_dir_all(&dir)?;
         Ok(dir.join(name))
     }
 
     /// Blocks the next thread that reaches this failpoint.
-    pub fn hold(&self, failpoint: &str) -> Result<()> {
+    pub(crate) fn hold(&self, failpoint: &str) -> Result<()> {
         Ok(std::fs::write(self.hold_file(failpoint)?, "")?)
     }
 
     /// Blocks the next task that reaches this failpoint, while the worker's other tasks continue.
-    pub fn hold_task(&self, failpoint: &str) -> Result<()> {
+    pub(crate) fn hold_task(&self, failpoint: &str) -> Result<()> {
         Ok(std::fs::write(self.hold_file(failpoint)?, "task")?)
     }
 
     /// Blocks every thread that reaches this failpoint, so nothing after it runs before the worker is killed.
-    pub fn hold_all(&self, failpoint: &str) -> Result<()> {
+    pub(crate) fn hold_all(&self, failpoint: &str) -> Result<()> {
         Ok(std::fs::write(self.hold_file(failpoint)?, "everybody")?)
     }
 
     /// Waits until the worker is blocked at this failpoint.
-    pub async fn wait_until_held(&self, failpoint: &str) -> Result<()> {
+    pub(crate) async fn wait_until_held(&self, failpoint: &str) -> Result<()> {
         let held = self.hold_file(&format!("{failpoint}.held"))?;
         wait_until(CATCH_UP_TIMEOUT, failpoint, || async { Ok(held.exists()) }).await
     }
 
     /// Unblocks the worker at this failpoint.
-    pub fn release(&self, failpoint: &str) -> Result<()> {
+    pub(crate) fn release(&self, failpoint: &str) -> Result<()> {
         Ok(std::fs::remove_file(self.hold_file(&format!("{failpoint}.held"))?)?)
     }
 
     /// Waits until the worker is blocked at this failpoint, then kills and restarts it.
-    pub async fn kill_at(&mut self, failpoint: &str) -> Result<()> {
+    pub(crate) async fn kill_at(&mut self, failpoint: &str) -> Result<()> {
         self.wait_until_held(failpoint).await?;
         self.worker().kill9()?;
         self.release(failpoint)?;
         self.start_worker()
     }
 
-    pub async fn metrics(&self) -> Result<String> {
+    pub(crate) async fn metrics(&self) -> Result<String> {
         let mut stream = tokio::net::TcpStream::connect(&self.address).await?;
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
         let mut text = String::new();
@@ -323,20 +327,20 @@ impl WorkerFixture {
         Ok(text)
     }
 
-    pub fn log_path(&self) -> PathBuf {
+    pub(crate) fn log_path(&self) -> PathBuf {
         self.scratch.path().join("worker.log")
     }
 
-    pub fn worker(&mut self) -> &mut ChildProcess {
+    pub(crate) fn worker(&mut self) -> &mut ChildProcess {
         self.worker.as_mut().expect("a worker is running")
     }
 
     /// Opens a session with the worker as the leader of `term`.
-    pub async fn leader(&self, term: u64) -> Result<Leader> {
+    pub(crate) async fn leader(&self, term: u64) -> Result<Leader> {
         Leader::open(&self.address, "w1", CLUSTER, term).await
     }
 
-    pub fn source_config(&self) -> String {
+    pub(crate) fn source_config(&self) -> String {
         // `RAFT_DM_RELAY` runs all tests with a relay log.
         let relay = if std::env::var("RAFT_DM_RELAY").is_ok() && !self.source_lines.contains("enable-relay") {
             "enable-relay: true\n"
@@ -352,7 +356,7 @@ impl WorkerFixture {
         )
     }
 
-    pub fn task_config(&self) -> String {
+    pub(crate) fn task_config(&self) -> String {
         let (instance, sections) = self.rules.split_once('\u{0}').unwrap_or(("", ""));
         format!(
             "name: {TASK}\ntask-mode: {}\ntarget-database:\n  host: 127.0.0.1\n  port: {}\n  user: {}\n  \
@@ -369,7 +373,7 @@ impl WorkerFixture {
     }
 
     /// Returns the assignment that binds the source to the worker and runs the task.
-    pub fn bound_sources(&self, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
+    pub(crate) fn bound_sources(&self, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
         vec![BoundSource {
             source_id: "s1".to_owned(),
             epoch,
@@ -389,7 +393,7 @@ impl WorkerFixture {
     }
 
     /// Opens a leader session, assigns the task, and waits until its sync unit runs.
-    pub async fn start_sync(&self, term: u64, epoch: u64, meta: MetaStage) -> Result<Leader> {
+    pub(crate) async fn start_sync(&self, term: u64, epoch: u64, meta: MetaStage) -> Result<Leader> {
         let leader = self.leader(term).await?;
         leader.assign(self.bound_sources(epoch, meta)).await?;
         leader
@@ -402,17 +406,17 @@ impl WorkerFixture {
     }
 
     /// Compares the tables and rows of `schemas` on the source and on the target.
-    pub async fn compare(&self, schemas: &[&str]) -> Result<Diff> {
+    pub(crate) async fn compare(&self, schemas: &[&str]) -> Result<Diff> {
         compare_databases(&self.source, &self.target, schemas).await
     }
 
     /// Pauses the task and waits until the worker reports it as paused.
-    pub async fn pause(&self, leader: &Leader) -> Result<()> {
+    pub(crate) async fn pause(&self, leader: &Leader) -> Result<()> {
         leader.update_subtask(|s| s.set_desired(Stage::Paused)).await?;
         leader.wait_for_stage(Stage::Paused).await.map(drop)
     }
 
-    pub async fn resume(&self, leader: &Leader) -> Result<()> {
+    pub(crate) async fn resume(&self, leader: &Leader) -> Result<()> {
         leader
             .update_subtask(|s| {
                 s.set_desired(Stage::Running);
@@ -424,7 +428,7 @@ impl WorkerFixture {
     /// Waits until the target has all current changes of the source, by writing a marker row. An ALTER
     /// DATABASE precedes the marker because it waits for the rows of all other tables, which could otherwise
     /// arrive later.
-    pub async fn wait_caught_up(&self) -> Result<()> {
+    pub(crate) async fn wait_caught_up(&self) -> Result<()> {
         self.source
             .run(&[
                 "CREATE DATABASE IF NOT EXISTS marker",
@@ -453,7 +457,11 @@ impl WorkerFixture {
 }
 
 /// Asserts that a query on the source and a query on the target return the same rows, in any order, and at least one.
-pub async fn assert_same_rows(fixture: &WorkerFixture, source_query: &str, target_query: &str) -> Result<()> {
+pub(crate) async fn assert_same_rows(
+    fixture: &WorkerFixture,
+    source_query: &str,
+    target_query: &str,
+) -> Result<()> {
     let source_rows = fixture.source.rows(source_query).await?;
     let target_rows = fixture.target.rows(target_query).await?;
 
@@ -466,7 +474,11 @@ pub async fn assert_same_rows(fixture: &WorkerFixture, source_query: &str, targe
 }
 
 /// Asserts that a query on the source and a query on the target both return no row.
-pub async fn assert_no_rows(fixture: &WorkerFixture, source_query: &str, target_query: &str) -> Result<()> {
+pub(crate) async fn assert_no_rows(
+    fixture: &WorkerFixture,
+    source_query: &str,
+    target_query: &str,
+) -> Result<()> {
     for (side, server, query) in
         [("source", &fixture.source, source_query), ("target", &fixture.target, target_query)]
     {
@@ -477,7 +489,7 @@ pub async fn assert_no_rows(fixture: &WorkerFixture, source_query: &str, target_
 }
 
 /// Runs the pre-check of the fixture's task.
-pub async fn run_pre_check(fixture: &WorkerFixture) -> Result<CheckResponse> {
+pub(crate) async fn run_pre_check(fixture: &WorkerFixture) -> Result<CheckResponse> {
     let request = CheckRequest {
         source_id: "s1".to_owned(),
         source_config: fixture.source_config(),

@@ -28,7 +28,7 @@ const BACKGROUND_TRANSACTIONS_PER_SECOND: u32 = 10;
 
 /// Writers that run until they are told to stop. Most of their transactions are requested by count, so the length of a
 /// history depends little on the speed of the machine.
-pub struct History {
+pub(crate) struct History {
     stop: Arc<AtomicBool>,
     committed: watch::Receiver<u64>,
     /// The writers run at full speed until this many transactions are committed.
@@ -39,7 +39,7 @@ pub struct History {
 impl History {
     /// Starts the writers. The seed determines the choices of each session, but not how the sessions
     /// interleave.
-    pub fn start(source: &Database, seed: u64) -> Self {
+    pub(crate) fn start(source: &Database, seed: u64) -> Self {
         let (stop, requested) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (count, committed) = watch::channel(0);
         let shards = Arc::new(tokio::sync::Mutex::new(()));
@@ -71,7 +71,7 @@ impl History {
     }
 
     /// Returns when the source has committed this many more transactions.
-    pub async fn write(&mut self, transactions: u64) -> Result<()> {
+    pub(crate) async fn write(&mut self, transactions: u64) -> Result<()> {
         let until = *self.committed.borrow() + transactions;
         self.requested.store(until, Ordering::Relaxed);
         let reached = self.committed.wait_for(|committed| *committed >= until);
@@ -79,7 +79,7 @@ impl History {
     }
 
     /// Stops the writers and returns the number of committed transactions.
-    pub async fn finish(self) -> Result<u64> {
+    pub(crate) async fn finish(self) -> Result<u64> {
         self.stop.store(true, Ordering::Relaxed);
         for writer in self.writers {
             tokio::time::timeout(Duration::from_secs(60), writer).await???;

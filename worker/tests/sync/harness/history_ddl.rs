@@ -5,7 +5,7 @@ use rand::{RngExt as _, rngs::StdRng};
 use tokio::sync::watch;
 
 /// Alters `e1` and `e2` after every few committed transactions, until the writers end.
-pub async fn alter_periodically(
+pub(super) async fn alter_periodically(
     opts: Opts,
     mut random: StdRng,
     mut committed: watch::Receiver<u64>,

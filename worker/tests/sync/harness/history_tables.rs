@@ -3,10 +3,10 @@ use anyhow::Result;
 use dm_tests::Database;
 
 /// The tables that have the same name and rows on the source and the target.
-pub const UNMERGED_TABLES: [&str; 8] = ["k", "p", "ch", "n", "la", "lb", "e1", "e2"];
+pub(crate) const UNMERGED_TABLES: [&str; 8] = ["k", "p", "ch", "n", "la", "lb", "e1", "e2"];
 
 /// Creates the tables on one server. With `merged`, a single table replaces the two shards.
-pub async fn create_tables(database: &Database, collation: &str, merged: bool) -> Result<()> {
+pub(crate) async fn create_tables(database: &Database, collation: &str, merged: bool) -> Result<()> {
     let text = |n: u32| format!("VARCHAR({n}) CHARACTER SET utf8mb4 COLLATE {collation}");
     let shard = |name: &str| {
         format!(

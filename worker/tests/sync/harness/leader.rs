@@ -25,7 +25,7 @@ struct LeaderState {
 }
 
 /// An open session to a worker. It commits requested meta stages automatically, as a real leader does.
-pub struct Leader {
+pub(crate) struct Leader {
     state: Arc<Mutex<LeaderState>>,
     down: mpsc::Sender<Down>,
     pub reports: watch::Receiver<Report>,
@@ -43,7 +43,7 @@ async fn connect_to_worker(address: &str) -> Result<Channel> {
 
 impl Leader {
     /// Opens a session; the incarnation is learned from the worker's hello.
-    pub async fn open(address: &str, worker: &str, cluster: &str, term: u64) -> Result<Self> {
+    pub(crate) async fn open(address: &str, worker: &str, cluster: &str, term: u64) -> Result<Self> {
         let mut client = WorkerSessionClient::new(connect_to_worker(address).await?);
         let (down, stream) = mpsc::channel(64);
         let opening = async {
@@ -100,12 +100,12 @@ impl Leader {
     }
 
     /// Replaces the worker's assignment and sends it with the next revision.
-    pub async fn assign(&self, sources: Vec<BoundSource>) -> Result<()> {
+    pub(crate) async fn assign(&self, sources: Vec<BoundSource>) -> Result<()> {
         self.change_assignment(|assignment| assignment.sources = sources).await
     }
 
     /// Changes the only subtask's desired state.
-    pub async fn update_subtask(&self, with: impl FnOnce(&mut Subtask)) -> Result<()> {
+    pub(crate) async fn update_subtask(&self, with: impl FnOnce(&mut Subtask)) -> Result<()> {
         self.change_assignment(|assignment| with(&mut assignment.sources[0].subtasks[0])).await
     }
 
@@ -118,7 +118,7 @@ impl Leader {
     }
 
     /// Waits until the only subtask's report satisfies `wanted`.
-    pub async fn wait_for_subtask(
+    pub(crate) async fn wait_for_subtask(
         &self,
         what: &str,
         timeout: Duration,
@@ -155,7 +155,7 @@ impl Leader {
     }
 
     /// Sends a table definition request to the worker with the current authority.
-    pub async fn request_definition(
+    pub(crate) async fn request_definition(
         &self,
         address: &str,
         mut request: DefinitionRequest,
@@ -167,7 +167,7 @@ impl Leader {
     }
 
     /// Sends `purge-relay` to the worker with the current authority.
-    pub async fn purge_relay(&self, address: &str, file: &str) -> Result<PurgeRelayAnswer> {
+    pub(crate) async fn purge_relay(&self, address: &str, file: &str) -> Result<PurgeRelayAnswer> {
         let authority = Some(self.state.lock().authority.clone());
         let order =
             PurgeRelayOrder { authority, source_id: "s1".into(), file: file.into(), ..Default::default() };
@@ -176,7 +176,7 @@ impl Leader {
     }
 
     /// Sets the desired stage of the only source's relay log.
-    pub async fn set_relay_stage(&self, stage: Stage) -> Result<()> {
+    pub(crate) async fn set_relay_stage(&self, stage: Stage) -> Result<()> {
         self.change_assignment(|assignment| {
             let source = &mut assignment.sources[0];
             let resume_serial = source.relay.unwrap_or_default().resume_serial + 1;
@@ -186,7 +186,7 @@ impl Leader {
     }
 
     /// Waits until the only source's relay report satisfies `wanted`.
-    pub async fn wait_for_relay(
+    pub(crate) async fn wait_for_relay(
         &self,
         what: &str,
         wanted: impl Fn(Option<&RelayReport>) -> bool,
@@ -201,12 +201,12 @@ impl Leader {
         }
     }
 
-    pub async fn wait_for_stage(&self, stage: Stage) -> Result<SubtaskReport> {
+    pub(crate) async fn wait_for_stage(&self, stage: Stage) -> Result<SubtaskReport> {
         self.wait_for_subtask(stage.as_str_name(), Duration::from_secs(60), |s| s.stage() == stage).await
     }
 
     /// Waits until the task has no table left to heal, or has stopped, in a report that is newer than this call.
-    pub async fn wait_until_healed(&self) -> Result<SubtaskReport> {
+    pub(crate) async fn wait_until_healed(&self) -> Result<SubtaskReport> {
         self.update_subtask(|_| {}).await?;
         let revision = self.state.lock().authority.revision;
         let is_new =
@@ -221,12 +221,12 @@ impl Leader {
     }
 
     /// Returns why the session has ended, or `None` while it lasts.
-    pub fn end_reason(&self) -> Option<String> {
+    pub(crate) fn end_reason(&self) -> Option<String> {
         self.ended.borrow().clone()
     }
 
     /// Waits until the worker closes the session, and returns the reason.
-    pub async fn wait_for_rejection(mut self) -> Result<String> {
+    pub(crate) async fn wait_for_rejection(mut self) -> Result<String> {
         let ended =
             tokio::time::timeout(Duration::from_secs(20), self.ended.wait_for(Option::is_some)).await??;
         Ok(ended.clone().unwrap_or_default())
@@ -315,7 +315,11 @@ async fn grant_shares(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::
 
 /// Sends an assignment meant for a previous process at the same address. Returns the worker's reason for
 /// closing the session.
-pub async fn assign_to_wrong_incarnation(address: &str, worker: &str, cluster: &str) -> Result<String> {
+pub(crate) async fn assign_to_wrong_incarnation(
+    address: &str,
+    worker: &str,
+    cluster: &str,
+) -> Result<String> {
     let assignment = Assignment { worker: worker.to_owned(), incarnation: 1, ..Default::default() };
     let authority = Authority { cluster_id: cluster.to_owned(), term: 9, revision: 9, ..Default::default() };
     let message = Down { authority: Some(authority), body: Some(down::Body::Assignment(assignment)) };
@@ -331,7 +335,7 @@ pub async fn assign_to_wrong_incarnation(address: &str, worker: &str, cluster: &
 }
 
 /// Runs the pre-checks as a leader does.
-pub async fn request_pre_check(address: &str, request: CheckRequest) -> Result<CheckResponse> {
+pub(crate) async fn request_pre_check(address: &str, request: CheckRequest) -> Result<CheckResponse> {
     let mut client = WorkerSessionClient::new(connect_to_worker(address).await?);
     let answer = tokio::time::timeout(Duration::from_secs(60), client.check(request)).await;
     Ok(answer.context("the pre-check timed out")??.into_inner())

@@ -1,13 +1,13 @@
 //! The servers, the worker process, the fake leader, and the workloads that several tests share.
 
-pub mod atomicity_checker;
-pub mod column_type_tables;
-pub mod common_types;
-pub mod fixture;
-pub mod history;
+pub(crate) mod atomicity_checker;
+pub(crate) mod column_type_tables;
+pub(crate) mod common_types;
+pub(crate) mod fixture;
+pub(crate) mod history;
 mod history_ddl;
-pub mod history_tables;
-pub mod leader;
-pub mod pace;
-pub mod random_faults;
-pub mod saved_files;
+pub(crate) mod history_tables;
+pub(crate) mod leader;
+pub(crate) mod pace;
+pub(crate) mod random_faults;
+pub(crate) mod saved_files;

@@ -13,7 +13,7 @@ use crate::harness::{
 };
 
 /// Configures the number of lanes, and whether shards are merged, for the task's next binding.
-pub fn set_lanes(fixture: &mut WorkerFixture, merges: bool, lanes: u32) {
+pub(crate) fn set_lanes(fixture: &mut WorkerFixture, merges: bool, lanes: u32) {
     let route = if merges { "    route-rules: [merge]\n" } else { "" };
     let routes = if merges {
         "routes:\n  merge:\n    schema-pattern: d\n    table-pattern: s*\n    target-schema: d\n    target-table: m\n"
@@ -27,14 +27,14 @@ pub fn set_lanes(fixture: &mut WorkerFixture, merges: bool, lanes: u32) {
 }
 
 /// The current term and session of a source that passes from one owner to the next.
-pub struct Owners {
+pub(crate) struct Owners {
     pub term: u64,
     pub leader: Option<Leader>,
 }
 
 impl Owners {
     /// Binds the source to the first worker process under a new term and epoch.
-    pub async fn bind(&mut self, fixture: &WorkerFixture) -> Result<()> {
+    pub(crate) async fn bind(&mut self, fixture: &WorkerFixture) -> Result<()> {
         self.term += 1;
         self.leader = None;
         let leader = fixture.leader(self.term).await?;
@@ -74,7 +74,7 @@ async fn kill_target_sessions(fixture: &WorkerFixture) -> Result<()> {
 }
 
 /// Injects one random fault and returns its description.
-pub async fn inject_random_fault(
+pub(crate) async fn inject_random_fault(
     fixture: &mut WorkerFixture,
     merges: bool,
     owners: &mut Owners,

@@ -12,15 +12,15 @@ use mysql_async::{Row, Value, prelude::Queryable};
 /// A longer run of the letter `x` is saved as a call of REPEAT.
 const MAX_LITERAL_RUN: usize = 100;
 
-pub struct SavedFiles(PathBuf);
+pub(crate) struct SavedFiles(PathBuf);
 
 impl SavedFiles {
-    pub fn named(release: &str, name: &str) -> Result<Self> {
+    pub(crate) fn named(release: &str, name: &str) -> Result<Self> {
         let fixtures = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("tests/sync/fixtures");
         Ok(Self(fixtures.join(release).join(name)))
     }
 
-    pub fn clear(&self) -> Result<()> {
+    pub(crate) fn clear(&self) -> Result<()> {
         if self.0.exists() {
             fs::remove_dir_all(&self.0)?;
         }
@@ -28,7 +28,7 @@ impl SavedFiles {
     }
 
     /// Saves all tables of these databases with their rows, one statement per line.
-    pub async fn save_target(&self, target: &Database, schemas: &[&str]) -> Result<()> {
+    pub(crate) async fn save_target(&self, target: &Database, schemas: &[&str]) -> Result<()> {
         let mut conn = target.conn().await?;
         let mut lines = Vec::new();
         for schema in schemas {
@@ -52,22 +52,22 @@ impl SavedFiles {
         Ok(fs::write(self.0.join("target.sql"), lines.join(";\n") + ";\n")?)
     }
 
-    pub async fn restore_target(&self, target: &Database) -> Result<()> {
+    pub(crate) async fn restore_target(&self, target: &Database) -> Result<()> {
         let sql = fs::read_to_string(self.0.join("target.sql"))?;
         target.run(&sql.lines().collect::<Vec<_>>()).await
     }
 
     /// Returns the directory of the source's binlog.
-    pub fn binlog_dir(&self) -> PathBuf {
+    pub(crate) fn binlog_dir(&self) -> PathBuf {
         self.0.join("source")
     }
 
     /// Saves a directory that the worker has written.
-    pub fn save_worker(&self, dir: &Path) -> Result<()> {
+    pub(crate) fn save_worker(&self, dir: &Path) -> Result<()> {
         copy_tree(dir, &self.0.join("worker"))
     }
 
-    pub fn restore_worker(&self, dir: &Path) -> Result<()> {
+    pub(crate) fn restore_worker(&self, dir: &Path) -> Result<()> {
         copy_tree(&self.0.join("worker"), dir)
     }
 }

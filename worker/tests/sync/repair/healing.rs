@@ -19,7 +19,7 @@ use crate::{
     repair::operators::{binlog_operator, set_operator, wait_for_operator_consumed, wait_for_stop_point},
 };
 
-pub const AUTO_REPAIR: &str = "diff: {auto-repair: true}";
+pub(crate) const AUTO_REPAIR: &str = "diff: {auto-repair: true}";
 const SCHEMA: [&str; 6] = [
     "CREATE DATABASE shop",
     "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)",
@@ -31,9 +31,9 @@ const SCHEMA: [&str; 6] = [
 /// Each server computes other values.
 const RANDOM_COLUMN: &str = "ALTER TABLE shop.t ADD token CHAR(36) DEFAULT (UUID())";
 /// MariaDB deletes a duplicate, and MySQL rejects the statement.
-pub const REJECTED: &str = "ALTER IGNORE TABLE shop.t ADD UNIQUE (v)";
+pub(crate) const REJECTED: &str = "ALTER IGNORE TABLE shop.t ADD UNIQUE (v)";
 
-pub struct HealingTask {
+pub(crate) struct HealingTask {
     pub fixture: WorkerFixture,
     pub leader: Leader,
     epoch: u64,
@@ -41,7 +41,7 @@ pub struct HealingTask {
 
 impl HealingTask {
     /// Loads [`SCHEMA`], after running further statements on the source and on the target.
-    pub async fn start(pair: Pair, on_source: &[&str], on_target: &[&str]) -> Result<Self> {
+    pub(crate) async fn start(pair: Pair, on_source: &[&str], on_target: &[&str]) -> Result<Self> {
         Self::start_in(WorkerFixture::start(pair.0, pair.1, true).await?, on_source, on_target).await
     }
 
@@ -59,17 +59,17 @@ impl HealingTask {
         Ok(task)
     }
 
-    pub async fn source(&self, statements: &[&str]) -> Result<()> {
+    pub(crate) async fn source(&self, statements: &[&str]) -> Result<()> {
         self.fixture.source.run(statements).await
     }
 
-    pub async fn settle(&self) -> Result<SubtaskReport> {
+    pub(crate) async fn settle(&self) -> Result<SubtaskReport> {
         self.fixture.wait_caught_up().await?;
         self.leader.wait_until_healed().await
     }
 
     /// Waits until the task has verified all changes, and compares the servers.
-    pub async fn assert_healed(&self) -> Result<()> {
+    pub(crate) async fn assert_healed(&self) -> Result<()> {
         let report = self.settle().await?;
         let tables = report.verification.as_ref().context("no verification")?;
         assert_eq!((report.errors.len(), tables.outdated, tables.different), (0, 0, 0), "{report:?}");
@@ -79,7 +79,7 @@ impl HealingTask {
     }
 
     /// Returns how many repairs and rebuilds the worker has counted since it started.
-    pub async fn remedies(&self) -> Result<[u64; 2]> {
+    pub(crate) async fn remedies(&self) -> Result<[u64; 2]> {
         let metrics = self.fixture.metrics().await?;
         let count = |action: &str| {
             let prefix = format!("dm_healing_actions_total{{action=\"{action}\"");
@@ -123,7 +123,7 @@ impl HealingTask {
         self.start_worker().await
     }
 
-    pub async fn restart_worker(&mut self) -> Result<()> {
+    pub(crate) async fn restart_worker(&mut self) -> Result<()> {
         self.fixture.worker().kill9()?;
         self.start_worker().await
     }

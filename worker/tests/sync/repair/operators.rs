@@ -37,7 +37,7 @@ async fn start_with_tables(source: Flavor, target: Flavor, gtid: bool) -> Result
 
 /// Waits until the task pauses at an event with error `code`, and returns the event's position. Asserts that
 /// the workaround offers `binlog skip` and `binlog replace`.
-pub async fn wait_for_stop_point(leader: &Leader, code: i32) -> Result<StopPoint> {
+pub(crate) async fn wait_for_stop_point(leader: &Leader, code: i32) -> Result<StopPoint> {
     let report = leader
         .wait_for_subtask("a stop at an event", TIMEOUT, |s| {
             s.stage() == Stage::Paused && s.stopped_at.is_some()
@@ -53,7 +53,7 @@ pub async fn wait_for_stop_point(leader: &Leader, code: i32) -> Result<StopPoint
     Ok(at)
 }
 
-pub fn binlog_operator(id: u64, kind: OperatorKind, at: &StopPoint, sqls: &[&str]) -> ErrorOperator {
+pub(crate) fn binlog_operator(id: u64, kind: OperatorKind, at: &StopPoint, sqls: &[&str]) -> ErrorOperator {
     ErrorOperator {
         id,
         kind: kind.into(),
@@ -65,7 +65,7 @@ pub fn binlog_operator(id: u64, kind: OperatorKind, at: &StopPoint, sqls: &[&str
 }
 
 /// Makes `operator` the task's only binlog operator and resumes the task.
-pub async fn set_operator(leader: &Leader, operator: ErrorOperator) -> Result<()> {
+pub(crate) async fn set_operator(leader: &Leader, operator: ErrorOperator) -> Result<()> {
     leader
         .update_subtask(|s| {
             s.operators = vec![operator];
@@ -74,13 +74,13 @@ pub async fn set_operator(leader: &Leader, operator: ErrorOperator) -> Result<()
         .await
 }
 
-pub async fn wait_for_operator_consumed(leader: &Leader, id: u64) -> Result<SubtaskReport> {
+pub(crate) async fn wait_for_operator_consumed(leader: &Leader, id: u64) -> Result<SubtaskReport> {
     leader.wait_for_subtask("the operator is consumed", TIMEOUT, |s| s.operators_done.contains(&id)).await
 }
 
 /// Removes the binlog operators, as the leader does once they are consumed, and waits until the worker stops
 /// reporting them.
-pub async fn clear_operators(leader: &Leader) -> Result<()> {
+pub(crate) async fn clear_operators(leader: &Leader) -> Result<()> {
     leader.update_subtask(|s| s.operators.clear()).await?;
     leader.wait_for_subtask("no operator is reported", TIMEOUT, |s| s.operators_done.is_empty()).await?;
     Ok(())

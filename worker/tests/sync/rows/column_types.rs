@@ -18,7 +18,7 @@ const KINDS: [(&str, &str); 2] = [("k_", "id INT PRIMARY KEY"), ("n_", "id INT")
 const SESSION: &str = "SET NAMES utf8mb4, sql_mode='NO_ENGINE_SUBSTITUTION', time_zone='+05:30'";
 
 /// Runs the statements in a non-strict session whose time zone changes part way through.
-pub async fn run_non_strict(db: &Database, statements: &[String]) -> Result<()> {
+pub(crate) async fn run_non_strict(db: &Database, statements: &[String]) -> Result<()> {
     let mut conn = db.conn().await?;
     conn.query_drop(SESSION).await?;
     for (n, sql) in statements.iter().enumerate() {
@@ -32,7 +32,7 @@ pub async fn run_non_strict(db: &Database, statements: &[String]) -> Result<()> 
 }
 
 /// Returns CREATE TABLE statements for a keyed and a keyless variant of each table, with `name` as a suffix.
-pub fn create_statements(all: &[TypeTable], name: &str) -> Vec<String> {
+pub(crate) fn create_statements(all: &[TypeTable], name: &str) -> Vec<String> {
     let table = |(prefix, key): &(&str, &str), (table, columns, _): &TypeTable| {
         format!("CREATE TABLE fid.{prefix}{table}{name} ({key}, {columns}) DEFAULT CHARSET=utf8mb4")
     };
@@ -40,7 +40,7 @@ pub fn create_statements(all: &[TypeTable], name: &str) -> Vec<String> {
 }
 
 /// Returns INSERT statements with IDs starting at `from`, including a row of NULLs for each table.
-pub fn insert_statements(all: &[TypeTable], name: &str, from: usize) -> Vec<String> {
+pub(crate) fn insert_statements(all: &[TypeTable], name: &str, from: usize) -> Vec<String> {
     let mut out = Vec::new();
     for (prefix, _) in KINDS {
         for (table, _, rows) in all {
@@ -55,7 +55,7 @@ pub fn insert_statements(all: &[TypeTable], name: &str, from: usize) -> Vec<Stri
 
 /// Returns statements that give each row the values of the next one, and delete the first row and the row of
 /// NULLs. They form one transaction, so that rows of keyed tables are batched.
-pub fn change_statements(all: &[TypeTable], name: &str, from: usize) -> Vec<String> {
+pub(crate) fn change_statements(all: &[TypeTable], name: &str, from: usize) -> Vec<String> {
     let mut out = vec!["BEGIN".to_owned()];
     for (prefix, _) in KINDS {
         for (table, _, rows) in all {
@@ -122,7 +122,7 @@ async fn checksums(db: &Database, types: &Database) -> Result<Vec<String>> {
 
 /// Waits for the target to catch up and asserts that database `fid` is equal on both servers. `when` labels a
 /// failure.
-pub async fn assert_all_columns_equal(fixture: &WorkerFixture, when: &str) -> Result<()> {
+pub(crate) async fn assert_all_columns_equal(fixture: &WorkerFixture, when: &str) -> Result<()> {
     fixture.wait_caught_up().await?;
     let source = checksums(&fixture.source, &fixture.source).await?;
     // The marker may overtake rows of other tables on another connection.

@@ -13,7 +13,7 @@ use crate::{
 
 /// An expression that returns a different 8 KiB value for each row.
 const ROW_VALUE: &str = "CONCAT(@n := @n + 1, REPEAT(SHA2(@n, 512), 63))";
-pub const LARGE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const LARGE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The limit on the worker's memory growth in bytes, for a transaction of any size. It covers buffered events
 /// (16 MiB, plus 8 MiB in the reader's queue) and several copies of the parts in flight to the target.
@@ -53,7 +53,7 @@ async fn commit_large_transaction(
 
 /// Runs the `before` statements on the source, inserts `mb` MiB of rows into `table`, and returns the
 /// connection without committing.
-pub async fn begin_large_transaction(
+pub(crate) async fn begin_large_transaction(
     fixture: &WorkerFixture,
     before: &[&str],
     table: &str,
@@ -74,7 +74,7 @@ pub async fn begin_large_transaction(
     Ok(conn)
 }
 
-pub const TABLE: &str =
+pub(crate) const TABLE: &str =
     "CREATE TABLE shop.b (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(9000) CHARACTER SET latin1)";
 const SUMS: &str = "SELECT COUNT(*), SUM(id), SUM(CRC32(v)), SUM(LENGTH(v)) FROM shop.b";
 

@@ -2,15 +2,15 @@
 
 mod batching;
 mod column_mismatches;
-pub mod column_types;
+pub(crate) mod column_types;
 mod duplicate_rows;
 mod generated_columns;
-pub mod large_transactions;
+pub(crate) mod large_transactions;
 mod missing_rows;
 mod partial_row_images;
 mod replication;
 mod row_decoding;
 mod row_metadata;
 mod safe_mode;
-pub mod value_edge_cases;
-pub mod xa;
+pub(crate) mod value_edge_cases;
+pub(crate) mod xa;

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Starts a source, and MySQL behind the stand-in for TiDB as the target.
-pub async fn tidb_fixture(source: Server, more: &[Switch]) -> Result<(WorkerFixture, StandIn)> {
+pub(crate) async fn tidb_fixture(source: Server, more: &[Switch]) -> Result<(WorkerFixture, StandIn)> {
     let mut fixture = WorkerFixture::start(source, Server::MySql80, true).await?;
     fixture.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
     let tidb = StandIn::start(fixture.target.port(), &[&Switch::tidb_8()[..], more].concat()).await?;
@@ -23,7 +23,7 @@ pub async fn tidb_fixture(source: Server, more: &[Switch]) -> Result<(WorkerFixt
     Ok((fixture, tidb))
 }
 
-pub async fn assert_same(fixture: &WorkerFixture, query: &str) -> Result<()> {
+pub(crate) async fn assert_same(fixture: &WorkerFixture, query: &str) -> Result<()> {
     assert_same_rows(fixture, query, query).await
 }
 
@@ -54,12 +54,12 @@ async fn a_task_waits_for_a_tiproxy_without_a_backend() -> Result<()> {
 }
 
 /// Runs statements in one session that can send supplementary characters.
-pub async fn run_as_utf8mb4(database: &dm_tests::Database, statements: &[&str]) -> Result<()> {
+pub(crate) async fn run_as_utf8mb4(database: &dm_tests::Database, statements: &[&str]) -> Result<()> {
     database.run(&[&["SET NAMES utf8mb4"], statements].concat()).await
 }
 
 /// Waits until the task has paused, and returns the code and the text of its error.
-pub async fn wait_for_code_and_error(leader: &Leader) -> Result<(i32, String)> {
+pub(crate) async fn wait_for_code_and_error(leader: &Leader) -> Result<(i32, String)> {
     let report = leader
         .wait_for_subtask("an error", CATCH_UP_TIMEOUT, |s| {
             s.stage() == Stage::Paused && !s.errors.is_empty()
@@ -68,7 +68,7 @@ pub async fn wait_for_code_and_error(leader: &Leader) -> Result<(i32, String)> {
     Ok((report.errors[0].code, format!("{:?}", report.errors[0])))
 }
 
-pub async fn start_task(fixture: &WorkerFixture) -> Result<Leader> {
+pub(crate) async fn start_task(fixture: &WorkerFixture) -> Result<Leader> {
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     Ok(leader)

@@ -11,10 +11,10 @@ use crate::harness::{
     leader::Leader,
 };
 
-pub const XA_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const XA_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prepares an XA transaction on the source and disconnects without committing it.
-pub async fn prepare_xa(fixture: &WorkerFixture, xid: &str, statements: &[&str]) -> Result<()> {
+pub(crate) async fn prepare_xa(fixture: &WorkerFixture, xid: &str, statements: &[&str]) -> Result<()> {
     let mut conn = fixture.source.conn().await?;
     run_statements(&mut conn, &[&format!("XA START {xid}")]).await?;
     run_statements(&mut conn, statements).await?;
@@ -32,7 +32,7 @@ async fn run_statements(conn: &mut Conn, statements: &[&str]) -> Result<()> {
 
 /// Runs XA COMMIT or XA ROLLBACK on a new connection. Retries, because the server may still be closing the
 /// preparing connection.
-pub async fn finish_xa(fixture: &WorkerFixture, sql: &str) -> Result<()> {
+pub(crate) async fn finish_xa(fixture: &WorkerFixture, sql: &str) -> Result<()> {
     dm_tests::wait_until(XA_TIMEOUT, sql, || async {
         let mut conn = fixture.source.conn().await?;
         let done = conn.query_drop(sql).await;
@@ -44,7 +44,7 @@ pub async fn finish_xa(fixture: &WorkerFixture, sql: &str) -> Result<()> {
 
 /// Waits until the reported list of undecided XA transactions contains `wanted`, or is empty if `wanted` is
 /// empty.
-pub async fn wait_for_undecided_xa(leader: &Leader, wanted: &str) -> Result<()> {
+pub(crate) async fn wait_for_undecided_xa(leader: &Leader, wanted: &str) -> Result<()> {
     let what = format!("the status shows {wanted:?}");
     let report = leader.wait_for_subtask(&what, XA_TIMEOUT, |s| {
         s.sync.as_ref().is_some_and(|p| match wanted {

@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const ADDED_TABLES_ERROR: u32 = 51041;
 
 /// Makes the task migrate the databases `dbs`, with the route `routes` unless it is empty.
-pub fn select_databases(fixture: &mut WorkerFixture, dbs: &str, routes: &str) {
+pub(super) fn select_databases(fixture: &mut WorkerFixture, dbs: &str, routes: &str) {
     let instance = if routes.is_empty() { "" } else { "    route-rules: [r]\n" };
     let routes = if routes.is_empty() { String::new() } else { format!("routes:\n  r: {routes}\n") };
     fixture.set_rules(
@@ -24,14 +24,18 @@ pub fn select_databases(fixture: &mut WorkerFixture, dbs: &str, routes: &str) {
 }
 
 /// Runs the pre-check and returns its `added_tables` item.
-pub async fn added_tables_check(fixture: &WorkerFixture) -> Result<CheckItem> {
+pub(super) async fn added_tables_check(fixture: &WorkerFixture) -> Result<CheckItem> {
     let items = run_pre_check(fixture).await?.items;
     let found = items.iter().find(|i| i.name == "added_tables").cloned();
     found.with_context(|| format!("the pre-check has no added_tables item: {items:?}"))
 }
 
 /// Restarts the paused task with the current rules, waits until it has caught up, and pauses it again.
-pub async fn assert_rules_accepted(fixture: &WorkerFixture, leader: &Leader, epoch: u64) -> Result<()> {
+pub(super) async fn assert_rules_accepted(
+    fixture: &WorkerFixture,
+    leader: &Leader,
+    epoch: u64,
+) -> Result<()> {
     let check = added_tables_check(fixture).await?;
     assert_eq!(check.state, "success", "{check:?}");
     leader.assign(fixture.bound_sources(epoch, MetaStage::MetaCreated)).await?;
@@ -43,7 +47,11 @@ pub async fn assert_rules_accepted(fixture: &WorkerFixture, leader: &Leader, epo
 
 /// Asserts that the pre-check and the worker both reject the current rules. Returns the message and the
 /// advice.
-pub async fn assert_rules_rejected(fixture: &WorkerFixture, leader: &Leader, epoch: u64) -> Result<String> {
+pub(super) async fn assert_rules_rejected(
+    fixture: &WorkerFixture,
+    leader: &Leader,
+    epoch: u64,
+) -> Result<String> {
     let check = added_tables_check(fixture).await?;
     assert_eq!(check.state, "failure", "{check:?}");
     leader.assign(fixture.bound_sources(epoch, MetaStage::MetaCreated)).await?;
@@ -58,7 +66,7 @@ pub async fn assert_rules_rejected(fixture: &WorkerFixture, leader: &Leader, epo
 }
 
 /// Starts a task that migrates `shop` but not `late`, and pauses it after it has caught up.
-pub async fn start_paused_task(flavor: Flavor, gtid: bool) -> Result<(WorkerFixture, Leader)> {
+pub(super) async fn start_paused_task(flavor: Flavor, gtid: bool) -> Result<(WorkerFixture, Leader)> {
     let options = DatabaseOptions { gtid, ..DatabaseOptions::default() };
     let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
     fixture

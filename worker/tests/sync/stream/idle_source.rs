@@ -35,7 +35,7 @@ async fn rotate_binlog(fixture: &WorkerFixture) -> Result<String> {
 
 /// Purges the source's binlog files before `file`. Retries, because MariaDB silently keeps files that its
 /// engines still need.
-pub async fn purge_to(fixture: &WorkerFixture, file: &str) -> Result<()> {
+pub(super) async fn purge_to(fixture: &WorkerFixture, file: &str) -> Result<()> {
     wait_until(TIMEOUT, "the binlogs are purged", || async {
         let mut conn = fixture.source.conn().await?;
         conn.query_drop(format!("PURGE BINARY LOGS TO '{file}'")).await?;

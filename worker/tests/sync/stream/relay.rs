@@ -18,7 +18,7 @@ use crate::{
     stream::source_changes::rotate_and_purge,
 };
 
-pub const RELAY: &str = "enable-relay: true\n";
+pub(crate) const RELAY: &str = "enable-relay: true\n";
 /// The log line of a stream that starts in the relay log.
 const STARTED_IN_RELAY: &str = "reading the binlog from the relay log";
 /// The log line of a stream that switches from the source to the relay log.
@@ -35,7 +35,7 @@ fn count_in_log(log: &Path, text: &str) -> usize {
 }
 
 /// Waits until `wanted` streams have started in the relay log or switched to it.
-pub async fn wait_for_relayed_streams(log: &Path, wanted: usize) -> Result<()> {
+pub(crate) async fn wait_for_relayed_streams(log: &Path, wanted: usize) -> Result<()> {
     wait_until(CATCH_UP_TIMEOUT, "a relayed stream", || async {
         Ok(count_in_log(log, STARTED_IN_RELAY) + count_in_log(log, SWITCHED_TO_RELAY) >= wanted)
     })
@@ -56,7 +56,10 @@ fn assert_lines_name_subtask(log: &Path) -> Result<()> {
 
 /// Waits until the relay log reaches the end of the source's binlog. The end is polled, because a server
 /// writes further events after a flush.
-pub async fn wait_for_relay_caught_up(fixture: &WorkerFixture, leader: &Leader) -> Result<RelayReport> {
+pub(crate) async fn wait_for_relay_caught_up(
+    fixture: &WorkerFixture,
+    leader: &Leader,
+) -> Result<RelayReport> {
     let reports = leader.reports.clone();
     wait_until_value(CATCH_UP_TIMEOUT, "the relay log at the source's end", || async {
         let (file, pos) = fixture.binlog_end().await?;

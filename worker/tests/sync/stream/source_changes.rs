@@ -16,7 +16,7 @@ const ROWS_BEFORE: i32 = 20;
 const ROWS_AFTER: i32 = 60;
 
 /// Waits until the task pauses with `code`, and returns the error's message, cause and workaround.
-pub async fn wait_for_error_text(leader: &Leader, code: i32) -> Result<String> {
+pub(crate) async fn wait_for_error_text(leader: &Leader, code: i32) -> Result<String> {
     let report = leader
         .wait_for_subtask(&format!("the task stops with {code}"), CATCH_UP_TIMEOUT, |s| {
             s.stage() == Stage::Paused && s.errors.iter().any(|e| e.code == code)
@@ -26,7 +26,7 @@ pub async fn wait_for_error_text(leader: &Leader, code: i32) -> Result<String> {
     Ok(format!("{} {} {}", error.message, error.raw_cause, error.workaround))
 }
 
-pub async fn insert_rows(fixture: &WorkerFixture, from: i32, to: i32) -> Result<()> {
+pub(crate) async fn insert_rows(fixture: &WorkerFixture, from: i32, to: i32) -> Result<()> {
     let mut conn = fixture.source.conn().await?;
     for id in from..to {
         conn.query_drop(format!("INSERT INTO shop.t VALUES ({id}, 'row {id}')")).await?;
@@ -156,7 +156,7 @@ async fn mysql_restored_from_a_copy_by_gtid() -> Result<()> {
 
 /// Rotates the binlog and purges the files before `new`. Retries, because the dump thread of a closed
 /// connection may still have them open.
-pub async fn rotate_and_purge(fixture: &WorkerFixture, new: &str) -> Result<()> {
+pub(crate) async fn rotate_and_purge(fixture: &WorkerFixture, new: &str) -> Result<()> {
     fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
     dm_tests::wait_until(CATCH_UP_TIMEOUT, "the purge", || async {
         fixture.source.run(&[&format!("PURGE BINARY LOGS TO '{new}'")]).await?;

@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until the source's clock reaches the next second, then returns the result of `sql`. All previous
 /// transactions have an earlier timestamp.
-pub async fn query_at_next_second(fixture: &WorkerFixture, sql: &str) -> Result<String> {
+pub(crate) async fn query_at_next_second(fixture: &WorkerFixture, sql: &str) -> Result<String> {
     let mut conn = fixture.source.conn().await?;
     let begun: u64 = conn.query_first("SELECT UNIX_TIMESTAMP()").await?.context("no time")?;
     conn.disconnect().await?;

@@ -1,5 +1,5 @@
 //! Continuous validation.
 
-pub mod validation;
+pub(crate) mod validation;
 mod validation_false_alarms;
 mod validation_tables;

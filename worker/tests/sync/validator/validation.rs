@@ -11,22 +11,22 @@ use mysql_async::prelude::Queryable;
 
 use crate::harness::{fixture::WorkerFixture, leader::Leader};
 
-pub const VALIDATION_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const VALIDATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Configures a validator with a short interval and a short error delay.
-pub fn configure_validator(fixture: &mut WorkerFixture, mode: &str) {
+pub(crate) fn configure_validator(fixture: &mut WorkerFixture, mode: &str) {
     let section = format!(
         "validators:\n  v:\n    mode: {mode}\n    validate-interval: 200ms\n    row-error-delay: 1s\n"
     );
     fixture.add_rules("    validator-config-name: v\n", &section);
 }
 
-pub fn validation_report(report: &SubtaskReport) -> ValidationReport {
+pub(crate) fn validation_report(report: &SubtaskReport) -> ValidationReport {
     report.validation.clone().unwrap_or_default()
 }
 
 /// Waits until the validator reports exactly `count` new row errors.
-pub async fn wait_for_row_errors(leader: &Leader, count: u64) -> Result<ValidationReport> {
+pub(crate) async fn wait_for_row_errors(leader: &Leader, count: u64) -> Result<ValidationReport> {
     let what = format!("{count} rows that differ");
     let report = leader
         .wait_for_subtask(&what, VALIDATION_TIMEOUT, |s| validation_report(s).errors_new == count)
@@ -35,7 +35,10 @@ pub async fn wait_for_row_errors(leader: &Leader, count: u64) -> Result<Validati
 }
 
 /// Waits until the validator has compared every change up to the current end of the source's binlog.
-pub async fn wait_until_validated(fixture: &WorkerFixture, leader: &Leader) -> Result<ValidationReport> {
+pub(crate) async fn wait_until_validated(
+    fixture: &WorkerFixture,
+    leader: &Leader,
+) -> Result<ValidationReport> {
     fixture.wait_caught_up().await?;
     let (file, pos) = fixture.binlog_end().await?;
     let number = |file: &str| file.rsplit('.').next().and_then(|n| n.parse::<u64>().ok());

@@ -25,7 +25,7 @@ const MAX_ENTRIES_PER_READ: usize = 64;
 
 /// The log store of a build with the `simulation` feature.
 #[derive(Debug, Clone)]
-pub enum Log {
+pub(crate) enum Log {
     /// The real log, on disk.
     Sled(LogStore),
     /// The simulated log.
@@ -34,7 +34,10 @@ pub enum Log {
 
 impl Log {
     /// Opens the data directory and its log.
-    pub fn open(config: &ConsensusConfig, fatal_flag: &FatalFlag) -> Result<(DataDir, Self), StartError> {
+    pub(crate) fn open(
+        config: &ConsensusConfig,
+        fatal_flag: &FatalFlag,
+    ) -> Result<(DataDir, Self), StartError> {
         let Some(log) = &config.memory_log else {
             let dir = DataDir::open(&config.data_dir, &config.name)?;
             let store = LogStore::open(&dir, fatal_flag.clone())?;
@@ -51,7 +54,7 @@ impl Log {
     }
 
     /// See [`LogStore::write_timers`].
-    pub fn write_timers(&self) -> Vec<WriteTimer> {
+    pub(crate) fn write_timers(&self) -> Vec<WriteTimer> {
         match self {
             Self::Sled(store) => store.write_timers(),
             Self::Memory(_) => Vec::new(),
@@ -59,7 +62,7 @@ impl Log {
     }
 
     /// See [`LogStore::save_cluster`].
-    pub fn save_cluster(&self, cluster_id: &str) -> io::Result<()> {
+    pub(crate) fn save_cluster(&self, cluster_id: &str) -> io::Result<()> {
         match self {
             Self::Sled(store) => store.save_cluster(cluster_id),
             Self::Memory(_) => Ok(()),
@@ -67,7 +70,7 @@ impl Log {
     }
 
     /// See [`LogStore::ends`].
-    pub fn ends(&self) -> LogEnds {
+    pub(crate) fn ends(&self) -> LogEnds {
         match self {
             Self::Sled(store) => store.ends(),
             Self::Memory(log) => {
@@ -78,7 +81,7 @@ impl Log {
     }
 
     /// See [`LogStore::sync`].
-    pub async fn sync(&self) -> io::Result<()> {
+    pub(crate) async fn sync(&self) -> io::Result<()> {
         match self {
             Self::Sled(store) => store.sync().await,
             Self::Memory(log) => log.sync().await,
@@ -86,7 +89,7 @@ impl Log {
     }
 
     /// See [`LogStore::close`].
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         if let Self::Sled(store) = self {
             store.close();
         }

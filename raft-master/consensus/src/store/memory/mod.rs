@@ -15,7 +15,7 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 
-pub use log::Log;
+pub(crate) use log::Log;
 use openraft::storage::IOFlushed;
 use tokio::sync::{Notify, oneshot};
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A master.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterMaster {
+pub(crate) struct ClusterMaster {
     pub name: String,
     /// Whether the master responds to the leader.
     pub alive: bool,
@@ -15,7 +15,7 @@ pub struct ClusterMaster {
 
 /// A worker.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterWorker {
+pub(crate) struct ClusterWorker {
     pub name: String,
     pub addr: String,
     /// `free`, `bound` or `offline`.
@@ -26,7 +26,7 @@ pub struct ClusterWorker {
 
 /// The cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct GetClusterInfoResponse {
+pub(crate) struct GetClusterInfoResponse {
     pub cluster_id: u64,
     /// The topology that was stored last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -36,7 +36,7 @@ pub struct GetClusterInfoResponse {
 /// The hosts of the cluster, as stored by a deployment tool. It is for information only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct ClusterTopology {
+pub(crate) struct ClusterTopology {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_topology_list: Option<Vec<NamedPlace>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +51,7 @@ pub struct ClusterTopology {
 
 /// The address of a master or worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct NamedPlace {
+pub(crate) struct NamedPlace {
     pub name: String,
     pub host: String,
     pub port: u16,
@@ -59,7 +59,7 @@ pub struct NamedPlace {
 
 /// The address of a monitoring service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Place {
+pub(crate) struct Place {
     pub host: String,
     pub port: u16,
 }

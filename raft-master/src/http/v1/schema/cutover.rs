@@ -9,7 +9,7 @@ use super::ErrorWithMessage;
 /// or lose the way back.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct SwitchRequest {
+pub(crate) struct SwitchRequest {
     /// Replicate from the new side to the old side afterwards. A switch back always does.
     pub reverse: Option<bool>,
     /// The accounts that are never locked, as `user` or `user@host`.
@@ -30,7 +30,7 @@ pub struct SwitchRequest {
 /// configured only on the workers.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum StopWrites {
+pub(crate) enum StopWrites {
     Accounts,
     Databases,
     Hook,
@@ -40,7 +40,7 @@ pub enum StopWrites {
 /// A request to end a cutover.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct FinishCutoverRequest {
+pub(crate) struct FinishCutoverRequest {
     /// End the cutover without connecting to any database.
     pub force: Option<bool>,
     /// `foreign-writes` ends the cutover although the idle side has received writes.
@@ -49,7 +49,7 @@ pub struct FinishCutoverRequest {
 
 /// An operation that continues in the background.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct AcceptedCutover {
+pub(crate) struct AcceptedCutover {
     /// The id of the switch.
     pub id: u64,
     /// Whether the same operation had already been requested.
@@ -58,7 +58,7 @@ pub struct AcceptedCutover {
 
 /// The checklist of a switch, and what the switch would change.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct CutoverPlan {
+pub(crate) struct CutoverPlan {
     /// Whether the checklist has no blocker.
     pub ready: bool,
     pub checks: Vec<CutoverCheck>,
@@ -68,7 +68,7 @@ pub struct CutoverPlan {
 
 /// One line of the checklist. Several lines can have the same name.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct CutoverCheck {
+pub(crate) struct CutoverCheck {
     pub name: String,
     pub state: CutoverCheckState,
     pub message: String,
@@ -80,7 +80,7 @@ pub struct CutoverCheck {
 /// The result of a check. Only a blocker prevents the switch.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum CutoverCheckState {
+pub(crate) enum CutoverCheckState {
     Passed,
     Warning,
     Blocker,
@@ -88,7 +88,7 @@ pub enum CutoverCheckState {
 
 /// A database server, and what the switch changes there.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct CutoverServer {
+pub(crate) struct CutoverServer {
     /// Empty for the task's target.
     pub source_name: String,
     pub address: String,
@@ -104,7 +104,7 @@ pub struct CutoverServer {
 
 /// A position in a server's binlog.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct CutoverPosition {
+pub(crate) struct CutoverPosition {
     pub file: String,
     pub pos: u64,
     pub gtid: String,
@@ -113,7 +113,7 @@ pub struct CutoverPosition {
 /// The side of a task on which the application's writes belong.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum CutoverSide {
+pub(crate) enum CutoverSide {
     Source,
     Target,
     /// The masters were restored, and the marks on the servers do not show the side.
@@ -122,7 +122,7 @@ pub enum CutoverSide {
 
 /// The running or the last switch of a task.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Cutover {
+pub(crate) struct Cutover {
     /// The id of the switch, or 0 if the task has had none.
     pub id: u64,
     /// `none`, `preparing`, `closing`, `draining`, `sealing`, `opening`, `reversing`, `switched`, `undoing`,
@@ -157,7 +157,7 @@ pub struct Cutover {
 
 /// An entry of the timeline.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct CutoverEvent {
+pub(crate) struct CutoverEvent {
     /// Unix time in milliseconds.
     pub at_ms: u64,
     /// The stage after the event.
@@ -167,7 +167,7 @@ pub struct CutoverEvent {
 
 /// A write on the idle side that did not come from replication.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ForeignWrite {
+pub(crate) struct ForeignWrite {
     /// Unix time in milliseconds.
     pub found_at_ms: u64,
     pub address: String,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A request to compare tables.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-pub struct StartDiffRequest {
+pub(crate) struct StartDiffRequest {
     /// The sources that take part. If omitted, all sources do.
     pub source_name_list: Option<Vec<String>>,
     /// Source or target names as `database.table` or `database.*`. If omitted, all tables are selected.
@@ -15,7 +15,7 @@ pub struct StartDiffRequest {
 
 /// A request to compare tables and repair their rows.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-pub struct RepairRequest {
+pub(crate) struct RepairRequest {
     /// The sources that take part. If omitted, all sources do.
     pub source_name_list: Option<Vec<String>>,
     /// Source or target names as `database.table` or `database.*`. If omitted, all tables are selected.
@@ -24,7 +24,7 @@ pub struct RepairRequest {
 
 /// A diff that runs in the background.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct StartedDiff {
+pub(crate) struct StartedDiff {
     pub id: u64,
     /// Whether the same diff was already running.
     pub attached: bool,
@@ -33,7 +33,7 @@ pub struct StartedDiff {
 /// The action that a diff takes on differences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum DiffMode {
+pub(crate) enum DiffMode {
     Compare,
     Repair,
     FixSql,
@@ -42,7 +42,7 @@ pub enum DiffMode {
 /// The stage of a diff. It is `finished` only if all its sources have finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum DiffStage {
+pub(crate) enum DiffStage {
     None,
     Running,
     Finished,
@@ -53,7 +53,7 @@ pub enum DiffStage {
 /// The result for a table or for a whole diff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum DiffState {
+pub(crate) enum DiffState {
     Pending,
     Running,
     Equal,
@@ -63,7 +63,7 @@ pub enum DiffState {
 
 /// The running or the last diff of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Diff {
+pub(crate) struct Diff {
     /// The id of the diff, or 0 if the task has none.
     pub id: u64,
     pub mode: DiffMode,
@@ -82,7 +82,7 @@ pub struct Diff {
 
 /// The result for the views, stored programs and accounts that the task's `objects` selects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DiffObjects {
+pub(crate) struct DiffObjects {
     pub total: u64,
     /// The objects that are missing, extra or different.
     pub different: u64,
@@ -93,7 +93,7 @@ pub struct DiffObjects {
 
 /// An object that is not known to be equal on a source and the target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DiffObject {
+pub(crate) struct DiffObject {
     pub source_name: String,
     /// For example `view`, `procedure`, `trigger` or `account`.
     pub kind: String,
@@ -106,7 +106,7 @@ pub struct DiffObject {
 /// How an object differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum DiffObjectState {
+pub(crate) enum DiffObjectState {
     Different,
     Missing,
     Extra,
@@ -115,7 +115,7 @@ pub enum DiffObjectState {
 
 /// The totals of a diff on one source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DiffStatus {
+pub(crate) struct DiffStatus {
     pub id: u64,
     pub source_name: String,
     /// `running`, `finished`, `stopped` or `failed`.
@@ -136,7 +136,7 @@ pub struct DiffStatus {
 
 /// The progress or the result for one target table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DiffTable {
+pub(crate) struct DiffTable {
     /// The name on the target.
     pub table: String,
     pub source_tables: Vec<String>,
@@ -166,7 +166,7 @@ pub struct DiffTable {
 /// How a row differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum DiffRowKind {
+pub(crate) enum DiffRowKind {
     Different,
     Missing,
     Extra,
@@ -174,7 +174,7 @@ pub enum DiffRowKind {
 
 /// A differing row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DiffRow {
+pub(crate) struct DiffRow {
     pub kind: DiffRowKind,
     /// The number of identical rows, which exceeds 1 only in a table without a key.
     pub count: u64,
@@ -183,7 +183,7 @@ pub struct DiffRow {
 
 /// A column of a differing row. A value is absent if its server does not have the row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DiffColumn {
+pub(crate) struct DiffColumn {
     pub name: String,
     pub key: bool,
     pub differs: bool,
@@ -195,7 +195,7 @@ pub struct DiffColumn {
 
 /// A value, or the part of a long value around the first difference.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DiffValue {
+pub(crate) struct DiffValue {
     pub null: bool,
     pub text: String,
     /// Whether the value is binary and `text` is hexadecimal.
@@ -208,7 +208,7 @@ pub struct DiffValue {
 
 /// One page of a source's script. A page may end within a statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DiffSql {
+pub(crate) struct DiffSql {
     pub sql: String,
     /// The number of the next page, or 0 after the last page.
     pub next_page: u64,
@@ -216,7 +216,7 @@ pub struct DiffSql {
 
 /// How many of a subtask's tables a diff has verified. Each table counts once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Verification {
+pub(crate) struct Verification {
     pub verified: u64,
     pub never_verified: u64,
     /// The tables that an event, such as a skipped transaction, may have made differ.
@@ -243,7 +243,7 @@ pub struct Verification {
 
 /// The comparison that a replicating task repeats by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BackgroundVerification {
+pub(crate) struct BackgroundVerification {
     /// `comparing`, `resting`, `waiting` or `off`.
     pub state: String,
     /// Why it is waiting or off.
@@ -256,7 +256,7 @@ pub struct BackgroundVerification {
 
 /// A target table that needs a diff or a repair.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct UnverifiedTable {
+pub(crate) struct UnverifiedTable {
     pub table: String,
     /// `different`, `outdated`, `never-verified` or `not-compared`.
     pub state: String,

@@ -8,23 +8,23 @@ mod status;
 mod task;
 mod template;
 
-pub use cluster::*;
-pub use cutover::*;
-pub use diff::*;
-pub use source::*;
-pub use status::*;
-pub use task::*;
-pub use template::*;
+pub(super) use cluster::*;
+pub(super) use cutover::*;
+pub(super) use diff::*;
+pub(super) use source::*;
+pub(super) use status::*;
+pub(super) use task::*;
+pub(super) use template::*;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Replaces a secret in responses. In a request, it stands for the stored secret.
-pub const MASKED_SECRET: &str = "******";
+pub(super) const MASKED_SECRET: &str = "******";
 
 /// An error response.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ErrorWithMessage {
+pub(super) struct ErrorWithMessage {
     /// The error message, including the workaround.
     pub error_msg: String,
     /// DM's error code, or 0 if the error has none.
@@ -34,7 +34,7 @@ pub struct ErrorWithMessage {
 /// A list with its length.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ListOf{T}")]
-pub struct List<T> {
+pub(super) struct List<T> {
     /// Length of `data`.
     pub total: usize,
     /// All items. There is no pagination.
@@ -51,7 +51,7 @@ impl<T> From<Vec<T>> for List<T> {
 /// none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Security {
+pub(super) struct Security {
     /// The CA certificate that verifies the server.
     pub ssl_ca_content: String,
     /// The client certificate.

@@ -6,7 +6,7 @@ use super::Security;
 
 /// A database server to migrate from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Source {
+pub(crate) struct Source {
     /// The unique name of the source in the cluster.
     #[schemars(length(min = 1, max = 32))]
     pub source_name: String,
@@ -49,7 +49,7 @@ pub struct Source {
 /// The server type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Flavor {
+pub(crate) enum Flavor {
     Mysql,
     Mariadb,
     #[serde(rename = "")]
@@ -59,7 +59,7 @@ pub enum Flavor {
 /// The retention of relay log files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Purge {
+pub(crate) struct Purge {
     /// Seconds between two checks.
     pub interval: Option<i64>,
     /// The number of hours for which a file is kept. 0 means no limit.
@@ -71,7 +71,7 @@ pub struct Purge {
 /// The start position and directory of the relay log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct RelayConfig {
+pub(crate) struct RelayConfig {
     /// The value of `enable-relay` in the source configuration.
     pub enable_relay: Option<bool>,
     /// First binlog file.
@@ -84,7 +84,7 @@ pub struct RelayConfig {
 
 /// Status of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SourceStatus {
+pub(crate) struct SourceStatus {
     /// The source.
     pub source_name: String,
     /// The worker that serves the source, or empty if there is none.
@@ -99,7 +99,7 @@ pub struct SourceStatus {
 
 /// Status of a relay log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct RelayStatus {
+pub(crate) struct RelayStatus {
     pub master_binlog: String,
     pub master_binlog_gtid: String,
     pub relay_dir: String,
@@ -110,7 +110,7 @@ pub struct RelayStatus {
 
 /// A source to create.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-pub struct CreateSourceRequest {
+pub(crate) struct CreateSourceRequest {
     pub source: Source,
     /// The worker that checks the source. If omitted, any worker does.
     #[serde(default)]
@@ -119,20 +119,20 @@ pub struct CreateSourceRequest {
 
 /// The new configuration of a source.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-pub struct UpdateSourceRequest {
+pub(crate) struct UpdateSourceRequest {
     pub source: Source,
 }
 
 /// Names a worker.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-pub struct WorkerNameRequest {
+pub(crate) struct WorkerNameRequest {
     pub worker_name: String,
 }
 
 /// A request to enable the relay log.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct EnableRelayRequest {
+pub(crate) struct EnableRelayRequest {
     pub worker_name_list: Option<Vec<String>>,
     pub relay_binlog_name: Option<String>,
     pub relay_binlog_gtid: Option<String>,
@@ -142,13 +142,13 @@ pub struct EnableRelayRequest {
 /// A request to disable the relay log.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct DisableRelayRequest {
+pub(crate) struct DisableRelayRequest {
     pub worker_name_list: Option<Vec<String>>,
 }
 
 /// A request to delete the relay log files before the named file.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-pub struct PurgeRelayRequest {
+pub(crate) struct PurgeRelayRequest {
     pub relay_binlog_name: String,
     #[serde(default)]
     pub relay_dir: Option<String>,

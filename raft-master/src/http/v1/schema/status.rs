@@ -6,7 +6,7 @@ use super::{DiffStatus, Verification};
 
 /// Stage of a subtask.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum TaskStage {
+pub(crate) enum TaskStage {
     /// Not started.
     #[default]
     Stopped,
@@ -23,7 +23,7 @@ pub enum TaskStage {
 
 /// Status of a task on one source.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct SubTaskStatus {
+pub(crate) struct SubTaskStatus {
     /// The task.
     pub name: String,
     /// The source.
@@ -53,7 +53,7 @@ pub struct SubTaskStatus {
 
 /// Status of a full load.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct LoadStatus {
+pub(crate) struct LoadStatus {
     pub finished_bytes: i64,
     pub total_bytes: i64,
     /// In percent.
@@ -66,7 +66,7 @@ pub struct LoadStatus {
 
 /// Status of the replication.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct SyncStatus {
+pub(crate) struct SyncStatus {
     pub total_events: i64,
     pub total_tps: i64,
     pub recent_tps: i64,
@@ -87,7 +87,7 @@ pub struct SyncStatus {
 
 /// Shards that wait for each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ShardingGroup {
+pub(crate) struct ShardingGroup {
     pub target: String,
     pub ddl_list: Vec<String>,
     pub first_location: String,
@@ -97,7 +97,7 @@ pub struct ShardingGroup {
 
 /// Status of a dump.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct DumpStatus {
+pub(crate) struct DumpStatus {
     pub total_tables: i64,
     pub completed_tables: f64,
     pub finished_bytes: f64,

@@ -8,7 +8,7 @@ use super::{Security, SubTaskStatus};
 
 /// A migration task: the sources, the tables to migrate and the target.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Task {
+pub(crate) struct Task {
     /// Unique in the cluster.
     #[schemars(regex(pattern = r"^[^\x00-\x1f\x7f-\x9f]{1,53}$"))]
     pub name: String,
@@ -56,7 +56,7 @@ pub struct Task {
 /// Units that a task runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum TaskMode {
+pub(crate) enum TaskMode {
     Full,
     Incremental,
     #[default]
@@ -70,7 +70,7 @@ pub enum TaskMode {
 /// How shards of one table are merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum ShardMode {
+pub(crate) enum ShardMode {
     Pessimistic,
     Optimistic,
     /// The same as omitting the field.
@@ -80,7 +80,7 @@ pub enum ShardMode {
 /// What happens to a row whose key the target already has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum OnDuplicate {
+pub(crate) enum OnDuplicate {
     #[default]
     Replace,
     Error,
@@ -89,7 +89,7 @@ pub enum OnDuplicate {
 
 /// The target database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct TaskTargetDataBase {
+pub(crate) struct TaskTargetDataBase {
     /// The host name or IP address.
     #[schemars(length(min = 1))]
     pub host: String,
@@ -108,14 +108,14 @@ pub struct TaskTargetDataBase {
 /// The session variables for connections to the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct TaskTargetSession {
+pub(crate) struct TaskTargetSession {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub foreign_key_checks: Option<Switch>,
 }
 
 /// Off or on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum Switch {
+pub(crate) enum Switch {
     #[serde(rename = "0")]
     Off,
     #[serde(rename = "1")]
@@ -125,7 +125,7 @@ pub enum Switch {
 /// Events that are skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct TaskBinLogFilterRule {
+pub(crate) struct TaskBinLogFilterRule {
     /// Types such as `truncate table`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ignore_event: Option<Vec<String>>,
@@ -136,7 +136,7 @@ pub struct TaskBinLogFilterRule {
 
 /// Selects source tables and routes them to the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct TaskTableMigrateRule {
+pub(crate) struct TaskTableMigrateRule {
     pub source: RuleSource,
     /// If omitted, the tables keep their names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -148,7 +148,7 @@ pub struct TaskTableMigrateRule {
 
 /// Patterns: `*` at the end, `?`, `[a-z]`, or a regular expression after `~`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct RuleSource {
+pub(crate) struct RuleSource {
     /// One of `source_conf`.
     pub source_name: String,
     #[schemars(length(min = 1))]
@@ -160,7 +160,7 @@ pub struct RuleSource {
 /// The names on the target. An omitted name stays the same as on the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct RuleTarget {
+pub(crate) struct RuleTarget {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -169,7 +169,7 @@ pub struct RuleTarget {
 
 /// The sources, and how they are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct TaskSourceConfig {
+pub(crate) struct TaskSourceConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_migrate_conf: Option<TaskFullMigrateConf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -182,7 +182,7 @@ pub struct TaskSourceConfig {
 /// other than `logical` is rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct TaskFullMigrateConf {
+pub(crate) struct TaskFullMigrateConf {
     /// The number of connections that read from the source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub export_threads: Option<u32>,
@@ -221,7 +221,7 @@ pub struct TaskFullMigrateConf {
 /// How rows are imported into the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum ImportMode {
+pub(crate) enum ImportMode {
     Logical,
     /// Not supported.
     Physical,
@@ -232,7 +232,7 @@ pub enum ImportMode {
 /// Whether a step is required, optional or skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Degree {
+pub(crate) enum Degree {
     Required,
     Optional,
     Off,
@@ -241,7 +241,7 @@ pub enum Degree {
 /// How a physical import handles duplicate keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum OnDuplicatePhysical {
+pub(crate) enum OnDuplicatePhysical {
     None,
     Manual,
 }
@@ -249,7 +249,7 @@ pub enum OnDuplicatePhysical {
 /// The settings of binlog replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct TaskIncrMigrateConf {
+pub(crate) struct TaskIncrMigrateConf {
     /// The number of connections that write to the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repl_threads: Option<u32>,
@@ -262,7 +262,7 @@ pub struct TaskIncrMigrateConf {
 
 /// A source of a task, with the start position for an incremental task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct TaskSourceConf {
+pub(crate) struct TaskSourceConf {
     #[schemars(length(min = 1, max = 32))]
     pub source_name: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -275,13 +275,13 @@ pub struct TaskSourceConf {
 
 /// The configuration of a task to create or update.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-pub struct TaskRequest {
+pub(crate) struct TaskRequest {
     pub task: Task,
 }
 
 /// A task and the result of its pre-check.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct OperateTaskResponse {
+pub(crate) struct OperateTaskResponse {
     pub task: Task,
     pub check_result: String,
 }
@@ -289,7 +289,7 @@ pub struct OperateTaskResponse {
 /// The options for starting a task.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct StartTaskRequest {
+pub(crate) struct StartTaskRequest {
     /// Deletes the task's checkpoint on the target first, so that the task starts from scratch.
     pub remove_meta: Option<bool>,
     /// The sources to start. The default is all sources of the task.
@@ -303,7 +303,7 @@ pub struct StartTaskRequest {
 /// The options for pausing a task.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct StopTaskRequest {
+pub(crate) struct StopTaskRequest {
     /// Ignored. Pending writes are completed, or abandoned after 10 s.
     pub timeout_duration: Option<String>,
     /// The sources to pause. The default is all sources of the task.
@@ -312,7 +312,7 @@ pub struct StopTaskRequest {
 
 /// A source table and the target table that it is routed to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct TaskMigrateTarget {
+pub(crate) struct TaskMigrateTarget {
     pub source_schema: String,
     pub source_table: String,
     pub target_schema: String,
@@ -321,7 +321,7 @@ pub struct TaskMigrateTarget {
 
 /// The definition of a table as the task tracks it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct TaskTableStructure {
+pub(crate) struct TaskTableStructure {
     pub schema_name: String,
     pub table_name: String,
     /// The CREATE TABLE statement, followed by the statements that have altered the table.
@@ -331,7 +331,7 @@ pub struct TaskTableStructure {
 /// A table definition for the task to use.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct OperateTaskTableStructureRequest {
+pub(crate) struct OperateTaskTableStructureRequest {
     /// Where the definition comes from. The default is `sql`.
     pub schema_source: Option<SchemaSource>,
     /// The CREATE TABLE statement, if `schema_source` is `sql`.
@@ -345,7 +345,7 @@ pub struct OperateTaskTableStructureRequest {
 /// Where a table definition comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum SchemaSource {
+pub(crate) enum SchemaSource {
     #[default]
     Sql,
     Upstream,

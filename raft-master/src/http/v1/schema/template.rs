@@ -7,7 +7,7 @@ use super::Task;
 /// A task as JSON or as a file. If both are present, the file is used.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[schemars(extend("anyOf" = [{ "required": ["task"] }, { "required": ["task_config_file"] }]))]
-pub struct ConverterTaskRequest {
+pub(crate) struct ConverterTaskRequest {
     #[serde(default)]
     pub task: Option<Task>,
     /// A task file in the format of `dmctl start-task`.
@@ -17,7 +17,7 @@ pub struct ConverterTaskRequest {
 
 /// Both forms of one task.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ConverterTaskResponse {
+pub(crate) struct ConverterTaskResponse {
     pub task: Task,
     pub task_config_file: String,
 }
@@ -25,21 +25,21 @@ pub struct ConverterTaskResponse {
 /// A request to create a template from each task.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct TaskTemplateRequest {
+pub(crate) struct TaskTemplateRequest {
     /// Whether existing templates are replaced.
     pub overwrite: bool,
 }
 
 /// The result of creating templates from tasks.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct TaskTemplateResponse {
+pub(crate) struct TaskTemplateResponse {
     pub success_task_list: Vec<String>,
     pub failed_task_list: Vec<FailedTask>,
 }
 
 /// A task for which no template could be created.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct FailedTask {
+pub(crate) struct FailedTask {
     pub task_name: String,
     pub error_msg: String,
 }

@@ -7,7 +7,7 @@ use crate::http::v1::schema::{
 };
 
 /// Converts the options of a switch.
-pub fn cutover_options(request: &SwitchRequest, back: bool) -> pb::CutoverOptions {
+pub(crate) fn cutover_options(request: &SwitchRequest, back: bool) -> pb::CutoverOptions {
     let stop_writes = match request.stop_writes {
         None | Some(StopWrites::Accounts) => pb::StopWrites::Accounts,
         Some(StopWrites::Databases) => pb::StopWrites::Databases,
@@ -26,7 +26,7 @@ pub fn cutover_options(request: &SwitchRequest, back: bool) -> pb::CutoverOption
 }
 
 /// Converts the response to a check.
-pub fn cutover_plan_json(plan: pb::OperateCutoverResponse) -> CutoverPlan {
+pub(crate) fn cutover_plan_json(plan: pb::OperateCutoverResponse) -> CutoverPlan {
     CutoverPlan {
         ready: !plan.checks.iter().any(pb::CutoverCheck::is_blocker),
         checks: plan.checks.into_iter().map(check_json).collect(),
@@ -36,7 +36,7 @@ pub fn cutover_plan_json(plan: pb::OperateCutoverResponse) -> CutoverPlan {
 }
 
 /// Converts the running or the last switch.
-pub fn cutover_json(response: pb::GetCutoverResponse) -> Cutover {
+pub(crate) fn cutover_json(response: pb::GetCutoverResponse) -> Cutover {
     let cutover = response.cutover.unwrap_or_default();
     let in_charge = match cutover.side_in_charge(response.marks.as_ref()) {
         pb::MarkedSide::MarkedSource => CutoverSide::Source,

@@ -8,7 +8,7 @@ use crate::http::v1::schema::{
 
 /// Converts a diff with its overall `state`. Unless `with_tables` is set, the tables are absent, because an empty list
 /// would suggest that no table differs.
-pub fn diff_json(diff: pb::GetDiffResponse, state: pb::DiffTableState, with_tables: bool) -> Diff {
+pub(crate) fn diff_json(diff: pb::GetDiffResponse, state: pb::DiffTableState, with_tables: bool) -> Diff {
     Diff {
         id: diff.id,
         mode: match diff.mode() {
@@ -50,7 +50,7 @@ fn progress_json(progress: pb::DiffProgress) -> DiffStatus {
 }
 
 /// Converts the totals of a diff on `source`.
-pub fn diff_status(source: &str, diff: pb::DiffSummary) -> DiffStatus {
+pub(super) fn diff_status(source: &str, diff: pb::DiffSummary) -> DiffStatus {
     DiffStatus {
         id: diff.id,
         source_name: source.to_owned(),
@@ -134,7 +134,7 @@ fn value_json(value: pb::DiffValue) -> DiffValue {
 }
 
 /// Converts the verification status of a subtask.
-pub fn verification_json(verification: pb::Verification) -> Verification {
+pub(super) fn verification_json(verification: pb::Verification) -> Verification {
     let table = |pb::UnverifiedTable { table, state, reason }| UnverifiedTable { table, state, reason };
     Verification {
         verified: verification.verified,

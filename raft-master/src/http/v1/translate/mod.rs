@@ -11,14 +11,14 @@ mod task_patch;
 mod tests;
 mod unsupported;
 
-pub use cutover::{cutover_json, cutover_options, cutover_plan_json};
-pub use diff::diff_json;
-pub use source::{source_file, source_json};
-pub use status::{source_status, subtask_statuses};
-pub use task_file::task_file;
-pub use task_json::task_json;
-pub use task_patch::patch_task_file;
-pub use unsupported::unsupported_settings;
+pub(super) use cutover::{cutover_json, cutover_options, cutover_plan_json};
+pub(super) use diff::diff_json;
+pub(super) use source::{source_file, source_json};
+pub(super) use status::{source_status, subtask_statuses};
+pub(super) use task_file::task_file;
+pub(super) use task_json::task_json;
+pub(super) use task_patch::patch_task_file;
+pub(super) use unsupported::unsupported_settings;
 
 use dm_proto::error::{Code, Error};
 use serde::Serialize;
@@ -27,7 +27,7 @@ use serde_json::{Map, Value, json};
 use super::schema::Security;
 
 /// Serialises a value as YAML.
-pub fn to_yaml(value: &impl Serialize) -> Result<String, Error> {
+pub(super) fn to_yaml(value: &impl Serialize) -> Result<String, Error> {
     // The cause is omitted because it could quote a secret.
     serde_saphyr::to_string(value).map_err(|_| {
         Code::ConfigYaml

@@ -46,7 +46,7 @@ fn parse_error<E>(_: E) -> Error {
 }
 
 /// Converts a source file to JSON without its secrets.
-pub fn source_json(file: &str) -> Result<Source, Error> {
+pub(crate) fn source_json(file: &str) -> Result<Source, Error> {
     let file: SourceFile =
         serde_saphyr::from_str_with_options(file, dm_proto::config::yaml_options()).map_err(parse_error)?;
 
@@ -85,7 +85,7 @@ pub fn source_json(file: &str) -> Result<Source, Error> {
 
 /// Converts a JSON source to a configuration file. If there is a `stored` file, only the changed settings are
 /// replaced in it.
-pub fn source_file(source: &Source, stored: Option<&str>) -> Result<String, Error> {
+pub(crate) fn source_file(source: &Source, stored: Option<&str>) -> Result<String, Error> {
     let desired = source_tree(source);
     let Some(stored) = stored else { return to_yaml(&desired) };
 

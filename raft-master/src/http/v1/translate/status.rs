@@ -10,7 +10,7 @@ use crate::http::v1::schema::{
 };
 
 /// Returns the status of each subtask in the `query-status` entry of one source.
-pub fn subtask_statuses(row: &QueryStatusResponse) -> Vec<SubTaskStatus> {
+pub(crate) fn subtask_statuses(row: &QueryStatusResponse) -> Vec<SubTaskStatus> {
     let (source, worker) = source_and_worker(row);
     let statuses = row.sub_task_status.iter().map(|status| SubTaskStatus {
         error_msg: format_errors(status.result.as_ref()).or_else(|| no_worker_error(row, status, &source)),
@@ -32,7 +32,7 @@ fn no_worker_error(row: &QueryStatusResponse, status: &pb::SubTaskStatus, source
 }
 
 /// Extracts the status of the source from its `query-status` entry.
-pub fn source_status(row: &QueryStatusResponse) -> SourceStatus {
+pub(crate) fn source_status(row: &QueryStatusResponse) -> SourceStatus {
     let (source_name, worker_name) = source_and_worker(row);
     let result = row.source_status.as_ref().and_then(|s| s.result.as_ref());
     let rejection = if row.result { None } else { Some(row.msg.clone()) };

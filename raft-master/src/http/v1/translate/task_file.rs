@@ -44,7 +44,7 @@ pub(super) const UNIT_KEYS: [UnitKeys; 3] = [
 ];
 
 /// Converts a JSON task to a task file. The caller validates the result like any other file.
-pub fn task_file(task: &Task) -> Result<String, Error> {
+pub(crate) fn task_file(task: &Task) -> Result<String, Error> {
     to_yaml(&task_tree(task)?)
 }
 

@@ -11,7 +11,7 @@ use crate::http::v1::schema::{
 };
 
 /// Converts a task to JSON. The unit settings are taken from its first source.
-pub fn task_json(config: &TaskConfig) -> Task {
+pub(crate) fn task_json(config: &TaskConfig) -> Task {
     let Some(first) = config.subtasks.first() else { return Task::default() };
     let mut filters = BTreeMap::new();
     let rules = config.subtasks.iter().flat_map(|s| migrate_rules(s, &mut filters)).collect();

@@ -33,7 +33,7 @@ const REFERENCES: [(&str, &str); 8] = [
 
 /// Returns the `stored` task file with the changes in `task` applied. Fails if a change would lose settings
 /// that JSON cannot express.
-pub fn patch_task_file(task: &Task, stored: &str) -> Result<String, Error> {
+pub(crate) fn patch_task_file(task: &Task, stored: &str) -> Result<String, Error> {
     let config = TaskConfig::parse(&without_secrets(stored)?)?;
     let current = task_json(&config);
     let mut desired = Task { status_list: None, ..task.clone() };

@@ -12,7 +12,7 @@ use dm_proto::{
 use super::{task_file::task_file, task_json::task_json};
 
 /// Returns the names of the settings that would be lost by converting the task to JSON.
-pub fn unsupported_settings(config: &TaskConfig) -> Result<Vec<&'static str>, Error> {
+pub(crate) fn unsupported_settings(config: &TaskConfig) -> Result<Vec<&'static str>, Error> {
     let back = TaskConfig::parse(&without_secrets(&task_file(&task_json(config))?)?)?;
     let mut names = Vec::new();
     for (subtask, back) in config.subtasks.iter().zip(&back.subtasks) {
@@ -32,7 +32,7 @@ fn flagged_names<const N: usize>(found: [(&'static str, bool); N]) -> impl Itera
 
 /// Returns the list, route and filter settings of a source that JSON cannot express. Does not cover
 /// `expression-filter`.
-pub fn unsupported_rules(subtask: &SubtaskConfig) -> Vec<&'static str> {
+pub(super) fn unsupported_rules(subtask: &SubtaskConfig) -> Vec<&'static str> {
     let BlockAllowConfig { name: _, do_dbs, ignore_dbs, do_tables, ignore_tables } = &subtask.block_allow;
     let has_listed_schemas = do_tables.iter().all(|t| do_dbs.is_empty() || do_dbs.contains(&t.schema));
 

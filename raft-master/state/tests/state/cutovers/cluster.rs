@@ -6,16 +6,16 @@ use dm_proto::{
 };
 use dm_state::{CUTOVERS_SINCE, Cutover, State, apply, command, cutover_commands, decode, encode};
 
-pub const SOURCES: [&str; 2] = ["a", "b"];
-pub const REVERSE_TASKS: [&str; 2] = ["t_reverse", "t_reverse_2"];
+pub(super) const SOURCES: [&str; 2] = ["a", "b"];
+pub(super) const REVERSE_TASKS: [&str; 2] = ["t_reverse", "t_reverse_2"];
 
 #[derive(Default)]
-pub struct Cluster {
+pub(super) struct Cluster {
     pub state: State,
     pub log: Vec<Command>,
 }
 
-pub fn start_task(task: &str, sources: &[&str], remove_meta: bool) -> Body {
+pub(super) fn start_task(task: &str, sources: &[&str], remove_meta: bool) -> Body {
     let (task, config, sources) =
         (task.into(), "secret".into(), sources.iter().map(|id| (*id).into()).collect());
     Body::StartTask(raft::StartTask {
@@ -28,11 +28,11 @@ pub fn start_task(task: &str, sources: &[&str], remove_meta: bool) -> Body {
     })
 }
 
-pub fn stop_task(task: &str) -> Body {
+pub(super) fn stop_task(task: &str) -> Body {
     Body::RemoveSubtasks(raft::RemoveSubtasks { task: task.into(), ..Default::default() })
 }
 
-pub fn set_stage(task: &str, stage: Stage) -> Body {
+pub(super) fn set_stage(task: &str, stage: Stage) -> Body {
     Body::SetStage(raft::SetStage {
         task: task.into(),
         sources: Vec::new(),
@@ -41,22 +41,22 @@ pub fn set_stage(task: &str, stage: Stage) -> Body {
     })
 }
 
-pub fn start_switch(back: bool, reverse: bool) -> Body {
+pub(super) fn start_switch(back: bool, reverse: bool) -> Body {
     let options = Some(CutoverOptions { back, reverse, ..Default::default() });
     Body::StartSwitch(raft::StartSwitch { task: "t".into(), options, plan_digest: "digest".into() })
 }
 
-pub fn finish(force: bool) -> Body {
+pub(super) fn finish(force: bool) -> Body {
     Body::FinishCutover(raft::FinishCutover { task: "t".into(), force })
 }
 
 /// Returns a position that identifies a server, by its source ID, and a switch.
-pub fn position(source: &str, switch_id: u64) -> CutoverPosition {
+pub(super) fn position(source: &str, switch_id: u64) -> CutoverPosition {
     CutoverPosition { file: format!("{source}.1"), pos: switch_id, gtid: "g".into(), server: "s".into() }
 }
 
 impl Cluster {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut cluster = Self::default();
         let init = raft::InitCluster { cluster_id: "c".into(), cluster_version: CUTOVERS_SINCE };
         let worker = raft::RegisterWorker { name: "w".into(), address: "w:1".into(), incarnation: 1 };
@@ -74,7 +74,7 @@ impl Cluster {
 
     /// Applies a command, and returns whether it changed the state or the code of its rejection. Also checks that a
     /// rejection changes nothing, that a repetition changes nothing, and that a snapshot restores the state.
-    pub fn run(&mut self, body: Body) -> Result<bool, i32> {
+    pub(super) fn run(&mut self, body: Body) -> Result<bool, i32> {
         let counts_resumes = matches!(body, Body::SetStage(_));
         let (before, command) = (self.state.clone(), command(self.now_ms(), body));
         let outcome = apply(&mut self.state, &command).unwrap();
@@ -92,26 +92,26 @@ impl Cluster {
         }
     }
 
-    pub fn now_ms(&self) -> u64 {
+    pub(super) fn now_ms(&self) -> u64 {
         self.log.len() as u64
     }
 
-    pub fn cutover(&self) -> Cutover {
+    pub(super) fn cutover(&self) -> Cutover {
         self.state.cutovers.get("t").cloned().unwrap_or_default()
     }
 
-    pub fn stage(&self) -> CutoverStage {
+    pub(super) fn stage(&self) -> CutoverStage {
         self.cutover().stage()
     }
 
-    pub fn is_running(&self, task: &str) -> bool {
+    pub(super) fn is_running(&self, task: &str) -> bool {
         self.state
             .tasks
             .get(task)
             .is_some_and(|task| task.subtasks.values().any(|s| s.desired == Stage::Running))
     }
 
-    pub fn undo(&mut self) -> Result<bool, i32> {
+    pub(super) fn undo(&mut self) -> Result<bool, i32> {
         self.run(Body::UndoSwitch(raft::UndoSwitch {
             task: "t".into(),
             id: self.cutover().status.id,
@@ -120,7 +120,7 @@ impl Cluster {
     }
 
     /// Gives a source a new epoch, as a failover does.
-    pub fn rebind(&mut self, id: &str) {
+    pub(super) fn rebind(&mut self, id: &str) {
         let expected_epoch = self.state.binding(id).map_or(0, |binding| binding.epoch);
         let bind = raft::Bind {
             source_id: id.into(),
@@ -132,14 +132,14 @@ impl Cluster {
         self.run(Body::Bind(bind)).unwrap();
     }
 
-    pub fn bind_sources(&mut self) {
+    pub(super) fn bind_sources(&mut self) {
         while let Some(id) = self.state.sources.keys().find(|id| self.state.binding(id).is_none()).cloned() {
             self.rebind(&id);
         }
     }
 
     /// Returns a step to the stage `to`, with the values that a coordinator would set.
-    pub fn step(&self, to: CutoverStage) -> CutoverStep {
+    pub(super) fn step(&self, to: CutoverStage) -> CutoverStep {
         let Cutover { status, record, .. } = self.cutover();
         let (id, previous) = (self.now_ms(), record.last_step);
         let mut step = CutoverStep { id, previous, from: status.stage, to: to.into(), ..Default::default() };
@@ -167,7 +167,7 @@ impl Cluster {
     }
 
     /// Returns the reports of a worker that has fulfilled all drain requests and requests `step`.
-    pub fn reports(&self, step: Option<CutoverStep>) -> Vec<SourceReport> {
+    pub(super) fn reports(&self, step: Option<CutoverStep>) -> Vec<SourceReport> {
         let cutover = self.cutover();
         let cutovers = vec![CutoverReport { task: "t".into(), id: cutover.status.id, step, error: None }];
         let report = |id: &String| {
@@ -190,7 +190,7 @@ impl Cluster {
     }
 
     /// Applies the command that the leader derives from `reports`, and returns whether there was one.
-    pub fn lead(&mut self, reports: &[SourceReport]) -> bool {
+    pub(super) fn lead(&mut self, reports: &[SourceReport]) -> bool {
         let Some(body) = cutover_commands(&self.state, reports, self.now_ms()).pop() else { return false };
         assert_eq!(self.run(body), Ok(true));
         self.bind_sources();
@@ -198,7 +198,7 @@ impl Cluster {
     }
 
     /// Commits the next step of a healthy coordinator, and returns whether there was one.
-    pub fn advance(&mut self) -> bool {
+    pub(super) fn advance(&mut self) -> bool {
         let Cutover { status, record, .. } = self.cutover();
         let to = match status.stage() {
             CutoverPreparing => Some(CutoverClosing),
@@ -214,14 +214,14 @@ impl Cluster {
         self.lead(&self.reports(to.map(|to| self.step(to))))
     }
 
-    pub fn advance_to(&mut self, stage: CutoverStage) {
+    pub(super) fn advance_to(&mut self, stage: CutoverStage) {
         while self.stage() != stage {
             assert!(self.advance(), "the cutover is blocked at {:?}", self.stage());
         }
     }
 
     /// Starts a switch with a way back, and advances it to `stage`.
-    pub fn switch(&mut self, back: bool, stage: CutoverStage) {
+    pub(super) fn switch(&mut self, back: bool, stage: CutoverStage) {
         self.run(start_switch(back, true)).unwrap();
         self.advance_to(stage);
     }

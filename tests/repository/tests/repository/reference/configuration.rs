@@ -23,26 +23,26 @@ In the headings, `NAME` stands for a name of your choice, and `[]` for the entri
 ";
 
 /// The keys of one configuration file.
-pub struct ConfigFile {
+pub(super) struct ConfigFile {
     pub title: &'static str,
     pub sections: Vec<Section>,
 }
 
 /// The top-level keys of a file, or the keys of one nested block.
-pub struct Section {
+pub(super) struct Section {
     /// The keys that lead to the block. `NAME` stands for any name, and `-` for a list entry.
     pub path: Vec<String>,
     pub keys: Vec<Key>,
 }
 
-pub struct Key {
+pub(super) struct Key {
     pub name: String,
     /// The type as the page shows it, such as `list of strings`.
     pub type_name: String,
     pub about: HelpText,
 }
 
-pub fn config_files() -> [ConfigFile; 4] {
+pub(super) fn config_files() -> [ConfigFile; 4] {
     [
         ("The task file", TaskConfig::schema().to_value()),
         ("The source file", SourceConfig::schema().to_value()),

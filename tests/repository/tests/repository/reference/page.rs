@@ -4,7 +4,7 @@ use std::fs;
 
 /// Asserts that `page` in docs/reference equals `text`. If `RAFT_DM_WRITE_REFERENCE` is set, writes the page
 /// instead.
-pub fn assert_page_up_to_date(page: &str, text: &str) {
+pub(super) fn assert_page_up_to_date(page: &str, text: &str) {
     let file = crate::workspace().join("docs/reference").join(page);
     if std::env::var_os("RAFT_DM_WRITE_REFERENCE").is_some() {
         return fs::write(file, text).unwrap();
@@ -19,7 +19,7 @@ pub fn assert_page_up_to_date(page: &str, text: &str) {
 }
 
 /// Formats a Markdown table with the column titles `head`.
-pub fn markdown_table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub(super) fn markdown_table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let line = |cells: Vec<String>| {
         let cells: Vec<String> = cells.iter().map(|cell| cell.trim().replace('|', "\\|")).collect();
         format!("| {} |\n", cells.join(" | "))
@@ -30,23 +30,23 @@ pub fn markdown_table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>
     text
 }
 
-pub fn inline_code(text: &str) -> String {
+pub(super) fn inline_code(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!("`{text}`") }
 }
 
-pub fn capitalized(text: &str) -> String {
+pub(super) fn capitalized(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().map_or(String::new(), |first| first.to_uppercase().chain(chars).collect())
 }
 
 /// The parsed help text of a key or flag: `Meaning. Default: value.` or `Meaning. Required.`
-pub struct HelpText {
+pub(super) struct HelpText {
     pub meaning: String,
     pub default: String,
 }
 
 impl HelpText {
-    pub fn new(text: &str) -> Self {
+    pub(super) fn new(text: &str) -> Self {
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let text = text.strip_suffix('.').unwrap_or(&text);
         let (meaning, default) = match (text.rsplit_once(" Default: "), text.strip_suffix(" Required")) {

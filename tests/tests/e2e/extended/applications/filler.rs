@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 const ROWS: u32 = 3;
 
 /// Fills the empty tables of `database`, except those whose names end in one of `skipped`.
-pub async fn fill_empty_tables(server: &Database, database: &str, skipped: &[&str]) -> Result<()> {
+pub(super) async fn fill_empty_tables(server: &Database, database: &str, skipped: &[&str]) -> Result<()> {
     let mut conn = server.conn().await?;
     conn.query_drop(format!("USE {database}; SET NAMES utf8mb4, sql_mode = ''")).await?;
     let columns = "SELECT TABLE_NAME, DATA_TYPE, IS_NULLABLE = 'YES' FROM information_schema.COLUMNS \

@@ -11,9 +11,9 @@ use tokio::{net::UnixStream, process::Command};
 use super::packages::{Packages, repository_file, run};
 use super::{SOURCE, TIMEOUT};
 
-pub const HOOK: &str = "deploy/hooks/haproxy.sh";
+pub(super) const HOOK: &str = "deploy/hooks/haproxy.sh";
 
-pub struct HaProxy {
+pub(super) struct HaProxy {
     pub port: u16,
     program: Program,
     process: Option<ChildProcess>,
@@ -21,7 +21,7 @@ pub struct HaProxy {
 }
 
 impl HaProxy {
-    pub async fn start(packages: &Packages, source: &Database, target: &Database) -> Result<Self> {
+    pub(super) async fn start(packages: &Packages, source: &Database, target: &Database) -> Result<Self> {
         let (dir, port) = (Scratch::new("haproxy")?, free_port());
         let (path, source, target) = (dir.path().display(), source.port(), target.port());
         let config = format!(
@@ -49,7 +49,7 @@ impl HaProxy {
         Ok(proxy)
     }
 
-    pub async fn restart(&mut self) -> Result<()> {
+    pub(super) async fn restart(&mut self) -> Result<()> {
         drop(self.process.take());
         self.process = Some(self.program.start()?);
         wait_until(TIMEOUT, "HAProxy to listen", async || {
@@ -61,7 +61,7 @@ impl HaProxy {
     }
 
     /// Returns the environment that points the sample hook to this proxy.
-    pub fn hook_settings(&self) -> Vec<(String, String)> {
+    pub(super) fn hook_settings(&self) -> Vec<(String, String)> {
         let setting = |name: &str, file| (name.to_owned(), self.dir.path().join(file).display().to_string());
         vec![setting("HAPROXY_SOCKETS", "socket"), setting("HAPROXY_STATE_FILE", "state")]
     }
@@ -73,7 +73,7 @@ impl HaProxy {
     }
 
     /// Connects twice, because HAProxy would alternate between two enabled servers.
-    pub async fn assert_leads_to(&self, server: &Database) -> Result<()> {
+    pub(super) async fn assert_leads_to(&self, server: &Database) -> Result<()> {
         for _ in 0..2 {
             let port: Option<u16> = self.connect(server).await?.query_first("SELECT @@port").await?;
             ensure!(port == Some(server.port()), "HAProxy leads to {port:?} instead of {}", server.port());

@@ -27,7 +27,7 @@ const BATCH: usize = 30;
 const LEASE_INTERVAL: Duration = Duration::from_millis(40);
 
 /// Creates Kea's account, which then creates the schema and so is the definer of its triggers and routines.
-pub async fn install_schema(packages: &Packages, server: &Database) -> Result<()> {
+pub(super) async fn install_schema(packages: &Packages, server: &Database) -> Result<()> {
     let create_user = format!("CREATE USER kea IDENTIFIED BY '{PASSWORD}'");
     server.run(&["CREATE DATABASE kea", &create_user, "GRANT ALL ON kea.* TO kea"]).await?;
     let script = std::fs::File::open(packages.root.join("usr/share/kea/scripts/mysql/dhcpdb_create.mysql"))?;
@@ -36,7 +36,7 @@ pub async fn install_schema(packages: &Packages, server: &Database) -> Result<()
     run(Command::new("mariadb").args(args).env("MYSQL_PWD", PASSWORD).stdin(script)).await
 }
 
-pub struct Kea {
+pub(super) struct Kea {
     _process: ChildProcess,
     dir: Scratch,
     next_address: u32,
@@ -45,7 +45,7 @@ pub struct Kea {
 }
 
 impl Kea {
-    pub fn start(packages: &Packages, database_port: u16) -> Result<Self> {
+    pub(super) fn start(packages: &Packages, database_port: u16) -> Result<Self> {
         let dir = Scratch::new("kea")?;
         let config = json!({"Dhcp4": {
             "interfaces-config": {"interfaces": []},
@@ -121,7 +121,7 @@ impl Kea {
     }
 
     /// Changes leases before, during and after `operation`.
-    pub async fn write_during(&mut self, operation: impl Future<Output = Result<()>>) -> Result<()> {
+    pub(super) async fn write_during(&mut self, operation: impl Future<Output = Result<()>>) -> Result<()> {
         self.write_batch().await?;
         let is_done = Cell::new(false);
         let write = async {
@@ -136,7 +136,7 @@ impl Kea {
     }
 
     /// Fails unless `server` has exactly the acknowledged leases, and the triggers have counted each of them once.
-    pub async fn assert_leases_on(&self, server: &Database) -> Result<()> {
+    pub(super) async fn assert_leases_on(&self, server: &Database) -> Result<()> {
         let mut conn = server.conn().await?;
         let stored: Vec<(u32, u32)> = conn.query("SELECT address, state FROM kea.lease4").await?;
         let stored = BTreeMap::from_iter(stored);

@@ -8,31 +8,31 @@ use tokio::process::Command;
 
 use super::TIMEOUT;
 
-pub struct Packages {
+pub(super) struct Packages {
     pub root: PathBuf,
     pub libraries: PathBuf,
 }
 
 impl Packages {
     /// Downloads the packages unless they are in the cache.
-    pub async fn unpack() -> Result<Self> {
+    pub(super) async fn unpack() -> Result<Self> {
         let root = cache_dir().join("applications");
         run(Command::new(repository_file("tests/tests/e2e/extended/applications/unpack.sh")?).arg(&root))
             .await?;
         Ok(Self { libraries: root.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH)), root })
     }
 
-    pub fn program(&self, name: &str) -> Program {
+    pub(super) fn program(&self, name: &str) -> Program {
         Program::new(self.root.join("usr/sbin").join(name)).env("LD_LIBRARY_PATH", &self.libraries)
     }
 }
 
-pub fn repository_file(path: &str) -> Result<PathBuf> {
+pub(super) fn repository_file(path: &str) -> Result<PathBuf> {
     Ok(Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("..").join(path))
 }
 
 /// Runs a command, and fails with its standard error unless it succeeds.
-pub async fn run(command: &mut Command) -> Result<()> {
+pub(super) async fn run(command: &mut Command) -> Result<()> {
     let name = command.as_std().get_program().display().to_string();
     let output = within(TIMEOUT, &name, command.kill_on_drop(true).output()).await?;
     ensure!(output.status.success(), "{name}: {}", String::from_utf8_lossy(&output.stderr));

@@ -8,14 +8,14 @@ use std::{
 use crate::install::TIMEOUT;
 
 /// The control groups that a script lists in the file `cgroups`. They are removed on drop.
-pub struct Cgroups {
+pub(super) struct Cgroups {
     /// The name that the script gives to its group in each hierarchy.
     pub name: String,
     list: PathBuf,
 }
 
 impl Cgroups {
-    pub fn new(scratch: &Path, label: &str) -> Self {
+    pub(super) fn new(scratch: &Path, label: &str) -> Self {
         Self { name: format!("raft-dm-{}-{label}", std::process::id()), list: scratch.join("cgroups") }
     }
 }

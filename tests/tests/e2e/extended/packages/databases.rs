@@ -5,7 +5,7 @@ use dm_tests::{ChildProcess, Database, DatabaseOptions, Flavor, Network, compare
 use crate::install::{TIMEOUT, command::isolated_program};
 
 /// Starts a server with an administrator account, and a process that forwards port 3306 of `member` to it.
-pub async fn start_database(
+pub(super) async fn start_database(
     network: &Network,
     member: &str,
     flavor: Flavor,
@@ -24,14 +24,14 @@ pub async fn start_database(
 
 /// Adds `column` and a row to `shop.orders`, and waits until the target has both. This shows that the
 /// documented privileges suffice.
-pub async fn assert_replicating(source: &Database, target: &Database, column: &str) {
+pub(super) async fn assert_replicating(source: &Database, target: &Database, column: &str) {
     let alter = format!("ALTER TABLE shop.orders ADD {column} INT");
     source.run(&[&alter, &format!("INSERT INTO shop.orders ({column}) VALUES (1)")]).await.unwrap();
     wait_for_new_row(source, target, column).await;
 }
 
 /// Waits until the target has all rows of `shop`, including the new row that `label` describes.
-pub async fn wait_for_new_row(source: &Database, target: &Database, label: &str) {
+pub(super) async fn wait_for_new_row(source: &Database, target: &Database, label: &str) {
     wait_until(TIMEOUT, &format!("the row `{label}` on the target"), async || {
         let diff = compare_databases(source, target, &["shop"]).await?;
         Ok(diff.is_equal() && diff.rows_compared > 1)

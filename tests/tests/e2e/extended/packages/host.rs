@@ -17,9 +17,9 @@ use crate::install::{
 };
 
 /// The home of the user `admin`, who may use `sudo`.
-pub const HOME: &str = "/home/admin";
+pub(super) const HOME: &str = "/home/admin";
 
-pub struct Host {
+pub(super) struct Host {
     /// The process ID of the host's systemd.
     init_pid: u32,
     // The drop order matters: the processes must exit before their directories are removed.
@@ -30,7 +30,7 @@ pub struct Host {
 
 impl Host {
     /// Boots a host called `name` on `member`, with the lines `hosts` in `/etc/hosts` and no name server.
-    pub async fn boot(network: &Network, member: &str, name: &str, hosts: &str) -> Result<Self> {
+    pub(super) async fn boot(network: &Network, member: &str, name: &str, hosts: &str) -> Result<Self> {
         let root = cache_dir().join("systemd-root");
         ensure!(root.exists(), "{} is missing: run deploy/test-tools/server-root.sh systemd", root.display());
         let scratch = Scratch::new(name)?;
@@ -65,28 +65,28 @@ impl Host {
     }
 
     /// Returns the path through which the test can access the host's `file`.
-    pub fn path(&self, file: &str) -> PathBuf {
+    pub(super) fn path(&self, file: &str) -> PathBuf {
         format!("/proc/{}/root{file}", self.init_pid).into()
     }
 
     /// Copies the local `file` into the host's directory `dir`.
-    pub fn upload(&self, file: &Path, dir: &str) -> Result<()> {
+    pub(super) fn upload(&self, file: &Path, dir: &str) -> Result<()> {
         fs::copy(file, self.path(dir).join(file.file_name().context("a file")?))?;
         Ok(())
     }
 
     /// Runs a bash script as root, and returns its output. The script stops at the first failing command.
-    pub async fn run_as_root(&self, script: &str) -> Result<String> {
+    pub(super) async fn run_as_root(&self, script: &str) -> Result<String> {
         self.run_as("root", "/root", script).await
     }
 
     /// Runs a bash script as the user `admin`, and returns its output.
-    pub async fn run_as_admin(&self, script: &str) -> Result<String> {
+    pub(super) async fn run_as_admin(&self, script: &str) -> Result<String> {
         self.run_as("admin", HOME, script).await
     }
 
     /// Retries a script as root until it succeeds, and returns its output.
-    pub async fn retry_as_root(&self, script: &str) -> Result<String> {
+    pub(super) async fn retry_as_root(&self, script: &str) -> Result<String> {
         wait_until_value(TIMEOUT, script, async || {
             let output = self.run_as_root(script).await;
             if output.is_err() {
@@ -108,7 +108,7 @@ impl Host {
     }
 }
 
-pub fn first_child_pid(pid: u32) -> Result<u32> {
+pub(super) fn first_child_pid(pid: u32) -> Result<u32> {
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
     Ok(children.split_whitespace().next().context("no child")?.parse()?)
 }

@@ -11,18 +11,18 @@ use crate::install::{
     command::{assert_contains_all, run_command, run_shell},
 };
 
-pub struct Image {
+pub(super) struct Image {
     store: Scratch,
 }
 
 impl Image {
     /// Returns the name and tag of the image.
-    pub fn name() -> String {
+    pub(super) fn name() -> String {
         format!("localhost/raft-dm:{VERSION}")
     }
 
     /// Loads the image, and creates one container from it.
-    pub async fn load(dist: &Dist) -> Result<Self> {
+    pub(super) async fn load(dist: &Dist) -> Result<Self> {
         let image = Self { store: Scratch::new("image")? };
         image.buildah(&["pull", "--quiet", &format!("docker-archive:{}", dist.image().display())]).await?;
         image.buildah(&["from", "--pull-never", "--name", "it", &Self::name()]).await?;
@@ -30,17 +30,17 @@ impl Image {
     }
 
     /// Runs a command in the container with the image's settings, and returns its output.
-    pub async fn run(&self, command: &[&str]) -> Result<String> {
+    pub(super) async fn run(&self, command: &[&str]) -> Result<String> {
         self.buildah(&[&["run", "--isolation", "chroot", "it", "--"], command].concat()).await
     }
 
     /// Mounts the container's root file system, and returns its path.
-    pub async fn mount_root(&self) -> Result<PathBuf> {
+    pub(super) async fn mount_root(&self) -> Result<PathBuf> {
         Ok(self.buildah(&["mount", "it"]).await?.trim().into())
     }
 
     /// Returns the field `name` of the image's OCI configuration.
-    pub async fn setting(&self, name: &str) -> Result<String> {
+    pub(super) async fn setting(&self, name: &str) -> Result<String> {
         let output =
             self.buildah(&["inspect", "--format", &format!("{{{{.OCIv1.Config.{name}}}}}"), "it"]).await?;
         Ok(output.trim().to_owned())

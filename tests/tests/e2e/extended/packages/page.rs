@@ -4,7 +4,7 @@ use std::fs;
 use crate::install::workspace_dir;
 
 /// Returns each second-level heading of `document` that has `sh` code blocks, with those blocks.
-pub fn commands_by_heading(document: &str) -> Vec<(String, Vec<String>)> {
+pub(super) fn commands_by_heading(document: &str) -> Vec<(String, Vec<String>)> {
     let text = fs::read_to_string(workspace_dir().join(document)).unwrap();
     let sections = text.split("\n## ").map(|section| {
         let blocks = section.split("\n```sh\n").skip(1);
@@ -15,6 +15,6 @@ pub fn commands_by_heading(document: &str) -> Vec<(String, Vec<String>)> {
 }
 
 /// Returns the `sh` code blocks under `heading` in `document`.
-pub fn commands_under(document: &str, heading: &str) -> Vec<String> {
+pub(super) fn commands_under(document: &str, heading: &str) -> Vec<String> {
     commands_by_heading(document).into_iter().find(|(title, _)| title == heading).expect("the heading").1
 }

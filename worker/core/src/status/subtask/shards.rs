@@ -8,7 +8,7 @@ use dm_worker_db::failure::Failure;
 use super::{STAGING_COLUMNS, State, SubtaskStatus};
 
 /// Returns the tracked definition of a table as a CREATE TABLE statement.
-pub type DefinitionLookup = Arc<dyn Fn(&TableName) -> Result<String, Failure> + Send + Sync>;
+pub(super) type DefinitionLookup = Arc<dyn Fn(&TableName) -> Result<String, Failure> + Send + Sync>;
 
 /// The shard DDL statement at which the running unit waits.
 #[derive(PartialEq)]

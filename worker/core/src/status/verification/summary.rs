@@ -16,7 +16,7 @@ type Tables<'a> = [(&'a TableName, String)];
 
 /// The ledger's part of a subtask's report.
 #[derive(Debug, Clone, Default)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// `None` until the records are loaded and the tables are listed.
     pub verification: Option<Verification>,
     pub findings: Vec<Error>,
@@ -25,7 +25,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub fn new(ledger: &Ledger, task: &str) -> Self {
+    pub(crate) fn new(ledger: &Ledger, task: &str) -> Self {
         if ledger.loaded_epoch.is_none() {
             return Self::default();
         }

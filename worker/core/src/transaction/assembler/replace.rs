@@ -13,10 +13,10 @@ const MAX_HEAD_BYTES: usize = 2048;
 
 /// The beginning of the statement whose row events are being read.
 #[derive(Default)]
-pub struct Annotation(Vec<u8>);
+pub(super) struct Annotation(Vec<u8>);
 
 impl Annotation {
-    pub fn set(&mut self, statement: &[u8]) {
+    pub(super) fn set(&mut self, statement: &[u8]) {
         self.0.clear();
         self.0.extend_from_slice(&statement[..statement.len().min(MAX_HEAD_BYTES)]);
     }
@@ -24,7 +24,7 @@ impl Annotation {
     /// Returns whether `rows` is an UPDATE event of a REPLACE, which has reset the columns that the after
     /// images omit to their defaults. Clears the annotation at the statement's last event, because the next
     /// statement may have none.
-    pub fn resets_omitted(&mut self, rows: &RowsEvent<'_>) -> bool {
+    pub(super) fn resets_omitted(&mut self, rows: &RowsEvent<'_>) -> bool {
         let is_partial =
             rows.kind == RowsKind::Update && rows.columns_after.as_ref().is_some_and(|set| !set.is_full());
         // A trigger of the replaced table can update other tables, with the same annotation.

@@ -12,7 +12,7 @@ fn space(limit: u64, memory: u64) -> (tempfile::TempDir, Arc<AtomicU64>, Arc<Spo
     (dir, total, Arc::new(space))
 }
 
-pub fn table(id: u8) -> Arc<TableMap> {
+pub(crate) fn table(id: u8) -> Arc<TableMap> {
     let mut event = vec![0; 19];
     event[4] = dm_binlog::type_code::TABLE_MAP;
     event.extend_from_slice(&[id, 0, 0, 0, 0, 0, 1, 0, 1, b's', 0, 1, b'a' + id, 0, 1, 3, 0, 1]);

@@ -17,7 +17,7 @@ const NAMES_PER_TRIAL: usize = 64;
 const IS_GENERATED: &str = "EXTRA LIKE '%STORED GENERATED%' OR EXTRA LIKE '%VIRTUAL GENERATED%'";
 
 /// Returns the warnings about time zones, columns and views.
-pub async fn find_differences(sides: &Sides<'_>, trial: &Trial) -> Result<Vec<Problem>, Failure> {
+pub(super) async fn find_differences(sides: &Sides<'_>, trial: &Trial) -> Result<Vec<Problem>, Failure> {
     let old = &sides.old.server;
     let new = &sides.new.server;
     let mut lines = Vec::new();
@@ -77,7 +77,7 @@ pub async fn find_differences(sides: &Sides<'_>, trial: &Trial) -> Result<Vec<Pr
 }
 
 /// Returns the names of the migrated tables and of their columns, in lower case.
-pub async fn read_names(sides: &Sides<'_>, trial: &Trial) -> Result<BTreeSet<String>, Failure> {
+pub(super) async fn read_names(sides: &Sides<'_>, trial: &Trial) -> Result<BTreeSet<String>, Failure> {
     let columns = read_migrated_columns(sides, trial, "TRUE").await?;
     Ok(columns
         .into_iter()
@@ -86,7 +86,7 @@ pub async fn read_names(sides: &Sides<'_>, trial: &Trial) -> Result<BTreeSet<Str
 }
 
 /// Warns about the `names` that need quotes only on the new side. A digest does not show whether they had any.
-pub async fn find_reserved_words(
+pub(super) async fn find_reserved_words(
     trial: &Trial,
     mut names: BTreeSet<String>,
 ) -> Result<Option<Problem>, Failure> {

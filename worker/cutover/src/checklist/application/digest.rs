@@ -25,7 +25,7 @@ const SIZED_WORDS: [&str; 12] = [
 ];
 
 /// Returns `None` if the text is cut within a name.
-pub fn restore_statement(digest: &str) -> Option<String> {
+pub(super) fn restore_statement(digest: &str) -> Option<String> {
     let text = digest.replace("(_charset) ", "").replace("@?", "@v").replace("?, ...", "? , ?");
     let text =
         text.replace("VALUES (...)", &format!("VALUES ({})", vec!["?"; count_columns(&text)].join(", ")));
@@ -63,7 +63,7 @@ fn placeholder(before: &[Token<'_>]) -> &'static str {
 }
 
 /// Returns the names that the application may have written without quotes. After a dot, any word is a name.
-pub fn unqualified_names(tokens: &[Token<'_>]) -> Vec<String> {
+pub(super) fn unqualified_names(tokens: &[Token<'_>]) -> Vec<String> {
     let quoted =
         tokens.windows(2).filter(|pair| pair[1].kind == TokenKind::QuotedIdent && !pair[0].is_punct('.'));
     quoted.filter_map(|pair| Some(pair[1].identifier()?.to_lowercase())).collect()

@@ -13,8 +13,8 @@ mod text;
 mod trial;
 mod workload;
 
-pub use sides::Sides;
-pub use workload::grant_digests;
+pub(super) use sides::Sides;
+pub(super) use workload::grant_digests;
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -39,7 +39,7 @@ const STATEMENTS_PER_REQUEST: usize = 24;
 const MAX_LINES: usize = 200;
 
 /// Returns the lines for one subtask, of which the task has `subtasks`. `request` has the options of `check-queries`.
-pub async fn check_application(
+pub(super) async fn check_application(
     sides: &Sides<'_>,
     objects: &[MigratedObject],
     occasion: Occasion,

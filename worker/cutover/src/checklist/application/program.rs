@@ -9,7 +9,7 @@ use dm_schema::lex::{Cursor, Token};
 use super::text::{find_outside, is_any, join};
 
 /// Returns the statements in the tokens that follow a program's name.
-pub fn extract_statements(tokens: &[Token<'_>]) -> Vec<String> {
+pub(super) fn extract_statements(tokens: &[Token<'_>]) -> Vec<String> {
     let mut extractor = Extractor::default();
     let body = extractor.skip_header(tokens);
     for mut rest in body.split(|token| token.is_punct(';')) {

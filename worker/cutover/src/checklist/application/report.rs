@@ -14,7 +14,7 @@ use super::{
 };
 
 #[derive(Default)]
-pub struct Report {
+pub(super) struct Report {
     pub lines: Vec<Problem>,
     /// The deadline has left statements untried.
     pub has_timed_out: bool,
@@ -26,7 +26,7 @@ pub struct Report {
 }
 
 impl Report {
-    pub fn add(&mut self, sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) {
+    pub(super) fn add(&mut self, sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) {
         match (verdict, &statement.origin) {
             (Verdict::Unknown | Verdict::NamesHiddenTable(_), _) => {}
             (_, Origin::Executions(count)) => {
@@ -57,7 +57,7 @@ impl Report {
     }
 
     /// Keeps the first `limit` lines, and counts the others.
-    pub fn abbreviate(&mut self, limit: usize) {
+    pub(super) fn abbreviate(&mut self, limit: usize) {
         self.lines.sort_by_key(|line| !line.is_blocker());
         if self.lines.len() > limit {
             let message = format!("further statements with problems: {}", self.lines.len() - limit);
@@ -66,7 +66,7 @@ impl Report {
         }
     }
 
-    pub fn describe_coverage(&self, sides: &Sides<'_>, workload: &Workload) -> Problem {
+    pub(super) fn describe_coverage(&self, sides: &Sides<'_>, workload: &Workload) -> Problem {
         let old = &sides.old.server;
         let total = workload.executions;
         let mut message = match self.checked_executions.saturating_mul(100).checked_div(total) {

@@ -19,7 +19,7 @@ const NO_DATABASE: &str = "information_schema";
 
 /// A statement as one server is to see it.
 #[derive(Clone)]
-pub struct SessionStatement {
+pub(super) struct SessionStatement {
     pub sql: String,
     pub database: Option<String>,
     /// `None` means the server's default.
@@ -27,27 +27,27 @@ pub struct SessionStatement {
 }
 
 impl SessionStatement {
-    pub fn plain(sql: String) -> Self {
+    pub(super) fn plain(sql: String) -> Self {
         Self { sql, database: None, sql_mode: None }
     }
 }
 
 /// One table of a query plan.
 #[derive(Debug)]
-pub struct TableAccess {
+pub(super) struct TableAccess {
     pub table: String,
     pub is_scan: bool,
     pub has_usable_index: bool,
     pub rows: u64,
 }
 
-pub struct TrialSession {
+pub(super) struct TrialSession {
     pub link: Link,
     pub info: ServerInfo,
 }
 
 impl TrialSession {
-    pub async fn open(server: &Server) -> Result<Self, Failure> {
+    pub(super) async fn open(server: &Server) -> Result<Self, Failure> {
         let (link, info) = Link::open(server).await?;
         let mut setup = vec!["SET SESSION lock_wait_timeout = 1, time_zone = DEFAULT".to_owned()];
         if !info.is_tidb() && !info.forbids_explicit_locks() {
@@ -58,12 +58,12 @@ impl TrialSession {
     }
 
     /// Prepares a statement, and returns the server's error.
-    pub async fn prepare(&self, statement: &SessionStatement) -> Result<Option<ServerError>, Failure> {
+    pub(super) async fn prepare(&self, statement: &SessionStatement) -> Result<Option<ServerError>, Failure> {
         Ok(self.prepare_each(&[statement]).await?.pop().flatten())
     }
 
     /// Prepares the statements in as few requests as possible, and returns the server's error for each.
-    pub async fn prepare_each(
+    pub(super) async fn prepare_each(
         &self,
         statements: &[&SessionStatement],
     ) -> Result<Vec<Option<ServerError>>, Failure> {
@@ -91,13 +91,16 @@ impl TrialSession {
     }
 
     /// Returns the error of reading a table.
-    pub async fn probe_table(&self, table: &TableName) -> Result<Option<u16>, Failure> {
+    pub(super) async fn probe_table(&self, table: &TableName) -> Result<Option<u16>, Failure> {
         let probe = SessionStatement::plain(format!("SELECT 1 FROM {}", table.quoted()));
         Ok(self.prepare(&probe).await?.map(|error| error.code))
     }
 
     /// Returns the plan of a query, or `None` if the server does not provide it in time.
-    pub async fn explain(&mut self, query: &SessionStatement) -> Result<Option<Vec<TableAccess>>, Failure> {
+    pub(super) async fn explain(
+        &mut self,
+        query: &SessionStatement,
+    ) -> Result<Option<Vec<TableAccess>>, Failure> {
         let explain = SessionStatement { sql: format!("EXPLAIN {}", query.sql), ..query.clone() };
         self.execute(&explain, |row| {
             let text =
@@ -114,7 +117,7 @@ impl TrialSession {
     }
 
     /// Returns the hashes of a query's rows, or `None` if the query fails or is too expensive.
-    pub async fn hash_rows(&mut self, query: &SessionStatement) -> Result<Option<Vec<u64>>, Failure> {
+    pub(super) async fn hash_rows(&mut self, query: &SessionStatement) -> Result<Option<Vec<u64>>, Failure> {
         let hash_row = |row: Row| {
             let mut hasher = Xxh3::new();
             for value in row.unwrap() {
@@ -181,7 +184,7 @@ impl TrialSession {
     }
 
     /// Leaves the migrated databases, so that the next checklist cannot take the closing session for the application's.
-    pub async fn close(self) -> Result<(), Failure> {
+    pub(super) async fn close(self) -> Result<(), Failure> {
         self.link.execute(ACTION, &[format!("USE {NO_DATABASE}")]).await
     }
 }

@@ -2,7 +2,7 @@
 use crate::{checklist::survey::Survey, topology::Channel};
 
 /// The two servers of one subtask.
-pub struct Sides<'a> {
+pub(crate) struct Sides<'a> {
     pub channel: &'a Channel,
     pub old: &'a Survey,
     pub new: &'a Survey,

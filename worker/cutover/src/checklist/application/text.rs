@@ -14,16 +14,16 @@ const VOLATILE_WORDS: &str = "INTO FOR LOCK PROCEDURE @ ? NOW SYSDATE CURDATE CU
     UUID_SHORT SLEEP BENCHMARK GET_LOCK RELEASE_LOCK IS_FREE_LOCK IS_USED_LOCK LOAD_FILE NEXTVAL SETVAL LASTVAL \
     MASTER_POS_WAIT MASTER_GTID_WAIT INFORMATION_SCHEMA PERFORMANCE_SCHEMA MYSQL SYS";
 
-pub fn is_any(token: &Token<'_>, words: &[&str]) -> bool {
+pub(super) fn is_any(token: &Token<'_>, words: &[&str]) -> bool {
     words.iter().any(|word| token.text.eq_ignore_ascii_case(word))
 }
 
-pub fn is_tried(tokens: &[Token<'_>]) -> bool {
+pub(super) fn is_tried(tokens: &[Token<'_>]) -> bool {
     tokens.first().is_some_and(|first| is_any(first, &VERBS))
 }
 
 /// Joins tokens with a space wherever the text had a gap. `replace` can substitute the token at an index.
-pub fn join(tokens: &[Token<'_>], replace: impl Fn(usize) -> Option<&'static str>) -> String {
+pub(super) fn join(tokens: &[Token<'_>], replace: impl Fn(usize) -> Option<&'static str>) -> String {
     let mut text = String::new();
     for (at, token) in tokens.iter().enumerate() {
         if at > 0 && tokens[at - 1].end < token.start {
@@ -35,7 +35,7 @@ pub fn join(tokens: &[Token<'_>], replace: impl Fn(usize) -> Option<&'static str
 }
 
 /// Returns the start of a statement without its literals and comments, which can hold secrets.
-pub fn redact(tokens: &[Token<'_>]) -> String {
+pub(super) fn redact(tokens: &[Token<'_>]) -> String {
     use TokenKind::{Bit, Hex, Number, Str};
     // The session of the statement may not have had ANSI_QUOTES.
     let is_literal = |token: &Token<'_>| {
@@ -50,14 +50,14 @@ pub fn redact(tokens: &[Token<'_>]) -> String {
 
 /// The part of a query's result on which an application can rely.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DefinedResult {
+pub(super) enum DefinedResult {
     RowCount,
     Rows,
     RowsAndOrder,
 }
 
 /// Classifies a query for a server that `sorts_groups`, as MySQL 5.7 and MariaDB do, or for one that does not.
-pub fn defined_result(tokens: &[Token<'_>], sorts_groups: bool) -> DefinedResult {
+pub(super) fn defined_result(tokens: &[Token<'_>], sorts_groups: bool) -> DefinedResult {
     let has = |words: &[&str]| find_outside(tokens, words).is_some();
     if has(&["ORDER"]) {
         // Rows with equal sort keys can come in any order.
@@ -72,7 +72,7 @@ pub fn defined_result(tokens: &[Token<'_>], sorts_groups: bool) -> DefinedResult
 }
 
 /// Returns the index of the first of `words` that is outside parentheses and CASE expressions.
-pub fn find_outside(tokens: &[Token<'_>], words: &[&str]) -> Option<usize> {
+pub(super) fn find_outside(tokens: &[Token<'_>], words: &[&str]) -> Option<usize> {
     let mut depth = 0;
     let mut cases = 0;
     tokens.iter().position(|token| {
@@ -84,7 +84,7 @@ pub fn find_outside(tokens: &[Token<'_>], words: &[&str]) -> Option<usize> {
 }
 
 /// Returns the names that appear to be tables. Aliases and common table expressions can be among them.
-pub fn named_tables(tokens: &[Token<'_>], default_schema: &str) -> Vec<TableName> {
+pub(super) fn named_tables(tokens: &[Token<'_>], default_schema: &str) -> Vec<TableName> {
     let mut tables = Vec::new();
     let mut c = Cursor::new(tokens);
     // Whether each open parenthesis has a query. FROM also occurs in functions such as EXTRACT.
@@ -111,13 +111,13 @@ pub fn named_tables(tokens: &[Token<'_>], default_schema: &str) -> Vec<TableName
 }
 
 /// Replaces each placeholder by a string, which can use the index of a numeric column too.
-pub fn fill_placeholders(tokens: &[Token<'_>]) -> String {
+pub(super) fn fill_placeholders(tokens: &[Token<'_>]) -> String {
     join(tokens, |at| tokens[at].is_punct('?').then_some("'1'"))
 }
 
 /// Returns a SELECT that finds the statement's rows in the same way, with a value for each placeholder. EXPLAIN of an
 /// UPDATE or DELETE would need a session that can write.
-pub fn lookup_query(tokens: &[Token<'_>]) -> Option<String> {
+pub(super) fn lookup_query(tokens: &[Token<'_>]) -> Option<String> {
     let fill = fill_placeholders;
     let verb = tokens.first()?;
     if verb.is_word("UPDATE") {
@@ -141,7 +141,7 @@ fn is_query(tokens: &[Token<'_>]) -> bool {
 }
 
 /// Returns whether a statement is a query that equal data gives the same result, and that does nothing else.
-pub fn is_repeatable_query(sql: &str, tokens: &[Token<'_>]) -> bool {
+pub(super) fn is_repeatable_query(sql: &str, tokens: &[Token<'_>]) -> bool {
     let is_volatile = |token: &Token<'_>| {
         VOLATILE_WORDS.split(' ').any(|word| token.text.trim_matches('`').eq_ignore_ascii_case(word))
     };

@@ -68,7 +68,7 @@ const MIN_COSTLY_ROWS: u64 = 10_000;
 /// The waits for replication before each further comparison of two results.
 const RECHECK_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
 
-pub enum Verdict {
+pub(super) enum Verdict {
     Works,
     HasEqualResult,
     Unknown,
@@ -84,7 +84,7 @@ pub enum Verdict {
     NamesHiddenTable(TableName),
 }
 
-pub struct Trial {
+pub(super) struct Trial {
     pub old: TrialSession,
     pub new: TrialSession,
     pub compares_results: bool,
@@ -92,7 +92,7 @@ pub struct Trial {
 
 impl Trial {
     /// Judges a statement that the new side has prepared.
-    pub async fn judge_prepared(&mut self, statement: &Statement) -> Result<Verdict, Failure> {
+    pub(super) async fn judge_prepared(&mut self, statement: &Statement) -> Result<Verdict, Failure> {
         let tokens = statement.tokens();
         let mut verdict = Verdict::Works;
         if self.compares_results && statement.is_verbatim && is_repeatable_query(&statement.old.sql, &tokens)
@@ -115,7 +115,7 @@ impl Trial {
     }
 
     /// Checks only that the new side has those of the statement's tables that `is_relevant` selects.
-    pub async fn judge_tables(
+    pub(super) async fn judge_tables(
         &self,
         statement: &Statement,
         is_relevant: impl Fn(&TableName) -> bool,
@@ -140,7 +140,11 @@ impl Trial {
     }
 
     /// Judges a statement that the new side has rejected.
-    pub async fn judge_error(&self, statement: &Statement, error: &ServerError) -> Result<Verdict, Failure> {
+    pub(super) async fn judge_error(
+        &self,
+        statement: &Statement,
+        error: &ServerError,
+    ) -> Result<Verdict, Failure> {
         let code = error.code;
         if ACCESS_DENIED.contains(&code) {
             return self.judge_tables(statement, |_| true).await;

@@ -26,7 +26,7 @@ const MAX_DIGEST_CHARS: usize = 4096;
 
 /// The stored program or the application that runs a statement.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Origin {
+pub(super) enum Origin {
     Trigger(String),
     /// A routine or an event.
     Program(String),
@@ -34,7 +34,7 @@ pub enum Origin {
     Executions(u64),
 }
 
-pub struct Statement {
+pub(super) struct Statement {
     pub origin: Origin,
     pub old: SessionStatement,
     pub new: SessionStatement,
@@ -44,14 +44,14 @@ pub struct Statement {
 }
 
 impl Statement {
-    pub fn tokens(&self) -> Vec<Token<'_>> {
+    pub(super) fn tokens(&self) -> Vec<Token<'_>> {
         // Only statements that can be tokenised are collected.
         tokenize_or_empty(&self.old.sql, self.lexer_mode)
     }
 }
 
 #[derive(Default)]
-pub struct Workload {
+pub(super) struct Workload {
     pub statements: Vec<Statement>,
     /// All known executions, including those whose text is lost.
     pub executions: u64,
@@ -60,7 +60,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    pub fn add_program(&mut self, MigratedObject { original, wanted }: &MigratedObject) {
+    pub(super) fn add_program(&mut self, MigratedObject { original, wanted }: &MigratedObject) {
         let origin = match original.key.kind {
             ObjectKind::View => return,
             ObjectKind::Trigger => Origin::Trigger(original.key.to_string()),
@@ -90,7 +90,7 @@ impl Workload {
 
     /// Adds the digests whose default database is migrated, which excludes the task's own statements. Returns a line if
     /// the server records digests, and the account cannot read them.
-    pub async fn add_digests(
+    pub(super) async fn add_digests(
         &mut self,
         sides: &Sides<'_>,
         old: &TrialSession,
@@ -143,7 +143,7 @@ impl Workload {
         Ok(None)
     }
 
-    pub fn add_logged(&mut self, sides: &Sides<'_>, logged: &LoggedStatement) -> Result<(), Failure> {
+    pub(super) fn add_logged(&mut self, sides: &Sides<'_>, logged: &LoggedStatement) -> Result<(), Failure> {
         let schemas = &sides.old.schemas;
         // A log that starts within a session lacks its default database.
         let only = if logged.database.is_empty() && schemas.len() == 1 { schemas.first() } else { None };
@@ -216,7 +216,7 @@ fn is_own_statement(text: &str) -> bool {
 }
 
 /// Returns the statement that lets the task's account read the server's digests, if it needs one.
-pub fn grant_digests(server: &ServerInfo) -> Option<String> {
+pub(crate) fn grant_digests(server: &ServerInfo) -> Option<String> {
     let table = TableName::new("performance_schema", DIGESTS);
     let is_missing = server.is_on("performance_schema") && !server.grants.has_on_table(&table, &["SELECT"]);
     is_missing.then(|| format!("GRANT SELECT ON {table} TO {}", server.grants.account()))

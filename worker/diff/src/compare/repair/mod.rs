@@ -5,14 +5,14 @@ mod write;
 
 use std::sync::Arc;
 
-pub use self::{
+pub(crate) use self::{
     script::{append_to_script, finish_script},
     write::apply,
 };
 
 /// The result of repairing the differences of one identity.
 #[derive(Debug, Clone)]
-pub enum RepairOutcome {
+pub(crate) enum RepairOutcome {
     /// The target is unchanged, as requested.
     NotAttempted,
     Repaired,

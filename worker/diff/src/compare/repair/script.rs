@@ -20,7 +20,7 @@ const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
 /// Appends the statements for the `confirmed` differences to the script, and returns an outcome for each entry.
 /// `row_requests` comes from the pair in which they were confirmed.
-pub async fn append_to_script(
+pub(crate) async fn append_to_script(
     comparison: Comparison<'_>,
     row_requests: u64,
     confirmed: &[ConfirmedRows<'_>],
@@ -78,7 +78,7 @@ fn format_line(writer: &DiffWriter, statement: &RepairStatement) -> String {
 }
 
 /// Completes the script after the last table.
-pub async fn finish_script(diff: &DiffContext) -> Result<(), Failure> {
+pub(crate) async fn finish_script(diff: &DiffContext) -> Result<(), Failure> {
     let current_serial = verification::serial_sql(&diff.servers.context).await?;
     let guard = diff.script_guard.lock().await;
     let mut writer = diff.writer().await?;

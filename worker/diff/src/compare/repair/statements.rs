@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A statement that changes one row, and must run `count` times.
-pub struct Step {
+pub(super) struct Step {
     /// Orders the statements.
     pub section: ScriptSection,
     pub statement: RepairStatement,
@@ -23,7 +23,7 @@ pub struct Step {
 
 /// How statements are built.
 #[derive(Clone, Copy, Default)]
-pub struct StepOptions<'a> {
+pub(super) struct StepOptions<'a> {
     /// Whether the UPDATE of a unique key becomes a DELETE and an INSERT, so that rows can exchange values.
     pub reinserts: bool,
     /// An SQL condition without which the statements change nothing.
@@ -31,7 +31,7 @@ pub struct StepOptions<'a> {
 }
 
 /// Returns the statements for the differences of one identity, or the reason why there are none.
-pub fn plan_steps(
+pub(super) fn plan_steps(
     plan: &TablePlan,
     differences: &[Difference<'_>],
     options: StepOptions<'_>,

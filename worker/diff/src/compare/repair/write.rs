@@ -61,7 +61,7 @@ impl Fix {
 
 /// Repairs the `confirmed` differences unless the task has applied anything after `applied`. Returns an outcome for
 /// each entry, and adds the committed rows to `repaired`.
-pub async fn apply(
+pub(crate) async fn apply(
     comparison: Comparison<'_>,
     applied: &AppliedState,
     confirmed: &[ConfirmedRows<'_>],

@@ -12,15 +12,15 @@ use dm_worker_objects::accounts::{Account, copy_accounts, diff_accounts, held_ac
 use mysql_async::{Conn, Error};
 
 /// The password of every account that the tests create.
-pub const PASSWORD: &str = "s3cret";
-pub const WRONG_PASSWORD: u16 = 1045;
+pub(super) const PASSWORD: &str = "s3cret";
+pub(super) const WRONG_PASSWORD: u16 = 1045;
 
 /// Starts a server without the harness's accounts, which have privileges on every database.
-pub async fn start(server: Server) -> Database {
+pub(super) async fn start(server: Server) -> Database {
     start_with(server, DatabaseOptions::default()).await
 }
 
-pub async fn start_with(server: Server, options: DatabaseOptions) -> Database {
+pub(super) async fn start_with(server: Server, options: DatabaseOptions) -> Database {
     let database = Database::start(server, options).await.unwrap();
     run(&database, "DROP USER dm_source, dm_target; CREATE DATABASE dm_meta").await;
     create_databases(&database, &["shop", "other"]).await;
@@ -28,35 +28,35 @@ pub async fn start_with(server: Server, options: DatabaseOptions) -> Database {
     database
 }
 
-pub async fn create_databases(server: &Database, names: &[&str]) {
+pub(super) async fn create_databases(server: &Database, names: &[&str]) {
     for name in names {
         run(server, &format!("CREATE DATABASE {name}; CREATE TABLE {name}.t (a INT, `b, c` INT)")).await;
     }
 }
 
 /// Creates the users of a space-separated list.
-pub async fn create_users(server: &Database, users: &str) {
+pub(super) async fn create_users(server: &Database, users: &str) {
     let users: Vec<String> =
         users.split_whitespace().map(|user| format!("{user} IDENTIFIED BY '{PASSWORD}'")).collect();
     run(server, &format!("CREATE USER {}", users.join(", "))).await;
 }
 
 /// Runs statements that are separated by semicolons, as root.
-pub async fn run(server: &Database, script: &str) {
+pub(super) async fn run(server: &Database, script: &str) {
     server.run(&script.split(';').collect::<Vec<_>>()).await.unwrap();
 }
 
-pub async fn set_default_role(server: &Database, role: &str, user: &str) {
+pub(super) async fn set_default_role(server: &Database, role: &str, user: &str) {
     let keyword = if server.flavor() == Flavor::MariaDb { "FOR" } else { "TO" };
     run(server, &format!("SET DEFAULT ROLE {role} {keyword} {user}")).await;
 }
 
-pub async fn query(server: &Database, sql: &str) -> Vec<String> {
+pub(super) async fn query(server: &Database, sql: &str) -> Vec<String> {
     server.conn().await.unwrap().query(sql).await.unwrap()
 }
 
 /// Logs in and runs a script. Returns the number of the first error.
-pub async fn attempt(server: &Database, user: &str, password: &str, script: &str) -> Result<(), u16> {
+pub(super) async fn attempt(server: &Database, user: &str, password: &str, script: &str) -> Result<(), u16> {
     let session = async {
         let mut conn = Conn::new(server.opts_for(user, password)).await?;
         for statement in script.split(';') {
@@ -71,7 +71,7 @@ pub async fn attempt(server: &Database, user: &str, password: &str, script: &str
 }
 
 /// Returns whether a user has the privileges for a script. Panics on any other error.
-pub async fn is_allowed(server: &Database, user: &str, script: &str) -> bool {
+pub(super) async fn is_allowed(server: &Database, user: &str, script: &str) -> bool {
     match attempt(server, user, PASSWORD, script).await {
         Ok(()) => true,
         Err(1044 | 1142 | 1143 | 1356 | 1370) => false,
@@ -80,7 +80,7 @@ pub async fn is_allowed(server: &Database, user: &str, script: &str) -> bool {
 }
 
 /// Runs the statements of checklist lines as printed, with the password filled in.
-pub async fn follow_advice(server: &Database, lines: &[Problem]) {
+pub(super) async fn follow_advice(server: &Database, lines: &[Problem]) {
     for statement in lines.iter().flat_map(|line| &line.statements) {
         server.run(&[&statement.replace("<password>", PASSWORD)]).await.unwrap();
     }
@@ -88,21 +88,21 @@ pub async fn follow_advice(server: &Database, lines: &[Problem]) {
 
 /// Returns the only line that contains `text`.
 #[track_caller]
-pub fn line_with<'a>(lines: &'a [Problem], text: &str) -> &'a Problem {
+pub(super) fn line_with<'a>(lines: &'a [Problem], text: &str) -> &'a Problem {
     let found: Vec<_> = lines.iter().filter(|line| line.message.contains(text)).collect();
     assert_eq!(found.len(), 1, "{text}: {lines:#?}");
     found[0]
 }
 
 /// The arguments of the functions under test.
-pub struct Task {
+pub(super) struct Task {
     source: SourceConfig,
     subtask: SubtaskConfig,
     pub definers: BTreeSet<Account>,
 }
 
 impl Task {
-    pub fn new(id: &str, source: &Database, target: &Database, [from, to]: [&str; 2]) -> Self {
+    pub(super) fn new(id: &str, source: &Database, target: &Database, [from, to]: [&str; 2]) -> Self {
         let endpoint = |server: &Database| {
             format!("{{host: 127.0.0.1, port: {}, user: mover, password: {PASSWORD}}}", server.port())
         };
@@ -120,44 +120,44 @@ impl Task {
         }
     }
 
-    pub fn route_table(&mut self, from: [&str; 2], to: [&str; 2]) {
+    pub(super) fn route_table(&mut self, from: [&str; 2], to: [&str; 2]) {
         let mut route = self.subtask.routes[0].clone();
         (route.schema_pattern, route.table_pattern) = (from[0].into(), Some(from[1].into()));
         (route.target_schema, route.target_table) = (to[0].into(), Some(to[1].into()));
         self.subtask.routes.push(route);
     }
 
-    pub async fn try_copy(&self) -> Result<Vec<Problem>, Failure> {
+    pub(super) async fn try_copy(&self) -> Result<Vec<Problem>, Failure> {
         without_hashes(copy_accounts(&self.source, &self.subtask, &self.definers).await)
     }
 
-    pub async fn copy(&self) -> Vec<Problem> {
+    pub(super) async fn copy(&self) -> Vec<Problem> {
         self.try_copy().await.unwrap()
     }
 
-    pub async fn review(&self) -> Vec<Problem> {
+    pub(super) async fn review(&self) -> Vec<Problem> {
         without_hashes(review_accounts(&self.source, &self.subtask, &self.definers).await.unwrap())
     }
 
-    pub async fn diff(&self) -> (u64, Vec<DiffObject>) {
+    pub(super) async fn diff(&self) -> (u64, Vec<DiffObject>) {
         without_hashes(diff_accounts(&self.source, &self.subtask, &self.definers).await.unwrap())
     }
 
-    pub async fn assert_converges(&self) {
+    pub(super) async fn assert_converges(&self) {
         assert_eq!(self.copy().await, []);
         assert_eq!(self.review().await, []);
         assert_eq!(self.diff().await.1, []);
     }
 }
 
-pub fn without_hashes<T: std::fmt::Debug>(result: T) -> T {
+pub(super) fn without_hashes<T: std::fmt::Debug>(result: T) -> T {
     let text = format!("{result:?}");
     let has_hex = text.split(|c: char| !c.is_ascii_hexdigit()).any(|digits| digits.len() >= 16);
     assert!(!has_hex && !text.contains("$A$"), "{text}");
     result
 }
 
-pub struct Fixture {
+pub(super) struct Fixture {
     pub source: Database,
     pub target: Database,
     pub task: Task,
@@ -165,7 +165,7 @@ pub struct Fixture {
 
 impl Fixture {
     /// Starts servers on which the task has only what it needs to migrate tables.
-    pub async fn start_restricted(source: Server, target: Server) -> Self {
+    pub(super) async fn start_restricted(source: Server, target: Server) -> Self {
         let (source, target) = tokio::join!(Box::pin(start(source)), Box::pin(start(target)));
         create_databases(&source, &["old_crm"]).await;
         create_databases(&target, &["new_crm"]).await;
@@ -178,7 +178,7 @@ impl Fixture {
         Self { task: Task::new("s", &source, &target, ["old_crm", "new_crm"]), source, target }
     }
 
-    pub async fn start(source: Server, target: Server) -> Self {
+    pub(super) async fn start(source: Server, target: Server) -> Self {
         let fixture = Self::start_restricted(source, target).await;
         run(&fixture.source, "GRANT SELECT ON mysql.* TO mover; GRANT SELECT ON `%`.* TO mover").await;
         run(&fixture.target, "GRANT ALL ON *.* TO mover WITH GRANT OPTION").await;
@@ -186,7 +186,7 @@ impl Fixture {
     }
 
     /// Unlocks the held accounts as a switch does, and returns their user names.
-    pub async fn unlock(&self) -> Vec<String> {
+    pub(super) async fn unlock(&self) -> Vec<String> {
         let mut conn = self.target.conn().await.unwrap();
         conn.query_drop("SET sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES'").await.unwrap();
         let held = held_accounts(&mut conn, &self.task.subtask).await.unwrap();
@@ -198,7 +198,7 @@ impl Fixture {
 }
 
 /// Returns the end of a server's binlog, which every change moves.
-pub async fn binlog_end(server: &Database) -> u64 {
+pub(super) async fn binlog_end(server: &Database) -> u64 {
     let mut conn = server.conn().await.unwrap();
     let row: mysql_async::Row =
         conn.query_first(server.server().show_binlog_status()).await.unwrap().unwrap();

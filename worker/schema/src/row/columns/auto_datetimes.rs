@@ -22,7 +22,7 @@ struct AutoDatetime {
 
 impl AutoDatetimes {
     /// Finds the target-only DATETIME columns that have DEFAULT or ON UPDATE CURRENT_TIMESTAMP.
-    pub fn for_table(source: &TableModel, target: &TableModel) -> Self {
+    pub(crate) fn for_table(source: &TableModel, target: &TableModel) -> Self {
         let is_target_only = |c: &&Column| {
             c.ty.kind == TypeKind::DateTime && !c.is_generated() && source.column(&c.name).is_none()
         };
@@ -36,12 +36,12 @@ impl AutoDatetimes {
         Self(times.filter(|t| t.on_insert || t.on_update).collect())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Sets the time zone in which the columns get the current time.
-    pub fn set_zone(&mut self, zone: &str) {
+    pub(crate) fn set_zone(&mut self, zone: &str) {
         for time in &mut self.0 {
             time.value =
                 format!("CONVERT_TZ(UTC_TIMESTAMP({}),'+00:00',{})", time.digits, quote_string(zone));
@@ -49,12 +49,12 @@ impl AutoDatetimes {
     }
 
     /// Returns the column names and expressions to add to an INSERT.
-    pub fn insert_values(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn insert_values(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values_where(|t| t.on_insert)
     }
 
     /// Returns the column names and expressions to add to an UPDATE.
-    pub fn update_values(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn update_values(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values_where(|t| t.on_update)
     }
 
@@ -65,7 +65,7 @@ impl AutoDatetimes {
     }
 
     /// Returns the maximum number of bytes that the columns add to each row.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0.iter().map(|t| t.name.len() + t.value.len() + 2).sum()
     }
 }

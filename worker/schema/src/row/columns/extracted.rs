@@ -33,7 +33,7 @@ pub(crate) enum ExtractedValue {
 }
 
 impl ExtractedValue {
-    pub fn value(&self) -> Value<'_> {
+    pub(crate) fn value(&self) -> Value<'_> {
         match self {
             ExtractedValue::Text(bytes) => Value::Bytes(bytes),
             ExtractedValue::Int(n) => Value::Int(*n),
@@ -42,7 +42,7 @@ impl ExtractedValue {
         }
     }
 
-    pub fn push_literal(&self, out: &mut Vec<u8>, plan: &ColumnPlan) -> Result<(), WriteError> {
+    pub(crate) fn push_literal(&self, out: &mut Vec<u8>, plan: &ColumnPlan) -> Result<(), WriteError> {
         Ok(push_value(out, plan, &self.value())?)
     }
 }

@@ -76,7 +76,7 @@ impl MemberLabels {
     /// Labels are needed in two cases. An UPDATE on TiDB matches a number against the labels first. And a
     /// target does not show whether it has a member with supplementary characters, but rejects the label if
     /// it does not.
-    pub fn for_column(source: &Column, target: &Column, is_tidb: bool) -> Option<Self> {
+    pub(crate) fn for_column(source: &Column, target: &Column, is_tidb: bool) -> Option<Self> {
         let from = &source.ty;
         let to = &target.ty;
         let is_needed = is_tidb || from.labels.iter().any(|label| label.contains(is_supplementary));
@@ -113,7 +113,7 @@ impl MemberLabels {
     }
 
     /// Returns the text of the source's ENUM index or SET bit mask, or `None` if no text means that value.
-    pub fn text(&self, number: u64) -> Option<String> {
+    pub(crate) fn text(&self, number: u64) -> Option<String> {
         if self.is_set {
             let bits = self.members.iter().zip(0..u64::BITS).filter(|(_, bit)| number >> bit & 1 == 1);
             let mut members: Vec<_> = bits.map(|(member, _)| member).collect();

@@ -25,7 +25,7 @@ pub(crate) enum OmittedValue {
 
 impl OmittedValue {
     /// Determines the value that the source stored in a column that an INSERT omitted.
-    pub fn for_column(source: &Column, target: &Column) -> Self {
+    pub(crate) fn for_column(source: &Column, target: &Column) -> Self {
         if target.is_generated() {
             return OmittedValue::Generated;
         }
@@ -53,7 +53,7 @@ impl OmittedValue {
     }
 
     /// Turns a default in another character set into `Unknown` if the target accepts only UTF-8.
-    pub fn for_target(self, target: &TableModel) -> Self {
+    pub(crate) fn for_target(self, target: &TableModel) -> Self {
         let is_foreign = |text: &[u8]| {
             text.starts_with(b"_") && !text.starts_with(b"_utf8mb4") && !text.starts_with(b"_binary")
         };

@@ -50,7 +50,7 @@ pub(crate) enum StringEncoding {
 
 impl StringEncoding {
     /// Returns whether the literals have one of the [`WARNING_INTRODUCERS`].
-    pub fn causes_warnings(&self) -> bool {
+    pub(crate) fn causes_warnings(&self) -> bool {
         matches!(self, Self::Introduced(introducer) if WARNING_INTRODUCERS.contains(&introducer.as_str()))
     }
 }
@@ -115,14 +115,14 @@ pub fn narrower_columns(source: &TableModel, target: &TableModel) -> Vec<Misfit>
 
 impl ColumnPlan {
     /// Sets the session's UTC offset, for which TIMESTAMP literals are written.
-    pub fn set_offset(&mut self, minutes: i16) {
+    pub(crate) fn set_offset(&mut self, minutes: i16) {
         if self.target_kind == TypeKind::Timestamp {
             self.offset = minutes;
         }
     }
 
     /// Rejects a binlog value that the target cannot store unchanged.
-    pub fn check_value(&self, value: &Value<'_>) -> Result<(), WriteError> {
+    pub(crate) fn check_value(&self, value: &Value<'_>) -> Result<(), WriteError> {
         match (value, &self.encoding) {
             (Value::Bytes(bytes), _) => self.check_characters(bytes)?,
             (Value::CompressedBytes(bytes), form)
@@ -136,7 +136,7 @@ impl ColumnPlan {
     }
 
     /// Rejects a value from SELECT that the target cannot store unchanged.
-    pub fn check_text(&self, text: Option<&[u8]>) -> Result<(), WriteError> {
+    pub(crate) fn check_text(&self, text: Option<&[u8]>) -> Result<(), WriteError> {
         if let Some(text) = text {
             self.check_characters(text)?;
         }
@@ -164,7 +164,7 @@ impl ColumnPlan {
 
     /// Removes trailing fractional zeros, and midnight for a DATE, if the target column is narrower. Some
     /// servers warn about truncating them.
-    pub fn trim_insignificant_zeros<'t>(&self, text: &'t [u8]) -> &'t [u8] {
+    pub(crate) fn trim_insignificant_zeros<'t>(&self, text: &'t [u8]) -> &'t [u8] {
         use TypeKind::*;
         let has_fraction = matches!(self.source_kind, Decimal | Time | DateTime | Timestamp);
         if self.value_check.is_none() || !has_fraction || self.target_kind.is_text() {

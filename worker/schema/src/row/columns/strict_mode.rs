@@ -64,7 +64,7 @@ pub(crate) struct StrictModePolicy {
 
 impl StrictModePolicy {
     /// Derives the policy of a table. `columns` are the plans of all source columns.
-    pub fn for_table(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Self {
+    pub(crate) fn for_table(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Self {
         // MariaDB raises a note when a full-row condition casts the 64th bit of a SET.
         let causes_note = |column: &Column| column.ty.kind == TypeKind::Set && column.ty.labels.len() == 64;
         let warnings_are_reliable = !columns.iter().any(|plan| plan.encoding.causes_warnings())
@@ -100,7 +100,7 @@ impl StrictModePolicy {
 
     /// Returns whether a binlog value requires strict mode to be off (ENUM index 0) or might be altered
     /// without it.
-    pub fn needs_of_value(self, plan: &ColumnPlan, value: &Value<'_>) -> StrictModeNeeds {
+    pub(crate) fn needs_of_value(self, plan: &ColumnPlan, value: &Value<'_>) -> StrictModeNeeds {
         let unverified = self.verifies_values()
             && match value {
                 Value::Bytes(bytes) if plan.source_kind.is_text() => !is_valid_text(plan, bytes),
@@ -113,7 +113,7 @@ impl StrictModePolicy {
 
     /// Returns whether a value from SELECT requires strict mode to be off (ENUM index 0) or might be altered
     /// without it.
-    pub fn needs_of_selected(self, plan: &ColumnPlan, text: &[u8]) -> StrictModeNeeds {
+    pub(crate) fn needs_of_selected(self, plan: &ColumnPlan, text: &[u8]) -> StrictModeNeeds {
         let unverified = self.verifies_values()
             && match plan.source_kind {
                 kind if kind.is_text() => !is_valid_text(plan, text),
@@ -129,7 +129,7 @@ impl StrictModePolicy {
 
     /// Returns the strict mode needs of a statement from a dump file that has `enum_zeros` ENUM values with
     /// index 0.
-    pub fn needs_of_dump_statement(
+    pub(crate) fn needs_of_dump_statement(
         self,
         columns: &[ColumnPlan],
         text: &[u8],
@@ -147,7 +147,7 @@ impl StrictModePolicy {
     }
 
     /// Chooses how to run a statement whose rows have these combined needs.
-    pub fn execution_mode(self, needs: StrictModeNeeds) -> ExecutionMode {
+    pub(crate) fn execution_mode(self, needs: StrictModeNeeds) -> ExecutionMode {
         let wants_non_strict = self.has_matching_generated_columns || needs.enum_zeros > 0;
         if wants_non_strict && self.verifies_values() && !needs.unverified {
             ExecutionMode { non_strict: true, warnings: None }

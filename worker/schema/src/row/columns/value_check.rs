@@ -83,7 +83,7 @@ struct TextRule {
 impl ValueCheck {
     /// Creates the check for columns that [`ColumnFit::between`] has rejected. Returns `None` if not even
     /// individual values can be verified.
-    pub fn for_columns(source: &Column, target: &Column, misfit: Misfit) -> Option<(ColumnFit, Self)> {
+    pub(crate) fn for_columns(source: &Column, target: &Column, misfit: Misfit) -> Option<(ColumnFit, Self)> {
         if target.is_generated() {
             return None;
         }
@@ -101,14 +101,14 @@ impl ValueCheck {
     /// Makes this check reject all non-ASCII text if the target's character set lacks characters of the
     /// source's. Returns whether the restriction applies. It is needed if the source does not log character
     /// sets, because a row's may then differ from the definition's.
-    pub fn distrust_charset(&mut self) -> bool {
+    pub(crate) fn distrust_charset(&mut self) -> bool {
         let ValueRule::Text(rule) = &mut self.rule else { return false };
         rule.charset_uncertain = !is_charset_subset(&rule.from_charset, &rule.charset);
         rule.charset_uncertain
     }
 
     /// Returns the mismatch if a binlog value does not fit the target column.
-    pub fn value_misfit(&self, value: &Value<'_>) -> Option<Misfit> {
+    pub(crate) fn value_misfit(&self, value: &Value<'_>) -> Option<Misfit> {
         let text = match value {
             Value::Null => return self.text_misfit(None),
             Value::Bytes(bytes) => Cow::Borrowed(*bytes),
@@ -125,7 +125,7 @@ impl ValueCheck {
     }
 
     /// Returns the mismatch if a value that SELECT returned does not fit the target column.
-    pub fn text_misfit(&self, text: Option<&[u8]>) -> Option<Misfit> {
+    pub(crate) fn text_misfit(&self, text: Option<&[u8]>) -> Option<Misfit> {
         let reason = match text {
             None => self.not_null.then(|| MisfitReason::data_type("a value is NULL")),
             Some(text) => self.rule.violation(text),

@@ -108,7 +108,7 @@ pub(crate) struct ForeignKeyOrder {
 
 impl ForeignKeyOrder {
     /// `descendants` are all target tables that a deletion can reach, if they are known.
-    pub fn new(source: &TableModel, target: &TableModel, descendants: Option<&[TableModel]>) -> Self {
+    pub(crate) fn new(source: &TableModel, target: &TableModel, descendants: Option<&[TableModel]>) -> Self {
         let links =
             target.foreign_keys.iter().filter_map(|key| ForeignKeyLink::from_foreign_key(target, key));
         Self {
@@ -119,7 +119,7 @@ impl ForeignKeyOrder {
     }
 
     /// Marks the table of a change, and the parent rows that its images refer to.
-    pub fn mark_references(&self, change: RowChange<'_, '_>, rules: &mut Vec<OrderRule>) {
+    pub(crate) fn mark_references(&self, change: RowChange<'_, '_>, rules: &mut Vec<OrderRule>) {
         let (before, after) = change.images();
         rules.push(OrderRule::Mark(self.table));
         for parent in &self.parents {
@@ -130,7 +130,7 @@ impl ForeignKeyOrder {
     }
 
     /// Orders a cascading DELETE after the changes of the rows that it may reach. Returns `None` if these are unknown.
-    pub fn follow_children(&self, before: RowImage<'_, '_>, rules: &mut Vec<OrderRule>) -> Option<()> {
+    pub(crate) fn follow_children(&self, before: RowImage<'_, '_>, rules: &mut Vec<OrderRule>) -> Option<()> {
         let descendants = self.descendants.as_ref()?;
         rules.extend(descendants.tables.iter().copied().map(OrderRule::After));
         for child in &descendants.children {

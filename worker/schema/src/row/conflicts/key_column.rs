@@ -49,7 +49,7 @@ pub(crate) enum KeyColumnError {
 impl KeyColumn {
     /// Creates the normaliser for the source column `from` at position `index`, which is written to the
     /// target column `to`.
-    pub fn new(
+    pub(crate) fn new(
         index: usize,
         from: &Column,
         to: &Column,
@@ -70,7 +70,7 @@ impl KeyColumn {
 
     /// Ignores the collation, as a deliberate fault for tests.
     #[cfg(feature = "broken")]
-    pub fn compare_bytes(&mut self) {
+    pub(crate) fn compare_bytes(&mut self) {
         if matches!(self.equality, Equality::Folded(_)) {
             self.equality = Equality::Exact;
         }
@@ -78,7 +78,7 @@ impl KeyColumn {
 
     /// Appends a length-prefixed form of `value` that is the same for equal values. Returns `Ok(false)` if
     /// the bytes are invalid in the character set.
-    pub fn push_normalised(&self, out: &mut Vec<u8>, value: &Value<'_>) -> Result<bool, WriteError> {
+    pub(crate) fn push_normalised(&self, out: &mut Vec<u8>, value: &Value<'_>) -> Result<bool, WriteError> {
         // The first four bytes get the length once it is known.
         let start = out.len();
         out.extend_from_slice(&[0; 4]);

@@ -69,7 +69,7 @@ pub(crate) struct ConflictTokens {
 impl ConflictTokens {
     /// Uses key tokens if the table has an identity key and all unique keys support them, and otherwise one
     /// table token.
-    pub fn new(source: &TableModel, target: &TableModel, has_identity: bool) -> Self {
+    pub(crate) fn new(source: &TableModel, target: &TableModel, has_identity: bool) -> Self {
         let name = format!("{}\0{}", target.name.schema.to_lowercase(), target.name.table.to_lowercase());
         let table = xxh3_64(name.as_bytes());
 
@@ -87,18 +87,18 @@ impl ConflictTokens {
         tokens
     }
 
-    pub fn mode(&self) -> &TokenMode {
+    pub(crate) fn mode(&self) -> &TokenMode {
         &self.mode
     }
 
     /// Switches to one token for all changes: `shared`, or else the table's own.
-    pub fn use_table_token(&mut self, reason: TableTokenReason, shared: Option<u64>) {
+    pub(crate) fn use_table_token(&mut self, reason: TableTokenReason, shared: Option<u64>) {
         self.mode = TokenMode::Table { token: shared.unwrap_or(self.table), reason };
     }
 
     /// Deliberately breaks the guarantee that equal keys share a token.
     #[cfg(feature = "broken")]
-    pub fn inject_fault(&mut self, broken: BrokenTokens) {
+    pub(crate) fn inject_fault(&mut self, broken: BrokenTokens) {
         match broken {
             BrokenTokens::PrimaryOnly => self.keys.truncate(1),
             BrokenTokens::Bytes => {
@@ -110,7 +110,7 @@ impl ConflictTokens {
     }
 
     /// Returns whether `has` is true for the source position of every key column.
-    pub fn all_key_columns(&self, has: impl Fn(usize) -> bool) -> bool {
+    pub(crate) fn all_key_columns(&self, has: impl Fn(usize) -> bool) -> bool {
         self.mode != TokenMode::Keys || self.keys.iter().flat_map(|k| &k.columns).all(|c| has(c.index))
     }
 }

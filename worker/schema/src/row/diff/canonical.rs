@@ -31,7 +31,7 @@ pub(super) enum CanonicalForm {
 
 impl CanonicalForm {
     /// Appends the canonical bytes of a value.
-    pub fn push(self, out: &mut Vec<u8>, text: &[u8]) {
+    pub(super) fn push(self, out: &mut Vec<u8>, text: &[u8]) {
         let start = out.len();
         if self.push_parsed(out, text).is_none() {
             out.truncate(start);
@@ -40,7 +40,7 @@ impl CanonicalForm {
         }
     }
 
-    pub fn to_bytes(self, text: &[u8]) -> Vec<u8> {
+    pub(super) fn to_bytes(self, text: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
         self.push(&mut out, text);
         out

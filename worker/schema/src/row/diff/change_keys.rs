@@ -57,7 +57,7 @@ impl KeyForm {
 
     /// Returns the form that gives the same hash for the selected values of `column`, or `None` if its type may spell
     /// them differently.
-    pub fn for_selected(self, column: &SelectedColumn, converted: bool) -> Option<Self> {
+    pub(super) fn for_selected(self, column: &SelectedColumn, converted: bool) -> Option<Self> {
         let kind = column.kind();
         match self {
             _ if kind.is_float() || column.form == CanonicalForm::Json => None,
@@ -70,7 +70,7 @@ impl KeyForm {
     }
 
     /// Adds a value to a fingerprint. Returns `None` if the value cannot be decoded.
-    pub fn extend_hash(self, hash: u64, value: Option<&[u8]>, scratch: &mut Vec<u8>) -> Option<u64> {
+    pub(super) fn extend_hash(self, hash: u64, value: Option<&[u8]>, scratch: &mut Vec<u8>) -> Option<u64> {
         let Some(text) = value else { return Some(hash.wrapping_add(1)) };
         let hash_string = |text: &[u8]| xxh3_64_with_seed(trim_end(text, PADDING), hash);
         let hash_address = |mut bytes: [u8; 16]| {

@@ -24,7 +24,7 @@ pub(super) struct ColumnRules {
 
 impl ColumnRules {
     /// Derives the rules from the column's definitions in the shards and in the target `table`.
-    pub fn new(shards: &[&Column], target: &Column, table: &TableModel) -> Self {
+    pub(super) fn new(shards: &[&Column], target: &Column, table: &TableModel) -> Self {
         let columns = [shards, &[target]].concat();
         let has_one_kind = shards.iter().all(|column| column.ty.kind == target.ty.kind);
         let has_empty_member = has_one_kind && columns.iter().any(|column| empty_member(column).is_some());
@@ -144,7 +144,7 @@ pub(super) struct SelectedColumn {
 }
 
 impl SelectedColumn {
-    pub fn new(column: &Column, rules: ColumnRules, constant: Option<Vec<u8>>, on_tidb: bool) -> Self {
+    pub(super) fn new(column: &Column, rules: ColumnRules, constant: Option<Vec<u8>>, on_tidb: bool) -> Self {
         let kind = column.ty.kind;
         let quoted = quote_identifier(&column.name);
 
@@ -173,13 +173,13 @@ impl SelectedColumn {
         Self { definition: column.clone(), quoted, expression, form, converts, constant, on_tidb }
     }
 
-    pub fn kind(&self) -> TypeKind {
+    pub(super) fn kind(&self) -> TypeKind {
         self.definition.ty.kind
     }
 
     /// Returns an expression for the selected value as a binary string. `CAST` would return NULL for a value above
     /// `max_allowed_packet`.
-    pub fn binary_expression(&self) -> String {
+    pub(super) fn binary_expression(&self) -> String {
         match self.kind() {
             kind if kind.is_binary() => self.expression.clone(),
             _ => format!("CONVERT({} USING binary)", self.expression),
@@ -187,7 +187,7 @@ impl SelectedColumn {
     }
 
     /// Returns a selected value as text, or `None` if it is binary or cannot be decoded.
-    pub fn display(&self, value: &[u8]) -> Option<String> {
+    pub(super) fn display(&self, value: &[u8]) -> Option<String> {
         let charset = if self.converts || self.form == CanonicalForm::VectorText {
             "utf8mb4"
         } else if self.kind() == TypeKind::Vector {

@@ -101,7 +101,7 @@ impl SelectedColumn {
     }
 
     /// Returns how to find a value that was selected from `origin`.
-    pub fn search(&self, origin: &Self, value: Option<&[u8]>) -> ValueSearch {
+    pub(super) fn search(&self, origin: &Self, value: Option<&[u8]>) -> ValueSearch {
         let Some(text) = value else { return ValueSearch::Condition(format!("{} IS NULL", self.quoted)) };
         let mut bytes = if origin.is_searchable() { origin.form.to_bytes(text) } else { text.to_vec() };
 
@@ -165,7 +165,7 @@ impl SelectedColumn {
 
     /// Returns a condition that the column still has exactly the value that was selected from it, for a session whose
     /// UTC offset is `offset` minutes.
-    pub fn exact_condition(&self, value: Option<&[u8]>, offset: i16) -> String {
+    pub(super) fn exact_condition(&self, value: Option<&[u8]>, offset: i16) -> String {
         let Some(text) = value else { return format!("{} IS NULL", self.quoted) };
         let literal = match self.kind() {
             kind if is_exact_number(kind) => CanonicalForm::Decimal.to_bytes(text),

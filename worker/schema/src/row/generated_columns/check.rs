@@ -66,7 +66,7 @@ pub(crate) struct GeneratedCheck {
 impl GeneratedCheck {
     /// Creates the check. Returns `None` if the table has no stored generated column, or no key, without
     /// which each check would scan the table.
-    pub fn for_table(source: &TableModel, target: &TableModel) -> Option<Self> {
+    pub(crate) fn for_table(source: &TableModel, target: &TableModel) -> Option<Self> {
         let mut stored = Vec::new();
         let mut verified = Vec::new();
         for (position, column) in source.columns.iter().enumerate() {
@@ -137,7 +137,7 @@ impl GeneratedCheck {
 
     /// Returns the conditions on the key and the stored generated columns of a binlog row, or `None` if its
     /// images lack the key. Generated columns that `after` omits are not compared.
-    pub fn logged_row(
+    pub(crate) fn logged_row(
         &self,
         plans: &[ColumnPlan],
         before: Option<RowImage<'_, '_>>,
@@ -157,7 +157,7 @@ impl GeneratedCheck {
     }
 
     /// Works like [`Self::statement`], but compares each row only with its own values.
-    pub fn sorted_statement<'t, T>(
+    pub(crate) fn sorted_statement<'t, T>(
         &self,
         key: &KeyList,
         sorted: &SortedRows<'_, T>,
@@ -188,7 +188,7 @@ impl GeneratedCheck {
     }
 
     /// Returns the check for rows of a load. `key` is the first column of the key.
-    pub fn loaded_statement(&self, key: &ColumnPlan, rows: &[CheckedRow]) -> CheckStatement {
+    pub(crate) fn loaded_statement(&self, key: &ColumnPlan, rows: &[CheckedRow]) -> CheckStatement {
         let rows: Vec<_> = rows.iter().map(|row| RowTexts { key: &row.key, values: &row.values }).collect();
         // The condition on a longer key has more text after the number.
         let key_number = |row: &RowTexts<'_>, column: &[u8]| parse_integer(row.key.get(column.len() + 1..)?);
@@ -203,7 +203,7 @@ impl GeneratedCheck {
 
     /// Returns a statement that matches the written rows whose generated values differ from the source's.
     /// A key may occur more than once, as in a REPLACE.
-    pub fn statement<'r>(&self, rows: impl Iterator<Item = RowTexts<'r>> + Clone) -> CheckStatement {
+    pub(crate) fn statement<'r>(&self, rows: impl Iterator<Item = RowTexts<'r>> + Clone) -> CheckStatement {
         let mut out = self.head.clone();
         for (n, row) in rows.clone().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b" OR " });

@@ -228,7 +228,7 @@ impl SimpleGeneratedColumn {
 impl ZoneSearch {
     /// Prepares the search, or returns `None` if no stored generated column has a supported expression that
     /// depends on the time zone. `printed` is `source` or `target`, whichever evaluates the SQL.
-    pub fn for_table(
+    pub(crate) fn for_table(
         source: &TableModel,
         target: &TableModel,
         printed: &TableModel,
@@ -284,13 +284,13 @@ impl ZoneSearch {
     }
 
     /// Returns the error for a row whose generated columns no UTC offset reproduces.
-    pub fn not_found_error(&self) -> WriteError {
+    pub(crate) fn not_found_error(&self) -> WriteError {
         WriteError::DoesNotFit(Box::new(self.misfit.clone()))
     }
 
     /// Returns an SQL expression for a session in UTC. It yields the first UTC offset, in minutes, that
     /// reproduces a row's stored generated columns, or NULL if none does.
-    pub fn offset_expression(&self) -> String {
+    pub(crate) fn offset_expression(&self) -> String {
         let case = |offset: i16| {
             let text = |fragment: &ConditionPart| match fragment {
                 ConditionPart::Timestamp(name) if offset != 0 => {
@@ -306,7 +306,7 @@ impl ZoneSearch {
 
     /// Returns the UTC offset, in minutes, that reproduces a row's generated columns, or `None` if finding it
     /// needs a query. Returns 0 if the row image lacks a column that the search reads.
-    pub fn known_offset(&self, row: RowImage<'_, '_>) -> Option<i16> {
+    pub(crate) fn known_offset(&self, row: RowImage<'_, '_>) -> Option<i16> {
         if self.inputs.iter().any(|input| row.get(input.index).is_none_or(Option::is_none)) {
             return Some(0);
         }
@@ -315,7 +315,7 @@ impl ZoneSearch {
     }
 
     /// Returns the select list that stands for a row in a derived table, for a session with the character set utf8mb4.
-    pub fn select_list(&self, row: RowImage<'_, '_>) -> Result<String, WriteError> {
+    pub(crate) fn select_list(&self, row: RowImage<'_, '_>) -> Result<String, WriteError> {
         let mut items = Vec::new();
         for InputColumn { index, column, plan, source_labels } in &self.inputs {
             let literal = match (row.get(*index).copied().flatten().unwrap_or(Value::Null), &plan.encoding) {

@@ -43,7 +43,7 @@ pub(crate) struct SourceComparison {
 impl SourceComparison {
     /// Returns how the source compares a text column, if the target's collation may treat more values as
     /// equal.
-    pub fn if_coarser(source: &Column, target: &Column) -> Option<Self> {
+    pub(crate) fn if_coarser(source: &Column, target: &Column) -> Option<Self> {
         if !source.ty.kind.is_text() || !target.ty.kind.is_text() {
             return None;
         }
@@ -62,7 +62,7 @@ impl SourceComparison {
     }
 
     /// Appends ` AND ` and the comparison of `column` with `value`.
-    pub fn push_condition(self, out: &mut Vec<u8>, column: &[u8], value: &[u8]) {
+    pub(crate) fn push_condition(self, out: &mut Vec<u8>, column: &[u8], value: &[u8]) {
         out.extend_from_slice(b" AND ");
         self.push_operand(out, column);
         out.push(b'=');
@@ -97,7 +97,7 @@ impl CoarseKeyPart {
 impl CoarseKeys {
     /// Returns the target's unique keys if the collation of a key column may treat values as equal that
     /// differ on the source. `columns` are the plans of a row's values.
-    pub fn detect(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Option<Self> {
+    pub(crate) fn detect(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Option<Self> {
         let comparison =
             |name: &str| SourceComparison::if_coarser(source.column(name)?, target.column(name)?);
         let mut names =
@@ -125,7 +125,7 @@ impl CoarseKeys {
     }
 
     /// Sets the session's UTC offset, for which TIMESTAMP literals are written.
-    pub fn set_offset(&mut self, minutes: i16) {
+    pub(crate) fn set_offset(&mut self, minutes: i16) {
         for part in self.keys.iter_mut().flatten() {
             part.plan.set_offset(minutes);
         }
@@ -133,7 +133,7 @@ impl CoarseKeys {
 
     /// Returns the DELETE statements that remove the rows which conflict with a new row. `literal` returns
     /// the literal of a column's value, or `None` for NULL, which conflicts with nothing.
-    pub fn deletions(&self, literal: impl Fn(usize, &ColumnPlan) -> Option<Vec<u8>>) -> Vec<Vec<u8>> {
+    pub(crate) fn deletions(&self, literal: impl Fn(usize, &ColumnPlan) -> Option<Vec<u8>>) -> Vec<Vec<u8>> {
         let deletion = |key: &Vec<CoarseKeyPart>| {
             let mut sql = format!("DELETE FROM {}", self.table).into_bytes();
             for (n, part) in key.iter().enumerate() {
@@ -151,7 +151,7 @@ impl CoarseKeys {
 
     /// Extends a condition on the `identity` columns, so that it cannot match a row whose key is different on
     /// the source.
-    pub fn push_source_conditions(
+    pub(crate) fn push_source_conditions(
         &self,
         out: &mut Vec<u8>,
         identity: &[usize],

@@ -23,7 +23,7 @@ pub(super) struct UniquePart {
 
 impl UniqueKey {
     /// Returns the target's unique indexes, except those with an expression or a column that the source lacks.
-    pub fn for_table(source: &TableModel, target: &TableModel) -> Vec<Self> {
+    pub(crate) fn for_table(source: &TableModel, target: &TableModel) -> Vec<Self> {
         let part = |part: &KeyPart| {
             let name = part.column.as_deref()?;
             Some(UniquePart {

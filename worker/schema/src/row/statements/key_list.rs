@@ -35,7 +35,7 @@ pub(crate) struct KeyList {
 
 impl KeyList {
     /// Returns `None` if a column of the key is not supported.
-    pub fn new(plans: &[ColumnPlan], positions: &[usize], is_primary: bool) -> Option<Self> {
+    pub(crate) fn new(plans: &[ColumnPlan], positions: &[usize], is_primary: bool) -> Option<Self> {
         if !positions.iter().all(|&i| is_listable(&plans[i])) {
             return None;
         }
@@ -48,18 +48,18 @@ impl KeyList {
     }
 
     /// Returns the quoted column if the key is a single integer.
-    pub fn integer_column(&self) -> Option<&[u8]> {
+    pub(crate) fn integer_column(&self) -> Option<&[u8]> {
         self.hash.is_none().then_some(&self.names)
     }
 
     /// Returns the SQL expression for a row's number.
-    pub fn operand(&self) -> &[u8] {
+    pub(crate) fn operand(&self) -> &[u8] {
         self.hash.as_ref().map_or(&self.names, |hash| &hash.checksum_sql)
     }
 
     /// Returns the number of a row, or `None` if the image lacks its key. Appends the literals of a key that is not a
     /// single integer.
-    pub fn encode(
+    pub(crate) fn encode(
         &self,
         out: &mut Vec<u8>,
         plans: &[ColumnPlan],
@@ -83,7 +83,7 @@ impl KeyList {
     }
 
     /// Sorts rows by their numbers. Returns `None` if they are few, or if a number is missing or ambiguous.
-    pub fn sort<'a, T>(
+    pub(crate) fn sort<'a, T>(
         &'a self,
         rows: &'a [T],
         number: impl Fn(&T) -> Option<i128>,
@@ -96,7 +96,7 @@ impl KeyList {
     }
 
     /// Appends a condition that matches the rows. `literals` returns the text that [`Self::encode`] has appended.
-    pub fn push_condition<'l, T>(
+    pub(crate) fn push_condition<'l, T>(
         &self,
         out: &mut Vec<u8>,
         sorted: &SortedRows<'_, T>,

@@ -93,7 +93,7 @@ pub(crate) struct PageReads {
 }
 
 impl PageReads {
-    pub fn for_table(source: &TableModel, target: &TableModel) -> Self {
+    pub(crate) fn for_table(source: &TableModel, target: &TableModel) -> Self {
         let lookup = |key: &Key| {
             let mut columns = target.full_key_columns(key)?;
             if !key.unique {
@@ -124,7 +124,7 @@ impl PageReads {
     }
 
     /// Adds the rows of those `tables` that refer to `parent`.
-    pub fn add_children(&mut self, parent: &TableModel, tables: &[TableModel]) {
+    pub(crate) fn add_children(&mut self, parent: &TableModel, tables: &[TableModel]) {
         for child in tables {
             // Without a column that no index has, the server would not read the rows.
             let unindexed = child

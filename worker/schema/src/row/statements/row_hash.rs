@@ -35,7 +35,7 @@ pub(crate) enum HashInput {
 
 impl HashInput {
     /// Returns `None` if the worker cannot predict the text of the target's value.
-    pub fn for_column(plan: &ColumnPlan) -> Option<Self> {
+    pub(crate) fn for_column(plan: &ColumnPlan) -> Option<Self> {
         use TypeKind::*;
         let from = plan.source_kind;
         let to = plan.target_kind;
@@ -87,7 +87,7 @@ pub(crate) struct RowHash {
 
 impl RowHash {
     /// Covers those of the columns at `positions` that have a [`HashInput`]. Returns `None` if there are none.
-    pub fn new(plans: &[ColumnPlan], positions: &[usize]) -> Option<Self> {
+    pub(crate) fn new(plans: &[ColumnPlan], positions: &[usize]) -> Option<Self> {
         let columns: Vec<_> =
             positions.iter().filter_map(|&i| Some((i, HashInput::for_column(&plans[i])?))).collect();
         if columns.is_empty() {
@@ -101,13 +101,13 @@ impl RowHash {
     }
 
     /// Returns a CRC-32, which is cheap for the server, but can be equal for different rows.
-    pub fn checksum(&self, plans: &[ColumnPlan], image: RowImage<'_, '_>) -> Result<u32, DecodeError> {
+    pub(crate) fn checksum(&self, plans: &[ColumnPlan], image: RowImage<'_, '_>) -> Result<u32, DecodeError> {
         let text = self.text(plans, image, |out, bytes| push_integer(out, crc32fast::hash(bytes).into()))?;
         Ok(crc32fast::hash(&text))
     }
 
     /// Appends a cryptographic hash.
-    pub fn push_digest(
+    pub(crate) fn push_digest(
         &self,
         out: &mut Vec<u8>,
         plans: &[ColumnPlan],

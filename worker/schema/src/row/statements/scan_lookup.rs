@@ -35,18 +35,18 @@ pub(crate) struct KeylessScan {
 
 impl KeylessScan {
     /// Returns the row limit of one statement.
-    pub fn max_rows(&self) -> usize {
+    pub(crate) fn max_rows(&self) -> usize {
         let limit = self.indexes.iter().map(|index| max_listed_values(index.len())).min();
         limit.map_or(usize::MAX, |limit| limit.div_ceil(self.indexes.len().isqrt()))
     }
 
-    pub fn is_indexed(&self, column: usize) -> bool {
+    pub(crate) fn is_indexed(&self, column: usize) -> bool {
         self.indexes.iter().any(|index| index.contains(&column))
     }
 
     /// Appends the fragments of a before image: its digest, the condition on the other columns, and the literal of each
     /// index column. Returns its checksum, or appends nothing if the row is too large for a scan.
-    pub fn encode(
+    pub(crate) fn encode(
         &self,
         out: &mut SqlFragments,
         plans: &[ColumnPlan],

@@ -64,20 +64,20 @@ pub(crate) struct SortedRows<'a, T> {
 
 impl<'a, T> SortedRows<'a, T> {
     /// Sorts numbered rows. Returns `None` if there are none, or if two have the same number.
-    pub fn new(operand: &'a [u8], mut rows: Vec<(i128, &'a T)>) -> Option<Self> {
+    pub(crate) fn new(operand: &'a [u8], mut rows: Vec<(i128, &'a T)>) -> Option<Self> {
         rows.sort_unstable_by_key(|(number, _)| *number);
         let are_distinct = rows.windows(2).all(|pair| pair[0].0 != pair[1].0);
         (are_distinct && !rows.is_empty()).then_some(Self { operand, rows })
     }
 
     /// Appends the numbers, separated by commas.
-    pub fn push_numbers(&self, out: &mut Vec<u8>) {
+    pub(crate) fn push_numbers(&self, out: &mut Vec<u8>) {
         push_list(out, b",", &self.rows, |out, (number, _)| push_integer(out, *number));
     }
 
     /// Appends `CASE WHEN n<=10 THEN CASE n WHEN 1 THEN .. END WHEN n<=20 THEN .. END`, which keeps the type of the
     /// values. The server evaluates `first_operand` once, before all other operands.
-    pub fn push_case(
+    pub(crate) fn push_case(
         &self,
         out: &mut Vec<u8>,
         first_operand: &[u8],
@@ -112,7 +112,7 @@ impl<'a, T> SortedRows<'a, T> {
 
     /// Appends `ELT(position,a,b,..)`, which evaluates only the row's own value, and returns it as a string. The
     /// position is a subtraction for consecutive numbers, and otherwise the binary search of `INTERVAL`.
-    pub fn push_elt(&self, out: &mut Vec<u8>, operand: &[u8], push_value: impl Fn(&mut Vec<u8>, &T)) {
+    pub(crate) fn push_elt(&self, out: &mut Vec<u8>, operand: &[u8], push_value: impl Fn(&mut Vec<u8>, &T)) {
         let (first, _) = self.bounds();
         if first >= 0 && self.is_consecutive() {
             push_all(out, &[b"ELT(", operand, format!("-{first}+1,").as_bytes()]);
@@ -126,7 +126,7 @@ impl<'a, T> SortedRows<'a, T> {
     }
 
     /// Appends an expression that evaluates each row's own condition. An empty condition is true.
-    pub fn push_conditions<'c>(&self, out: &mut Vec<u8>, condition: impl Fn(&T) -> &'c [u8]) {
+    pub(crate) fn push_conditions<'c>(&self, out: &mut Vec<u8>, condition: impl Fn(&T) -> &'c [u8]) {
         self.push_elt(out, self.operand, |out, row| match condition(row) {
             [] => out.push(b'1'),
             text => out.extend_from_slice(text),
@@ -134,13 +134,13 @@ impl<'a, T> SortedRows<'a, T> {
     }
 
     /// Returns the first and the last number.
-    pub fn bounds(&self) -> (i128, i128) {
+    pub(crate) fn bounds(&self) -> (i128, i128) {
         let (first, _) = self.rows[0];
         let (last, _) = self.rows[self.rows.len() - 1];
         (first, last)
     }
 
-    pub fn is_consecutive(&self) -> bool {
+    pub(crate) fn is_consecutive(&self) -> bool {
         let (first, last) = self.bounds();
         last - first + 1 == self.rows.len() as i128
     }

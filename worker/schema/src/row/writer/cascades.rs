@@ -56,7 +56,7 @@ impl ForeignKey {
 
 impl ForeignKeyLink {
     /// Parses the referenced columns and the actions of a foreign key of `child`.
-    pub fn from_foreign_key(child: &TableModel, key: &ForeignKey) -> Option<Self> {
+    pub(crate) fn from_foreign_key(child: &TableModel, key: &ForeignKey) -> Option<Self> {
         let quoted = |name: &str| quote_identifier(&name.to_lowercase());
 
         // The text reads `(columns) ON DELETE action ON UPDATE action`.
@@ -88,7 +88,7 @@ impl ForeignKeyLink {
         })
     }
 
-    pub fn refers_to(&self, table: &str) -> bool {
+    pub(crate) fn refers_to(&self, table: &str) -> bool {
         self.parent.to_lowercase() == table.to_lowercase()
     }
 }
@@ -118,7 +118,7 @@ struct AffectedRows<'a> {
 impl Cascades {
     /// Collects the cascading foreign keys of the tables. Returns `None` if no referential action can set a
     /// timestamp.
-    pub fn from_descendants(descendants: &[TableModel]) -> Option<Self> {
+    pub(crate) fn from_descendants(descendants: &[TableModel]) -> Option<Self> {
         let keys =
             descendants.iter().flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
         let mut links: Vec<_> = keys
@@ -150,7 +150,7 @@ impl Cascades {
     /// Returns the UPDATE statements for child tables that must run before the row matching `condition` gets
     /// `assignments`, or is deleted if that is `None`. Returns `None` if the cascades have more than
     /// [`MAX_PATHS`] paths.
-    pub fn statements(
+    pub(crate) fn statements(
         &self,
         table: &str,
         condition: &[u8],

@@ -33,7 +33,7 @@ pub(crate) struct FragmentRange {
 }
 
 impl FragmentRange {
-    pub fn indexes(self) -> Range<usize> {
+    pub(crate) fn indexes(self) -> Range<usize> {
         self.first..self.first + self.count
     }
 }

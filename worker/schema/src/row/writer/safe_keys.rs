@@ -24,7 +24,7 @@ pub(crate) struct SafeModeKeys {
 }
 
 impl SafeModeKeys {
-    pub fn for_table(source: &TableModel, target: &TableModel, is_merged: bool) -> Self {
+    pub(crate) fn for_table(source: &TableModel, target: &TableModel, is_merged: bool) -> Self {
         let target_only =
             target.columns.iter().find(|c| !c.is_generated() && source.column_index(&c.name).is_none());
         Self {
@@ -41,14 +41,14 @@ impl SafeModeKeys {
 
     /// Returns whether a test has enabled the replay of partial row images.
     #[cfg(feature = "broken")]
-    pub fn allows_partial_images(&self) -> bool {
+    pub(crate) fn allows_partial_images(&self) -> bool {
         self.partial
     }
 
     /// Returns false: only builds for negative controls replay partial row images.
     #[cfg(not(feature = "broken"))]
     #[allow(clippy::unused_self)] // the test-only variant reads it
-    pub fn allows_partial_images(&self) -> bool {
+    pub(crate) fn allows_partial_images(&self) -> bool {
         false
     }
 }

@@ -4,7 +4,7 @@ use dm_schema::{Column, Key, SqlMode, TableModel, TypeKind};
 use dm_tests::Flavor;
 
 /// Describes the first difference between the tracked model and the server's definition.
-pub fn difference(ours: &TableModel, shown: &TableModel, flavor: Flavor) -> Option<String> {
+pub(super) fn difference(ours: &TableModel, shown: &TableModel, flavor: Flavor) -> Option<String> {
     if ours.columns.len() != shown.columns.len() {
         let names = |m: &TableModel| m.columns.iter().map(|c| c.name.clone()).collect::<Vec<_>>();
         return Some(format!("columns {:?} are {:?}", names(ours), names(shown)));

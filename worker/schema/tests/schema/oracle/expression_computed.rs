@@ -1,7 +1,7 @@
 //! Expressions with arithmetic and functions on boundary values.
 
 /// A fixed list of expressions, all of which must be supported.
-pub const COMPUTED: &[&str] = &[
+pub(super) const COMPUTED: &[&str] = &[
     "i + 1 = 2",
     "i - 1 < 0",
     "i * 2 = 254",

@@ -1,7 +1,7 @@
 //! The test columns, their values, and conditions on them.
 
 /// A test column with its stored values and the literals with which it is compared.
-pub struct Column {
+pub(super) struct Column {
     pub name: &'static str,
     pub definition: &'static str,
     pub values: &'static [&'static str],
@@ -26,7 +26,7 @@ const LATIN: &[&str] = &[
     "NULL",
 ];
 /// Patterns for every column of strings.
-pub const PATTERNS: &[&str] = &[
+pub(super) const PATTERNS: &[&str] = &[
     "'%'",
     "''",
     "'a%'",
@@ -82,7 +82,7 @@ const UUIDS: &[&str] =
 const INET4: &[&str] = &["'192.0.2.0'", "'192.0.2.10'", "'192.0.2.9'", "NULL"];
 const INET6: &[&str] = &["'2001:db8::'", "'2001:DB8:0::10'", "'2001:db8::9'", "NULL"];
 
-pub const COLUMNS: &[Column] = &[
+pub(super) const COLUMNS: &[Column] = &[
     column(
         "i",
         "TINYINT",
@@ -235,7 +235,7 @@ pub const COLUMNS: &[Column] = &[
 ];
 
 /// Expressions with several columns or logical operators.
-pub const COMPOUND_CONDITIONS: &[&str] = &[
+pub(super) const COMPOUND_CONDITIONS: &[&str] = &[
     "i = 1 AND u = 1",
     "i = 1 OR u = 1",
     "i XOR u",

@@ -24,10 +24,10 @@ const TEXTS: [&str; 9] = ["'a'", "'A'", "''", "'a '", "'ab'", "'1'", "'b'", "'a-
 const OPERATORS: [&str; 7] = ["=", "<>", "<", "<=", ">", ">=", "<=>"];
 
 /// A generator of random expressions with a fixed seed.
-pub struct ExpressionGenerator(u64);
+pub(super) struct ExpressionGenerator(u64);
 
 impl ExpressionGenerator {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self(20_251_126)
     }
 
@@ -40,7 +40,7 @@ impl ExpressionGenerator {
         list[self.below(list.len())]
     }
 
-    pub fn condition(&mut self, depth: usize) -> String {
+    pub(super) fn condition(&mut self, depth: usize) -> String {
         match self.below(if depth == 0 { 4 } else { 6 }) {
             0 | 1 => {
                 format!("{} {} {}", self.number(depth), self.choose(&OPERATORS), self.number(depth.min(1)))

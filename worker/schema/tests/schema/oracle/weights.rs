@@ -7,37 +7,37 @@ use std::fmt::Write as _;
 const UNICODE_WEIGHT_DIGITS: usize = 4;
 
 /// Weights in hexadecimal by character.
-pub type Weights = BTreeMap<u32, String>;
+pub(super) type Weights = BTreeMap<u32, String>;
 
-pub fn charset(collation: &str) -> &str {
+pub(super) fn charset(collation: &str) -> &str {
     collation.split('_').next().unwrap_or_default()
 }
 
 /// Returns the number of hexadecimal digits per weight, or 0 if every character has a single weight.
-pub fn weight_digits(collation: &str) -> usize {
+pub(super) fn weight_digits(collation: &str) -> usize {
     if charset(collation).starts_with("utf8") { UNICODE_WEIGHT_DIGITS } else { 0 }
 }
 
-pub fn split_weights(weight: &str, unit: usize) -> Vec<&str> {
+pub(super) fn split_weights(weight: &str, unit: usize) -> Vec<&str> {
     match unit {
         0 => vec![weight],
         _ => (0..weight.len()).step_by(unit).map(|at| &weight[at..weight.len().min(at + unit)]).collect(),
     }
 }
 
-pub fn is_ideograph(n: u32) -> bool {
+pub(super) fn is_ideograph(n: u32) -> bool {
     (0x4e00..=0x9fa5).contains(&n)
 }
 
 /// The folded forms of known weight sequences.
-pub struct WeightFolds<'w> {
+pub(super) struct WeightFolds<'w> {
     pub unit: usize,
     pub known: HashMap<Vec<&'w str>, String>,
 }
 
 impl<'w> WeightFolds<'w> {
     /// Returns the concatenated folded forms of the weights in a weight string.
-    pub fn fold(&self, weight: &'w str) -> String {
+    pub(super) fn fold(&self, weight: &'w str) -> String {
         let units = split_weights(weight, self.unit);
         let (mut kept, mut at) = (String::new(), 0);
         while at < units.len() {
@@ -52,7 +52,7 @@ impl<'w> WeightFolds<'w> {
 
 /// Returns the folded form of every character, keeping only the weights of ASCII letters, digits and
 /// ideographs.
-pub fn fold_characters(weights: &Weights, unit: usize) -> BTreeMap<u32, String> {
+pub(super) fn fold_characters(weights: &Weights, unit: usize) -> BTreeMap<u32, String> {
     let mut known = HashMap::new();
     for n in (0x30..=0x39).chain(0x61..=0x7a).chain(0x4e00..=0x9fa5) {
         let Some(weight) = weights.get(&n) else { continue };
@@ -63,7 +63,7 @@ pub fn fold_characters(weights: &Weights, unit: usize) -> BTreeMap<u32, String> 
 }
 
 /// Formats the content of `folds.tsv`.
-pub fn table_text(columns: &[BTreeMap<u32, String>]) -> String {
+pub(super) fn table_text(columns: &[BTreeMap<u32, String>]) -> String {
     let own = |n: u32| n < 0x80 || is_ideograph(n);
     let codes: BTreeSet<u32> = columns
         .iter()

@@ -3,7 +3,7 @@
 use dm_tests::{Flavor, Pair, Server};
 
 /// The type on the source, the type on the target unless it is the same, and distinct values separated by `|`.
-pub type TypeCase = (&'static str, &'static str, &'static str);
+pub(super) type TypeCase = (&'static str, &'static str, &'static str);
 
 const TEXTS: &str = r"''|' '|'a'|'A'|'a '|'é'|'e'|'?'|'1,a'|'it''s\\\n\0'|'NULL'";
 const DOCUMENTS: &str = r#"'null'|'"null"'|'1'|'"1"'|'10'|'0'|'[1,2]'|'[2,1]'|'[12]'|'{"bb":1.5,"c":"é\\n/\\u001f"}'|'{}'
@@ -66,7 +66,7 @@ const OTHER_TYPES: [TypeCase; 11] = [
 ];
 
 /// Returns the cases for a pair of servers, and for each whether its type can be a primary key.
-pub fn type_cases((from, to): Pair) -> Vec<(TypeCase, bool)> {
+pub(super) fn type_cases((from, to): Pair) -> Vec<(TypeCase, bool)> {
     let mut cases = KEY_TYPES.map(|case| (case, true)).to_vec();
     cases.extend(OTHER_TYPES.map(|case| (case, false)));
     if from.flavor() == Flavor::MariaDb {

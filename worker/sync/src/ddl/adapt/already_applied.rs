@@ -27,7 +27,7 @@ struct ExistingTable {
 
 /// Removes the steps and clauses whose result the target already has. Rejects the statement if the target has
 /// a different object of the same name.
-pub fn remove_applied_steps(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
+pub(crate) fn remove_applied_steps(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
     let mut remaining_steps = Vec::with_capacity(plan.steps.len());
     // The target does not show the changes of earlier steps yet, so their tables cannot be compared.
     let mut changed: Vec<TableName> = Vec::new();
@@ -194,7 +194,7 @@ fn source_definitions(
 }
 
 /// Replaces the numbers by which MariaDB 12.1 drops foreign keys with the target's names of those keys.
-pub fn resolve_foreign_key_names(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
+pub(crate) fn resolve_foreign_key_names(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
     for step in &mut plan.steps {
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
         let may_drop_foreign_key = AlterTable::recognise(&sql).is_some_and(|alter| {

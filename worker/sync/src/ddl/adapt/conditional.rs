@@ -24,7 +24,7 @@ use crate::ddl::{
 /// Resolves `IF [NOT] EXISTS`, `CREATE OR REPLACE INDEX` and `DROP CONSTRAINT` against the target's tables,
 /// and removes the steps that have no effect. Also removes MariaDB-only syntax. For a MariaDB target, only
 /// rewrites DROP CHECK.
-pub fn resolve_conditional_clauses(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
+pub(crate) fn resolve_conditional_clauses(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
     let text = |step: &DdlStep| String::from_utf8_lossy(&step.sql).into_owned();
     if facts.target.mariadb {
         for step in &mut plan.steps {

@@ -12,7 +12,7 @@ use crate::ddl::facts::{Facts, RuleError};
 /// The text alone does not show this for `ADD INDEX (a)` or `CHANGE a b .., CHANGE b a ..`. An index can
 /// replace the implicit index of a foreign key under the same name, and swapped columns can be moved back to
 /// their positions. `DROP a, CHANGE b a .., ADD b ..` can leave the same columns in the same order.
-pub fn mark_decidable_steps(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), RuleError> {
+pub(crate) fn mark_decidable_steps(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), RuleError> {
     if steps.iter().all(|step| step.class != DdlClass::Neither) {
         return Ok(());
     }

@@ -27,7 +27,7 @@ struct Alteration<'a> {
 
 /// Adds clauses to an ALTER TABLE for what the source did implicitly: dropping a foreign key's index, and
 /// giving a TIMESTAMP column `ON UPDATE CURRENT_TIMESTAMP`. Does nothing for a table that merges shards.
-pub fn add_implicit_changes(
+pub(crate) fn add_implicit_changes(
     facts: &Facts<'_>,
     step: &mut DdlStep,
     statement: &Statement,

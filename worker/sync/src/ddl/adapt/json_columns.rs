@@ -23,7 +23,7 @@ const DEFAULTS_ORDINAL: u32 = 1 << 19;
 ///   is added with a default, which the second step drops.
 /// - `CONVERT TO CHARACTER SET` leaves JSON columns alone, where MariaDB would give them the table's collation. The second
 ///   step defines them as JSON again.
-pub fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<DdlStep>, RuleError> {
+pub(crate) fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<DdlStep>, RuleError> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
     let Some(clauses) = AlterClauses::parse(&sql) else { return Ok(vec![step]) };
     // The last object has the table's name after the statement.

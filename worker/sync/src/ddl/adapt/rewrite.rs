@@ -25,7 +25,7 @@ use crate::ddl::{
 
 /// Rewrites and splits the steps so that they have the same result on the target's tables as the statement
 /// had on the source's.
-pub fn rewrite_for_target(
+pub(crate) fn rewrite_for_target(
     facts: &Facts<'_>,
     mut steps: Vec<DdlStep>,
     statement: &Statement,

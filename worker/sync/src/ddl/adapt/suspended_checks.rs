@@ -11,7 +11,7 @@ use crate::ddl::{
 
 /// Makes a step that renames an indexed column disable the table's CHECK constraints, and returns the step that
 /// enables them again. Any index counts, because a definition does not show the foreign keys that refer to it.
-pub fn suspend_checks_for_rename(
+pub(crate) fn suspend_checks_for_rename(
     facts: &Facts<'_>,
     step: &mut DdlStep,
 ) -> Result<Option<DdlStep>, RuleError> {

@@ -4,7 +4,7 @@ use dm_schema::{ColumnType, TypeKind};
 
 /// The ways in which the source and the target differ.
 #[derive(Debug, Clone, Copy)]
-pub struct ServerDifferences {
+pub(crate) struct ServerDifferences {
     /// Exactly one of them is MariaDB.
     pub one_is_mariadb: bool,
     /// Exactly one of them is MySQL 8.0 or later.
@@ -12,7 +12,7 @@ pub struct ServerDifferences {
 }
 
 /// A conversion that gives different values on the two servers for some rows.
-pub struct ConversionHazard {
+pub(crate) struct ConversionHazard {
     /// The SQL condition that selects those rows on the target.
     pub condition: String,
     /// How the results differ.
@@ -23,18 +23,18 @@ pub struct ConversionHazard {
 
 impl ConversionHazard {
     /// Creates a hazard that the user can resolve with an UPDATE on the target before the conversion.
-    pub fn new(condition: String, difference: &'static str) -> Self {
+    pub(crate) fn new(condition: String, difference: &'static str) -> Self {
         Self { condition, difference, can_update: true }
     }
 
     /// Creates a hazard that no UPDATE before the conversion can resolve.
-    pub fn without_update(condition: String, difference: &'static str) -> Self {
+    pub(crate) fn without_update(condition: String, difference: &'static str) -> Self {
         Self { condition, difference, can_update: false }
     }
 }
 
 /// The change of one column's type.
-pub struct Cast<'a> {
+pub(crate) struct Cast<'a> {
     /// The quoted name of the column before the statement.
     pub column: &'a str,
     pub from: &'a ColumnType,
@@ -47,7 +47,7 @@ pub struct Cast<'a> {
 impl Cast<'_> {
     /// Returns the rows that the two servers would convert differently, or `None` if they agree on all
     /// values.
-    pub fn hazard(&self) -> Option<ConversionHazard> {
+    pub(crate) fn hazard(&self) -> Option<ConversionHazard> {
         match self.from.kind {
             kind if kind.is_text() || kind.is_binary() => self.string_hazard(),
             TypeKind::Json => self.json_hazard(),
@@ -193,10 +193,10 @@ const EXCESS_BITS: &str =
     "MySQL stores the empty set for a number with excess bits, where MariaDB ignores those bits";
 
 /// Returns whether the type is DATE, DATETIME or TIMESTAMP.
-pub fn has_date(kind: TypeKind) -> bool {
+pub(crate) fn has_date(kind: TypeKind) -> bool {
     matches!(kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp)
 }
 
-pub fn is_number(kind: TypeKind) -> bool {
+pub(crate) fn is_number(kind: TypeKind) -> bool {
     kind.is_integer() || kind.is_float() || kind == TypeKind::Decimal
 }

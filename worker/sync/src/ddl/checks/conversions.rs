@@ -13,10 +13,10 @@ use crate::ddl::{
 };
 
 /// The flag of MariaDB's `old_mode` that gives a TIME value the zero date instead of the current date.
-pub const ZERO_DATE_TIME_CAST: &str = "ZERO_DATE_TIME_CAST";
+pub(crate) const ZERO_DATE_TIME_CAST: &str = "ZERO_DATE_TIME_CAST";
 
 /// Rejects a statement that would convert an existing row differently on the target than on the source.
-pub fn check_type_conversions(
+pub(crate) fn check_type_conversions(
     facts: &Facts<'_>,
     steps: &[DdlStep],
     statement: &Statement,
@@ -58,7 +58,7 @@ pub fn check_type_conversions(
 
 /// Returns whether the source converts TIME values with the zero date. The binlog does not record `old_mode`,
 /// so the global value stands in for the session's.
-pub fn casts_time_to_zero_date(facts: &Facts<'_>) -> bool {
+pub(crate) fn casts_time_to_zero_date(facts: &Facts<'_>) -> bool {
     facts.source.variable("old_mode").contains(ZERO_DATE_TIME_CAST)
 }
 

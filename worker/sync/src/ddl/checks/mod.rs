@@ -1,6 +1,6 @@
 //! Rules that stop the task before a statement changes existing rows differently on the target than on the source.
-pub mod casts;
-pub mod conversions;
-pub mod nondeterministic;
-pub mod partitions;
-pub mod row_order;
+pub(super) mod casts;
+pub(super) mod conversions;
+pub(super) mod nondeterministic;
+pub(super) mod partitions;
+pub(super) mod row_order;

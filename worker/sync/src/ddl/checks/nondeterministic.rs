@@ -37,7 +37,7 @@ const NONDETERMINISTIC_FUNCTIONS: [&str; 18] = [
 ];
 
 /// Rejects a statement that adds a column with nondeterministic values to a table that has rows.
-pub fn check_new_column_values(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(), RuleError> {
+pub(crate) fn check_new_column_values(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(), RuleError> {
     for step in steps {
         let sql = String::from_utf8_lossy(&step.sql);
         if !may_add_nondeterministic_column(&sql) {

@@ -33,7 +33,7 @@ enum PartitionMethod {
 }
 
 /// Rejects TRUNCATE, EXCHANGE and DROP PARTITION if they would remove different rows than on the source.
-pub fn check_partition_rows(
+pub(crate) fn check_partition_rows(
     facts: &Facts<'_>,
     steps: &[DdlStep],
     statement: &Statement,
@@ -66,7 +66,7 @@ pub fn check_partition_rows(
 /// With the COPY algorithm, MySQL 8 moves the rows to the next partition instead of deleting them.
 /// `old_alter_table` selects that algorithm. The binlog does not record the variable, so the source's global
 /// value is used.
-pub fn adapt_drop_partition(
+pub(crate) fn adapt_drop_partition(
     facts: &Facts<'_>,
     step: &mut DdlStep,
     alter: Option<&AlterTable<'_>>,
@@ -189,7 +189,7 @@ fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Resul
 /// Returns whether the values of a string column have the same order on both servers. With different
 /// collations, scans the target table for values that may sort differently. Returns `true` if the source no
 /// longer has the column.
-pub fn sorts_alike(
+pub(crate) fn sorts_alike(
     facts: &Facts<'_>,
     source: &TableName,
     target: &TableName,

@@ -20,7 +20,11 @@ use crate::ddl::{
 
 /// Rejects an ALTER TABLE that numbers existing rows or deletes duplicates, if the row order matters and may
 /// differ between the servers.
-pub fn check_row_order(facts: &Facts<'_>, steps: &[DdlStep], statement: &Statement) -> Result<(), RuleError> {
+pub(crate) fn check_row_order(
+    facts: &Facts<'_>,
+    steps: &[DdlStep],
+    statement: &Statement,
+) -> Result<(), RuleError> {
     for step in steps {
         let Some(table) = step_table(step) else { continue };
         let sql = String::from_utf8_lossy(&step.sql);

@@ -33,7 +33,7 @@ use crate::{
 impl<'a> DdlExecutor<'a> {
     /// Makes the rules treat the lookalikes that a statement introduces as ordinary tables. They are stored with the
     /// statement's other effects.
-    pub async fn admit_lookalikes(
+    pub(crate) async fn admit_lookalikes(
         &mut self,
         state: &mut ApplyState<'a>,
         statement: &Statement,
@@ -99,7 +99,7 @@ impl<'a> DdlExecutor<'a> {
 
     /// Filters, routes and translates a statement of a binlog operator. The checks for results that differ from the
     /// source's are skipped, because the user has accepted them. `invalid` builds the error from its cause.
-    pub async fn plan_user_statement(
+    pub(crate) async fn plan_user_statement(
         &mut self,
         state: &mut ApplyState<'a>,
         event: DdlEvent<'_>,

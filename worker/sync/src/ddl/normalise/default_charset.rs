@@ -12,7 +12,7 @@ use dm_worker_core::transaction::Statement;
 use crate::ddl::facts::{Facts, RuleError};
 
 /// Replaces `DEFAULT` by the character set and collation that the source has used.
-pub fn resolve_default_charset(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+pub(crate) fn resolve_default_charset(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     let server_collation = statement.variables.collation_server.as_deref();
     for part in statement.statements.iter_mut().filter(|part| part.kind.is_ddl()) {
         let sql = part.canonical().to_owned();

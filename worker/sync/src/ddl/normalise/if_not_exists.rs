@@ -12,7 +12,7 @@ use crate::ddl::facts::{Facts, RuleError};
 /// Newer servers record this in the event. Otherwise the target shows what the source had at this position:
 /// the object is new if the target lacks it. A target table with the same columns counts as new too, because
 /// the worker may have created it just before a crash.
-pub fn mark_effective_creates(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+pub(crate) fn mark_effective_creates(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     let effective = statement.effective;
     for part in statement.statements.iter_mut().filter(|part| part.if_not_exists) {
         let Some(subject) = part.subject().filter(|subject| facts.catalog.get(subject).is_none()) else {

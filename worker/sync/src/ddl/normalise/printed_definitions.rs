@@ -19,7 +19,10 @@ use crate::ddl::{
 
 /// Restores what the server has omitted from a CREATE TABLE that it generated for the binlog. Rejects the
 /// statement if the target table could store different values.
-pub fn complete_printed_definition(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+pub(crate) fn complete_printed_definition(
+    facts: &Facts<'_>,
+    statement: &mut Statement,
+) -> Result<(), RuleError> {
     let (Some(printed), [part]) = (statement.printed, statement.statements.as_mut_slice()) else {
         return Ok(());
     };

@@ -12,7 +12,7 @@ use dm_worker_core::{rules::OnlineDdlRole, transaction::Statement};
 use crate::ddl::facts::{Facts, RuleError};
 
 /// Rewrites each REFERENCES clause as an explicit foreign key, or removes it if the source has ignored it.
-pub fn expand_references(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+pub(crate) fn expand_references(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     let flavor = facts.source.flavor;
     let obeys_inline = facts.source.supports_inline_references();
     for part in &mut statement.statements {

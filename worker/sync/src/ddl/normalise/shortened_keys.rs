@@ -11,7 +11,7 @@ use crate::ddl::facts::{Facts, RuleError};
 
 /// Adds clauses that redefine each unique key from which an ALTER TABLE drops a column, if the target is
 /// MariaDB and the source is not.
-pub fn redefine_shortened_keys(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+pub(crate) fn redefine_shortened_keys(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     for part in &mut statement.statements {
         let drops = part.canonical().to_ascii_uppercase().contains("DROP");
         if !facts.dialect.is_to_mariadb() || part.kind != DdlKind::AlterTable || !drops {

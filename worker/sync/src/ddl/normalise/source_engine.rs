@@ -12,7 +12,7 @@ use crate::ddl::facts::{Facts, RuleError};
 /// Returns whether the table of a CREATE TABLE or ALTER TABLE has an engine such as MyISAM on the source.
 /// `named` is the statement's ENGINE option. `default_storage_engine` is not logged, so the current table
 /// decides if no statement has named an engine.
-pub fn is_non_transactional(
+pub(crate) fn is_non_transactional(
     facts: &Facts<'_>,
     part: &DdlStatement,
     named: Option<&str>,
@@ -30,7 +30,10 @@ pub fn is_non_transactional(
 
 /// Replaces each foreign key that the source has ignored by the index that the source has created for it. The target
 /// would otherwise cascade deletions to rows that the source keeps.
-pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+pub(crate) fn remove_ignored_foreign_keys(
+    facts: &Facts<'_>,
+    statement: &mut Statement,
+) -> Result<(), RuleError> {
     let mode = SqlMode::default();
     // InnoDB in MySQL 5.7 reads foreign keys from the statement's text, and skips executable comments.
     let in_comments = facts.source_is_mysql_57() && has_foreign_keys_only_in_comments(&statement.sql);

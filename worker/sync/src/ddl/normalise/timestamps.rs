@@ -7,7 +7,7 @@ use dm_worker_core::{checkpoint::StoredTable, transaction::Statement};
 use crate::ddl::facts::{Facts, RuleError};
 
 /// Adds the NULL, DEFAULT and ON UPDATE attributes that the source has implied for TIMESTAMP columns.
-pub fn add_timestamp_defaults(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+pub(crate) fn add_timestamp_defaults(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     let explicit = facts.source.explicit_timestamps(statement.explicit_timestamps);
     if statement.garbled {
         return Ok(());

@@ -14,7 +14,7 @@ const UTF8MB3: &str = "utf8mb3";
 const UTF8MB4: &str = "utf8mb4";
 
 /// Replaces `utf8` by `utf8mb4` in a statement if the source has interpreted it that way.
-pub fn resolve_utf8_alias(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+pub(crate) fn resolve_utf8_alias(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
     let Some(by_default) = facts.source.utf8_is_utf8mb4() else { return Ok(()) };
     for part in statement.statements.iter_mut().filter(|part| part.kind.is_ddl()) {
         let offsets = utf8_alias_offsets(part.canonical());

@@ -9,7 +9,7 @@ use crate::ddl::facts::{Facts, RuleError};
 
 /// Returns the statement with those pairs of a RENAME TABLE skipped that rename a view. The event does not tell views
 /// from tables.
-pub fn skip_view_renames(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, RuleError> {
+pub(crate) fn skip_view_renames(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, RuleError> {
     let mut statement = statement.clone();
     // The names that earlier pairs have given to tables.
     let mut tables: Vec<TableName> = Vec::new();

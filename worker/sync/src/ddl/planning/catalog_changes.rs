@@ -19,7 +19,7 @@ use dm_worker_db::failure::Failure;
 use crate::ddl::planning::{lookalikes::introduced_name, online::OnlineAction};
 
 /// Returns the pending changes of a transaction that changes no definition.
-pub fn no_catalog_changes(txn: &TxnId) -> PendingDdl {
+pub(crate) fn no_catalog_changes(txn: &TxnId) -> PendingDdl {
     PendingDdl { transaction: txn.to_string(), ..PendingDdl::default() }
 }
 
@@ -40,7 +40,7 @@ fn remove_foreign_keys(table: &mut StoredTable) -> Result<(), Failure> {
 }
 
 /// The changes that the parts of an event have made so far, as an overlay on the unchanged catalog.
-pub struct CatalogChanges<'a> {
+pub(crate) struct CatalogChanges<'a> {
     catalog: &'a SchemaTracker,
     updated: Vec<StoredTable>,
     removed: Vec<(String, String)>,
@@ -51,19 +51,19 @@ pub struct CatalogChanges<'a> {
 }
 
 impl<'a> CatalogChanges<'a> {
-    pub fn new(catalog: &'a SchemaTracker) -> Self {
+    pub(crate) fn new(catalog: &'a SchemaTracker) -> Self {
         Self { catalog, updated: Vec::new(), removed: Vec::new(), online: None, charsets: BTreeMap::new() }
     }
 
     /// Converts the changes to the form that the checkpoint stores.
-    pub fn into_pending(self, txn: &TxnId) -> PendingDdl {
+    pub(crate) fn into_pending(self, txn: &TxnId) -> PendingDdl {
         let Self { updated, removed, online, charsets, .. } = self;
         PendingDdl { after: updated, gone: removed, online, charsets, ..no_catalog_changes(txn) }
     }
 
     /// Tracks the default character set of a database, which its new tables inherit. This is needed even if
     /// the target skips the statement.
-    pub fn track_database_charset(&mut self, part: &DdlStatement) {
+    pub(crate) fn track_database_charset(&mut self, part: &DdlStatement) {
         let Some(schema) = part.subject().map(|s| &s.schema) else { return };
         let known = self.database_charset(schema);
         let charset = match part.kind {
@@ -92,7 +92,7 @@ impl<'a> CatalogChanges<'a> {
     }
 
     /// Returns the online schema change that uses this shadow table.
-    pub fn online_change(&self, shadow: &TableName) -> Option<&StoredOnlineDdl> {
+    pub(crate) fn online_change(&self, shadow: &TableName) -> Option<&StoredOnlineDdl> {
         self.online_changes().iter().find(|c| !c.is_lookalike() && c.shadow_table() == *shadow)
     }
 
@@ -102,7 +102,7 @@ impl<'a> CatalogChanges<'a> {
     }
 
     /// Stops tracking the online schema change that uses this shadow table.
-    pub fn forget_online_change(&mut self, shadow: &TableName) {
+    pub(crate) fn forget_online_change(&mut self, shadow: &TableName) {
         if let Some(change) = self.online_change(shadow) {
             if change.shadow.awaits_rename {
                 self.remove_definition(&change.real_table());
@@ -126,7 +126,7 @@ impl<'a> CatalogChanges<'a> {
     /// Applies one statement of an online schema change to the tracked state. The SET statements in `session`
     /// are stored with a recorded statement for its replay at the cutover. For `included`, see
     /// [`Self::apply_statement`].
-    pub fn apply_online_action(
+    pub(crate) fn apply_online_action(
         &mut self,
         part: &DdlStatement,
         action: &OnlineAction,
@@ -213,7 +213,7 @@ impl<'a> CatalogChanges<'a> {
     }
 
     /// Returns a table's definition including the changes so far, or `None` if it is unknown or removed.
-    pub fn definition(&self, name: &TableName) -> Option<StoredTable> {
+    pub(crate) fn definition(&self, name: &TableName) -> Option<StoredTable> {
         if let Some(table) = self.updated.iter().find(|t| t.name() == *name) {
             return Some(table.clone());
         }
@@ -228,7 +228,7 @@ impl<'a> CatalogChanges<'a> {
         self.updated.push(table);
     }
 
-    pub fn remove_definition(&mut self, name: &TableName) {
+    pub(crate) fn remove_definition(&mut self, name: &TableName) {
         self.updated.retain(|t| t.name() != *name);
         self.removed.push((name.schema.clone(), name.table.clone()));
     }
@@ -242,7 +242,7 @@ impl<'a> CatalogChanges<'a> {
 
     /// Applies a statement to the definitions. If that fails, removes the table's definition, so that it is
     /// read from the source when the next row arrives.
-    pub fn apply_or_invalidate(
+    pub(crate) fn apply_or_invalidate(
         &mut self,
         part: &DdlStatement,
         mode: SqlMode,
@@ -257,7 +257,7 @@ impl<'a> CatalogChanges<'a> {
 
     /// Applies a statement to the definitions. An ALTER is ignored for a table for which `included` returns
     /// true, because its definition was read after the statement.
-    pub fn apply_statement(
+    pub(crate) fn apply_statement(
         &mut self,
         part: &DdlStatement,
         mode: SqlMode,

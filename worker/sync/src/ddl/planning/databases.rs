@@ -26,7 +26,7 @@ use crate::ddl::{
 };
 
 /// Returns one step for each target database to which the source `database` is routed.
-pub fn route_database_ddl(
+pub(crate) fn route_database_ddl(
     part: &DdlStatement,
     database: &TableName,
     catalog: &SchemaTracker,
@@ -46,7 +46,7 @@ pub fn route_database_ddl(
 /// Removes the `READ ONLY` option from an ALTER DATABASE, and skips the statement if it has no other option.
 /// Returns a warning if the option was present. It controls access to one server, as a grant does, and would
 /// block every write to that database of the target.
-pub fn remove_read_only(statement: &mut Statement) -> Option<PlanNote> {
+pub(crate) fn remove_read_only(statement: &mut Statement) -> Option<PlanNote> {
     let part = statement.statements.iter_mut().find(|part| part.kind == DdlKind::AlterDatabase)?;
     let sql = part.canonical().to_owned();
     let tokens = tokenize(&sql, SqlMode::default()).ok()?;
@@ -90,7 +90,7 @@ struct DatabaseDdl<'a> {
 
 /// Removes or rewrites the steps of a database statement that are unnecessary or would affect objects that
 /// the task has not migrated. Rejects the statement if the user has to decide.
-pub fn restrict_database_steps(
+pub(crate) fn restrict_database_steps(
     facts: &Facts<'_>,
     plan: &mut Plan,
     statement: &Statement,
@@ -343,7 +343,7 @@ fn classify_database_objects(
 
 /// Adds IF NOT EXISTS to a CREATE DATABASE statement, because another source may have created the database.
 /// Returns other statements unchanged.
-pub fn create_database_if_not_exists(sql: &[u8]) -> Vec<u8> {
+pub(crate) fn create_database_if_not_exists(sql: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(sql);
     let mut words = text.splitn(3, ' ');
     let (Some(create), Some(database), Some(rest)) = (words.next(), words.next(), words.next()) else {

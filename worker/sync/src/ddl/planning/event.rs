@@ -38,7 +38,7 @@ use crate::ddl::{
 
 /// Returns the plan for a DDL event, or rejects an event that cannot be replicated safely. If the task `heals` the
 /// tables, it verifies the result instead of predicting it.
-pub fn plan_event(
+pub(crate) fn plan_event(
     facts: &Facts<'_>,
     txn: &TxnId,
     statement: &Statement,
@@ -180,7 +180,7 @@ fn check_parts(
 
 /// Returns the statement with the implicit defaults of the source's server and session made explicit, because
 /// the target may have other defaults.
-pub fn normalise_statement(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, RuleError> {
+pub(crate) fn normalise_statement(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, RuleError> {
     let mut statement = statement.clone();
     default_charset::resolve_default_charset(facts, &mut statement)?;
     timestamps::add_timestamp_defaults(facts, &mut statement)?;

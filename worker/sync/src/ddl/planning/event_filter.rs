@@ -17,7 +17,7 @@ use crate::ddl::facts::{Facts, RuleError};
 
 /// Returns the target's definition of the table that a filtered statement alters, unless the task tracks a definition
 /// from before the statement. One that has `included` the statement would show no change.
-pub fn substitute_definition(
+pub(crate) fn substitute_definition(
     facts: &Facts<'_>,
     parts: &[DdlStatement],
     included: impl Fn(&StoredTable) -> bool,
@@ -38,7 +38,7 @@ pub fn substitute_definition(
 }
 
 /// Returns the text of an event as the source has logged it, if the event has only one part.
-pub fn text_of_single_part(statement: &Statement) -> Option<&str> {
+pub(crate) fn text_of_single_part(statement: &Statement) -> Option<&str> {
     if statement.statements.len() == 1 { Some(&statement.sql) } else { None }
 }
 
@@ -46,7 +46,7 @@ pub fn text_of_single_part(statement: &Statement) -> Option<&str> {
 ///
 /// `original` is the event's text if the event has only this part. `table` is the changed table's definition
 /// before the statement.
-pub fn is_skipped_by_filter(
+pub(crate) fn is_skipped_by_filter(
     part: &DdlStatement,
     original: Option<&str>,
     rules: &Rules,

@@ -12,7 +12,7 @@ use crate::ddl::plan::ddl_rejection;
 
 /// Rejects an EXCHANGE PARTITION, or a conversion between a partition and a table, that changes a migrated table
 /// together with an excluded one.
-pub fn check_partition_move(part: &DdlStatement, rules: &Rules) -> Result<(), Failure> {
+pub(super) fn check_partition_move(part: &DdlStatement, rules: &Rules) -> Result<(), Failure> {
     let [partitioned, plain] = part.tables.as_slice() else { return Ok(()) };
     if !moves_partition(part) {
         return Ok(());
@@ -71,7 +71,11 @@ struct TableMove<'a> {
 
 /// Rejects `part` if it renames a table between an included and an excluded name. `parts` is its whole event, which
 /// the user can only skip completely.
-pub fn check_rename(part: &DdlStatement, parts: &[DdlStatement], rules: &Rules) -> Result<(), Failure> {
+pub(super) fn check_rename(
+    part: &DdlStatement,
+    parts: &[DdlStatement],
+    rules: &Rules,
+) -> Result<(), Failure> {
     let (Some(old), Some(new)) = (part.subject(), &part.new_name) else { return Ok(()) };
     if rules.target_of(old)?.is_some() == rules.target_of(&new.name)?.is_some() {
         return Ok(());

@@ -22,7 +22,7 @@ use crate::ddl::{
 
 /// Replaces the step of such a statement with the CREATE TABLE that a load would execute. Fails if the definition is
 /// unknown and the target has no table with the template's name.
-pub fn expand_excluded_template(
+pub(super) fn expand_excluded_template(
     facts: &Facts<'_>,
     plan: &mut Plan,
     parts: &[DdlStatement],

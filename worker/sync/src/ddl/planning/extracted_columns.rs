@@ -14,7 +14,7 @@ use crate::ddl::{
 
 /// Returns whether a statement creates a table to which a route adds columns. The user must create such a
 /// table on the target in advance.
-pub fn creates_table_with_extracted_columns(
+pub(crate) fn creates_table_with_extracted_columns(
     part: &DdlStatement,
     catalog: &SchemaTracker,
 ) -> Result<bool, Failure> {
@@ -27,7 +27,7 @@ pub fn creates_table_with_extracted_columns(
 
 /// Returns a failure if a rename would change the values that a route extracts from the table's name. The
 /// rows on the target hold the values of the old name.
-pub fn extracted_values_conflict(
+pub(crate) fn extracted_values_conflict(
     part: &DdlStatement,
     catalog: &SchemaTracker,
 ) -> Result<Option<Failure>, Failure> {
@@ -59,7 +59,7 @@ pub fn extracted_values_conflict(
 
 /// For the CREATE TABLE of a table to which a route adds columns, fails unless the target table already
 /// exists, and notes that the statement is skipped. Ignores other statements.
-pub fn check_extract_target_exists(
+pub(crate) fn check_extract_target_exists(
     facts: &Facts<'_>,
     part: &DdlStatement,
     notes: &mut Vec<PlanNote>,

@@ -8,7 +8,7 @@ use super::online::{cutover_table, two_step_action};
 use crate::ddl::facts::{Facts, RuleError};
 
 /// Returns the table that a statement creates, or the new name of the table that it renames.
-pub fn introduced_name(part: &DdlStatement) -> Option<&TableName> {
+pub(crate) fn introduced_name(part: &DdlStatement) -> Option<&TableName> {
     match part.kind {
         DdlKind::CreateTable | DdlKind::CreateTableLike | DdlKind::CreateTableSelect => part.subject(),
         _ => part.new_name.as_ref().map(|new| &new.name),
@@ -16,7 +16,7 @@ pub fn introduced_name(part: &DdlStatement) -> Option<&TableName> {
 }
 
 /// Returns the lookalikes that the parts of a DDL event introduce.
-pub fn new_lookalikes(facts: &Facts<'_>, parts: &[DdlStatement]) -> Result<Vec<TableName>, RuleError> {
+pub(crate) fn new_lookalikes(facts: &Facts<'_>, parts: &[DdlStatement]) -> Result<Vec<TableName>, RuleError> {
     let rules = &facts.catalog.rules;
     if cutover_table(parts, rules)?.is_some()
         || two_step_action(parts, rules, facts.catalog.online_ddls()).is_some()

@@ -11,10 +11,10 @@ mod checks;
 mod copied_rows;
 mod differences;
 mod foreign_keys;
-pub mod preparation;
-pub mod replay;
-pub mod swap;
-pub mod two_step;
+pub(crate) mod preparation;
+pub(crate) mod replay;
+pub(crate) mod swap;
+pub(crate) mod two_step;
 
 use dm_schema::{
     TableName,
@@ -28,7 +28,7 @@ use dm_worker_db::failure::Failure;
 
 /// The meaning of one statement for online schema changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum OnlineAction {
+pub(crate) enum OnlineAction {
     /// The statement is not part of an online schema change.
     Ordinary,
     /// The statement affects only a tool's auxiliary tables.
@@ -50,7 +50,7 @@ pub enum OnlineAction {
 }
 
 /// Classifies each part of an event by its role in an online schema change.
-pub fn online_actions(
+pub(crate) fn online_actions(
     parts: &[DdlStatement],
     rules: &Rules,
     in_progress: &[StoredOnlineDdl],
@@ -65,7 +65,7 @@ pub fn online_actions(
 }
 
 /// Returns the action of an event that is one half of a cutover.
-pub fn two_step_action(
+pub(crate) fn two_step_action(
     parts: &[DdlStatement],
     rules: &Rules,
     in_progress: &[StoredOnlineDdl],
@@ -92,7 +92,7 @@ pub fn two_step_action(
 }
 
 /// Returns `t` if the event is exactly `RENAME TABLE t TO trash, shadow TO t` and `t` is replicated.
-pub fn cutover_table(parts: &[DdlStatement], rules: &Rules) -> Result<Option<TableName>, Failure> {
+pub(crate) fn cutover_table(parts: &[DdlStatement], rules: &Rules) -> Result<Option<TableName>, Failure> {
     let [aside, into] = parts else { return Ok(None) };
     if [aside, into].iter().any(|p| p.kind != DdlKind::RenameTable) {
         return Ok(None);

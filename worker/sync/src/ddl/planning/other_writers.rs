@@ -14,7 +14,7 @@ use crate::ddl::{
 
 /// Another origin of rows in a target table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum OtherWriter {
+pub(crate) enum OtherWriter {
     /// Another table of this source.
     Table(TableName),
     /// Other sources of the task, each with one of its tables.
@@ -29,7 +29,7 @@ pub enum OtherWriter {
 ///
 /// A source that has not reported its tables is assumed to have all that its rules allow.
 /// `cross_source_guard` catches the tables that another source creates during planning.
-pub fn find_affected_writer(
+pub(crate) fn find_affected_writer(
     facts: &Facts<'_>,
     part: &DdlStatement,
 ) -> Result<Option<OtherWriter>, RuleError> {
@@ -40,7 +40,10 @@ pub fn find_affected_writer(
 }
 
 /// Returns the target table whose rows a statement removes or moves, if any.
-pub fn removed_target_table(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<TableName>, RuleError> {
+pub(crate) fn removed_target_table(
+    facts: &Facts<'_>,
+    part: &DdlStatement,
+) -> Result<Option<TableName>, RuleError> {
     let rules = &facts.catalog.rules;
     let removes = [DdlKind::DropTable, DdlKind::TruncateTable];
     // For merged shards, the coordinator compares CREATE OR REPLACE with the existing table instead.
@@ -65,7 +68,7 @@ pub fn removed_target_table(facts: &Facts<'_>, part: &DdlStatement) -> Result<Op
 }
 
 /// Returns a table or source, other than `subject`, that may have rows in a target table or database.
-pub fn find_other_writer(
+pub(crate) fn find_other_writer(
     facts: &Facts<'_>,
     subject: &TableName,
     target: &TableName,
@@ -92,7 +95,10 @@ pub fn find_other_writer(
 }
 
 /// Returns the task's other sources that may have rows in a target table or database.
-pub fn find_other_sources(facts: &Facts<'_>, target: &TableName) -> Result<Option<OtherWriter>, RuleError> {
+pub(crate) fn find_other_sources(
+    facts: &Facts<'_>,
+    target: &TableName,
+) -> Result<Option<OtherWriter>, RuleError> {
     let SchemaTracker { rules, others, merges_shards, .. } = facts.catalog;
     let others: Vec<&Rules> = others.iter().filter(|rules| rules.may_write_to(target)).collect();
     if others.is_empty() {
@@ -133,7 +139,7 @@ pub fn find_other_sources(facts: &Facts<'_>, target: &TableName) -> Result<Optio
 
 /// Returns whether `table` is the table `target` or belongs to the database `target`. Letter case is ignored,
 /// as the target may ignore it too.
-pub fn is_within(table: &TableName, target: &TableName) -> bool {
+pub(crate) fn is_within(table: &TableName, target: &TableName) -> bool {
     let table = table.folded();
     let target = target.folded();
     table == target || (target.is_schema() && table.schema == target.schema)
@@ -161,7 +167,7 @@ fn find_table_routed_to<'n>(
 
 /// Returns whether a statement drops or truncates a shard, and adds a warning if so. As in DM, the merged
 /// table keeps its rows.
-pub fn skips_shard_removal(
+pub(crate) fn skips_shard_removal(
     catalog: &SchemaTracker,
     part: &DdlStatement,
     other: &OtherWriter,
@@ -190,7 +196,7 @@ impl std::fmt::Display for OtherWriter {
 }
 
 /// Builds the failure for a statement that would remove or move the rows of another writer.
-pub fn shared_rows_rejection(other: &OtherWriter) -> Failure {
+pub(crate) fn shared_rows_rejection(other: &OtherWriter) -> Failure {
     const DELETE_MANUALLY: &str =
         "Delete this table's rows on the target manually, then skip the statement with `binlog skip`.";
     let (other_rows, workaround) = match other {

@@ -34,7 +34,7 @@ const NO_SEQUENCES_ADVICE: &str = "Exclude the sequence with `ignore-tables` in 
 /// Filters, routes and translates each part of a DDL event, and returns the resulting plan. `included`
 /// returns whether a stored definition already includes the event's change.
 /// The event filters use `substitute`, if any, as the definition before the statement.
-pub fn route_event(
+pub(crate) fn route_event(
     statement: &Statement,
     catalog: &SchemaTracker,
     txn: &TxnId,
@@ -261,7 +261,7 @@ impl<F: Fn(&StoredTable) -> bool> EventRouter<'_, F> {
 
 /// Returns the changes that a skipped or replaced event has made to the source's definitions. A definition
 /// that cannot be updated is removed, and is read from the source when the table's next row arrives.
-pub fn catalog_changes_of_skipped_event(
+pub(crate) fn catalog_changes_of_skipped_event(
     transaction: &Transaction,
     catalog: &SchemaTracker,
     txn: &TxnId,

@@ -30,7 +30,7 @@ struct Refusal {
 }
 
 /// Removes the steps that a task with a `shard-mode` skips to keep rows, and rejects any other step without a permit.
-pub fn protect_target_only_rows(
+pub(crate) fn protect_target_only_rows(
     facts: &Facts<'_>,
     plan: &mut Plan,
     parts: &[DdlStatement],
@@ -117,13 +117,13 @@ fn ignores_duplicates(sql: &str) -> bool {
 }
 
 /// Returns false for an ALTER TABLE that certainly keeps all values, so that most statements need no query.
-pub fn may_lose_values(sql: &str) -> bool {
+pub(crate) fn may_lose_values(sql: &str) -> bool {
     // The keyword also counts in an unknown clause.
     redefines_columns(sql) || has_words(sql, &["DROP"])
 }
 
 /// Returns why replicated DDL may not change the values in a merged table, if it may not.
-pub fn obstacle_to_losing_values(
+pub(crate) fn obstacle_to_losing_values(
     facts: &Facts<'_>,
     table: &TableName,
 ) -> Result<Option<Obstacle>, RuleError> {
@@ -170,7 +170,7 @@ impl Refusal {
 
 /// Keeps DISCARD and IMPORT TABLESPACE from the target. The first would destroy the table there, and the rows of the
 /// second are in no binlog.
-pub fn check_tablespace_steps(plan: &mut Plan, heals: bool) -> Result<(), Failure> {
+pub(crate) fn check_tablespace_steps(plan: &mut Plan, heals: bool) -> Result<(), Failure> {
     for step in std::mem::take(&mut plan.steps) {
         let sql = String::from_utf8_lossy(&step.sql);
         let alter = AlterTable::recognise(&sql);

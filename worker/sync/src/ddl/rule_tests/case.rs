@@ -26,7 +26,7 @@ const STRICT_TRANS_TABLES: u64 = 1 << 21;
 const EVENT_TIME: u32 = 1_735_689_600;
 
 #[derive(Default)]
-pub struct Case {
+pub(super) struct Case {
     servers: Servers,
     /// The source's tables before the statement, as the task has stored them.
     tracked_tables: Tables,
@@ -44,7 +44,7 @@ pub struct Case {
 
 impl Case {
     /// Applies one line of a case.
-    pub fn set(&mut self, line: &str) {
+    pub(super) fn set(&mut self, line: &str) {
         let (word, value) = line.split_once(' ').unwrap_or((line, ""));
         let pair = || value.split_once(' ').unwrap();
         match word {
@@ -81,7 +81,7 @@ impl Case {
     }
 
     /// Returns the lines of the result.
-    pub fn run(&self) -> Vec<String> {
+    pub(super) fn run(&self) -> Vec<String> {
         assert!(!self.sql.is_empty(), "a case has no statement");
         let mut lines = Vec::new();
         let mut catalog = self.catalog();

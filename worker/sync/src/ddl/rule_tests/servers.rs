@@ -12,15 +12,15 @@ use crate::ddl::{
 };
 
 /// The only database of both servers.
-pub const DATABASE: &str = "d";
+pub(super) const DATABASE: &str = "d";
 const CHARSET: &str = "latin1";
 const COLLATION: &str = "latin1_bin";
 
 /// The CREATE TABLE statement of each table.
-pub type Tables = BTreeMap<TableName, String>;
+pub(super) type Tables = BTreeMap<TableName, String>;
 
 #[derive(Default)]
-pub struct Servers {
+pub(super) struct Servers {
     pub source_variables: Vec<(String, String)>,
     pub target: Profile,
     /// The source's current tables, which are newer than the statement.
@@ -33,7 +33,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    pub fn set_versions(&mut self, source: &str, target: &str) {
+    pub(super) fn set_versions(&mut self, source: &str, target: &str) {
         self.source_variables.push(("version".to_owned(), full_version(source)));
         self.target.version = full_version(target);
         self.target.mariadb = target == "mariadb";
@@ -42,12 +42,12 @@ impl Servers {
         }
     }
 
-    pub fn source(&self) -> ServerInfo {
+    pub(super) fn source(&self) -> ServerInfo {
         ServerInfo::from_variables(self.source_variables.clone())
     }
 
     /// Stores the requested fact in `cache`.
-    pub fn fetch_fact(&self, request: FactRequest, cache: &mut FactCache) {
+    pub(super) fn fetch_fact(&self, request: FactRequest, cache: &mut FactCache) {
         match request {
             FactRequest::SourceTable(name) => {
                 let model = self.source_tables.get(&name).map(|create| parse_table(create));
@@ -123,7 +123,7 @@ impl Servers {
     }
 }
 
-pub fn parse_table(create: &str) -> TableModel {
+pub(super) fn parse_table(create: &str) -> TableModel {
     TableModel::parse_create(create, SqlMode::default(), DATABASE, &TableDefaults::default()).unwrap()
 }
 

@@ -22,7 +22,7 @@ struct FractionHandling {
 
 /// Keeps the `sql_mode` flag that makes the target round or truncate fractional seconds like the source.
 /// Returns a mismatch if a value would still differ.
-pub fn adapt_fraction_rounding(
+pub(crate) fn adapt_fraction_rounding(
     facts: &Facts<'_>,
     step: &mut DdlStep,
 ) -> Result<Option<ResultMismatch>, RuleError> {

@@ -18,7 +18,7 @@ use crate::ddl::{
 
 /// Makes the target recompute time-zone-dependent stored columns only if the source has done so. Returns a
 /// mismatch if that is unknown and affects a row. The step must already have its session for the target.
-pub fn adapt_column_recomputation(
+pub(crate) fn adapt_column_recomputation(
     facts: &Facts<'_>,
     step: &mut DdlStep,
     statement: &Statement,

@@ -17,24 +17,24 @@ use dm_worker_core::transaction::Statement;
 use crate::ddl::tokens::is_any_keyword;
 
 /// Selects InnoDB for a statement that names no engine, or an engine that the source did not know either.
-pub const SET_DEFAULT_ENGINE: &str = "SET default_storage_engine = InnoDB";
+pub(crate) const SET_DEFAULT_ENGINE: &str = "SET default_storage_engine = InnoDB";
 /// MySQL rounds fractional seconds by default, and MariaDB truncates them. Each has a flag for the other behaviour.
-pub const TRUNCATE_FRACTIONS: &str =
+pub(crate) const TRUNCATE_FRACTIONS: &str =
     "SET sql_mode = CONCAT(@@sql_mode /*!80000 , ',TIME_TRUNCATE_FRACTIONAL' */)";
-pub const ROUND_FRACTIONS: &str =
+pub(crate) const ROUND_FRACTIONS: &str =
     "SET sql_mode = CONCAT(@@sql_mode /*M!100400 , ',TIME_ROUND_FRACTIONAL' */)";
 
 /// A session variable that later rules read or replace. A session is a list of SET statements, because that is the form
 /// in which the checkpoint stores it; this type is the only place that parses them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SessionVariable {
+pub(crate) enum SessionVariable {
     TimeZone,
     LcTimeNames,
     CollationConnection,
 }
 
 impl SessionVariable {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::TimeZone => "time_zone",
             Self::LcTimeNames => "lc_time_names",
@@ -43,23 +43,23 @@ impl SessionVariable {
     }
 
     /// Returns the SET statement that assigns a string to the variable.
-    pub fn set_string(self, value: &str) -> String {
+    pub(crate) fn set_string(self, value: &str) -> String {
         format!("SET {} = {}", self.name(), quote_string(value))
     }
 
     /// Returns the SET statement that assigns a number to the variable.
-    pub fn set_number(self, value: u16) -> String {
+    pub(crate) fn set_number(self, value: u16) -> String {
         format!("SET {} = {value}", self.name())
     }
 
     /// Returns the first of the SET statements in `session` that assigns this variable.
-    pub fn find_statement(self, session: &[String]) -> Option<&str> {
+    pub(crate) fn find_statement(self, session: &[String]) -> Option<&str> {
         session.iter().map(String::as_str).find(|statement| self.assigned_value(statement).is_some())
     }
 
     /// Removes the first of the SET statements in `session` that assigns this variable, and returns the value
     /// without quotes.
-    pub fn take_value(self, session: &mut Vec<String>) -> Option<String> {
+    pub(crate) fn take_value(self, session: &mut Vec<String>) -> Option<String> {
         let index = session.iter().position(|statement| self.assigned_value(statement).is_some())?;
         self.assigned_value(&session.remove(index)).map(str::to_owned)
     }
@@ -102,7 +102,7 @@ const REPLAYED_MODES: [(u64, &str); 15] = [
 ];
 
 /// Returns the statements that recreate the source's session, as far as it affects the result.
-pub fn source_session(statement: &Statement) -> Vec<String> {
+pub(crate) fn source_session(statement: &Statement) -> Vec<String> {
     let mode = statement.sql_mode;
     let variables = &statement.variables;
     let part = statement.statements.first();
@@ -183,7 +183,7 @@ fn set_sql_mode(mode: SqlMode) -> String {
 }
 
 /// Returns the `sql_mode` bits that this version does not know.
-pub fn unknown_modes(mode: SqlMode) -> u64 {
+pub(crate) fn unknown_modes(mode: SqlMode) -> u64 {
     let known_flags = if mode.is_mariadb() { 35 } else { 33 };
     mode.with_mariadb(false).bits() >> known_flags << known_flags
 }

@@ -25,7 +25,7 @@ const LOCALE_FUNCTIONS: &[&str] = &["DATE_FORMAT", "DAYNAME", "MONTHNAME"];
 /// Adapts the session variables of each step to the target, and rewrites its SQL where the source's result
 /// requires that. Returns the plan, and the first reason why a step would still have a different result than
 /// on the source.
-pub fn adapt_steps_to_target(
+pub(crate) fn adapt_steps_to_target(
     facts: &Facts<'_>,
     mut plan: Plan,
     statement: &Statement,

@@ -32,7 +32,7 @@ struct ConvertedTimes {
 ///
 /// `is_online` marks a statement of an online schema change, whose tool has converted the rows in its own
 /// sessions.
-pub fn adapt_time_zone(
+pub(crate) fn adapt_time_zone(
     facts: &Facts<'_>,
     step: &mut DdlStep,
     timestamp: u32,
@@ -72,7 +72,7 @@ pub fn adapt_time_zone(
 }
 
 /// Returns a zone of the target with the same rules as the source's global `time_zone`, if it has one.
-pub fn target_zone_for_source_default(facts: &Facts<'_>) -> Result<Option<String>, RuleError> {
+pub(crate) fn target_zone_for_source_default(facts: &Facts<'_>) -> Result<Option<String>, RuleError> {
     let name = facts.source_global(SessionVariable::TimeZone.name())?.unwrap_or("SYSTEM");
     if name.starts_with(['+', '-']) {
         return Ok(Some(name.to_owned()));

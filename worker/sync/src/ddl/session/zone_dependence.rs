@@ -24,7 +24,7 @@ const CURRENT_TIME_FUNCTIONS: [&str; 8] = [
 
 /// One way in which a statement depends on the time zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ZoneDependence {
+pub(crate) enum ZoneDependence {
     /// A local time that is converted to an instant, as seconds since 1970. `span` is the literal's text from the opening
     /// quote up to its fractional seconds.
     Literal { span: Range<usize>, local: i64 },
@@ -40,7 +40,7 @@ pub enum ZoneDependence {
 
 /// Returns the dependences of the definition itself: TIMESTAMP defaults and partition bounds. `before` is the table that
 /// an ALTER TABLE changes.
-pub fn literal_dependences(sql: &str, before: Option<&TableModel>) -> Vec<ZoneDependence> {
+pub(crate) fn literal_dependences(sql: &str, before: Option<&TableModel>) -> Vec<ZoneDependence> {
     let tokens = tokenize_or_empty(sql, SqlMode::default());
     let alter = AlterTable::from_tokens(&tokens).ok();
     let defined = defined_columns(sql);
@@ -114,13 +114,13 @@ fn parse_local_time(text: &str) -> Option<i64> {
 }
 
 /// Formats a local time as `YYYY-MM-DD hh:mm:ss`.
-pub fn format_local_time(local: i64) -> Option<String> {
+pub(crate) fn format_local_time(local: i64) -> Option<String> {
     let at = DateTime::from_timestamp(local, 0).filter(|at| at.year() <= 9999)?;
     Some(at.naive_utc().to_string())
 }
 
 /// Returns the existing columns that an ALTER TABLE changes to a type with a date. A TIME value gets the current date then.
-pub fn columns_changed_to_dates(sql: &str) -> Vec<String> {
+pub(crate) fn columns_changed_to_dates(sql: &str) -> Vec<String> {
     let has_date =
         |kind| matches!(kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Year);
     defined_columns(sql)
@@ -131,7 +131,7 @@ pub fn columns_changed_to_dates(sql: &str) -> Vec<String> {
 }
 
 /// Returns the dependences of the values that an ALTER TABLE gives to the existing rows of `before`.
-pub fn row_dependences(sql: &str, before: &TableModel) -> Vec<ZoneDependence> {
+pub(crate) fn row_dependences(sql: &str, before: &TableModel) -> Vec<ZoneDependence> {
     let defined = defined_columns(sql);
     let mut found = Vec::new();
     for DefinedColumn { column, previous, .. } in &defined {
@@ -159,7 +159,7 @@ pub fn row_dependences(sql: &str, before: &TableModel) -> Vec<ZoneDependence> {
 }
 
 /// Returns whether the value of a generated column of `table` depends on the session's time zone.
-pub fn depends_on_zone(column: &Column, table: &TableModel) -> bool {
+pub(crate) fn depends_on_zone(column: &Column, table: &TableModel) -> bool {
     let mut found = Vec::new();
     add_expression_dependences(&column.expression.0, column, table, &[], &mut found);
     !found.is_empty()

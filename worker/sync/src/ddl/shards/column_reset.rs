@@ -38,7 +38,7 @@ const RESET_ORDINALS: Range<u32> = 1 << 25..1 << 26;
 
 /// Gives the columns of `resets` their defaults in the shard's rows on the target. Returns false if those rows cannot be
 /// determined. Some of them may have been reset by then, which has only removed values that the shard has dropped.
-pub async fn reset_columns(
+pub(super) async fn reset_columns(
     context: &SubtaskContext,
     state: &mut ApplyState<'_>,
     request: &ShardDdlRequest,

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Builds the error for a blocked statement, with the statements of the other shards.
-pub fn conflict_error(ddl: &ShardDdl, turn: &ShardTurn) -> Failure {
+pub(super) fn conflict_error(ddl: &ShardDdl, turn: &ShardTurn) -> Failure {
     let shard = TableName::new(&ddl.schema, &ddl.table);
     let mut message = format!("cannot apply [{}] of shard {shard}: {}", abbreviate_sql(&ddl.ddl), ddl.reason);
     if !turn.statements.is_empty() {
@@ -29,7 +29,7 @@ pub fn conflict_error(ddl: &ShardDdl, turn: &ShardTurn) -> Failure {
 }
 
 /// The commands that end the wait at a statement.
-pub struct WaitAdvice {
+pub(super) struct WaitAdvice {
     /// The end of a sentence, after the reason for the wait.
     pub text: String,
     /// Whether the shard's next rows would stop the task after a skip.
@@ -37,7 +37,7 @@ pub struct WaitAdvice {
 }
 
 impl WaitAdvice {
-    pub fn new(context: &SubtaskContext, transaction: &Transaction, remedy: &ConflictRemedy) -> Self {
+    pub(super) fn new(context: &SubtaskContext, transaction: &Transaction, remedy: &ConflictRemedy) -> Self {
         let at = transaction.position();
         let position = format!("{}:{}", at.file, at.pos);
         let [task, source, position] =
@@ -65,7 +65,7 @@ impl WaitAdvice {
     }
 
     /// Replaces the general commands of a conflict's workaround, unless a skip is the remedy.
-    pub fn apply_to(&self, conflict: Failure) -> Failure {
+    pub(super) fn apply_to(&self, conflict: Failure) -> Failure {
         if !self.forbids_skip {
             return conflict;
         }
@@ -77,20 +77,30 @@ impl WaitAdvice {
 
 /// Reports the position of a waiting statement until it is dropped, and shows a conflict as the subtask's error. The
 /// subtask keeps waiting meanwhile, so that it continues without `resume-task` once the conflict is resolved.
-pub struct WaitReport<'a> {
+pub(super) struct WaitReport<'a> {
     context: &'a SubtaskContext,
     transaction: &'a Transaction,
 }
 
 impl<'a> WaitReport<'a> {
     /// `definitions` are those before the statement, which `binlog-schema list` shows meanwhile.
-    pub fn new(context: &'a SubtaskContext, transaction: &'a Transaction, definitions: StoredTables) -> Self {
+    pub(super) fn new(
+        context: &'a SubtaskContext,
+        transaction: &'a Transaction,
+        definitions: StoredTables,
+    ) -> Self {
         let lookup = move |name: &TableName| format_stored_definition(&definitions, name);
         context.status.set_waiting_definitions(Some(Arc::new(lookup)));
         Self { context, transaction }
     }
 
-    pub fn show(&self, ddl: &ShardDdl, turn: &ShardTurn, advice: Option<&WaitAdvice>, is_conflict: bool) {
+    pub(super) fn show(
+        &self,
+        ddl: &ShardDdl,
+        turn: &ShardTurn,
+        advice: Option<&WaitAdvice>,
+        is_conflict: bool,
+    ) {
         let Self { context, transaction } = self;
         let mut failure = conflict_error(ddl, turn).context(transaction.location()).workaround(
             "Alter the target table to accept the rows of all shards, or inspect the lock with `dmctl shard-ddl-lock`.",

@@ -49,7 +49,7 @@ struct Blocked {
 
 /// The outcome of coordinating a DDL statement with the other shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Coordination {
+pub(crate) enum Coordination {
     /// The plan may be executed.
     Ready,
     /// The subtask is stopping. Its next attempt reads the transaction again.
@@ -57,7 +57,7 @@ pub enum Coordination {
 }
 
 /// Obtains the turn for one DDL statement from the leader.
-pub struct ShardCoordinator<'s, 'a> {
+pub(crate) struct ShardCoordinator<'s, 'a> {
     context: &'a SubtaskContext,
     state: &'s mut ApplyState<'a>,
     runner: &'s mut RuleRunner<'a>,
@@ -65,7 +65,7 @@ pub struct ShardCoordinator<'s, 'a> {
 }
 
 impl<'s, 'a> ShardCoordinator<'s, 'a> {
-    pub fn new(
+    pub(crate) fn new(
         context: &'a SubtaskContext,
         state: &'s mut ApplyState<'a>,
         runner: &'s mut RuleRunner<'a>,
@@ -79,7 +79,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
     /// shards, also adds IF NOT EXISTS to CREATE DATABASE.
     ///
     /// The `injected` steps of a binlog operator move into the plan if they alter the same table.
-    pub async fn coordinate_shard_ddl(
+    pub(crate) async fn coordinate_shard_ddl(
         &mut self,
         plan: &mut Plan,
         event: DdlEvent<'_>,
@@ -112,7 +112,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
 
     /// Works like [`Self::coordinate_shard_ddl`] for the plan of a binlog operator with the statements `parts`. A plan
     /// without steps skips the event, which concerns the other shards only if the event has requested a turn before.
-    pub async fn coordinate_operator(
+    pub(crate) async fn coordinate_operator(
         &mut self,
         plan: &mut Plan,
         parts: &[DdlStatement],

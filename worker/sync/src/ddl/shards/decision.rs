@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The result of one turn.
-pub enum TurnOutcome {
+pub(super) enum TurnOutcome {
     Execute(Box<ShardDecision>),
     /// The statement can run once these sources have paused their writes to the table.
     Pause(BTreeSet<String>),
@@ -30,7 +30,7 @@ pub enum TurnOutcome {
 }
 
 /// Why a statement cannot run, and what the operator can do.
-pub struct BlockedDdl {
+pub(super) struct BlockedDdl {
     pub reason: String,
     /// Whether the statement stays blocked even if the other shards reach it.
     pub is_conflict: bool,
@@ -39,7 +39,7 @@ pub struct BlockedDdl {
 
 /// The SQL to execute on the target, and the merge state to store.
 #[derive(Default)]
-pub struct ShardDecision {
+pub(super) struct ShardDecision {
     /// The new SQL of each step, or `None` for a skipped step. Without the list, all steps run unchanged.
     step_sql: Option<Vec<Option<String>>>,
     /// The shard's new merge state.
@@ -57,7 +57,7 @@ pub struct ShardDecision {
 /// Decides whether a shard's DDL can run, and in which form, from the other shards and any request of the
 /// operator to skip or force it. The leader must have granted `turn`, so that no other shard changes
 /// meanwhile.
-pub fn decide_shard_ddl(
+pub(super) fn decide_shard_ddl(
     facts: &Facts<'_>,
     request: &ShardDdlRequest,
     steps: &[DdlStep],
@@ -310,7 +310,7 @@ fn other_shard_from_group(
 impl ShardDecision {
     /// Replaces the plan's SQL by the decided SQL, and adds the new merge state to the plan's pending
     /// definitions.
-    pub fn apply_to_plan(
+    pub(super) fn apply_to_plan(
         self,
         plan: &mut Plan,
         request: &ShardDdlRequest,

@@ -2,7 +2,7 @@
 //! See `docs/internals/decisions/019-shard-merge.md`.
 mod column_reset;
 mod conflict;
-pub mod coordinator;
+pub(super) mod coordinator;
 mod decision;
-pub mod registration;
-pub mod request;
+pub(super) mod registration;
+pub(super) mod request;

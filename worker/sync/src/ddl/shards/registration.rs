@@ -8,7 +8,10 @@ use crate::apply_state::ApplyState;
 
 /// Reports this source's shards before the first event, so that the DDL of other sources takes them into
 /// account. A statement that blocked the previous attempt is reported as waiting unless it has been applied.
-pub async fn register_shards(context: &SubtaskContext, state: &mut ApplyState<'_>) -> Result<(), Failure> {
+pub(crate) async fn register_shards(
+    context: &SubtaskContext,
+    state: &mut ApplyState<'_>,
+) -> Result<(), Failure> {
     if !state.catalog().merges_shards {
         return Ok(());
     }

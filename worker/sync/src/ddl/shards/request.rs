@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// A shard's DDL statement that awaits a decision.
-pub struct ShardDdlRequest {
+pub(crate) struct ShardDdlRequest {
     pub shard: TableName,
     pub target: TableName,
     /// The shard's definition before the statement, unless it is unknown or newer than the stream.
@@ -39,14 +39,14 @@ pub struct ShardDdlRequest {
 }
 
 /// A source table, and the target table into which it is merged.
-pub struct AlteredShard {
+pub(crate) struct AlteredShard {
     pub shard: TableName,
     pub target: TableName,
 }
 
 /// Returns the shard and its target table, or `None` unless the `steps` of the statements `parts` create or alter
 /// exactly one merged table.
-pub fn altered_shard(
+pub(crate) fn altered_shard(
     catalog: &SchemaTracker,
     steps: &[DdlStep],
     parts: &[DdlStatement],
@@ -73,7 +73,7 @@ pub fn altered_shard(
 }
 
 /// Builds the request for the leader's permission to run `plan`. `ddl` is the text to report.
-pub async fn build_request(
+pub(crate) async fn build_request(
     context: &SubtaskContext,
     state: &mut ApplyState<'_>,
     AlteredShard { shard, target }: AlteredShard,
@@ -145,7 +145,7 @@ pub async fn build_request(
 }
 
 /// Returns whether the SQL is a CREATE TABLE statement.
-pub fn creates_table(sql: &str) -> bool {
+pub(crate) fn creates_table(sql: &str) -> bool {
     let kinds = [DdlKind::CreateTable, DdlKind::CreateTableLike];
     parse(sql, SqlMode::default(), "").is_ok_and(|parts| parts.iter().any(|part| kinds.contains(&part.kind)))
 }

@@ -12,7 +12,7 @@ const STAGING_COLUMN: i64 = 51140;
 const ROW_ERRORS: [i64; 2] = [dm_proto::error::Code::RowMissed.number() as i64, 51013];
 
 /// The text that says how to resolve a stop.
-pub enum Advice {
+pub(super) enum Advice {
     /// A statement waits for other shards.
     Wait(String),
     /// All statements are applied, but a staging column remains.
@@ -22,7 +22,7 @@ pub enum Advice {
 
 impl Advice {
     /// Returns the advice to follow first. An error counts only `after_conflict`, and only if a repair would prevent it.
-    pub fn find(subtasks: &[Subtask], after_conflict: bool) -> Result<Option<Self>> {
+    pub(super) fn find(subtasks: &[Subtask], after_conflict: bool) -> Result<Option<Self>> {
         let text = |value: &Json| value.as_str().map(str::to_owned).context("no advice");
         let errors = Vec::from_iter(subtasks.iter().filter_map(Subtask::error));
         if let Some(error) = errors.iter().find(|error| error["ErrCode"] != SHARD_CONFLICT) {
@@ -41,13 +41,13 @@ impl Advice {
         staging.map(|finding| Ok(Self::Staging(text(&finding["Workaround"])?))).transpose()
     }
 
-    pub fn text(&self) -> &str {
+    pub(super) fn text(&self) -> &str {
         let (Self::Wait(text) | Self::Staging(text) | Self::Error(text)) = self;
         text
     }
 
     /// Runs the steps before the repair, and waits until the task no longer gives this advice.
-    pub async fn follow(&self, cluster: &mut MergeCluster) -> Result<()> {
+    pub(super) async fn follow(&self, cluster: &mut MergeCluster) -> Result<()> {
         let text = self.text();
         match self {
             Self::Wait(_) => run_command(cluster, text, "binlog").await?,
@@ -78,7 +78,7 @@ impl Advice {
 }
 
 /// Returns the arguments of the first command in `advice` that starts with `dmctl VERB`.
-pub fn find_command(advice: &str, verb: &str) -> Result<String> {
+pub(super) fn find_command(advice: &str, verb: &str) -> Result<String> {
     let start = advice.find(&format!("`dmctl {verb}")).with_context(|| format!("no {verb}: {advice}"))?;
     let rest = &advice[start + "`dmctl ".len()..];
     // A backtick within quotes belongs to an argument.
@@ -87,14 +87,14 @@ pub fn find_command(advice: &str, verb: &str) -> Result<String> {
 }
 
 /// Runs the first command in `advice` that starts with `dmctl VERB`, which must succeed.
-pub async fn run_command(cluster: &MergeCluster, advice: &str, verb: &str) -> Result<()> {
+pub(super) async fn run_command(cluster: &MergeCluster, advice: &str, verb: &str) -> Result<()> {
     let output = cluster.dmctl(&find_command(advice, verb)?).await?;
     ensure!(output.contains("\"result\": true") && !output.contains("\"result\": false"), "{output}");
     Ok(())
 }
 
 /// Returns the statements that `advice` wants run on the target.
-pub fn quoted_statement(advice: &str) -> Option<String> {
+pub(super) fn quoted_statement(advice: &str) -> Option<String> {
     let (before, _) = advice.split_once(";\" on the target")?;
     Some(before.split_once("un \"")?.1.to_owned())
 }

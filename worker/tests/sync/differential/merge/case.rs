@@ -54,7 +54,7 @@ struct Settings {
 }
 
 /// One merge. Steps after its outcome is known do nothing.
-pub struct MergeCase<'a> {
+pub(super) struct MergeCase<'a> {
     pub cluster: &'a mut MergeCluster,
     /// The steps so far, with what happened as comments.
     pub script: Vec<String>,
@@ -70,7 +70,7 @@ pub struct MergeCase<'a> {
 }
 
 impl<'a> MergeCase<'a> {
-    pub async fn new(cluster: &'a mut MergeCluster) -> Result<Self> {
+    pub(super) async fn new(cluster: &'a mut MergeCluster) -> Result<Self> {
         let mut sessions = Vec::new();
         for server in cluster.fixture.sources() {
             let mut session = server.conn().await?;
@@ -93,15 +93,15 @@ impl<'a> MergeCase<'a> {
         })
     }
 
-    pub fn is_incremental(&self) -> bool {
+    pub(super) fn is_incremental(&self) -> bool {
         self.settings.is_incremental
     }
 
-    pub fn is_in_safe_mode(&self) -> bool {
+    pub(super) fn is_in_safe_mode(&self) -> bool {
         self.settings.syncer_lines.contains("safe-mode: true")
     }
 
-    pub async fn run_steps(&mut self, script: &str) -> Result<()> {
+    pub(super) async fn run_steps(&mut self, script: &str) -> Result<()> {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")) {
             if self.outcome.is_none() {
                 self.script.push(line.to_owned());
@@ -189,7 +189,7 @@ impl<'a> MergeCase<'a> {
     }
 
     /// Runs a statement, and returns the server's error, if any.
-    pub async fn try_on_source(&mut self, source: usize, sql: &str) -> Result<Option<String>> {
+    pub(super) async fn try_on_source(&mut self, source: usize, sql: &str) -> Result<Option<String>> {
         match tokio::time::timeout(TIMEOUT, self.sessions[source].query_drop(sql))
             .await
             .context("no response")?
@@ -238,7 +238,11 @@ impl<'a> MergeCase<'a> {
     }
 
     /// Returns the current state of a source's table.
-    pub async fn table(&mut self, source: usize, (database, name): (&str, &str)) -> Result<Option<Table>> {
+    pub(super) async fn table(
+        &mut self,
+        source: usize,
+        (database, name): (&str, &str),
+    ) -> Result<Option<Table>> {
         Ok(self.cluster.sources[source]
             .snapshot("d1")
             .await?

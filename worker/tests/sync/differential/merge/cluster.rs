@@ -7,14 +7,14 @@ use serde_json::Value as Json;
 
 use crate::differential::{Setup, oracle::Oracle, snapshot::Observer};
 
-pub const TASK: &str = "merge";
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TASK: &str = "merge";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 /// A source decides again soon after another one has moved, so a wait counts as final only if it lasts. A wait that is
 /// misjudged as final is ended by the advised command.
-pub const FINAL_WAIT: Duration = Duration::from_secs(3);
+pub(super) const FINAL_WAIT: Duration = Duration::from_secs(3);
 
 /// A cluster that many cases use in turn.
-pub struct MergeCluster {
+pub(super) struct MergeCluster {
     pub fixture: Fixture,
     pub sources: Vec<Observer>,
     pub target: Observer,
@@ -22,28 +22,28 @@ pub struct MergeCluster {
 }
 
 /// A subtask as `query-status` shows it.
-pub struct Subtask(pub Json);
+pub(super) struct Subtask(pub Json);
 
 impl Subtask {
-    pub fn is_synced(&self) -> bool {
+    pub(super) fn is_synced(&self) -> bool {
         self.0["sync"]["synced"] == true
     }
 
-    pub fn error(&self) -> Option<&Json> {
+    pub(super) fn error(&self) -> Option<&Json> {
         self.0["result"]["errors"].get(0).filter(|_| self.0["stage"] == "Paused")
     }
 
-    pub fn findings(&self) -> String {
+    pub(super) fn findings(&self) -> String {
         self.0["findings"].to_string()
     }
 
     /// Returns why the subtask waits at a shard's statement, with its advice.
-    pub fn wait_at_statement(&self) -> Option<String> {
+    pub(super) fn wait_at_statement(&self) -> Option<String> {
         self.0["sync"]["conflictMsg"].as_str().filter(|text| !text.is_empty()).map(str::to_owned)
     }
 
     /// Returns what the subtask waits for, with its advice.
-    pub fn wait(&self) -> Option<String> {
+    pub(super) fn wait(&self) -> Option<String> {
         self.wait_at_statement().or_else(|| self.findings().contains("51140").then(|| self.findings()))
     }
 }
@@ -51,7 +51,7 @@ impl Subtask {
 impl MergeCluster {
     /// Starts the servers. The sources `s0` and `s1` have the usual account, and `r0` and `r1` are the same servers with
     /// only the replication privileges.
-    pub async fn start((pair, gtid): Setup) -> Result<Self> {
+    pub(super) async fn start((pair, gtid): Setup) -> Result<Self> {
         let mut options = FixtureOptions::between(pair, 1);
         options.source.1 = DatabaseOptions { gtid, ..DatabaseOptions::default() };
         options.extra_sources.push(options.source.clone());
@@ -74,14 +74,14 @@ impl MergeCluster {
         Ok(Self { fixture, sources, target, oracle })
     }
 
-    pub async fn subtasks(&self) -> Result<Vec<Subtask>> {
+    pub(super) async fn subtasks(&self) -> Result<Vec<Subtask>> {
         let status = self.fixture.cluster.dmctl(&["query-status", TASK]).await?.json()?;
         let sources = status["sources"].as_array().with_context(|| status.to_string())?;
         Ok(sources.iter().map(|source| Subtask(source["subTaskStatus"][0].clone())).collect())
     }
 
     /// Waits until all subtasks are synced, or the others have named an error or a wait for `patience`.
-    pub async fn settle(&self, patience: Duration) -> Result<Vec<Subtask>> {
+    pub(super) async fn settle(&self, patience: Duration) -> Result<Vec<Subtask>> {
         let mut unchanged = (Vec::new(), Instant::now());
         poll(TIMEOUT, "the task to catch up or to name a reason", async || {
             let subtasks = self.subtasks().await?;
@@ -101,13 +101,13 @@ impl MergeCluster {
     }
 
     /// Runs a `dmctl` command line, and returns its output.
-    pub async fn dmctl(&self, line: &str) -> Result<String> {
+    pub(super) async fn dmctl(&self, line: &str) -> Result<String> {
         let output = self.fixture.cluster.dmctl(&shlex::split(line).context("unbalanced quotes")?).await?;
         Ok(output.stdout + &output.stderr)
     }
 
     /// Removes what a case has created.
-    pub async fn clean_up(&mut self) -> Result<()> {
+    pub(super) async fn clean_up(&mut self) -> Result<()> {
         self.dmctl(&format!("stop-task {TASK}")).await?;
         for server in self.sources.iter_mut().chain([&mut self.target]) {
             server

@@ -7,7 +7,7 @@ use crate::differential::{
 };
 
 /// Returns whether all shards have the same definition.
-pub fn have_same_definition(shards: &[Table]) -> bool {
+pub(super) fn have_same_definition(shards: &[Table]) -> bool {
     let expressions = |shard: &Table| {
         let generated = shard.definition.create.lines().filter(|line| line.contains(" GENERATED ALWAYS AS "));
         BTreeSet::from_iter(generated.map(|line| line.trim_end_matches(',').to_owned()))
@@ -20,7 +20,7 @@ pub fn have_same_definition(shards: &[Table]) -> bool {
 
 /// Describes how the target's column names differ from those of the shards, if they all have the same definition. The
 /// target may keep old values in a column that the followed `advice` has named.
-pub fn column_differences(shards: &[Table], merged: &Table, advice: &str) -> Option<String> {
+pub(super) fn column_differences(shards: &[Table], merged: &Table, advice: &str) -> Option<String> {
     let [expected, mut actual] = [shards.first()?, merged].map(|table| {
         BTreeSet::from_iter(table.definition.columns.iter().map(|column| column.name.to_lowercase()))
     });
@@ -31,7 +31,7 @@ pub fn column_differences(shards: &[Table], merged: &Table, advice: &str) -> Opt
 
 /// Describes how the target's definition differs from that of the shards, if they all have the same. It leaves out
 /// the columns that `findings` name.
-pub fn definition_differences(
+pub(super) fn definition_differences(
     oracle: &Oracle,
     shards: &[Table],
     merged: &Table,
@@ -68,7 +68,7 @@ fn merged_part(definition: &Definition, has_partitions: bool, findings: &str) ->
 
 /// Describes how the target's rows differ from those of the shards. It compares the columns that have the same type on
 /// a shard and on the target, unless `findings` name them.
-pub fn row_differences(shards: &[Table], merged: &Table, findings: &str) -> Vec<String> {
+pub(super) fn row_differences(shards: &[Table], merged: &Table, findings: &str) -> Vec<String> {
     let id = |row: &String| row.split('\t').find(|field| field.starts_with("id=")).map(str::to_owned);
     let mut found = Vec::new();
     let expected: usize = shards.iter().map(|shard| shard.rows.len()).sum();

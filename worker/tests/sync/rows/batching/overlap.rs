@@ -10,10 +10,10 @@ use crate::harness::{
     leader::Leader,
 };
 
-pub const TABLE: &str = "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT, pad VARCHAR(500))";
+pub(super) const TABLE: &str = "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT, pad VARCHAR(500))";
 
 /// Waits until the target has this many rows with `v > 0`, including those of open transactions.
-pub async fn wait_for_changed_rows(fixture: &WorkerFixture, rows: u32) -> Result<()> {
+pub(super) async fn wait_for_changed_rows(fixture: &WorkerFixture, rows: u32) -> Result<()> {
     wait_until(CATCH_UP_TIMEOUT, &format!("{rows} changed rows"), async || {
         let mut conn = fixture.target.conn().await?;
         conn.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED").await?;

@@ -15,19 +15,19 @@ use super::node::{DNS_CACHE, Node};
 use crate::{extended::packages::page::commands_under, install::TIMEOUT};
 
 /// Waits for pending deletions. `kubectl delete` itself can wait for ever if a pod of the same name has appeared.
-pub const WAIT_FOR_DELETIONS: &str =
+pub(super) const WAIT_FOR_DELETIONS: &str =
     "while kubectl get pods,pvc -o yaml | grep deletionTimestamp; do sleep 0.5; done";
 /// Waits for every pod and every member.
-pub const CONVERGE: &str = "kubectl rollout status --timeout 4m statefulset/dm-master statefulset/dm-worker \
+pub(super) const CONVERGE: &str = "kubectl rollout status --timeout 4m statefulset/dm-master statefulset/dm-worker \
     && kubectl exec service/raft-dm -- dmctl cluster status --wait";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the block of commands with this index under a heading of the guide.
-pub fn guide(heading: &str, index: usize) -> String {
+pub(super) fn guide(heading: &str, index: usize) -> String {
     commands_under("docs/guides/kubernetes.md", heading).remove(index)
 }
 
-pub struct Installation {
+pub(super) struct Installation {
     pub node: Node,
     workload: Workload,
     pub source: Database,
@@ -36,7 +36,7 @@ pub struct Installation {
 
 impl Installation {
     /// Starts Kubernetes and the servers, runs the script `install`, and starts the task `chaos`.
-    pub async fn start(install: &str) -> Result<Self> {
+    pub(super) async fn start(install: &str) -> Result<Self> {
         let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
         // Pods reach the socket file through TCP, so the two sides of caching_sha2_password would disagree about encryption.
         let source_options = options.clone().line("default_authentication_plugin=mysql_native_password");
@@ -75,14 +75,14 @@ impl Installation {
     }
 
     /// Runs a planned operation, during which replication must never wait for DNS.
-    pub async fn operate(&self, label: &str, script: &str) -> Result<()> {
+    pub(super) async fn operate(&self, label: &str, script: &str) -> Result<()> {
         let pause = self.disturb(label, script).await?;
         ensure!(pause < DNS_CACHE / 6, "{label} has paused replication for {pause:?}");
         Ok(())
     }
 
     /// Runs a script, and waits until the cluster is complete and replicates. Prints and returns the longest pause.
-    pub async fn disturb(&self, label: &str, script: &str) -> Result<Duration> {
+    pub(super) async fn disturb(&self, label: &str, script: &str) -> Result<Duration> {
         let started = Instant::now();
         let mut pause = Duration::ZERO;
         let disturbance = async {
@@ -128,7 +128,7 @@ impl Installation {
     }
 
     /// Checks the numbers of members, and that all masters vote.
-    pub async fn assert_members(&self, masters: usize, workers: usize) -> Result<()> {
+    pub(super) async fn assert_members(&self, masters: usize, workers: usize) -> Result<()> {
         let status = self.node.run("kubectl exec service/raft-dm -- dmctl cluster status").await?;
         let status: serde_json::Value = serde_json::from_str(&status)?;
         let counts = ["masters", "workers"].map(|kind| status[kind].as_array().map_or(0, Vec::len));
@@ -137,7 +137,7 @@ impl Installation {
     }
 
     /// Stops the application, and compares all rows.
-    pub async fn finish(self) -> Result<()> {
+    pub(super) async fn finish(self) -> Result<()> {
         self.workload.stop().await?;
         wait_until(TIMEOUT, "equal rows", async || {
             let diff = compare_databases(&self.source, &self.target, &["work"]).await?;

@@ -15,13 +15,13 @@ use crate::{
 };
 
 /// How long DNS keeps a pod's previous address. This is the default of kubeadm.
-pub const DNS_CACHE: Duration = Duration::from_secs(30);
+pub(super) const DNS_CACHE: Duration = Duration::from_secs(30);
 /// The image with the programs of 0.3.0.
-pub const PREVIOUS_IMAGE: &str = "localhost/raft-dm:previous";
+pub(super) const PREVIOUS_IMAGE: &str = "localhost/raft-dm:previous";
 /// A rollout waits for the DNS cache once for each pod.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(360);
 
-pub struct Node {
+pub(super) struct Node {
     // The drop order matters: the processes must exit before their directories are removed.
     running: ChildProcess,
     _cgroups: Cgroups,
@@ -30,7 +30,7 @@ pub struct Node {
 
 impl Node {
     /// Starts Kubernetes with the release's images. Pods reach the servers as `source-db` and `target-db`.
-    pub async fn start(source: &Database, target: &Database) -> Result<Self> {
+    pub(super) async fn start(source: &Database, target: &Database) -> Result<Self> {
         Self::start_with(&[
             format!("SOURCE_SOCKET={}", source.socket().display()),
             format!("TARGET_SOCKET={}", target.socket().display()),
@@ -40,7 +40,7 @@ impl Node {
     }
 
     /// Starts Kubernetes for a test that measures no pauses: it has no databases, and its rollouts hardly wait for DNS.
-    pub async fn start_idle() -> Result<Self> {
+    pub(super) async fn start_idle() -> Result<Self> {
         Self::start_with(&["DNS_CACHE_SECONDS=1".to_owned()]).await
     }
 
@@ -73,19 +73,19 @@ impl Node {
     }
 
     /// Returns the release's `share/raft-dm`, in which the commands run.
-    pub fn work_dir(&self) -> PathBuf {
+    pub(super) fn work_dir(&self) -> PathBuf {
         self.scratch.path().join("release/share/raft-dm")
     }
 
     /// Replaces Helm 3 with Helm 4 in all later commands.
-    pub fn use_helm_4(&self) -> Result<()> {
+    pub(super) fn use_helm_4(&self) -> Result<()> {
         let helm = cache_dir().join("conda/helm-4/bin/helm");
         ensure!(helm.exists(), "{} is missing: run tests/run.sh --extended", helm.display());
         Ok(symlink(helm, self.scratch.path().join("release/bin/helm"))?)
     }
 
     /// Runs a bash script on the node, and returns its output. An error includes the state and the logs of the pods.
-    pub async fn run(&self, script: &str) -> Result<String> {
+    pub(super) async fn run(&self, script: &str) -> Result<String> {
         match self.try_run(script).await {
             Ok(output) => Ok(output),
             Err(error) => {
@@ -97,7 +97,7 @@ impl Node {
     }
 
     /// Repeats a script until it succeeds.
-    pub async fn retry(&self, script: &str) -> Result<String> {
+    pub(super) async fn retry(&self, script: &str) -> Result<String> {
         self.run(&format!("until {script}; do [ $SECONDS -lt {} ]; sleep 0.5; done", TIMEOUT.as_secs())).await
     }
 

@@ -57,7 +57,7 @@ impl Check {
 
 /// Returns the ALTER TABLE that replaces the original table's CHECK constraints by those of the shadow table. A
 /// constraint that was added or dropped only on the target stays so.
-pub fn replace_checks(
+pub(super) fn replace_checks(
     facts: &Facts<'_>,
     swap: &Swap,
     table: &TableModel,

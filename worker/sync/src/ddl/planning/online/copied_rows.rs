@@ -18,7 +18,7 @@ const DISABLE_STRICT_MODE: &str =
 
 /// Lets a step replace NULL with the implicit default of its type, if a column with NULL values becomes NOT NULL. Other
 /// steps keep the strict mode, in which the target reports a value that it would truncate.
-pub fn allow_null_replacement(
+pub(super) fn allow_null_replacement(
     facts: &Facts<'_>,
     target: &TableName,
     step: &mut DdlStep,
@@ -48,7 +48,7 @@ pub fn allow_null_replacement(
 
 /// Returns the DELETE of the rows that violate a new unique key, except the first of each value in primary key order.
 /// Rejects the swap if the target has such rows, and the source may have kept other rows or has never had them.
-pub fn delete_duplicates(
+pub(super) fn delete_duplicates(
     facts: &Facts<'_>,
     swap: &Swap,
     table: &TableModel,

@@ -24,7 +24,7 @@ const COLUMN_ATTRIBUTES: [Attribute; 8] = [
 
 /// Rejects the swap if the shadow table was created with a difference from both the original table and the `target`
 /// table. What was changed only on the target is no such difference, and neither is a server's spelling.
-pub fn check_initial_definition(swap: &Swap, target: &TableModel) -> Result<(), Failure> {
+pub(super) fn check_initial_definition(swap: &Swap, target: &TableModel) -> Result<(), Failure> {
     let (Some(original), Some(shadow)) = (swap.original_model()?, swap.initial_model()?) else {
         return Ok(());
     };

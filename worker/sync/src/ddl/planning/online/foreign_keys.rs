@@ -8,7 +8,7 @@ use crate::ddl::{facts::Facts, plan::PlanNote};
 
 /// Returns the ALTER TABLE that replaces the original table's foreign keys by those of the shadow table. A foreign key
 /// that was added or dropped only on the target stays so.
-pub fn replace_foreign_keys(
+pub(super) fn replace_foreign_keys(
     facts: &Facts<'_>,
     swap: &Swap,
     table: &TableModel,
@@ -64,7 +64,7 @@ pub fn replace_foreign_keys(
 
 /// Returns the ALTER TABLE that gives the indexes of foreign keys their names in the shadow table. The target renames
 /// an implicit index together with its foreign key, whereas pt-online-schema-change keeps the index's name.
-pub fn restore_index_names(swap: &Swap, table: &TableModel) -> Result<Option<String>, Failure> {
+pub(super) fn restore_index_names(swap: &Swap, table: &TableModel) -> Result<Option<String>, Failure> {
     let Some(initial) = swap.initial_model()? else { return Ok(None) };
     let mut clauses = Vec::new();
     for difference in table.diff(&initial) {

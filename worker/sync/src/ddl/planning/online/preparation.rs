@@ -23,7 +23,7 @@ const PREPARATION_ORDINAL: u32 = 1 << 24;
 
 /// A change of the target table before the replay. The values are stored in the ordinals of executed steps.
 #[derive(Debug, Clone, Copy)]
-pub enum Preparation {
+pub(crate) enum Preparation {
     DeleteDuplicates = 0,
     ForeignKeys = 1,
     ForeignKeyIndexes = 2,
@@ -34,7 +34,7 @@ impl Preparation {
     const ALL: [Self; 4] = [Self::DeleteDuplicates, Self::ForeignKeys, Self::ForeignKeyIndexes, Self::Checks];
 
     /// Returns the preparations that follow the `executed` steps of a swap. None is left once the replay has begun.
-    pub fn remaining(executed: &[u32]) -> Vec<Self> {
+    pub(crate) fn remaining(executed: &[u32]) -> Vec<Self> {
         let is_pending = |preparation: &Self| {
             let earlier = PREPARATION_ORDINAL..preparation.ordinal();
             executed.iter().all(|ordinal| earlier.contains(ordinal) || is_operator_step(*ordinal))
@@ -49,7 +49,11 @@ impl Preparation {
 
 impl Swap {
     /// Plans one preparation. The plan has no step if the target table needs no change.
-    pub fn plan_preparation(&self, facts: &Facts<'_>, preparation: Preparation) -> Result<Plan, RuleError> {
+    pub(crate) fn plan_preparation(
+        &self,
+        facts: &Facts<'_>,
+        preparation: Preparation,
+    ) -> Result<Plan, RuleError> {
         let mut plan = Plan::new(Vec::new(), PendingDdl::default());
         let Some(table) = facts.target_table(&self.target)? else { return Ok(plan) };
         let is_shared = self.is_shared(facts)?;
@@ -88,7 +92,7 @@ impl Swap {
     }
 
     /// Returns the replayed statements, adapted to the rows of the target table.
-    pub fn replay_steps(&self, facts: &Facts<'_>) -> Result<Vec<DdlStep>, RuleError> {
+    pub(crate) fn replay_steps(&self, facts: &Facts<'_>) -> Result<Vec<DdlStep>, RuleError> {
         let mut steps = self.replay.clone();
         if !self.is_shared(facts)? {
             for step in &mut steps {

@@ -19,7 +19,7 @@ use crate::ddl::{
 
 /// Returns the recorded statements of an online schema change, rewritten for the original table, each with
 /// its `sql_mode`.
-pub fn statements_for_original(change: &StoredOnlineDdl) -> Result<Vec<(DdlStatement, u64)>, Failure> {
+pub(crate) fn statements_for_original(change: &StoredOnlineDdl) -> Result<Vec<(DdlStatement, u64)>, Failure> {
     let shadow = change.shadow_table();
     let real = change.real_table();
 
@@ -46,7 +46,7 @@ pub fn statements_for_original(change: &StoredOnlineDdl) -> Result<Vec<(DdlState
 
 /// Returns the steps that replay an online schema change on the original table `real`. Fails if the recorded
 /// statements do not explain the shadow table's definition.
-pub fn cutover_steps(
+pub(crate) fn cutover_steps(
     change: &StoredOnlineDdl,
     real: &TableName,
     effects: &CatalogChanges<'_>,

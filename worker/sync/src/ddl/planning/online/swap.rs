@@ -18,7 +18,7 @@ use crate::ddl::{
 pub(super) const DISABLE_FOREIGN_KEY_CHECKS: &str = "SET foreign_key_checks = 0";
 
 /// The tables that an online schema change swaps.
-pub struct Swap {
+pub(crate) struct Swap {
     /// The changed table's name on the source.
     pub real: TableName,
     pub target: TableName,
@@ -34,7 +34,7 @@ pub struct Swap {
 impl Swap {
     /// Returns the swap whose statements a plan replays. Returns `None` for a merged table, which no single shard
     /// defines.
-    pub fn from_plan(catalog: &SchemaTracker, plan: &Plan, event: DdlEvent<'_>) -> Option<Self> {
+    pub(crate) fn from_plan(catalog: &SchemaTracker, plan: &Plan, event: DdlEvent<'_>) -> Option<Self> {
         if !plan.is_cutover {
             return None;
         }

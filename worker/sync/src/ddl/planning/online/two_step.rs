@@ -13,7 +13,7 @@ use crate::ddl::{
 };
 
 /// Rejects a statement if it shows that the target would keep a table that the source has removed for good.
-pub fn check_two_step_swap(
+pub(crate) fn check_two_step_swap(
     facts: &Facts<'_>,
     part: &DdlStatement,
     action: &OnlineAction,
