@@ -39,6 +39,7 @@ impl AppliedState {
         let mut results = ResultSets::new(results);
         let rows = meta_rows::parse_lane_rows(&mut results)?;
         let Some((executed, source_identity)) = results.first::<(String, String)>()? else { return Ok(None) };
+        // Without its control row, the source's lane rows are incomplete, so the result would be unreliable.
         meta_rows::find_control_row(&rows)?;
 
         let executed = ExecutedSet::parse(&executed)?;

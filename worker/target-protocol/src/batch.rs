@@ -132,8 +132,8 @@ pub struct Batch {
     /// Caller-defined ids of the changed tables. DDL on one of them waits for this batch. Duplicates are
     /// allowed.
     pub tables: Vec<u64>,
-    /// Where its rows came from, in the caller's format. A reader of the target's binlog finds this text in the same
-    /// transaction as the rows.
+    /// Where the batch's rows came from, in the caller's format. A reader of the target's binlog finds this text in the
+    /// same transaction as the rows.
     pub origins: Vec<u8>,
     /// The number of row changes, for statistics.
     pub rows: u64,
@@ -157,7 +157,7 @@ pub struct Batch {
     pub harmless_warnings: u64,
     /// The number of additional timeout periods for each statement, because a statement replaces several slow ones.
     pub extra_timeouts: u32,
-    /// The index of the first of some statements, and the table that their time counts for.
+    /// The table that each run of statements is timed for, with the index of the run's first statement.
     pub(crate) costs: Vec<(usize, TableCost)>,
 }
 
@@ -231,7 +231,7 @@ impl Batch {
         self.append_rows(rows);
         self.check_foreign_keys(true);
 
-        // The first `SET` has moved every statement back by one.
+        // The first `SET` has increased the index of every statement by one.
         for (first_statement, _) in &mut self.appended_chunks {
             *first_statement += 1;
         }

@@ -56,8 +56,8 @@ impl DdlJobs {
         parts.into_iter().enumerate().skip(self.executed).map(marked).collect()
     }
 
-    /// Adds the executed and the remaining parts to the error of `part`. An operator who skips or replaces
-    /// the statement needs to know the table's state.
+    /// Adds the executed and the remaining parts to the error of `part`, unless no part has been executed. An operator
+    /// who skips or replaces the statement needs to know the table's state.
     pub(crate) fn add_progress_to_error(&self, part: usize, mut error: TargetError) -> TargetError {
         if let TargetError::Sql { context, .. } = &mut error
             && let Some((done @ [_, ..], left)) = self.parts.split_at_checked(part)
@@ -117,7 +117,8 @@ pub(crate) async fn is_sender_connected(
         format!("SELECT HOST FROM information_schema.cluster_processlist WHERE ID = {}", jobs.connection);
     let found = link.rows::<String>(&sql, spec.limits.statement).await?.contains(&jobs.client);
 
-    // A server that does not respond causes only a warning.
+    // A server that does not respond causes only a warning, so the connection is known to be closed only if the query
+    // raised no warning.
     let is_certain = found || link.warnings() == 0;
     Ok(if is_certain { Some(found) } else { None })
 }

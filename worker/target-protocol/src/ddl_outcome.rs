@@ -79,6 +79,7 @@ impl Shared {
                 }
 
                 Ok(match changed {
+                    // No definitions were recorded, so there is nothing to compare.
                     _ if record.before.is_empty() => None,
                     0 => Some(DdlDecision::Run),
                     n if n == record.before.len() => Some(DdlDecision::Executed),
@@ -98,6 +99,7 @@ fn creates_object(sql: &[u8]) -> bool {
         return false;
     }
 
+    // Only the first bytes are searched, which is enough for `CREATE FULLTEXT INDEX` and its relatives.
     let creates_index = rest.to_ascii_uppercase().windows(6).take(24).any(|word| word == b"INDEX ");
     !creates_index
 }

@@ -148,7 +148,8 @@ impl Shared {
     /// The definitions cannot show this later. Some statements do not change them, and the user's fix of the table
     /// would pass for the statement's result.
     async fn record_rejection(&self, record: &DdlRecord) -> Result<(), TargetError> {
-        // The load recovers its own statements, and a job's outcome is in the server's job list.
+        // No update is needed for a statement of the load, which recovers its own statements, or for a job, whose
+        // outcome is in the server's job list.
         if record.txn.is_none() || record.jobs.is_some() || record.class == DdlClass::Repeatable {
             return Ok(());
         }
@@ -225,7 +226,7 @@ impl Shared {
     /// Executes an unfinished DDL statement, or its remaining parts, under the existing intent record.
     async fn run_again(&self, link: &mut Link, mut record: DdlRecord) -> Result<(), TargetError> {
         if let Some(jobs) = record.jobs.take() {
-            // The next owner has to wait for this connection.
+            // The next owner has to wait for this connection, so store its id in the intent record.
             record.jobs = Some(jobs.bind_to_connection(link, &self.spec).await?);
             let session = text_literal(&session_text(&record));
             let sql = format!(
@@ -250,7 +251,8 @@ impl Shared {
 
     /// Runs the `SET` and `USE` statements that the DDL of `record` needs.
     pub(crate) async fn set_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
-        // A replica with `replicate-do-db` filters DDL by the default database. A missing table may have no database.
+        // A replica with `replicate-do-db` filters DDL by the default database, so select the table's database. The
+        // database of a missing table may be missing too, so such a table counts only if the statement creates it.
         let creates = record.sql.get(..6).is_some_and(|verb| verb.eq_ignore_ascii_case(b"CREATE"));
         let table = record
             .before
@@ -332,7 +334,8 @@ impl Shared {
         let started = tokio::time::Instant::now();
         let mut executed = 0;
         let mut last_warned_statement = None;
-        // TRUNCATE has to wait for as long as the load builds an index of its table.
+        // TRUNCATE has to wait for as long as the load builds an index of its table. The retry limit therefore does not
+        // apply while a build is running, except to the builds themselves.
         let is_index_build = record.txn.is_none() && record.class == DdlClass::Neither;
         let waits_for_index = || !is_index_build && self.state().index_builds > 0;
 

@@ -90,7 +90,8 @@ impl Lane {
             Err(TargetError::Sql { code: GUARD_FAILED, .. }) => {
                 Err(TargetError::Refused1242 { connection: self.link.role })
             }
-            // A restore drops the table for a moment. The next request reports an error that lasts.
+            // A restore drops the table for a moment, so other server errors are ignored here. If the error persists,
+            // the next request reports it.
             Ok(_) | Err(TargetError::Sql { .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -105,7 +106,7 @@ impl Lane {
 
         let (low, done) = self.progress_after(shared, &work).await?;
         let done_text = done.text();
-        // Reading the commits after `low` ensures that they include all of it.
+        // The known commits are read after `low`, so that they include every commit that `low` builds on.
         let known = shared.spec.witness.seqs();
         let other_lanes = lost_commits_guard(&shared.spec, &shared.names, &known, &self.checked);
         let mut swap = Swap {
@@ -248,6 +249,7 @@ impl Lane {
         work: &QueuedBatch,
     ) -> Result<(String, LaneProgress), TargetError> {
         let batch = &work.batch;
+        // With a `mark_lane`, the part's mark is written to the row of that lane instead of this one.
         let own_part = if work.mark_lane.is_none() { &batch.part } else { &None };
         loop {
             {
@@ -258,7 +260,8 @@ impl Lane {
 
                 // Only transactions that an acknowledged checkpoint covers may be dropped.
                 done.set.prune(&state.checkpointed);
-                // A checkpoint could not shorten a text that has only this batch's transactions.
+                // A checkpoint could not shorten a text that has only this batch's transactions, so the size limit
+                // does not apply to such a text.
                 let has_only_this_batch = done.set.is_empty();
                 for txn in &batch.txns {
                     done.set.insert(txn)?;
@@ -320,8 +323,8 @@ impl Lane {
         drop(state);
 
         if warnings > 0 {
-            // These columns are identical on source and target. Strict mode would have rejected a truncated
-            // value.
+            // The warnings are only logged: they concern columns that are identical on source and target, and strict
+            // mode would have rejected a truncated value.
             tracing::warn!(source = %shared.spec.source_id, lane = self.index, warnings, "the target warned about row changes");
         }
         if let Some(acked) = shared.lane_acked.get(self.index as usize) {

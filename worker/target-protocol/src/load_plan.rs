@@ -87,6 +87,7 @@ impl Shared {
         removed: &[Range<u64>],
         manifest: &[u8],
     ) -> Result<(), TargetError> {
+        // From the next control request on, the control row carries the stamp that stops earlier versions.
         self.state().control_done.is_loading = true;
         hold(Failpoint::BeforePlan);
         for sql in self.insert_chunks(chunks) {

@@ -22,7 +22,8 @@ pub(crate) const TABLE_OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8
 /// The comment of the lane table. A table without it comes from a release that did not check for triggers, events and
 /// lost cascades, and an upgrade must not stop such a task. Earlier releases ignore the comment.
 pub const GUARDED_TASK_COMMENT: &str = "raft-dm guards=1";
-/// The rest of that comment. An upgrade must not make a task without it start reading its tables in the background.
+/// The second part of the lane table's comment. A task whose table lacks it must not start to verify its tables in the
+/// background because of an upgrade.
 pub const VERIFYING_TASK_COMMENT: &str = "verifies=1";
 
 /// Creates the meta schema, its tables and an unowned control row (epoch 0) if they are missing. Requires
@@ -30,8 +31,8 @@ pub const VERIFYING_TASK_COMMENT: &str = "verifies=1";
 /// run before, it also deletes the description that [`crate::record_damage`] stored.
 ///
 /// Rows of another cluster are an error, unless `adopt` or `adopt_from` allows claiming them. Only this
-/// function adopts rows, so that cluster can adopt them back later, but two clusters never keep taking them
-/// from each other.
+/// function adopts rows, and a takeover never does. The other cluster can therefore adopt the rows back later, but two
+/// clusters never keep taking them from each other.
 pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     if !spec.may_create {
         return Err(TargetError::Misuse {
@@ -74,7 +75,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     let mut results = link.query_each(&queries, spec.limits.statement).await?;
     match results.pop() {
         // The target has `sql_require_primary_key`, or is MySQL 5.6 without JSON. DM could not store its
-        // checkpoint here either.
+        // checkpoint here either, so the missing table is only worth a warning.
         Some(Err(TargetError::Sql { code: ER_PARSE_ERROR | ER_TABLE_WITHOUT_PK, message, .. })) => {
             tracing::warn!(source = %spec.source_id, task = %spec.task, %message, "cannot create DM's checkpoint table on the target");
         }
@@ -105,7 +106,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     let control = meta_rows::find_control_row(&found)?;
     spec.check_owner(&control.cluster_id)?;
     if control.epoch > 0 {
-        // The user has started an existing task again, which is how a repair is confirmed.
+        // The user has started an existing task again. That confirms a repair, so the damage record is deleted.
         clear_damage(spec).await?;
     }
     Ok(control.generation > 0)

@@ -73,8 +73,8 @@ pub(crate) fn ddl_lock_name(spec: &TargetSpec) -> String {
 /// The number of extra connections that can execute DDL.
 pub const MAX_INDEX_BUILDS: usize = 16;
 
-/// Returns the names of the user locks of those connections. They are the same for all attempts. Workers of other
-/// versions check only the names that they know.
+/// Returns the names of the user locks of the extra DDL connections. The names are the same for all attempts. Workers
+/// of other versions check only the names that they know.
 pub(crate) fn ddl_pool_lock_names(spec: &TargetSpec) -> [String; MAX_INDEX_BUILDS] {
     std::array::from_fn(|slot| ddl_pool_lock_name(&spec.meta_schema, &spec.task, &spec.source_id, slot))
 }

@@ -26,7 +26,7 @@ const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(60);
 impl Shared {
     /// Returns whether a lane may leave a transaction open while it waits.
     pub(crate) fn allows_overlap(&self) -> bool {
-        // A takeover must be able to kill the transactions of a frozen worker.
+        // An open transaction of a frozen worker would keep its row locks, so a takeover must be able to kill it.
         self.spec.profile.can_kill
             && self.spec.profile.ddl == DdlTracking::UserLock
             && self.spec.lanes > 1
@@ -60,7 +60,8 @@ impl Lane {
         {
             if let Some(results) = self.try_send(shared, request, halves.independent).await? {
                 hold(Failpoint::AfterEarlyStatements);
-                // The server cannot detect a deadlock with a dependency, because it does not see this wait.
+                // The server does not see this wait, so it cannot detect a deadlock with a dependency. A lock wait
+                // timeout on any lane therefore interrupts the wait, and the ROLLBACK below releases the locks.
                 if self.wait_for_dependencies(shared, work, timeouts.changed()).await? {
                     return Ok(Some(results));
                 }
@@ -72,8 +73,8 @@ impl Lane {
         Ok(None)
     }
 
-    /// Sends one half of `request`. Returns `None` if the target rejects a statement. The caller then sends the complete
-    /// request, which either succeeds or reports the error.
+    /// Sends one half of `request`. Returns `None` if the target rejects a statement, or if the request exceeds
+    /// `max_allowed_packet`. The caller then sends the complete request, which either succeeds or reports the error.
     pub(crate) async fn try_send(
         &mut self,
         shared: &Shared,

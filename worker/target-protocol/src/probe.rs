@@ -180,6 +180,7 @@ impl Probe {
         let queries = [
             &show,
             "SELECT CHARACTER_SET_NAME, DEFAULT_COLLATE_NAME FROM information_schema.CHARACTER_SETS",
+            // This assignment only provokes the warning that the next query counts.
             "SELECT @dm := 0",
             "SELECT @@warning_count = 1",
             "SELECT 0 /*M! + 1 */",
@@ -256,7 +257,8 @@ impl Probe {
             None
         };
 
-        // MySQL 8.4 always tracks writesets, and has no variable that selects the method.
+        // MySQL 8.4 always tracks writesets, and has no variable that selects the method, so a missing variable counts
+        // as writeset tracking.
         if profile.has_binlog && value("binlog_transaction_dependency_tracking") != "COMMIT_ORDER" {
             profile.writeset_history = value("binlog_transaction_dependency_history_size").parse().ok();
         }
@@ -346,13 +348,13 @@ impl Probe {
             DdlTracking::UserLock => self.finds_by_lock(other, id).await?,
             DdlTracking::Jobs => self.finds_in_process_list(id).await?,
         };
-        // The id might belong to an unrelated connection.
+        // The id might belong to an unrelated connection, so it must not be killed.
         if !found {
             return Ok(false);
         }
 
         if_supported(self.link.execute(format!("KILL CONNECTION {id}").as_bytes(), PROBE_TIMEOUT).await)?;
-        // The first ping may succeed while the connection is closing.
+        // The first ping may succeed while the connection is closing, so a second one follows.
         Ok(other.ping(PROBE_TIMEOUT).await.is_err() || other.ping(PROBE_TIMEOUT).await.is_err())
     }
 
@@ -387,7 +389,7 @@ impl Probe {
     /// list or all DDL jobs.
     async fn finds_in_process_list(&mut self, id: u64) -> Result<bool, TargetError> {
         // Without a global privilege the job list has gaps, and some versions pair one job's SQL with another
-        // job's state.
+        // job's state. The account must therefore have at least one global privilege.
         let grants: Vec<String> = self.link.rows("SHOW GRANTS", PROBE_TIMEOUT).await?;
         let global =
             grants.iter().any(|grant| grant.contains(" ON *.* ") && !grant.starts_with("GRANT USAGE ON"));
@@ -455,7 +457,8 @@ impl Probe {
         let counts =
             match self.link.send_request(request.as_bytes(), &line, PROBE_TIMEOUT).await.map_err(|e| e.error)
             {
-                // Some proxies close the connection when the server requests a file. INSERT works everywhere.
+                // Some proxies close the connection when the server requests a file, so a lost connection counts as
+                // missing support. The load then uses INSERT, which works everywhere.
                 Err(TargetError::Lost { .. }) => return Ok(false),
                 result => if_supported(result)?.is_some(),
             };

@@ -135,7 +135,7 @@ pub struct Profile {
 
 impl Profile {
     /// Returns how many bytes of SQL or of data a batch may have. A cluster counts row images and key hashes, which
-    /// for short rows are several times as large.
+    /// for short rows are several times as large as the SQL, so a batch gets only a fraction of the cluster's limit.
     pub fn max_batch_bytes(&self) -> usize {
         self.transaction_size_limit.map_or(usize::MAX, |limit| limit / 16)
     }

@@ -34,7 +34,7 @@ const OTHER_META_TABLES: [(&str, &str); 14] = [
 /// the removal. Must be called in stage CREATING, after [`crate::create_meta`], and is idempotent.
 ///
 /// The control row carries this worker's epoch. A delayed removal by a previous owner therefore fails, and
-/// its requests match no row.
+/// that owner's other requests match no row.
 pub async fn remove_meta(spec: &TargetSpec) -> Result<(), TargetError> {
     if !spec.may_create {
         return Err(TargetError::Misuse {

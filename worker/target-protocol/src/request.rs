@@ -126,7 +126,8 @@ impl Request {
     fn divide_before(&mut self, statement: usize, batch: &Batch) {
         if batch.independent_statements == Some(statement) {
             self.dependent_start = Some(self.text.len());
-            // If the transaction were lost between the halves, each further statement would commit by itself.
+            // If the transaction were lost between the halves, each further statement would commit by itself. The
+            // second half therefore begins with a fence that sees the uncommitted swap of the first half.
             let confirmation = std::mem::take(&mut self.confirmation);
             self.add_fence(&confirmation, 1);
         }
@@ -342,8 +343,8 @@ pub(crate) fn owned_lane_condition(spec: &TargetSpec, lane: i32, attempt: u64) -
 /// Returns a query that fails with error 1242 if the target lacks one of the `known` commits that are not `checked`, or
 /// `None` if there are no such commits. A plain SELECT locks no row.
 ///
-/// A lane that passes its own fence has its previous request on the target, and therefore all that this request has
-/// checked. While only one lane writes, it needs no query.
+/// `checked` holds the commits that the lane's previous request has verified. If the lane passes its own fence, the
+/// target has that request, and therefore those commits too. While only one lane writes, no query is needed.
 pub(crate) fn lost_commits_guard(
     spec: &TargetSpec,
     names: &MetaNames,

@@ -69,7 +69,8 @@ const SET_BY_DDL: [&str; 10] = [
 pub(crate) fn after_ddl(spec: &TargetSpec, settings: &[String]) -> Vec<String> {
     let mut statements = Vec::new();
     for name in SET_BY_DDL {
-        // A variable that the statement did not set can be missing on this server, or need a privilege.
+        // Only variables that `settings` changed are reset: the others can be missing on this server, or need a
+        // privilege.
         let was_set = settings.iter().any(|setting| !setting.contains("/*") && setting.contains(name));
         if was_set {
             let value = dm_dial::pinned_value(name).unwrap_or_else(|| "DEFAULT".to_owned());

@@ -143,7 +143,8 @@ impl Shared {
         control: ControlLane,
         ddl: Link,
     ) -> Self {
-        // Such a load writes entire chunks as batches, and four of them must fit into the queue.
+        // On a target that tracks writesets, a load writes entire chunks as batches. Four of them must fit into the
+        // queue, so the queue is at least doubled.
         let has_large_batches = spec.loads && spec.profile.writeset_history.is_some();
         let factor = round_trip_time.size_factor().max(if has_large_batches { 2 } else { 1 });
         let queue_bytes = spec.limits.queue_bytes.saturating_mul(factor);
@@ -251,7 +252,7 @@ impl Shared {
         request: &Request,
     ) -> Result<Vec<StatementResult>, TargetError> {
         if request.text.len() >= self.max_packet {
-            // The server would close the connection on every retry.
+            // The server would close the connection on every retry, so return its error without sending the request.
             return Err(TargetError::Sql {
                 code: ER_NET_PACKET_TOO_LARGE,
                 state: "08S01".to_owned(),
@@ -278,7 +279,8 @@ impl Shared {
                 {
                     self.record_conflict(&e.error);
                     tracing::debug!(connection = %link.role, error = %e.error, "retrying the request after a lock conflict");
-                    // Brief deadlocks are normal, and the status already shows the task's own DDL.
+                    // Brief deadlocks are normal, and the status already shows the task's own DDL, so neither is
+                    // worth a warning.
                     if !warned && started.elapsed() >= LOCK_WARNING_DELAY && !self.runs_long_ddl() {
                         self.warn_of_lock(link, "a batch of rows", &e.error);
                         warned = true;

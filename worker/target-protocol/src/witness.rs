@@ -24,7 +24,8 @@ impl CommitWitness {
         self.0.lock().clone()
     }
 
-    /// Starts again from the rows that a takeover has read, and returns whether one of them has gone back.
+    /// Starts again from the rows that a takeover has read. Returns whether a row has a lower `seq` than it is known to
+    /// have had, which means that the target has lost commits.
     pub(crate) fn reset(&self, current: LaneSeqs) -> bool {
         let known = std::mem::replace(&mut *self.0.lock(), current.clone());
         current.iter().any(|(lane, seq)| known.get(lane).is_some_and(|known| known > seq))

@@ -53,7 +53,8 @@ impl Attachment {
             });
         }
 
-        // Later transactions enter the executed set first, so this one must stay a hole.
+        // Later transactions enter the executed set first, so the DDL's transaction is marked as a hole. Otherwise
+        // the watermark would pass it, and it would count as applied.
         state.tracker.mark_hole(&ddl.txn, &ddl.start)?;
         state.ddl_tables.clone_from(&ddl.tables);
         drop(state);

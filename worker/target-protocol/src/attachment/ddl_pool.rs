@@ -37,6 +37,7 @@ impl Attachment {
             .shared
             .with_ddl_link(async |shared, link| link.first(&query, shared.spec.limits.statement).await)
             .await?;
+        // The pool's guard compares the lock's holder with this id, so there is no pool without a holder.
         let Some(holder) = holder.flatten() else { return Ok(DdlPool::default()) };
 
         let condition = format!("COALESCE(IS_USED_LOCK({}), 0)", text_literal(&lock));
@@ -64,7 +65,7 @@ impl Attachment {
     }
 
     /// Works like [`Self::execute_load_ddl`], but keeps the pool's connections alive. Unless `in_order` is set,
-    /// the statements are distributed over them and the DDL connection.
+    /// the statements are distributed over those connections and the DDL connection.
     pub async fn execute_pooled_ddl(
         &self,
         step: DdlStep,

@@ -43,7 +43,8 @@ pub(super) async fn verify_fence(
         }
         Err(e) => match e.error {
             TargetError::Sql { code: GUARD_FAILED, .. } if e.statement == SECOND_GUARD => {}
-            // A missing privilege, a lock or a read-only server says nothing about the fence.
+            // A missing privilege, a lock or a read-only server says nothing about the fence, so these errors are
+            // returned unchanged.
             error @ TargetError::Sql {
                 code: ER_TABLEACCESS_DENIED_ERROR | ER_COLUMNACCESS_DENIED_ERROR,
                 ..

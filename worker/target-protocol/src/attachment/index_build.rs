@@ -43,6 +43,7 @@ impl Attachment {
         let shared = &self.shared;
         let class = DdlClass::Neither;
         let opened = shared.open_build_link(slot, &session).await;
+        // Without a connection of its own, the build runs on the DDL connection, like other DDL of the load.
         let Some(mut link) = opened.map_err(|error| IndexBuildError { statement: 0, error })? else {
             let step = DdlStep {
                 txn: None,
@@ -82,7 +83,7 @@ impl Attachment {
         hold(Failpoint::AfterStatement);
 
         match &sent {
-            // Only a takeover ends a statement whose outcome is unknown.
+            // The statement may still be running. Only a takeover can end it, so the attachment fails.
             Err(failed) if !failed.error.is_ddl_error() => shared.fail(failed.error.clone()),
             _ => shared.state().index_builds -= 1,
         }
@@ -102,7 +103,8 @@ impl Shared {
         let fence = [
             // The server may still be closing the slot's previous connection.
             format!("SELECT GET_LOCK({}, 2)", text_literal(&ddl_pool_lock_names(&self.spec)[slot])),
-            // On another server behind the same address, nobody holds this lock.
+            // On another server behind the same address nobody holds the DDL lock, so a holder shows that this
+            // connection has reached the right server.
             lock_holder_query(&ddl_lock_name(&self.spec)),
             meta_rows::control_query(&self.spec, &self.names, false),
         ];

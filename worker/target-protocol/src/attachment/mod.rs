@@ -132,8 +132,8 @@ impl Attachment {
         if is_queued { Ok(()) } else { Err(shared.failure_reason()) }
     }
 
-    /// Returns those of `tokens` that a batch in flight has, for [`Batch::independent_statements`]. Returns `None` if
-    /// batches may not overlap.
+    /// Returns the `tokens` that a batch in flight also holds, from which the caller computes
+    /// [`Batch::independent_statements`]. Returns `None` if batches may not overlap.
     pub fn tokens_in_flight(&self, tokens: impl Iterator<Item = u64>) -> Option<Vec<u64>> {
         if !self.shared.allows_overlap() {
             return None;
@@ -155,7 +155,7 @@ impl Attachment {
         tokio::select! {
             biased;
             () = self.shared.dead.cancelled() => {}
-            // The sender lives as long as the attachment.
+            // The sender lives as long as the attachment, so this wait cannot fail.
             _ = in_flight.wait_for(|n| *n < batches) => {}
         }
     }
@@ -165,7 +165,7 @@ impl Attachment {
     pub async fn wait_for_chunk_capacity(&self, chunk: u64) {
         let mut in_flight = self.shared.in_flight.subscribe();
         while !has_room_for_chunk(&self.shared.state(), chunk) {
-            // The sender lives as long as the attachment.
+            // The sender lives as long as the attachment, so `changed` cannot fail.
             if self.shared.dead.run_until_cancelled(in_flight.changed()).await.is_none() {
                 return;
             }
@@ -193,7 +193,7 @@ impl Attachment {
 
         let mut state = self.shared.state();
         if state.in_flight == 0 {
-            // An interrupted chunk would keep later chunks from using its lane.
+            // An interrupted chunk would keep later chunks from using its lane, so all open chunks are forgotten.
             state.open_chunks.clear();
         }
         Ok(())
@@ -455,7 +455,7 @@ impl Attachment {
         // The lock order is the DDL connection, then the control lane.
         let mut ddl = self.shared.ddl.lock().await;
         let mut control = self.shared.control.lock().await;
-        // The request of a cancelled operation may still be executed.
+        // The request of a cancelled operation may still be executed, so a busy connection rules out a graceful close.
         let is_busy = ddl.busy || control.busy || self.shared.state().index_builds > 0;
         self.shared.closed_gracefully.store(outcome.is_ok() && !is_busy, Ordering::Release);
 
@@ -486,7 +486,7 @@ fn check_load_not_finished(state: &State) -> Result<(), TargetError> {
 fn join_statements(mut sql: Vec<u8>, more: &[String]) -> (Vec<u8>, Vec<usize>) {
     let mut starts = vec![0];
     for statement in more {
-        // A definition from a file may end in a comment.
+        // A definition from a file may end in a line comment, so the semicolon goes on a new line.
         sql.extend_from_slice(b"\n;");
         starts.push(sql.len());
         sql.extend_from_slice(statement.as_bytes());

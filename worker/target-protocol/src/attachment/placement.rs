@@ -22,13 +22,15 @@ pub(super) fn place_batch(
     let split = state.split_transaction.as_ref().filter(|split| concerns(&batch, &split.txn));
     let previous_part = split.map(|split| split.latest);
     match (split, batch.independent_statements) {
-        // A load could write its chunks on the mark's lane, and would overwrite the mark.
+        // A later part with independent statements runs on another lane than the one that holds the transaction's
+        // mark. It does not during a load, whose chunks could run on the mark's lane and would overwrite the mark.
         (Some(split), Some(_)) if batch.part.is_some() && spec.lanes > 2 && !spec.loads => {
             lane = state.detector.cheapest_lane(|lane| usize::from(lane == split.lane));
             mark_lane = Some(split.lane);
         }
-        // An early start would lock the row to which the previous part has yet to write its mark.
+        // An early start would lock the row to which the previous part has yet to write its mark, so this batch waits.
         (Some(_), _) => batch.independent_statements = None,
+        // A batch can only start early if it is not queued behind its dependency, so it takes the least loaded lane.
         (None, Some(_)) => lane = lane.or_else(|| Some(state.detector.least_loaded())),
         (None, None) => {}
     }
@@ -75,9 +77,9 @@ pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
         return u32::try_from(lane).ok();
     }
 
-    // A new large transaction must not overwrite the mark that an earlier attachment left for another one:
-    // after a source switchover they can arrive in a different order. A takeover opens one lane more than
-    // there are marks.
+    // A new large transaction must not overwrite the mark that an earlier attachment left for another transaction:
+    // after a source switchover they can arrive in a different order. It therefore takes a lane without a mark, which
+    // exists because a takeover opens one lane more than there are marks.
     if batch.part.is_some() && state.lane_done.iter().any(|done| done.part.is_some()) {
         let unmarked = state.lane_done.iter().position(|done| done.part.is_none())?;
         return u32::try_from(unmarked).ok();

@@ -72,7 +72,7 @@ pub(super) async fn acquire_ddl_lock(
             return Ok(());
         }
 
-        // A worker that has been superseded must not kill its successor's connection.
+        // A worker that has been superseded must not kill its successor's connection, so check the owner first.
         let row = meta_rows::read_control_row(link, spec, names).await?;
         if row.epoch != spec.epoch || row.attempt != attempt {
             return Err(superseded_error(spec, &row));

@@ -43,6 +43,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     }
 
     let names = MetaNames::new(&spec);
+    // The lowest bit is set because attempt 0 marks a lane row that has never had a connection.
     let attempt: u64 = rand::random::<u64>() | 1;
 
     // (0) Check the owner before changing anything. The other connections are opened concurrently, but an
@@ -122,12 +123,13 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
 
     let mut unfinished = ddl.iter().find(|r| !r.done).cloned();
     if let Some(jobs) = unfinished.as_mut().and_then(|record| record.jobs.as_mut()) {
-        // A superseded worker must not kill its successor's statement.
+        // Waiting for the jobs can kill their connection. A superseded worker must not do that to its successor, so
+        // check the owner again.
         let row = meta_rows::read_control_row(&mut control, &spec, &names).await?;
         if row.attempt != attempt {
             return Err(superseded_error(&spec, &row));
         }
-        // Reading a long job list can exceed the `wait_timeout` of the idle connections.
+        // Reading a long job list can exceed the `wait_timeout` of the idle connections, so raise that timeout.
         let raise_timeout = format!("SET SESSION wait_timeout = {}", 3 * spec.limits.statement.as_secs());
         let idle = lanes.iter_mut().map(|lane| &mut lane.link).chain([&mut control]);
         try_join_all(idle.map(|link| link.execute(raise_timeout.as_bytes(), spec.limits.statement))).await?;

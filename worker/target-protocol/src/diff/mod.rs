@@ -51,7 +51,7 @@ impl DiffWriter {
         Self::claim_rows(spec, key, run).await
     }
 
-    /// Claims a separate owner row for the task's own repairs, so that they do not end a user's diff.
+    /// Claims a separate owner row for the task's own repairs, so that they do not interrupt a user's diff.
     pub async fn claim_for_healing(spec: TargetSpec) -> Result<Self, TargetError> {
         let key = text_literal(&format!("{}#healing", spec.source_id));
         let (writer, _) = Self::claim_rows(spec, key, 0).await?;
@@ -63,7 +63,7 @@ impl DiffWriter {
         key: String,
         run: u64,
     ) -> Result<(Self, Vec<Vec<u8>>), TargetError> {
-        // A repair must change only the rows that it names.
+        // A repair must change only the rows that it names, so foreign keys must not cascade.
         spec.foreign_key_checks = false;
 
         let names = MetaNames::new(&spec);
@@ -170,7 +170,8 @@ impl DiffWriter {
     pub async fn repair(&mut self, applied: &AppliedState, batch: &Batch) -> Result<bool, TargetError> {
         let mut request = self.begin(Some(applied));
 
-        // The masters may have forgotten the switch. Sealing changes the lane rows, so it cannot overtake this check.
+        // The masters may have forgotten the switch, so check for the seal on the target. Sealing changes the lane
+        // rows, which this request has locked, so sealing cannot overtake the check.
         let seal = format!(
             "UPDATE {} SET `generation` = `generation` WHERE {}",
             self.names.checkpoint,
@@ -218,7 +219,7 @@ impl DiffWriter {
         let Err(failed) = sent else { return Ok(()) };
 
         if matches!(failed.error, TargetError::Sql { .. }) {
-            // The request may have stopped with another `sql_mode` or time zone in effect.
+            // The request may have stopped with another `sql_mode` or time zone in effect, so restore the settings.
             let reset = format!("ROLLBACK;{}", crate::session::writer_settings(&self.spec).join(";"));
             self.link.execute(reset.as_bytes(), timeout).await?;
         }

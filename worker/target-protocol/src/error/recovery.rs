@@ -102,8 +102,8 @@ impl TargetError {
         matches!(self, Self::Sql { code, message, .. } if is_transaction_too_large(*code, message))
     }
 
-    /// Returns whether a smaller transaction may succeed. A replication group reports an oversized transaction and a lost
-    /// majority with the same error.
+    /// Returns whether a smaller transaction may succeed. A replication group reports an oversized transaction and a
+    /// lost majority with the same error, so that error counts too.
     pub fn may_be_too_large(&self) -> bool {
         self.is_too_large() || matches!(self, Self::Sql { code: ER_RUN_HOOK_ERROR, .. })
     }

@@ -1,4 +1,11 @@
 //! The executed set: which source transactions are applied.
+//!
+//! Transactions commit out of order, so a set of MariaDB GTIDs or of positions has a low watermark (`low`), up to which
+//! the transactions are applied, and explicit members above the watermark. If transactions 1, 2, 3 and 5 are applied,
+//! the watermark is 3, and 5 is an explicit member.
+//!
+//! A hole is a transaction that stays pending while the stream continues: a prepared XA transaction or a concurrent
+//! DDL. It stays outside the set until it is added itself, even when the watermark is advanced to a later transaction.
 
 mod mariadb;
 mod position;

@@ -26,16 +26,18 @@ const COLD_SAMPLES: u32 = 2;
 const WARM_SAMPLES: u32 = 6;
 /// Running readers stop only after this many samples without a pending read, because they cause the pauses themselves.
 const SAMPLES_TO_STOP: u32 = 20;
-/// Appended rows fill a new page less often than this, unless they are very long.
+/// More than one new page per this many rows indicates page splits. Appended rows fill a new page less often, unless
+/// they are very long.
 const MAX_ROWS_PER_SPLIT: f64 = 8.0;
-/// The weight that the earlier samples keep. A lane reports its rows only when it commits.
+/// The weight that the earlier samples keep. A lane reports its rows only when it commits, so one sample is too uneven.
 const SAMPLE_DECAY: f64 = 0.8;
 /// The connections close after this time without a backlog.
 const IDLE_TIME: Duration = Duration::from_secs(3);
-/// A reader may wait behind the page splits of a lane. Only further timeouts suggest that its queries scan.
+/// The number of timeouts that a reader ignores, because it may wait behind the page splits of a lane. Only further
+/// timeouts suggest that its queries scan.
 const TOLERATED_TIMEOUTS: u32 = 2;
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(60);
-/// A query that misses its index must not scan a table, or delay DDL.
+/// Limits the time of each query, so that a query which misses its index cannot scan a whole table or delay DDL.
 const TIME_LIMIT_SQL: &str =
     "SET SESSION autocommit = 1 /*!50708 , max_execution_time = 2000 */ /*M! , max_statement_time = 2 */";
 /// The last value is whether FORCE INDEX skips the index dives, which would read ten more pages for each neighbour.
@@ -95,7 +97,8 @@ async fn serve_backlog(shared: &Shared) -> Result<(), TargetError> {
     Ok(())
 }
 
-/// Leaves most of the server's `free` connections to other clients. An `account_limit` of 0 is no limit.
+/// Returns the number of reader connections to open, which leaves most of the server's `free` connections to other
+/// clients. An `account_limit` of 0 is no limit.
 fn reader_count(lanes: u64, free: u64, account_limit: u64) -> u64 {
     let allowed = if account_limit == 0 {
         u64::MAX
@@ -115,12 +118,13 @@ async fn read_status(shared: &Shared, link: &mut Link, variable: &str) -> Result
     Ok(row.map_or(0, |(_, value)| value))
 }
 
-/// Unlike the number of reads, this sample ignores the reads that the operating system's cache serves.
+/// Returns whether InnoDB is waiting for a read. Unlike the number of reads, this sample ignores the reads that the
+/// operating system's cache serves.
 async fn has_pending_read(shared: &Shared, link: &mut Link) -> Result<bool, TargetError> {
     Ok(read_status(shared, link, "Innodb_data_pending_reads").await? > 0)
 }
 
-/// Returns false if the backlog ends first.
+/// Waits until the target is cold, which means that it waits for its disk. Returns false if the backlog ends first.
 async fn wait_until_cold(shared: &Shared, link: &mut Link) -> Result<bool, TargetError> {
     let queue = &shared.read_ahead;
     let mut cold_samples = 0;
@@ -185,7 +189,7 @@ impl SplitRate {
     }
 
     fn is_high(&self) -> bool {
-        // A few pages, such as those of the undo log, prove nothing.
+        // A few new pages, such as those of the undo log, prove nothing, so the threshold has a minimum.
         self.recent_pages > (self.recent_rows / MAX_ROWS_PER_SPLIT).max(MAX_ROWS_PER_SPLIT)
     }
 }
@@ -224,7 +228,8 @@ async fn read_pages(shared: &Shared, warm: &CancellationToken) -> Result<(), Tar
         };
 
         match link.execute(&sql, limits.statement).await {
-            // The index may be invisible, or the account may not read a child table. The message could quote a value.
+            // The index may be invisible, or the account may not read a child table, so a rejected query is skipped.
+            // Only the code is logged, because the message could quote a value.
             Err(TargetError::Sql { code, .. }) if !dm_dial::is_statement_timeout(code) => {
                 tracing::debug!(code, "the target has rejected a query of the read-ahead")
             }

@@ -6,9 +6,10 @@ use tokio::sync::Notify;
 
 use crate::batch::PageReads;
 
-/// Smaller batches mean that the task keeps up.
+/// Smaller batches mean that the task keeps up, so their pages are not read ahead.
 const MIN_BATCH_ROWS: u64 = 16;
-/// A page that was read ahead may stay in the old sublist, which InnoDB evicts first and which has 3/8 of the buffer pool.
+/// Limits the window to a quarter of the buffer pool's pages. A page that was read ahead may stay in the old sublist,
+/// which InnoDB evicts first and which has 3/8 of the pool.
 const POOL_PAGES_PER_WINDOW_ROW: u64 = 4;
 const MIN_WINDOW_ROWS: u64 = 256;
 /// A lane applies a row faster than this if all pages are in memory, even if it splits one.
@@ -22,7 +23,7 @@ pub(super) enum DiskState {
     Cold,
     /// The target waits for its disk, and many of its inserts split a page.
     Splitting,
-    /// Writing queries would only cost CPU time.
+    /// The target does not wait for its disk, so building queries would only cost CPU time.
     Warm,
 }
 
@@ -31,7 +32,8 @@ struct PendingReads {
     reads: PageReads,
     /// The number of queries that the readers have taken.
     taken: usize,
-    /// A batch that is late a second time waits for something else, such as a lock.
+    /// Whether the queries have been offered again. That happens only once, because a batch that is late a second time
+    /// waits for something else, such as a lock.
     is_repeated: bool,
 }
 
