@@ -19,7 +19,7 @@ impl Column {
         let length = u32::try_from(labels.iter().map(|label| label.chars().count()).max()?).ok()?;
         let charset = if labels.iter().all(|label| label.is_ascii()) { "ascii" } else { "utf8mb4" };
 
-        // `SHOW CREATE TABLE` prints `?` for some characters.
+        // `SHOW CREATE TABLE` prints `?` for some characters, so a label with `?` may not be the real text.
         let is_exact = !labels.iter().any(|label| label.contains(['?', char::REPLACEMENT_CHARACTER]));
         let fits = text_fits(&target.ty, length.into(), u64::from(length) * 4)
             && is_charset_subset(charset, target.charset.as_deref()?);
@@ -59,6 +59,7 @@ impl RowWriter {
         }
     }
 
+    /// Replaces the values of the ENUM columns that are written as text by their labels.
     pub(crate) fn replace_enums<'a>(&'a self, image: &mut [Option<Value<'a>>]) {
         for (position, labels) in &self.enum_labels {
             if let Some(Some(value)) = image.get_mut(*position)

@@ -143,7 +143,7 @@ fn fit_decimals(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitR
     let (source_whole, source_fraction) = decimal_digits(from);
     let (target_whole, target_fraction) = decimal_digits(to);
     let whole = fit_size("digits before the decimal point", source_whole, target_whole)?;
-    // Servers drop fractional digits without a warning.
+    // Servers drop fractional digits without a warning, so the target needs at least as many as the source.
     let fraction = fit_size("digits after the decimal point", source_fraction, target_fraction)?;
     let same = whole == ColumnFit::Same && fraction == ColumnFit::Same;
     Ok(if same { ColumnFit::Same } else { ColumnFit::Wider })
@@ -186,7 +186,7 @@ fn fit_floats(from: &ColumnType, to: &ColumnType) -> Result<ColumnFit, MisfitRea
         return Err(MisfitReason::data_type("the target column is UNSIGNED"));
     }
 
-    // FLOAT(M,D) rounds to D digits.
+    // FLOAT(M,D) rounds to D digits, so it fits only if the source column has the same M and D.
     let same_digits = to.length == from.length && to.decimals == from.decimals;
     if to.length.is_some() && !same_digits {
         return Err(MisfitReason::data_type(
@@ -224,7 +224,8 @@ fn fit_text(source: &Column, target: &Column) -> Result<ColumnFit, MisfitReason>
             let bytes = max_char_bytes(target.charset.as_deref().unwrap_or("utf8mb4"));
             text_fits(to, characters, characters * bytes)
         }
-        // A value may need more bytes in another character set, in which case strict mode rejects it.
+        // Only the TEXT sizes are compared. A value may need more bytes in another character set, in which case
+        // strict mode rejects it.
         _ => text_size_rank(to.kind) >= text_size_rank(from.kind),
     };
     if !fits {
@@ -248,7 +249,8 @@ fn text_size_rank(kind: TypeKind) -> u8 {
 
 /// Checks that the character set of `target` has every character of `from`.
 fn fit_charset(from: Option<&str>, target: &Column) -> Result<ColumnFit, MisfitReason> {
-    // An unspecified character set is inherited, and both tables were created from the same definition.
+    // An unspecified character set is inherited, and both tables were created from the same definition, so the two
+    // character sets count as equal.
     let (Some(from), Some(to)) = (from, target.charset.as_deref()) else { return Ok(ColumnFit::Same) };
     if is_charset_subset(from, to) {
         return Ok(if from == to { ColumnFit::Same } else { ColumnFit::Wider });

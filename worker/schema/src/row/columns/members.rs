@@ -73,9 +73,9 @@ pub(crate) struct MemberLabels {
 impl MemberLabels {
     /// Returns the labels if a column must be written by label and each label is unambiguous.
     ///
-    /// Labels are needed in two cases. An UPDATE on TiDB matches a number against the labels first. And a
-    /// target does not show whether it has a member with supplementary characters, but rejects the label if
-    /// it does not.
+    /// Labels are needed in two cases. On TiDB, an UPDATE matches a number against the labels first, so a number could
+    /// select another member. And a target's definition does not show whether it has a member with supplementary
+    /// characters, but the target rejects the label if it lacks that member.
     pub(crate) fn for_column(source: &Column, target: &Column, is_tidb: bool) -> Option<Self> {
         let from = &source.ty;
         let to = &target.ty;
@@ -117,14 +117,16 @@ impl MemberLabels {
         if self.is_set {
             let bits = self.members.iter().zip(0..u64::BITS).filter(|(_, bit)| number >> bit & 1 == 1);
             let mut members: Vec<_> = bits.map(|(member, _)| member).collect();
-            // A condition compares with the text that the target returns, which has the target's order.
+            // A condition compares this text with the text that the target returns, so the members are sorted into
+            // the target's order.
             members.sort();
             return Some(members.iter().map(|(_, label)| label.as_str()).collect::<Vec<_>>().join(","));
         }
 
         match usize::try_from(number).ok()?.checked_sub(1) {
             Some(n) => self.members.get(n).map(|(_, label)| label.clone()),
-            // An invalid text stores index 0, unless the empty text is a member.
+            // Index 0 is written as the empty text, because a text that is no member stores index 0. That does not
+            // work if the empty text is a member.
             None => self.members.iter().all(|(_, label)| !label.is_empty()).then(String::new),
         }
     }

@@ -35,7 +35,8 @@ impl OmittedValue {
 
         let text = match source.default.as_deref().map(str::trim) {
             None if source.nullable => return OmittedValue::Null,
-            // Only a server without strict mode fills in a value here.
+            // Only a server without strict mode fills in a NOT NULL column that has no default, and the definition
+            // does not contain that value.
             None => return OmittedValue::Unknown,
             Some(text) => text,
         };
@@ -43,7 +44,8 @@ impl OmittedValue {
             return OmittedValue::Null;
         }
 
-        // A TIMESTAMP default is printed in the time zone of the session that read the definition.
+        // A TIMESTAMP default is printed in the time zone of the session that read the definition, so its UTC value
+        // is unknown. The zero date is the same in every time zone.
         let depends_on_zone =
             source.ty.kind == TypeKind::Timestamp && !text.trim_matches('\'').starts_with("0000-00-00");
         if depends_on_zone {
@@ -84,8 +86,8 @@ fn portable_default_literal(column: &Column, text: &str) -> Option<Vec<u8>> {
         }
         DefaultLiteral::Number => out.extend_from_slice(text.as_bytes()),
         DefaultLiteral::Text(value) if kind.is_binary() => {
-            // The bytes of other characters depend on an unknown character set, and MariaDB prints them as
-            // question marks.
+            // The bytes of non-ASCII characters depend on an unknown character set, and MariaDB prints them as
+            // question marks, so such a default is not certain.
             if !value.is_ascii() || value.contains('?') {
                 return None;
             }

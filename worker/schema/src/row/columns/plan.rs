@@ -204,7 +204,8 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
     };
 
     let is_ascii = column.ty.kind.is_text() && column.charset.as_deref() == Some("ascii");
-    // MySQL 5.7 and MariaDB store any byte in an ascii column.
+    // MySQL 5.7 and MariaDB store any byte in an ascii column, so the source may have values that the target rejects.
+    // A latin1 column stores those bytes unchanged.
     let rejects_non_ascii = is_ascii && target.validates_ascii && other.charset.as_deref() != Some("latin1");
     let not_ascii = rejects_non_ascii.then(|| {
         let remedy = format!(
@@ -242,7 +243,8 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
         }
     };
 
-    // TiDB rounds a DOUBLE(M,D) to the number that is closest to its text.
+    // MySQL's stored value of a DOUBLE(M,D) can differ from its printed text (see `printed_decimals`). A plain DOUBLE
+    // does not round like that, and TiDB (`utf8_only`) rounds to the number that is closest to the text.
     let has_other_rounding =
         column.ty.kind == TypeKind::Double && (other.ty.decimals.is_none() || target.utf8_only);
     let printed_decimals = if has_other_rounding { column.ty.decimals } else { None };
@@ -295,7 +297,7 @@ fn choose_encoding(source: &Column, target: &Column) -> StringEncoding {
         _ => {}
     }
 
-    // Servers reject a binary string as JSON.
+    // Servers reject a binary string as JSON, so the literal needs the introducer of a character set.
     if kind == TypeKind::Json || target.ty.kind == TypeKind::Json {
         let charset = source.charset.as_deref().unwrap_or("utf8mb4");
         return StringEncoding::Introduced(introducer(charset));
@@ -307,8 +309,8 @@ fn choose_encoding(source: &Column, target: &Column) -> StringEncoding {
             (Some(from), Some(to)) if normalise_charset(from) != normalise_charset(to) => {
                 StringEncoding::Introduced(introducer(from))
             }
-            // An unspecified character set is inherited, and both tables were created from the same
-            // definition.
+            // No conversion is needed. That includes an unspecified character set: it is inherited, and both tables
+            // were created from the same definition.
             _ => StringEncoding::Same,
         };
     }

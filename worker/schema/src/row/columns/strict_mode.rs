@@ -65,7 +65,8 @@ pub(crate) struct StrictModePolicy {
 impl StrictModePolicy {
     /// Derives the policy of a table. `columns` are the plans of all source columns.
     pub(crate) fn for_table(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Self {
-        // MariaDB raises a note when a full-row condition casts the 64th bit of a SET.
+        // MariaDB raises a note when a full-row condition casts the 64th bit of a SET, so the warning count of a table
+        // with 64 members in a SET is not reliable.
         let causes_note = |column: &Column| column.ty.kind == TypeKind::Set && column.ty.labels.len() == 64;
         let warnings_are_reliable = !columns.iter().any(|plan| plan.encoding.causes_warnings())
             && !target.columns.iter().any(causes_note);
@@ -117,7 +118,7 @@ impl StrictModePolicy {
         let unverified = self.verifies_values()
             && match plan.source_kind {
                 kind if kind.is_text() => !is_valid_text(plan, text),
-                // This is the maximum TIMESTAMP of MySQL, and of MariaDB before 11.5.
+                // The limit is the maximum TIMESTAMP of MySQL, and of MariaDB before 11.5.
                 TypeKind::Timestamp => text > b"2038-01-19 03:14:07.999999".as_slice(),
                 _ => false,
             };
@@ -150,8 +151,10 @@ impl StrictModePolicy {
     pub(crate) fn execution_mode(self, needs: StrictModeNeeds) -> ExecutionMode {
         let wants_non_strict = self.has_matching_generated_columns || needs.enum_zeros > 0;
         if wants_non_strict && self.verifies_values() && !needs.unverified {
+            // The values are known to fit, so the warnings need not be counted.
             ExecutionMode { non_strict: true, warnings: None }
         } else if needs.enum_zeros > 0 && self.warnings_are_reliable {
+            // Each ENUM value with index 0 causes one warning. Any further warning means that a value was changed.
             ExecutionMode { non_strict: true, warnings: Some(needs.enum_zeros) }
         } else {
             // If warnings are unreliable, stay in strict mode, which rejects an ENUM value with index 0.

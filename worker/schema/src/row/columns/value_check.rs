@@ -156,7 +156,7 @@ fn choose_rule(source: &Column, target: &Column) -> Option<(ColumnFit, ValueRule
                 unsigned: to.unsigned,
             }
         }
-        // FLOAT(M,D) rounds.
+        // FLOAT(M,D) rounds its values, so only a target without a length is supported.
         (a, b) if b.is_float() && to.length.is_none() && (a.is_integer() || a.is_float()) => {
             ValueRule::Float { single: b == Float, unsigned: to.unsigned }
         }
@@ -185,7 +185,8 @@ fn choose_rule(source: &Column, target: &Column) -> Option<(ColumnFit, ValueRule
             })
         }
         (a, b) if b.is_binary() && a.is_binary() => {
-            // BINARY(n) is logged without trailing zero bytes, and is padded to its own length.
+            // BINARY(n) is logged without trailing zero bytes, and is padded to its own length, so no value keeps its
+            // bytes in a BINARY column of another length.
             if b == Binary && a == Binary {
                 return None;
             }
@@ -254,7 +255,8 @@ impl ValueRule {
                     return Some(MisfitReason::data_type("a value is negative"));
                 }
 
-                // The text of an integer or decimal contains all its digits.
+                // The text of an integer or decimal contains all its digits, so the digits show whether a DOUBLE
+                // holds the value exactly. A FLOAT is also tested by converting the value.
                 let is_exact = match DecimalText::parse(text) {
                     Some(n) if n.fraction.is_empty() => {
                         parse_integer(text).is_some_and(|n| n.unsigned_abs() <= 1 << 53)

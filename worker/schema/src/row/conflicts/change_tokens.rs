@@ -19,7 +19,8 @@ impl RowWriter {
         let logged = self.columns.len() - self.extracted_values.len();
         let has = |image: &ColumnSet, i: usize| i >= logged || image.contains(i);
 
-        // The before image supplies the columns that the after image of an UPDATE omits.
+        // The before image supplies the columns that the after image of an UPDATE omits, so only the before image is
+        // tested. An INSERT may omit a key column that defaults to NULL.
         match (before, after) {
             (Some(before), _) => before.is_full() || self.tokens.all_key_columns(|i| has(before, i)),
             (None, Some(after)) if !after.is_full() => self
@@ -98,7 +99,7 @@ impl RowWriter {
                 }
             }
 
-            // NULLs are never duplicates of one another.
+            // NULLs are never duplicates of one another, so a key value that contains NULL needs no token.
             if !has_null {
                 push_unless_recent(out, xxh3_64_with_seed(&bytes, key.seed), 2 * self.tokens.keys.len());
             }

@@ -35,7 +35,8 @@ impl Reference {
         Self { unknown, columns: names.iter().map(column).collect() }
     }
 
-    /// Returns a mark that is equal for a parent row and its children.
+    /// Returns a mark that is equal for a parent row and its children, or `None` if the image lacks a column or a
+    /// value cannot be normalised.
     fn mark(&self, image: RowImage<'_, '_>) -> Option<u64> {
         let mut bytes = Vec::with_capacity(64);
         for column in self.columns.as_ref()? {
@@ -74,7 +75,8 @@ impl Descendants {
         while let Some(parent) = parents.pop() {
             for (child, link) in links.iter().filter(|(_, link)| link.refers_to(parent)) {
                 let mark = table_mark(&link.child);
-                // With two paths to a table, one deletion may remove the row that restricts another.
+                // With two paths to a table, one deletion may remove the row that restricts another, so their order
+                // matters. SET NULL updates rows.
                 if reached.contains(&mark) || link.on_delete == ReferentialAction::SetNull {
                     return None;
                 }

@@ -102,7 +102,7 @@ impl KeyColumn {
             }
             value => {
                 value.write_text(out)?;
-                // -0.00 equals 0.00, and -00:00:00 equals 00:00:00.
+                // -0.00 equals 0.00, and -00:00:00 equals 00:00:00, so the sign of a zero is removed.
                 let text = &out[start + 4..];
                 if text.first() == Some(&b'-') && text[1..].iter().all(|b| matches!(b, b'0' | b'.' | b':')) {
                     out.remove(start + 4);
@@ -180,7 +180,7 @@ fn preserves_equality(source: &Column, target: &Column, equality: Equality) -> b
         return true;
     }
     if from.kind.is_text() && to.kind.is_text() {
-        // Values that do not fit are rejected elsewhere.
+        // Values that do not fit are rejected elsewhere, so only the encodings matter here, and not the lengths.
         return match (equality, column_encoding(source), column_encoding(target)) {
             // Both encodings are folded as Unicode characters.
             (

@@ -35,6 +35,7 @@ impl RowWriter {
     }
 
     /// Returns whether a change leaves all unique secondary indexes alone, whose duplicate checks also lock other rows.
+    /// Returns `false` for a change that needs a statement of its own.
     pub fn locks_only_its_row(&self, change: &EncodedChange) -> bool {
         !change.standalone
             && (self.tokens.keys.len() == 1 || (change.kind == RowKind::Update && !change.changes_unique_key))
@@ -51,7 +52,8 @@ impl RowWriter {
         rules: &mut Vec<OrderRule>,
     ) {
         let TokenMode::Table { token: barrier, .. } = *self.token_mode() else { return };
-        // Statements have one of two marks. The complement of the token serves as the second.
+        // A statement is marked as a barrier or as local. The table's token is the first mark, and its complement is
+        // the second.
         let local = !barrier;
         tokens.clear();
         rules.push(OrderRule::NotBefore(barrier));
@@ -98,12 +100,14 @@ impl RowWriter {
         tokens: &mut Vec<u64>,
         rules: &mut Vec<OrderRule>,
     ) -> Option<()> {
-        // The columns are unknown if a unique index has an expression or a column that the source lacks.
+        // The key columns are unknown if a unique index has an expression or a column that the source lacks, so every
+        // change of such a table is a barrier.
         self.safe.unique.as_ref()?;
 
         let (before, after) = change.images();
         if let Some((before, after)) = before.zip(after) {
-            // An image may omit a generated column although its value changes.
+            // An UPDATE is local only if it keeps all unique values. An image may omit a generated column although its
+            // value changes, so an omitted generated column counts as changed.
             let is_kept = |&i: &usize| {
                 is_unchanged(before[i], after[i]) && (after[i].is_some() || !self.columns[i].generated)
             };
@@ -122,7 +126,8 @@ impl RowWriter {
             return Some(());
         }
 
-        // A scan does not see the rows that it writes. Identical rows are interchangeable, so they may share a statement.
+        // A scan does not see the rows that it writes, so a change must be in a later statement than the change that
+        // has written its before image. Identical rows are interchangeable, so they may share a statement.
         if let Some(before) = before {
             let written = self.image_hash(before, before)?;
             let removed = !written;

@@ -46,6 +46,8 @@ impl CanonicalForm {
         out
     }
 
+    /// Appends the canonical bytes of a value. Returns `None` if `text` cannot be parsed, in which case `out` may
+    /// contain a part of them.
     fn push_parsed(self, out: &mut Vec<u8>, text: &[u8]) -> Option<()> {
         match self {
             Self::Bytes => out.extend_from_slice(text),
@@ -114,7 +116,7 @@ fn normalise_temporal(text: &[u8]) -> &[u8] {
         text = trim_trailing_zeros(text);
         text = text.strip_suffix(b".").unwrap_or(text);
     }
-    // A DATE may be stored in a DATETIME column.
+    // A DATE may be stored in a DATETIME column, so a DATETIME at midnight must equal its date.
     text.strip_suffix(b" 00:00:00").unwrap_or(text)
 }
 

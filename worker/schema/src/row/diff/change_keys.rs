@@ -46,7 +46,7 @@ impl KeyForm {
             (kind @ (TypeKind::Uuid | TypeKind::Inet4 | TypeKind::Inet6), _) => Self::Address(kind),
             (kind, _) if !kind.is_text() && !kind.is_binary() => return None,
             (_, "utf8mb4" | "binary") => Self::Bytes,
-            // These character sets have other codes for ASCII punctuation.
+            // These character sets have other codes for ASCII punctuation, so even their ASCII prefix is not stable.
             (_, "swe7" | "armscii8") => return None,
             (_, charset) if charset == "latin1" || is_wide_charset(charset) => {
                 Self::Decoded(Transcoder::for_charset(charset))
@@ -85,7 +85,8 @@ impl KeyForm {
                 xxh3_64_with_seed(scratch, hash)
             }
             Self::Bytes => hash_string(text),
-            // Servers convert the surrogates in ucs2 one by one, to sequences that start with 0xED.
+            // Servers convert the surrogates in ucs2 one by one, to sequences that start with 0xED, so the hash covers
+            // only the text before the first byte of 0xED or more.
             Self::Decoded(transcoder) => {
                 hash_string(transcoder.to_utf8(text)?.split(|byte| *byte >= 0xed).next()?)
             }
@@ -108,7 +109,8 @@ fn parse_address(kind: TypeKind, text: &str) -> Option<[u8; 16]> {
 
 /// Returns the positions and forms of the columns that the fingerprints of a table cover.
 pub(super) fn fingerprint_columns(source: &TableModel) -> Vec<(usize, KeyForm)> {
-    // A row image may omit a large object, and the target may store it as JSON.
+    // Without a key, the fingerprint excludes TEXT and BLOB columns: a row image may omit them, and the target may
+    // store them as JSON.
     let is_plain =
         |at: &usize| !source.columns[*at].is_generated() && !source.columns[*at].ty.kind.is_text_or_blob();
     let positions = match source.identity_key() {
@@ -204,6 +206,7 @@ impl ChangeKeys {
         true
     }
 
+    /// Returns the fingerprint of a row, or `None` if one of its values is missing or cannot be decoded.
     fn hash_values<'v>(&self, value_at: impl Fn(usize) -> Option<Value<'v>>) -> Option<u64> {
         let mut text = Vec::new();
         let mut scratch = Vec::new();

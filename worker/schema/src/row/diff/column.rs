@@ -19,6 +19,7 @@ pub(super) struct ColumnRules {
     pub needs_length: bool,
     /// Whether equal values usually have the same text on all servers.
     pub prints_alike: bool,
+    /// Whether comparing the column with a literal is certain to select the same rows on all servers.
     pub sorts_alike: bool,
 }
 
@@ -84,15 +85,17 @@ fn choose_form(columns: &[&Column], target: &Column, is_tidb: bool) -> Canonical
     }
 }
 
+/// Returns whether equal values usually have the same text in both columns, which a checksum on the servers needs.
 fn prints_alike(form: CanonicalForm, source: &Column, target: &Column) -> bool {
     let from = &source.ty;
     let to = &target.ty;
     match form {
-        // ZEROFILL prints 7 like the text `007`, which is another value.
+        // ZEROFILL prints 7 like the text `007`, which is another value, so a number never prints like a string.
         CanonicalForm::Bytes => is_scalar(from.kind) == is_scalar(to.kind),
         CanonicalForm::Unfilled | CanonicalForm::SortedJson => true,
         CanonicalForm::Decimal => from.decimals.unwrap_or(0) == to.decimals.unwrap_or(0),
-        // In a string, MySQL 8 may round a computed DOUBLE to 15 digits. They identify a FLOAT, but not a DOUBLE.
+        // In a string, MySQL 8 may round a computed DOUBLE to 15 digits. These digits identify a FLOAT, but not a
+        // DOUBLE, so both columns must have the same type.
         CanonicalForm::Float => from.kind == to.kind && from.decimals == to.decimals,
         CanonicalForm::Temporal => {
             (from.kind == TypeKind::Date) == (to.kind == TypeKind::Date)
@@ -104,6 +107,7 @@ fn prints_alike(form: CanonicalForm, source: &Column, target: &Column) -> bool {
     }
 }
 
+/// Returns whether both columns are certain to order their values in the same way. `table` is the target table.
 fn sorts_alike(source: &Column, target: &Column, table: &TableModel) -> bool {
     let from = &source.ty;
     let to = &target.ty;
@@ -114,7 +118,9 @@ fn sorts_alike(source: &Column, target: &Column, table: &TableModel) -> bool {
         kind if is_temporal(kind) => kind == to.kind && from.length.unwrap_or(0) == to.length.unwrap_or(0),
         kind if kind.is_text() && kind == to.kind => {
             let collation = effective_collation(target);
-            // TiDB has its own implementations, and MariaDB's `0900` collations are aliases for a later Unicode version.
+            // TiDB has its own implementations of collations, and MariaDB's `0900` collations are aliases for a later
+            // Unicode version, so the same name may sort differently there. `utf8_only` means TiDB here, and
+            // `lacks_gb18030` means MariaDB.
             let is_imitated = match collation.unwrap_or_default() {
                 "utf8mb4_bin" => false,
                 name => table.utf8_only || (table.lacks_gb18030 && name.contains("_0900_")),
@@ -153,7 +159,7 @@ impl SelectedColumn {
         let text = if converts { format!("CONVERT({quoted} USING utf8mb4)") } else { quoted.clone() };
         let expression = match (&constant, kind, empty_member(column)) {
             (Some(value), ..) => hex_literal(value),
-            // The server prints only six digits of a FLOAT.
+            // The server prints only six digits of a FLOAT, so the multiplication converts it to a DOUBLE.
             (_, TypeKind::Float, _) => format!("{quoted}*1e0"),
             (_, TypeKind::Bit, _) => format!("CAST({quoted} AS UNSIGNED)"),
             // No member ends with a space, so a space can mark the value whose text would be ambiguous.
@@ -216,6 +222,7 @@ pub(super) fn effective_collation(column: &Column) -> Option<&str> {
     column.collation.as_deref().or_else(|| default_collation(column.charset.as_deref()?))
 }
 
+/// Returns the position, from 0, of the ENUM or SET member whose label is empty.
 fn empty_member(column: &Column) -> Option<usize> {
     column.ty.labels.iter().position(|label| label.trim_end_matches(' ').is_empty())
 }

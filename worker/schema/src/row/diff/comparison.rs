@@ -175,7 +175,8 @@ impl TableComparison {
         self.rules.push(rules);
     }
 
-    /// Returns the columns of the key that all shards have, followed by the extracted columns.
+    /// Returns the columns of the key that all shards have, followed by the extracted columns. Returns `None` if a
+    /// shard has no key, if the shards' keys differ, or if a key column is not compared.
     fn common_key(&self, shards: &[ShardDefinition]) -> Option<Vec<usize>> {
         let own_key = |shard: &ShardDefinition| -> Option<Vec<usize>> {
             let (_, positions) = shard.model.identity_key()?;
@@ -194,6 +195,7 @@ impl TableComparison {
         Some(key)
     }
 
+    /// Returns whether every part of the target's `index` is a column of the comparison's key.
     fn key_contains(&self, index: &Key) -> bool {
         let mut numbers = index.parts.iter().map(|part| self.column_number(part.column.as_deref()?));
         numbers.all(|number| number.is_some_and(|n| self.key.contains(&n)))
@@ -394,7 +396,7 @@ fn is_non_deterministic(table: &TableModel, position: usize) -> bool {
     };
     let tokens = tokenize_or_empty(&expression.0, SqlMode::default());
     let varies = |token: &Token<'_>| match token.kind {
-        // A generated column can only refer to earlier generated columns.
+        // A generated column can only refer to earlier generated columns, so the recursion follows only those.
         TokenKind::QuotedIdent => {
             let input = token.identifier().and_then(|name| table.column_index(&name));
             input.is_some_and(|input| input < position && is_non_deterministic(table, input))

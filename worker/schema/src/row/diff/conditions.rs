@@ -32,7 +32,7 @@ const REVERSIBLE_CHARSETS: [&str; 12] = [
 pub(super) enum ValueSearch {
     /// The column is matched by equality with this literal, which can use an index.
     Literal(String),
-    /// By this condition.
+    /// The column is matched by this complete condition.
     Condition(String),
     /// The column cannot hold the value.
     Absent,
@@ -115,7 +115,8 @@ impl SelectedColumn {
                     ValueSearch::Absent
                 }
             }
-            // MySQL 8 rejects a comparison with text that is not a date.
+            // MySQL 8 rejects a comparison with text that is not a date, so a literal is used only if the value comes
+            // from a temporal column.
             kind if is_temporal(kind) && is_temporal(origin.kind()) => {
                 ValueSearch::Literal(string_literal("", text))
             }
@@ -128,7 +129,8 @@ impl SelectedColumn {
             TypeKind::Uuid | TypeKind::Inet4 | TypeKind::Inet6 if bytes.is_ascii() => {
                 ValueSearch::Literal(string_literal("_utf8mb4", &bytes))
             }
-            // An index does not find the error value of an ENUM by its text.
+            // An index does not find the error value of an ENUM by its text, so an empty text is left to the byte
+            // comparison of the last arm.
             TypeKind::Enum if !bytes.trim_ascii().is_empty() => self.search_text(&bytes),
             kind if kind.is_text() => self.search_text(&bytes),
             _ => ValueSearch::Condition(self.bytes_condition(&bytes)),
@@ -152,7 +154,8 @@ impl SelectedColumn {
                 ValueSearch::Literal(literal)
             }
             "ascii" | "latin1" if text.is_ascii() => ValueSearch::Literal(literal),
-            // A question mark may have replaced a code that has no Unicode character.
+            // A question mark may have replaced a code that has no Unicode character, so the text cannot be converted
+            // back.
             charset if charset != "latin1" && characters.contains('?') => scan(),
             charset if !self.on_tidb && REVERSIBLE_CHARSETS.contains(&charset) => {
                 let collate = collate_clause(&self.definition);
@@ -191,6 +194,8 @@ impl SelectedColumn {
         format!("{}={}", self.quoted, String::from_utf8_lossy(&literal))
     }
 
+    /// Returns a condition that compares the selected value with `bytes` exactly, or with their digest if they are
+    /// long.
     fn bytes_condition(&self, bytes: &[u8]) -> String {
         if bytes.len() > MAX_LITERAL_BYTES {
             return format!(

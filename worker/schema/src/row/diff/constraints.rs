@@ -12,13 +12,15 @@ use crate::{
 pub(super) fn compare_constraints(pair: &DefinitionPair<'_>, report: &mut DefinitionReport) {
     compare_indexes(pair, report);
 
-    // Depending on its version and settings, TiDB discards foreign keys and CHECK constraints.
+    // Depending on its version and settings, TiDB (`utf8_only`) discards foreign keys and CHECK constraints. A missing
+    // constraint is therefore only a note there, as it is in a table that holds the rows of several tables.
     let keeps_constraints = !pair.is_shared() && !pair.actual.utf8_only;
     for key in unmatched_foreign_keys(pair.expected, pair.actual) {
         report.add(keeps_constraints, format!("The target lacks {}.", format_foreign_key(key)));
     }
     for key in unmatched_foreign_keys(pair.actual, pair.expected) {
-        // A change of the parent would delete or update rows that the source keeps.
+        // With a cascading action, a change of the parent would delete or update rows that the source keeps, so such
+        // a key is a difference. Any other key is a note.
         let changes_rows = !cascading_actions(key).is_empty();
         report.add(changes_rows, format!("Only the target has {}.", format_foreign_key(key)));
     }
@@ -52,7 +54,7 @@ fn compare_indexes(pair: &DefinitionPair<'_>, report: &mut DefinitionReport) {
             ));
             substitutes.push(other);
         } else {
-            // TiDB ignores FULLTEXT indexes.
+            // TiDB ignores FULLTEXT indexes, so a missing one is only a note there.
             let is_optional = pair.is_shared() || (key.special && pair.actual.utf8_only);
             report.add(!is_optional, format!("The target lacks {}.", format_key(key)));
         }
@@ -147,7 +149,7 @@ pub(super) fn find_checks(tokens: &[Token<'_>]) -> Vec<Check> {
         let start = cursor.index();
         cursor.skip_parens();
         let expression = &tokens[start..cursor.index()];
-        // MariaDB adds this constraint to every JSON column.
+        // MariaDB adds `CHECK (json_valid(column))` to every JSON column, so that constraint is ignored.
         let is_json = matches!(expression, [_, function, _, _, _, _] if function.is_word("json_valid"));
         if expression.is_empty() || is_json || cursor.is_words(&["NOT", "ENFORCED"]) {
             return None;

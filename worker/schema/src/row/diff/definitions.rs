@@ -46,6 +46,7 @@ pub struct DefinitionReport {
 }
 
 impl DefinitionReport {
+    /// Adds a sentence to the differences or, unless `is_difference` is set, to the notes.
     pub(super) fn add(&mut self, is_difference: bool, sentence: String) {
         if is_difference {
             self.differences.push(sentence);
@@ -157,7 +158,7 @@ fn compare_attributes(pair: &DefinitionPair<'_>, columns: [&Column; 2], report: 
     );
     report.add_change(false, expected, "is", words(|c| c.invisible, "invisible", "visible"));
 
-    // On TiDB, AUTO_RANDOM commonly replaces AUTO_INCREMENT.
+    // On TiDB, AUTO_RANDOM commonly replaces AUTO_INCREMENT, so that replacement is only a note.
     let needs_counter = expected.auto_increment
         && !pair.is_shared()
         && !(pair.actual.utf8_only && pair.actual_sql.contains("AUTO_RANDOM"));
@@ -190,7 +191,8 @@ fn compare_defaults(pair: &DefinitionPair<'_>, columns: [&Column; 2], report: &m
         [InitialValue::Null, _] => false,
         [_, InitialValue::Null] => true,
         [InitialValue::Unknown, _] | [_, InitialValue::Unknown] => false,
-        // MariaDB converts a constant in parentheses to the column's type, and MySQL prints it as it was written.
+        // MariaDB converts a constant in parentheses to the column's type, and MySQL prints it as it was written, so
+        // the values are comparable only if both defaults or neither have parentheses.
         _ => is_expression(expected) == is_expression(actual),
     };
 
@@ -229,7 +231,7 @@ fn default_value(column: &Column) -> InitialValue {
         InitialValue::Value(value) if (is_string && is_encoded) || value.contains(is_lossy) => {
             InitialValue::Unknown
         }
-        // MariaDB does not print the sign of zero.
+        // MariaDB does not print the sign of zero, so -0 counts as 0.
         InitialValue::Value(value) if kind.is_float() && value.parse() == Ok(0.0) => {
             InitialValue::Value("0".to_owned())
         }

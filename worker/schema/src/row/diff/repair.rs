@@ -147,7 +147,7 @@ impl ShardWriter {
         let Some(text) = value else { return Ok("NULL".to_owned()) };
         *needs += self.strict_mode.needs_of_selected(plan, text);
 
-        // A UTF-8 session would convert stored bytes that only look like ASCII.
+        // A UTF-8 session would convert stored bytes that only look like ASCII, so they are written in hexadecimal.
         let lacks_ascii = plan
             .target_charset
             .as_deref()
@@ -213,7 +213,7 @@ impl RowRepair {
             auto_updated: auto_updated.map(|column| quote_identifier(&column.name)).collect(),
             stored_columns: target.columns.iter().filter(|column| !column.is_generated()).cloned().collect(),
             indexed: target.keys.iter().filter(|key| !key.special).flat_map(key_columns).collect(),
-            // Only MariaDB lacks this character set.
+            // Only MariaDB lacks gb18030, so that flag identifies a MariaDB target.
             recomputes_stored: target.lacks_gb18030,
             reinserted,
             comparison,
@@ -333,7 +333,8 @@ impl RowRepair {
                 Generated::Stored => self.recomputes_stored,
                 generated => generated == Generated::Virtual,
             };
-            // A computed column follows from the others, and may have another value in the writing session.
+            // A computed column follows from the others, and may have another value in the writing session, so it is
+            // tested only if it belongs to the key.
             let is_tested = !is_computed && tested.is_none_or(|tested| tested.contains(&n));
             if !is_key && !is_tested {
                 continue;

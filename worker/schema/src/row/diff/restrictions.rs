@@ -100,7 +100,8 @@ fn key_restriction(pair: &DefinitionPair<'_>, key: &Key) -> Option<String> {
 
 /// Returns whether the target's collation may treat two values as equal that differ on the source.
 fn may_equate_more(source: &Column, target: &Column) -> bool {
-    // A conversion to utf8mb4 keeps the rules for the characters that utf8mb3 has.
+    // A conversion to utf8mb4 keeps the rules for the characters that utf8mb3 has, so a utf8mb3 collation counts as
+    // equal to its utf8mb4 counterpart.
     let widened = effective_collation(source).map(|name| name.replace("utf8mb3_", "utf8mb4_"));
     widened.as_deref() != effective_collation(target)
         && SourceComparison::if_coarser(source, target).is_some()
@@ -128,7 +129,7 @@ fn constants_and_comparisons(check: &Check) -> Vec<String> {
         TokenKind::Word => ["AND", "OR", "NOT"].iter().any(|word| token.is_word(word)),
         _ => false,
     };
-    // The spelling of other characters depends on the session that has defined the constraint.
+    // The spelling of non-ASCII characters depends on the session that has defined the constraint, so they are removed.
     tokens.iter().filter(is_stable).map(|token| token.text.replace(|c: char| !c.is_ascii(), "")).collect()
 }
 

@@ -126,7 +126,8 @@ impl RowComparer {
             let numbers = source.columns.iter().filter_map(|column| comparison.column_number(&column.name));
             columns.extend(numbers.map(|number| ComparedColumn::new(&comparison, number)));
         }
-        // Stored errors list their values by position, and those of earlier releases have no generated columns.
+        // Stored errors list their values by position, and those of earlier releases have no generated columns. The
+        // generated columns therefore come last, so that the other columns keep their positions.
         columns.sort_by_key(|column| column.is_generated);
 
         let on_source = comparison.columns(Side::Shard(SHARD));
@@ -183,7 +184,8 @@ impl RowComparer {
         self.differing_positions(source, target).map(|n| self.names[n].as_str()).collect()
     }
 
-    /// Returns the select list positions of the values that differ.
+    /// Returns the select list positions of the values that differ. Two JSON documents count as equal if either was
+    /// too long to read.
     fn differing_positions<'a, B: AsRef<[u8]>>(
         &'a self,
         source: &'a [Option<B>],

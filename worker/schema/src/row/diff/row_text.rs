@@ -40,16 +40,17 @@ fn literal_expression(column: &Column) -> String {
     let as_text = format!("QUOTE(CONVERT({name} USING utf8mb4))");
     match (column.ty.kind, column.charset.as_deref()) {
         (TypeKind::Bit, _) => format!("CONCAT({name}+0)"),
-        // A server prints only six digits of a FLOAT.
+        // A server prints only six digits of a FLOAT, so the addition converts it to a DOUBLE.
         (TypeKind::Float, _) => format!("CONCAT({name}+0e0)"),
         (TypeKind::Double | TypeKind::Decimal, _) => format!("CONCAT({name})"),
         (kind, _) if kind.is_integer() => format!("CONCAT({name})"),
-        // The conversion of a zero date returns NULL.
+        // CONVERT_TZ returns NULL for a zero date, so IFNULL falls back to the unconverted text.
         (TypeKind::Timestamp, _) => {
             format!("QUOTE(IFNULL(CONCAT(CONVERT_TZ({name},@@time_zone,'+00:00')),CONCAT({name})))")
         }
         (kind, _) if kind.is_binary() || matches!(kind, TypeKind::Geometry | TypeKind::Vector) => as_hex,
-        // Such a character set can have codes without a Unicode character.
+        // Character sets other than UTF-8 and latin1 can have codes without a Unicode character, so a value that does
+        // not survive the conversion to utf8mb4 and back is written in hexadecimal.
         (_, Some(charset)) if !charset.starts_with("utf8") && charset != "latin1" => format!(
             "IF(CAST(CONVERT(CONVERT({name} USING utf8mb4) USING {charset}) AS BINARY)=CAST({name} AS BINARY),\
              CAST({as_text} AS BINARY),CONCAT('_{charset} ',{as_hex}))"

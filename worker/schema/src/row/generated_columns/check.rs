@@ -80,7 +80,8 @@ impl GeneratedCheck {
         }
         let first = quote_identifier(&verified.first()?.name);
 
-        // A key with a generated column would not find the rows that differ.
+        // A key with a generated column would not find the rows that differ, so the check uses the first unique key
+        // whose columns are all ordinary and NOT NULL.
         let source_position = |i: usize| {
             let column = &target.columns[i];
             if column.nullable || column.is_generated() { None } else { source.column_index(&column.name) }
@@ -115,7 +116,8 @@ impl GeneratedCheck {
         let integer_column =
             matches!(verified[..], [only] if only.ty.kind.is_integer()).then(|| first.clone());
 
-        // TiDB rejects DEFAULT for a NOT NULL column. Elsewhere, assigning a column of the key would be slower.
+        // The UPDATE needs an assignment that changes nothing. TiDB rejects DEFAULT for a NOT NULL column, so a key
+        // column is assigned to itself there. On other servers, that would be slower than DEFAULT.
         let assignment = if target.utf8_only {
             let column = quote_identifier(&source.columns[*key.first()?].name);
             format!("{column}={column}")
@@ -173,7 +175,7 @@ impl GeneratedCheck {
             parse_integer(literal)
         };
         match &self.integer_column {
-            // The server parses a number much faster than a comparison.
+            // The server parses a number much faster than a comparison, so ELT lists only the expected numbers.
             Some(column) if sorted.rows.iter().all(|(_, row)| integer(row).is_some()) => {
                 sql.extend_from_slice(format!("(CONCAT({column}+0)=").as_bytes());
                 sorted.push_elt(&mut sql, sorted.operand, |out, row| {
@@ -190,7 +192,8 @@ impl GeneratedCheck {
     /// Returns the check for rows of a load. `key` is the first column of the key.
     pub(crate) fn loaded_statement(&self, key: &ColumnPlan, rows: &[CheckedRow]) -> CheckStatement {
         let rows: Vec<_> = rows.iter().map(|row| RowTexts { key: &row.key, values: &row.values }).collect();
-        // The condition on a longer key has more text after the number.
+        // This parses the number in `column=number`. It fails for a key of several columns, whose condition has more
+        // text after the number.
         let key_number = |row: &RowTexts<'_>, column: &[u8]| parse_integer(row.key.get(column.len() + 1..)?);
         if let Some(list) = KeyList::new(std::slice::from_ref(key), &[0], self.is_primary)
             && let Some(column) = list.integer_column()

@@ -128,7 +128,8 @@ impl<'m> ConditionBuilder<'m> {
         let mut copied = 0;
         self.push_text(before);
         for token in tokenize(text, SqlMode::default()).ok()? {
-            // UNIX_TIMESTAMP reads the stored value, which no offset changes.
+            // UNIX_TIMESTAMP reads the stored value, which no offset changes. The condition shifts every TIMESTAMP
+            // column, so it cannot represent this function.
             if token.is_word("unix_timestamp") {
                 return None;
             }
@@ -294,7 +295,7 @@ impl ZoneSearch {
         let case = |offset: i16| {
             let text = |fragment: &ConditionPart| match fragment {
                 ConditionPart::Timestamp(name) if offset != 0 => {
-                    // A zero date has no zone, and the addition gives NULL for it.
+                    // A zero date has no zone, and the addition gives NULL for it, so COALESCE keeps it unshifted.
                     format!("COALESCE({name} + INTERVAL {offset} MINUTE, {name})")
                 }
                 ConditionPart::Text(text) | ConditionPart::Timestamp(text) => text.clone(),

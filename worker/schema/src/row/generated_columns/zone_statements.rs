@@ -21,7 +21,7 @@ impl RowWriter {
     pub fn known_offset(&self, row: RowImage<'_, '_>) -> Option<i16> {
         let Some(search) = &self.zone_search else { return Some(0) };
 
-        // The default of an omitted TIMESTAMP column is written in UTC.
+        // The default of an omitted TIMESTAMP column is written in UTC, so the session must be in UTC too.
         let omits_timestamp = self
             .columns
             .iter()

@@ -180,7 +180,7 @@ impl LoadWriter {
             extracted_literals.push(literal);
         }
 
-        // These need the plans of the generated columns too.
+        // The following three need the plans of the generated columns too, so they are built before those are removed.
         let strict_mode = StrictModePolicy::for_table(&extended, target, &columns);
         let zone_search = ZoneSearch::for_table(source, target, source, &columns);
         let generated_check =
@@ -194,7 +194,8 @@ impl LoadWriter {
         insert.extend_from_slice(b") VALUES ");
         let coarse_keys = CoarseKeys::detect(&extended, target, &columns);
 
-        // The SELECT has those of them that the source has.
+        // The SELECT has the same columns as the INSERT, except for the extracted columns at the end, which the source
+        // lacks.
         columns.truncate(columns.len() - extracted_values.len());
         let select = columns.iter().map(select_expression).collect::<Vec<_>>().join(",");
 
@@ -255,8 +256,9 @@ impl LoadWriter {
         for (plan, position) in &check.key {
             match values.get(*position) {
                 Some(Some(text)) => row.push_selected_key(plan, text.as_ref(), offset),
-                // The target rejects the row.
+                // The key is NOT NULL on the target, so the target rejects this row and there is nothing to verify.
                 Some(None) => return Ok(None),
+                // A position beyond the selected values belongs to an extracted column.
                 None => row.push_literal_key(plan, &self.extracted_literals[position - values.len()]),
             }
         }

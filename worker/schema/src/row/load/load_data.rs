@@ -31,7 +31,7 @@ impl LoadDataWriter {
     /// would misread the lines or warn about valid ones.
     pub(crate) fn new(target: &TableName, columns: &[ColumnPlan], assigned: &[String]) -> Option<Self> {
         // An empty line is ambiguous in a single-column table, and a number that is stored as text may have
-        // leading zeros.
+        // leading zeros, so such tables need INSERT. So do columns whose members are written by label.
         if columns.len() < 2 || columns.iter().any(|plan| plan.quoted_value || plan.labels.is_some()) {
             return None;
         }
@@ -138,7 +138,7 @@ enum FieldConversion {
 fn field_conversion(plan: &ColumnPlan, field: &str) -> FieldConversion {
     let converted = |charset: &str| FieldConversion::Expression(format!("CONVERT({field} USING {charset})"));
     match (plan.source_kind, &plan.encoding) {
-        // As a string, the number would be read as a member name or as characters.
+        // As a string, the number would be read as a member name or as characters, so it is cast to an integer.
         (TypeKind::Bit | TypeKind::Enum | TypeKind::Set, _) => {
             FieldConversion::Expression(format!("CAST({field} AS UNSIGNED)"))
         }

@@ -56,7 +56,8 @@ impl SourceComparison {
             return None;
         }
 
-        // A collation that the definition does not name may have been inherited, so nothing is assumed about it.
+        // A collation that the definition does not name may have been inherited, so the comparison then ignores
+        // neither letter case nor trailing spaces.
         let is_named = source.collation.is_some();
         Some(Self { ignores_case: is_named && from.ends_with("_ci"), pads: is_named && pads(from) })
     }

@@ -120,7 +120,7 @@ impl RowFinder {
                 out.extend_from_slice(b" AND ");
             }
 
-            // ENUM indexes may differ between the source and the target, but labels do not.
+            // ENUM indexes may differ between the source and the target, but labels do not, so the label is compared.
             if let Some(label) = enum_label(labels, &value) {
                 out.extend_from_slice(&plan.quoted);
                 out.extend_from_slice(b"=_utf8mb4");

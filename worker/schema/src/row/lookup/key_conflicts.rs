@@ -95,7 +95,8 @@ impl RowWriter {
     /// Returns a query for the conflicting row. Its first column is 1 if [`Self::overwrite_conflicts`] would delete
     /// the row, and the other columns are the input of [`Self::display_target_row`].
     pub fn conflict_query(&self, conflict: &KeyConflict) -> Vec<u8> {
-        // The same transaction may insert the row that it updates.
+        // The same transaction may insert the row that it updates, so the target may still lack that row. If the key
+        // changes, the resulting NULL of `is_other_row` therefore counts as a conflict.
         let test: &[u8] = if conflict.changes_key { b" IS NOT FALSE" } else { b"" };
         let condition = all_of(&[conflict.key_condition.clone(), [&conflict.is_other_row, test].concat()]);
         let list = [&conflict.removable, b",".as_slice(), self.display_select_list().as_bytes()].concat();
@@ -161,7 +162,7 @@ impl RowWriter {
 
     fn key_part_literal(&self, part: &UniquePart, value: &Value<'_>) -> Result<Vec<u8>, WriteError> {
         let mut plan = self.columns[part.column].clone();
-        // A function would treat a literal without an introducer as bytes.
+        // LEFT and the source's comparison would treat a literal without an introducer as bytes, so it gets one.
         if let (StringEncoding::Same, Some(charset)) = (&plan.encoding, &plan.target_charset)
             && (part.prefix.is_some() || part.source.is_some())
         {
@@ -169,7 +170,7 @@ impl RowWriter {
         }
 
         let mut literal = Vec::new();
-        // The empty text equals both index 0 and an empty member.
+        // The empty text equals both index 0 and an empty member, so such a value is written as its number.
         if member_label(&plan, value).is_some_and(|label| label.is_empty()) {
             push_member_number(&mut literal, &plan, value);
         } else {

@@ -47,6 +47,8 @@ impl RowWriter {
         }
     }
 
+    /// Sorts the changes by their numbers. Returns `None` if the table has no key list, if the changes are few, or if
+    /// a number is missing or ambiguous.
     fn sort_by_key<'a>(
         &'a self,
         changes: &'a [EncodedChange],

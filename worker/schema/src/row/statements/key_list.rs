@@ -28,8 +28,8 @@ pub(crate) struct KeyList {
     /// The quoted columns, separated by commas.
     names: Vec<u8>,
     hash: Option<RowHash>,
-    /// Whether an UPDATE may read a range of the key. Only on the primary key does it not wait for the other rows that
-    /// it reads, which another lane may lock.
+    /// Whether an UPDATE may read a range of the key. A range includes other rows, which another lane may have locked.
+    /// Only on the primary key does an UPDATE not wait for those rows.
     pub may_scan: bool,
 }
 
@@ -112,7 +112,8 @@ impl KeyList {
             let mut keys: Vec<_> = sorted.rows.iter().map(|(_, row)| literals(row)).collect();
             keys.sort_unstable();
             push_list(out, b"),(", keys, Vec::extend_from_slice);
-            // A key that is equal only by its collation has another checksum, and would get another row's values.
+            // A key that is equal only by its collation has another checksum, and would get another row's values, so
+            // the checksum must be in the list too.
             push_all(out, &[b")) AND ", self.operand()]);
         } else if may_scan && last - first < MAX_AVERAGE_GAP * sorted.rows.len() as i128 {
             push_all(out, &[&self.names, format!(" BETWEEN {first} AND {last}").as_bytes()]);

@@ -54,7 +54,8 @@ struct Slots<'f> {
 }
 
 impl Slots<'_> {
-    /// Returns the digits of each counter, and the text of all counters. The first slot of identical rows has their number.
+    /// Returns the digits of each counter, and the text of all counters. Each slot has a counter. Among identical rows,
+    /// the first counter holds the number of these rows and the others are 0: the rows A, A, B give `201`.
     fn counters(&self) -> (usize, String) {
         let counts = || self.rows.chunk_by(PartialEq::eq).map(<[_]>::len);
         let width = counts().max().unwrap_or(0).to_string().len();
@@ -63,7 +64,8 @@ impl Slots<'_> {
         (width, text)
     }
 
-    /// Returns an expression for the first slot of the current row, which is 0 or NULL if the row has none.
+    /// Returns an expression for the first slot of the current row, which is 0 or NULL if the row has none. Returns
+    /// `None` if more than `MAX_ROWS_PER_DIGEST` different rows share a digest.
     fn first_slot_sql(&self, scan: &KeylessScan) -> Option<Vec<u8>> {
         let mut out = [b"(LOCATE(", scan.hash.digest_sql.as_slice(), b",_binary'"].concat();
         for row in &self.rows {
@@ -130,7 +132,8 @@ impl RowWriter {
             if let Some(end) = index.iter().position(|&i| !is_listable(&plans[i])) {
                 let kind = plans[index[end]].target_kind;
                 if !kind.is_text() && !matches!(kind, TypeKind::Enum | TypeKind::Set) {
-                    // A statement for one row can use this index, which may be far faster than a scan.
+                    // A statement for one row can use this index, which may be far faster than a scan, so scans stay
+                    // disabled for the table.
                     return;
                 }
                 index.truncate(end);

@@ -8,7 +8,7 @@ use crate::{
     },
 };
 
-/// A parent row can have any number of children.
+/// Limits the rows that one join reads, because a parent row can have any number of children.
 const MAX_CHILD_ROWS: usize = 256;
 
 /// A secondary index in which a query can find the entry of one row.
@@ -106,7 +106,8 @@ impl PageReads {
             let quoted: Vec<_> = names().map(quote_identifier).collect();
             let table = format!("{} i FORCE INDEX ({})", target.name.quoted(), quote_identifier(&key.name));
 
-            // With a descending part, ORDER BY would sort half of the index.
+            // With a descending part, ORDER BY would sort half of the index, so neighbouring pages are read only if
+            // the index and the primary key are ascending.
             let is_ascending = |key: &Key| key.parts.iter().all(|part| !part.descending);
             let is_ordered =
                 is_ascending(key) && target.keys.iter().filter(|key| key.primary).all(is_ascending);
@@ -126,7 +127,8 @@ impl PageReads {
     /// Adds the rows of those `tables` that refer to `parent`.
     pub(crate) fn add_children(&mut self, parent: &TableModel, tables: &[TableModel]) {
         for child in tables {
-            // Without a column that no index has, the server would not read the rows.
+            // The query selects a column that is in no index. Otherwise the server would read only an index, and not
+            // the rows.
             let unindexed = child
                 .columns
                 .iter()

@@ -30,11 +30,11 @@ impl RowWriter {
         let mut changes: Vec<_> =
             changes.iter().filter(|change| !fragments.get(change.key).is_empty()).collect();
         if self.integer_key().is_some() {
-            // The statement visits its rows in this order.
+            // The statement visits its rows in the order of the key, so their pages are read in that order.
             changes.sort_by_key(|change| change.number);
         }
 
-        // A cascade needs several pages for each row.
+        // A cascade needs several pages for each row, so its queries have fewer rows.
         let rows_per_query = if cascades { 2 } else { ROWS_PER_QUERY };
         for changes in changes.chunks(rows_per_query) {
             let kind = changes[0].kind;
@@ -137,14 +137,16 @@ fn neighbour_scans(table: &str, entry: &[EntryPart<'_>], sizes: &[StoredSize]) -
 
     let push_scan = |out: &mut Vec<u8>, operator: &[u8]| {
         push_all(out, &[b"SELECT 1 FROM ", table.as_bytes(), b" WHERE "]);
-        // The range optimizer does not use an index for a comparison of rows.
+        // The range optimizer does not use an index for a comparison of rows, so `(a,b)>(1,2)` is written as
+        // `a>1 OR a=1 AND b>2`.
         push_list(out, b" OR ", 1..=entry.len(), |out, parts| {
             push_comparison(out, &entry[..parts], operator)
         });
     };
 
     let mut sql = Vec::new();
-    // ORDER BY would cause index dives. They are harmless in the second scan, whose range starts at the first page.
+    // ORDER BY would cause index dives, so the forward scan has none. The backward scan needs it, and the dives are
+    // harmless there, because its range starts at the first page.
     push_scan(&mut sql, b">");
     push_all(&mut sql, &[limit.as_bytes(), b";"]);
     push_scan(&mut sql, b"<");

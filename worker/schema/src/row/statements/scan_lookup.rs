@@ -19,7 +19,8 @@ use crate::row::{
     },
 };
 
-/// An UPDATE repeats the conditions, which could push a row that fits beyond `max_allowed_packet`.
+/// A row with longer lookup fragments is excluded from scans. An UPDATE repeats the conditions, which could push a row
+/// that fits beyond `max_allowed_packet`.
 const MAX_LOOKUP_BYTES: usize = 64 << 10;
 
 /// How the rows of a table without a key are identified in a scan.
@@ -45,7 +46,7 @@ impl KeylessScan {
     }
 
     /// Appends the fragments of a before image: its digest, the condition on the other columns, and the literal of each
-    /// index column. Returns its checksum, or appends nothing if the row is too large for a scan.
+    /// index column. Returns its checksum. Returns `None`, and appends nothing, if the row is too large for a scan.
     pub(crate) fn encode(
         &self,
         out: &mut SqlFragments,

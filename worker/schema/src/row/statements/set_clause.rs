@@ -40,7 +40,8 @@ impl RowWriter {
         mut selector: Option<Selector<'_>>,
     ) -> bool {
         let is_changed = |i: usize| changes.iter().any(|change| has_bit(fragments.get(change.changed), i));
-        // The source may log an update that changes nothing. Its rows must still be matched.
+        // The source may log an update that changes nothing. Its rows must still be matched, so the statement then
+        // sets all written columns.
         let nothing_changed = changes.iter().all(|change| change.changed_count == 0);
 
         // A column with the same value in all rows needs no expression that selects it.
@@ -106,7 +107,8 @@ impl RowWriter {
             }
         };
 
-        // A CASE of signed and unsigned numbers is a DECIMAL, which a SET would round to a DOUBLE.
+        // A CASE of signed and unsigned numbers is a DECIMAL, which a SET column would round to a DOUBLE, so the result
+        // is cast to UNSIGNED.
         let needs_unsigned = plan.target_kind == TypeKind::Set
             && changes.iter().any(|change| parse_integer(value(change)) > Some(i64::MAX.into()));
 

@@ -92,7 +92,8 @@ impl<'a, T> SortedRows<'a, T> {
             push_integer(out, last_number);
             operand = self.operand;
 
-            // On MySQL 5.7, a CASE of only NULLs is a string, and would turn the other groups' numbers into strings.
+            // On MySQL 5.7, a CASE of only NULLs is a string, and would turn the other groups' numbers into strings, so
+            // such a group is a plain NULL.
             if group.iter().all(|(_, row)| is_null(row)) {
                 out.extend_from_slice(b" THEN NULL");
                 continue;

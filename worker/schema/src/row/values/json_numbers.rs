@@ -43,7 +43,8 @@ pub(crate) fn exact_json_text(document: &[u8]) -> Option<Cow<'_, [u8]>> {
         text.reserve(document.len() - copied + 64);
         text.extend_from_slice(&document[copied..token.start]);
 
-        // A number that is not the usual text of its DOUBLE may be a DECIMAL.
+        // A number that is not the usual text of its DOUBLE may be a DECIMAL, whose value another spelling would
+        // change, so the document has no exact text.
         let start = text.len();
         push_json_double(&mut text, value);
         if text[start..] != *number.as_bytes() {
@@ -72,7 +73,7 @@ fn exact_quotient(value: f64) -> Option<(i64, u64)> {
     for power in 1..=EXACT_POWER {
         scale *= 10.0;
         let product = value * scale;
-        // The parser accumulates a longer integer inexactly.
+        // The parser accumulates a longer integer inexactly, so only products in this range are tried.
         if !(1e14..9e18).contains(&product.abs()) {
             continue;
         }
@@ -217,7 +218,7 @@ fn push_canonical_number(out: &mut Vec<u8>, number: &str) -> Option<()> {
         return Some(());
     }
 
-    // A number with an exponent is a DOUBLE, of which several texts may exist.
+    // A number with an exponent is a DOUBLE, of which several texts may exist, so its shortest text is used.
     let value = if has_exponent(number) {
         Decimal::from_double(number.parse().ok()?)?
     } else {
@@ -402,7 +403,8 @@ impl<T: Iterator<Item = Range<usize>>> ExpressionBuilder<'_, T> {
         };
 
         if exact {
-            // The server parses text faster than it evaluates functions.
+            // The server parses text faster than it evaluates functions, so a container without inexact numbers is
+            // written as its text instead.
             self.out.truncate(written);
             self.out.extend_from_slice(b"JSON_EXTRACT(");
             push_utf8_literal(&mut self.out, &self.document[start..end]);

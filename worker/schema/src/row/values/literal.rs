@@ -56,7 +56,8 @@ pub(crate) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
             shift_timestamp_literal(out, start, plan.offset);
         }
         Value::Enum(_) | Value::Set(_) => push_member_number(out, plan, value),
-        // Parsing the shortest text of a FLOAT as a DOUBLE would give a different number.
+        // Parsing the shortest text of a FLOAT as a DOUBLE would give a different number, so the value is widened
+        // before it is printed.
         Value::Float(x) if plan.target_kind == TypeKind::Double => {
             Value::Double(f64::from(*x)).write_text(out)?;
         }
@@ -87,7 +88,7 @@ pub(crate) fn member_label(plan: &ColumnPlan, value: &Value<'_>) -> Option<Strin
 
 /// Appends the text of an ENUM or SET value as a literal.
 fn push_label(out: &mut Vec<u8>, label: &str) {
-    // The loader of dump files recognises index 0 by the plain empty literal.
+    // The loader of dump files recognises index 0 by the plain empty literal, so an empty label has no introducer.
     if label.is_empty() { out.extend_from_slice(b"''") } else { push_utf8_literal(out, label.as_bytes()) }
 }
 

@@ -108,7 +108,8 @@ struct AffectedRows<'a> {
     condition: Vec<u8>,
     /// Their new values, or `None` if they are deleted.
     assignments: Option<Vec<Assignment>>,
-    /// The worker updates them with foreign key checks off, so it has to perform every action below them too.
+    /// Whether the worker updates these rows with foreign key checks off. It must then perform every action below them
+    /// too.
     is_unchecked: bool,
     /// The tables that were updated on the way here. InnoDB treats a second update of one as RESTRICT.
     updated: Vec<&'a str>,

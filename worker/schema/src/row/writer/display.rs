@@ -57,7 +57,7 @@ impl RowWriter {
             let length = MAX_VALUE_CHARS + 1;
             match plan.target_kind {
                 TypeKind::Bit => format!("{column}+0"),
-                // A server prints only six digits of a FLOAT.
+                // A server prints only six digits of a FLOAT, so the addition converts it to a DOUBLE.
                 TypeKind::Float => format!("{column}+0e0"),
                 kind if is_bytes(kind) => format!("LEFT(CAST({column} AS BINARY),{length})"),
                 _ => format!("LEFT(CONVERT({column} USING utf8mb4),{length})"),

@@ -99,7 +99,8 @@ impl RowWriter {
         // The first fragments find the row: by its key, by its other columns, and among the rows of a statement.
         let key = out.next_index();
         self.push_identity_condition(&mut out.text, before, after)?;
-        // The row may already be deleted, and the target's coarser key could then match another row.
+        // In a replay, the row may already be deleted, and the target's coarser key could then match another row. The
+        // condition therefore also compares the key as the source does.
         if is_replay
             && before.is_some()
             && let Some(keys) = &self.coarse_keys
@@ -125,7 +126,7 @@ impl RowWriter {
         out.end_fragment();
 
         let lookup = out.next_index();
-        // A scan must find every row.
+        // A scan must find every row, but a replayed change may match none, so it gets no number and joins no scan.
         let number =
             if is_replay && self.is_keyless() { None } else { self.push_lookup(out, before, after)? };
 
@@ -145,7 +146,7 @@ impl RowWriter {
 
         let changed = out.next_index();
         // A verified generated column has to be computed from the source's values, also where a filter has skipped an
-        // earlier change of the row.
+        // earlier change of the row. With such a column, all columns outside the unique keys are therefore set.
         let is_always_set = |i: usize| {
             self.columns[i].unreliable || (self.generated_check.is_some() && !self.key_columns.contains(&i))
         };
@@ -203,7 +204,8 @@ impl RowWriter {
             out.end_fragment();
         }
 
-        // A multi-row UPDATE sets values with CASE, which warns differently.
+        // A multi-row UPDATE sets values with CASE, which warns differently, so an UPDATE that writes ENUM index 0
+        // needs its own statement. So does an UPDATE that resets omitted columns.
         let needs_plain_update = is_update && (resets_omitted || needs.has_enum_zeros());
         let is_excluded_from_scan = self.is_keyless() && before.is_some() && number.is_none();
         let standalone = self.needs_own_statement(kind, before, after)
@@ -253,7 +255,7 @@ impl RowWriter {
             return Ok(scan.encode(out, &self.columns, before)?.map(i128::from));
         }
 
-        // Only the check of generated columns has to find an inserted row.
+        // Only the check of generated columns has to find an inserted row, so an INSERT otherwise needs no lookup.
         let image = if self.generated_check.is_some() { before.or(after) } else { before };
         let Some((key, image)) = self.key_list.as_ref().zip(image) else { return Ok(None) };
         let number = key.encode(&mut out.text, &self.columns, image)?;
@@ -301,13 +303,14 @@ impl RowWriter {
         before: Option<RowImage<'_, '_>>,
         after: Option<RowImage<'_, '_>>,
     ) -> bool {
-        // Rows of one INSERT are inserted in their order.
+        // The rows of one INSERT are inserted in their order, so they cannot interfere with each other.
         if kind == RowKind::Insert {
             return false;
         }
 
         let changes = |i: usize| !is_unchanged(column_value(before, i), column_value(after, i));
-        // A statement for several rows sets only changed columns. A generated column may change with the time zone alone.
+        // A statement for several rows sets only changed columns. A generated column may change with the time zone
+        // alone, so such an UPDATE needs its own statement, which sets every column.
         let recomputes = || {
             self.needs_offsets() && (0..self.columns.len()).any(|i| self.columns[i].generated && changes(i))
         };
@@ -356,7 +359,8 @@ impl RowWriter {
         for (i, (plan, value)) in self.columns.iter().zip(before).enumerate() {
             // The key condition matches text only by collation, but other key columns exactly.
             let is_covered_by_key = key.contains(&i) && !plan.target_kind.is_text();
-            // Servers print a document in different ways, and with a key a change that finds no row does not stop the task.
+            // Servers print a document in different ways, and with a key a change that finds no row does not stop the
+            // task. A JSON value in a text column is therefore not compared, because the change could be lost silently.
             let is_printed_json =
                 !key.is_empty() && plan.target_kind.is_text() && matches!(value, Some(Value::Json(_)));
             if plan.generated || plan.unreliable || is_covered_by_key || is_printed_json {
@@ -373,7 +377,8 @@ impl RowWriter {
             }
             needs_and = true;
 
-            // No index supports the exact comparison of text. Invalid text could make the other comparison fail.
+            // No index supports the exact comparison of text, so an indexed column is also compared by its collation.
+            // That comparison is omitted for invalid text, which could make it fail.
             if plan.target_kind.is_text()
                 && self.scan.as_ref().is_some_and(|scan| scan.is_indexed(i))
                 && matches!(value, Value::Bytes(text) if is_valid_text(plan, text))

@@ -28,7 +28,7 @@ pub(crate) fn push_key_condition(
     }
 
     out.push(b'=');
-    // The empty text equals both index 0 and an empty member.
+    // The empty text equals both index 0 and an empty member, so such a value is compared by its number.
     if member_label(plan, value).is_some_and(|label| label.is_empty()) {
         push_member_number(out, plan, value);
         return Ok(());
@@ -81,7 +81,7 @@ pub(crate) fn push_exact_condition(
             out.push(b'\'');
             Ok(())
         }
-        // Earlier releases wrote the number that the binlog has.
+        // Earlier releases wrote the number that the binlog has, so the target may hold that or the printed number.
         Value::Double(_) if plan.printed_decimals.is_some() => {
             push_wrapped_column(out, b"", plan, b" IN (");
             push_value(out, plan, value)?;

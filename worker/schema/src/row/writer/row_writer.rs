@@ -127,7 +127,8 @@ impl RowWriter {
             if !key.name.is_empty() {
                 index = Some(quote_identifier(&key.name).into_bytes());
             }
-            // The checksum of a TIMESTAMP depends on the session's time zone.
+            // The checksum of a TIMESTAMP depends on the session's time zone. If that zone varies, only a single
+            // integer key is listed, because it needs no checksum.
             key_list = KeyList::new(&columns, &positions, key.primary)
                 .filter(|key| zone_search.is_none() || key.integer_column().is_some());
             identity = Some(positions);
@@ -202,7 +203,8 @@ impl RowWriter {
     pub fn tolerate_other_shards(&mut self, source: &TableModel, target: &TableModel) {
         self.safe.has_other_shards = true;
 
-        // The target gets a new expression with the last shard. The table is outdated from the first on.
+        // The target gets a new expression only with the last shard, so until then it computes other values than this
+        // shard and they cannot be verified. The table is outdated from the first shard's change on.
         let is_deferred = |(column, plan): (&Column, &ColumnPlan)| {
             plan.unreliable
                 && target.column(&column.name).is_some_and(|other| other.has_other_expression(column))

@@ -17,7 +17,8 @@ impl RowWriter {
         let (before, after) = change.images();
         let loses_column = after.is_some() && self.safe.target_only_column.is_some();
         if !self.is_keyless() {
-            // Any rolling schema change would otherwise stop the shards that are behind.
+            // REPLACE would reset a target-only column, and is rejected. If that column may belong to other shards, the
+            // change is written as usual, because any rolling schema change would stop the shards that are behind.
             return !(loses_column && self.safe.has_other_shards);
         }
 
@@ -26,7 +27,8 @@ impl RowWriter {
             && before.into_iter().chain(after).any(|image| self.has_unique_value(image))
     }
 
-    /// Returns the condition by which safe mode finds a row through a nullable unique key.
+    /// Returns the condition by which safe mode finds a row through a nullable unique key. Returns `None` if the table
+    /// has an identity key, is merged or has coarse keys, or if the image has no complete unique value.
     pub(crate) fn nullable_key_condition(
         &self,
         before: RowImage<'_, '_>,
