@@ -12,8 +12,9 @@ use dm_schema::{TableModel, TableName, TypeKind, quote_identifier};
 use dm_worker_core::{context::SubtaskContext, tables::TableRegistry, target_server::TargetCatalog};
 use dm_worker_db::failure::Failure;
 
-/// The limits of the keys that are kept in memory and sent in one query, and of the foreign keys that it follows.
+/// The limit of the key values that are kept in memory and sent in one query. Beyond it, the count is unknown.
 const MAX_KEY_BYTES: usize = 1 << 20;
+/// The limit of the foreign keys that the query follows. Beyond it, the count is unknown.
 const MAX_FOREIGN_KEYS: usize = 32;
 
 /// A foreign key with `ON DELETE CASCADE`, between tables of the target.
@@ -111,6 +112,7 @@ impl PendingCascades {
         Ok(())
     }
 
+    /// Records the parent keys that an event deletes or changes, and the rows that it attaches to a parent.
     /// Returns `None` if an image lacks a key, or has a value that cannot be written as a literal here.
     fn record_rows(
         &mut self,
@@ -190,8 +192,8 @@ impl PendingCascades {
         Ok(Some(existing.iter().sum::<u64>() + self.count_removed_new_rows()))
     }
 
-    /// Returns the condition for the present rows of `table` that a cascade reaches. Returns `None` for a cycle of foreign
-    /// keys, which `descendants` reveals.
+    /// Returns the condition for the present rows of `table` that a cascade reaches. `descendants` holds the tables
+    /// through which the recursion has come. Returns `None` if `table` is among them, so that the keys form a cycle.
     fn removal_condition(&self, table: &TableName, descendants: &[&TableName]) -> Option<String> {
         if descendants.iter().any(|descendant| is_same(descendant, table)) {
             return None;
@@ -219,7 +221,8 @@ impl PendingCascades {
     fn count_removed_new_rows(&self) -> u64 {
         let own_keys = Vec::from_iter(self.cascades.iter().filter(|key| is_same(&key.child, &self.table)));
 
-        // Values that are equal in a collation can have different bytes.
+        // Strings, which are written as `X'..'`, can be equal in a collation although their bytes differ. A row with a
+        // string key therefore counts as removed if any of the parent's rows is deleted.
         let is_exact = |values: &str| !values.contains('X');
         let is_removed = |(key, values): (&&Cascade, &String)| {
             self.has_deleted_ancestor(&key.parent)
@@ -290,7 +293,7 @@ fn row_constructor(model: &TableModel, columns: &[String], image: Image<'_>) -> 
             Value::Bytes(bytes) => {
                 let digits = String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
                 match (&column.charset, column.ty.kind) {
-                    // The binlog omits the trailing zeros.
+                    // The binlog omits the trailing zeros of a BINARY value, so the literal is padded again.
                     (_, TypeKind::Binary) => {
                         format!("X'{digits:0<width$}'", width = 2 * column.ty.length.unwrap_or(1) as usize)
                     }

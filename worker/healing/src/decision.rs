@@ -29,7 +29,7 @@ const ROW_ERRORS_AFTER_DDL: [Code; 4] =
 pub(crate) enum Remedy {
     Repair,
     Rebuild,
-    /// The table has rows of another client.
+    /// The table has rows of another client, so it is left to the user.
     Leave,
     Stop,
 }

@@ -48,7 +48,7 @@ impl ExpectedTable {
         }
 
         let trial = match print_on_target(context, &sql).await {
-            // The account needs no REFERENCES privilege in the meta schema.
+            // The account is not required to have REFERENCES in the meta schema, so retry without the foreign keys.
             Err(failure) if failure.lacks_privilege() => {
                 print_on_target(context, &without_foreign_keys(&sql)).await
             }
@@ -56,7 +56,7 @@ impl ExpectedTable {
         };
         let printed = trial?.map_err(|error| rejected(error.to_string()))?;
 
-        // The scratch table refers to no real parent.
+        // The scratch table refers to no real parent, so the foreign keys come from the translated definition.
         let model = TableModel {
             name: target.clone(),
             foreign_keys: translated.foreign_keys,
@@ -90,7 +90,8 @@ impl ExpectedTable {
         };
 
         let lacking = compare_definitions(&pair).differences.into_iter().next();
-        // TiDB discards parts of a definition, depending on the statement that has added them.
+        // TiDB discards parts of a definition, depending on the statement that has added them. There, only what the
+        // target lacks counts, and the stricter comparisons below are skipped.
         if lacking.is_some() || actual.utf8_only {
             return Ok(lacking.map(|sentence| sentence.trim_end_matches('.').to_owned()));
         }
@@ -105,7 +106,8 @@ impl ExpectedTable {
         };
         let has_more = !compare_definitions(&reversed).differences.is_empty();
 
-        // The generated name of a foreign key contains the name of its table.
+        // The generated name of a foreign key contains the name of its table, so the names are compared only if the
+        // table has the same name on both servers.
         let has_other_names = !self.is_renamed && foreign_key_names(expected) != foreign_key_names(actual);
 
         if let Some(difference) = expected.diff(actual).into_iter().find_map(describe) {
@@ -151,7 +153,7 @@ fn foreign_key_names(table: &TableModel) -> Vec<String> {
     names
 }
 
-/// Describes a difference that applications or later statements can notice.
+/// Describes a difference that applications or later statements can notice, and returns `None` for any other.
 fn describe(difference: Difference<'_>) -> Option<String> {
     let (kind, name) = match difference {
         Difference::ColumnChanged { old, attribute: ColumnAttribute::Length, .. }
@@ -159,11 +161,12 @@ fn describe(difference: Difference<'_>) -> Option<String> {
         {
             return None;
         }
-        // On MariaDB, the load makes an invisible column of MySQL visible, whereas DDL keeps it as it is.
+        // On MariaDB, the load makes an invisible column of MySQL visible, whereas DDL keeps it as it is. A column that
+        // is invisible only in the actual table is therefore accepted.
         Difference::ColumnChanged { new, attribute: ColumnAttribute::Invisible, .. } if new.invisible => {
             return None;
         }
-        // The text of an expression depends on the session that has defined it.
+        // The text of an expression depends on the session that has defined it, so only literal defaults are compared.
         Difference::ColumnChanged { old, new, attribute: ColumnAttribute::Default }
             if [old, new]
                 .iter()

@@ -196,7 +196,7 @@ async fn plan(
             ExpectedTable::create(context, &source, &target, &definition.create).await?;
         }
 
-        // A statement that has removed rows on the source explains any surplus.
+        // A statement that has removed rows on the source explains any surplus, so the rows are not counted.
         let row_effect =
             context.status.verification.read(|ledger| ledger.suspicion(&target).map(|found| found.rows));
         if row_effect >= Some(RowEffect::Removal) {
@@ -209,7 +209,8 @@ async fn plan(
         match timeout_at(deadline, counting).await.unwrap_or(Ok(Surplus::Unknown))? {
             Surplus::Rows(0) => {}
             Surplus::Rows(rows) => return Err(refuse(&format!("the source never had {rows} of its rows"))),
-            // Nothing is wrong with such a table, so nothing justifies the risk.
+            // An incomplete parent has no wrong rows itself, so nothing justifies the risk of deleting rows that only
+            // the target has.
             Surplus::Replaced | Surplus::Unknown if fault == TableFault::IncompleteParent => {
                 return Err(refuse("a count cannot show that all its rows are the source's"));
             }
@@ -296,7 +297,8 @@ async fn find_restored_index(
     let on_source = parse_definition(&on_source.create, source)?;
     let on_target = parse_definition(&on_target, target)?;
 
-    // An index disappears with its column, so that one may have been the source's.
+    // An index disappears with its column. If the source lacks a column of an index, the index may have been the
+    // source's, so it does not count as added.
     let has_columns = |key: &Key| {
         key.parts
             .iter()

@@ -26,7 +26,7 @@ use dm_worker_sync::removes_rows;
 
 use super::cascades::PendingCascades;
 
-/// Replication waits for the count, and the source's table cannot be altered meanwhile.
+/// The count stops here, because replication waits for it, and the source's table cannot be altered meanwhile.
 const MAX_COUNTED_ROWS: u64 = 1_000_000;
 const COUNT_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60));
 
@@ -90,6 +90,8 @@ pub(crate) async fn count_surplus_rows(
             return Ok(Surplus::Unknown);
         }
 
+        // An insert counts only if `on_source` certainly includes it, whereas every delete counts. An uncertain
+        // transaction can thus only lower the surplus.
         let is_counted =
             transaction.xa.is_none() && visible.as_ref().is_some_and(|visible| transaction.end <= *visible);
         let mut events = transaction.events.read()?;

@@ -38,7 +38,7 @@ use super::{
 const GATHER_DELAY: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 const DDL_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The definitions of a pass are in memory together.
+/// Limits the size of a pass, because the definitions of its tables are in memory together.
 const MAX_TABLES_PER_PASS: usize = 200;
 /// The name of the finding that a pass has failed.
 const PASS_FAILED: &str = "healing";
@@ -135,7 +135,8 @@ impl Healer<'_> {
         let names: Vec<TableName> = suspicions.iter().map(|(name, _)| name.clone()).collect();
         let needs_rows = suspicions.iter().any(|(_, suspicion)| suspicion.rows > RowEffect::None);
         let settled = verifier.settle(&names, needs_rows).await?;
-        // Listing many tables is slow, and constant DDL must not keep the servers busy with it.
+        // Listing many tables is slow, and constant DDL must not keep the servers busy with it. So the next pass waits
+        // for as long as this listing has taken.
         self.next_pass = Instant::now() + started.elapsed().min(MAX_PAUSE);
 
         let mut suspects = Vec::new();
@@ -323,7 +324,8 @@ impl Healer<'_> {
                     let deviation = expected.deviation(context, actual)?;
                     return Ok(deviation.map_or(DefinitionState::Equal, DefinitionState::Differs));
                 }
-                // The user has undone their change, or has only applied a statement of the source in advance.
+                // The table is marked as changed by the user. The mark is removed if the definition is the expected one:
+                // the user has undone their change, or has only applied a statement of the source in advance.
                 (Ok(expected), Some(actual)) => {
                     let actual = printed_definition(context, actual, target);
                     verification::update(&context.status, |ledger| {
@@ -336,7 +338,8 @@ impl Healer<'_> {
                     return Ok(DefinitionState::Differs("The target lacks the table".to_owned()));
                 }
                 (Ok(_), None) => {}
-                // The user has created a substitute, or has not allowed scratch tables. The diff's comparison remains.
+                // The user has created a substitute, or has not allowed scratch tables. There is no expected table
+                // then, so only the diff's `lacks_part` below decides.
                 (Err(failure), _)
                     if failure.error.is(Code::DefinitionRejected) || failure.lacks_privilege() => {}
                 (Err(failure), _) => return Err(failure),
@@ -359,7 +362,8 @@ impl Healer<'_> {
     ) -> Result<Next, Failure> {
         let context = self.context;
         let Suspect { name, table, .. } = *suspect;
-        // DDL during the comparison may explain more than the suspicion with which the pass began.
+        // DDL during the comparison may explain more than the suspicion with which the pass began, so the suspicion is
+        // read again.
         let Some(current) = context.status.verification.read(|ledger| ledger.suspicion(name).cloned()) else {
             return Ok(Next::Continue);
         };
@@ -392,7 +396,8 @@ impl Healer<'_> {
     ) -> Result<Next, Failure> {
         let Suspect { name, table, suspicion } = *suspect;
 
-        // The next pass compares the children. After a crash, nothing else would show that they need it.
+        // After a repair, the next pass must compare the table's children. That is stored first, because after a crash
+        // nothing else would show that they need a comparison.
         verification::update_and_save(self.context, |ledger| {
             ledger.edit_suspicion(name, |suspicion| suspicion.concerns_cascades = true)
         })
@@ -444,7 +449,8 @@ impl Healer<'_> {
         Ok(facts.permit(Consent::AutoRepair))
     }
 
-    /// Leaves a table that no diff can compare as outdated. It would otherwise block the cutover for ever.
+    /// Counts a comparison that has not covered all rows. After more than `MAX_ATTEMPTS` of them, the table's suspicion
+    /// becomes a risk, which only outdates the table. The suspicion would otherwise block the cutover for ever.
     fn count_incomplete_comparison(&mut self, suspect: &Suspect<'_>, report: &DiffTable) {
         let Suspect { name, suspicion, .. } = *suspect;
         let count = self.incomplete_comparisons.entry(name.clone()).or_default();

@@ -40,7 +40,7 @@ pub(crate) struct ApplyState<'a> {
     table_events: Option<RunningTableEvents>,
     /// The target tables whose definitions are recorded after the running DDL statement.
     alteration: Alteration,
-    /// A load writes without regard to the stream, so the stream cannot promise a pause during it.
+    /// Whether a load is running. A load writes without regard to the stream, so the stream confirms no pause during it.
     pub is_loading: bool,
     /// The changes that the tables of the concurrent DDL statement may still receive.
     pub online_log: OnlineLog,
@@ -155,7 +155,8 @@ impl<'a> ApplyState<'a> {
 
     /// Marks the changes that others have made to the tables of `steps`, before the steps hide them.
     pub(crate) async fn begin_alteration(&mut self, steps: &[DdlStep]) -> Result<(), Failure> {
-        // The result of an operator's statement is the user's work, which the next comparison then finds.
+        // The result of an operator's statement is the user's work. It is not recorded as the worker's, so that the next
+        // comparison marks it.
         if steps.iter().any(|step| is_operator_step(step.ordinal)) {
             return Ok(());
         }
@@ -208,12 +209,14 @@ impl<'a> ApplyState<'a> {
             self.tables.forget_removed_targets(&events);
         }
 
-        // Each table that has had rows has a definition, until the source drops or renames it.
+        // Each table that has had rows has a definition, until the source drops or renames it. So the metrics of the
+        // tables without a definition are removed.
         let exists = |table: &TableName| self.tables.tracker.get(table).is_some();
         self.context.process.metrics.sync.retain_tables(&self.context.task, &self.context.source_id, exists);
 
         if self.tables.servers.lacks_select {
-            // Such a task lists the target's tables, which show the statement only now.
+            // A task without SELECT on the source lists the target's tables instead. They show the statement's result
+            // only at this point, so they are listed again.
             verification::request_table_list(&self.context.status);
         }
 
@@ -257,7 +260,7 @@ fn find_source_of<'c>(catalog: &'c SchemaTracker, target: &TableName) -> Option<
     let is_routed_here =
         |name: &&TableName| matches!(catalog.rules.target_of(name), Ok(Some(to)) if to == *target);
 
-    // Searching the routes of all tables is slow, and the table of the same name is usually the right one.
+    // Searching the routes of all tables is slow, so the table of the same name, which is usually right, is tried first.
     let name = [target].into_iter().chain(catalog.names()).find(is_routed_here)?;
     catalog.get(name)
 }

@@ -28,7 +28,8 @@ impl Difference {
     /// Returns whether a user who has accepted this difference has nothing new to learn from `found`.
     pub fn covers(&self, found: &Self) -> bool {
         let covers_rows = |accepted: DifferingRows, rows: DifferingRows| {
-            // An incomplete comparison may have seen only some of the accepted rows.
+            // An incomplete comparison may have seen only some of the accepted rows, so their digest cannot be
+            // compared, and any count up to the accepted one is covered.
             let may_be_part = !found.is_complete && rows.count <= accepted.count;
             rows.count == 0 || rows == accepted || may_be_part
         };

@@ -17,7 +17,8 @@ const STORAGE_OPTIONS: [&str; 7] =
 /// The hexadecimal digits that identify one part of the shape.
 const PART_DIGITS: usize = 4;
 
-/// The target stores this as JSON, so neither the field names nor the hashed texts may change.
+/// The hashes of one table definition. The target stores them as JSON, so neither the field names nor the hashed texts
+/// may change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefinitionFingerprint {
     shape: u64,
@@ -31,7 +32,7 @@ pub struct DefinitionFingerprint {
 #[derive(Debug, Clone)]
 pub struct PrintedDefinition {
     pub fingerprint: DefinitionFingerprint,
-    /// For each part of the shape, the change that it shows if an earlier fingerprint lacks it.
+    /// For each part of the shape, the description of the change to report if an earlier fingerprint lacks that part.
     changes: Vec<String>,
 }
 
@@ -91,7 +92,7 @@ fn shape_parts(model: &TableModel, create: &str) -> Vec<ShapePart> {
     for key in &model.keys {
         add(key_text(key), format!("only the target has index {}", quote_identifier(&key.name)));
     }
-    // DDL on another table can rename a key's parent, and RENAME TABLE renames the key itself.
+    // DDL on another table can rename a key's parent, and RENAME TABLE renames the key itself, so neither name is hashed.
     for key in &model.foreign_keys {
         let text = format!("foreign key {} {}", key.columns.join(","), key.cascades);
         add(text, "the target has a foreign key of its own".to_owned());
@@ -111,7 +112,7 @@ fn shape_parts(model: &TableModel, create: &str) -> Vec<ShapePart> {
 
 fn column_text(column: &Column) -> String {
     let ty = &column.ty;
-    // MySQL 8.0.19 stopped printing display widths.
+    // MySQL 8.0.19 stopped printing display widths, so the shape omits them.
     let length = if ty.kind.is_integer() || ty.kind == TypeKind::Year { None } else { ty.length };
     let flags = [ty.unsigned, column.nullable, column.invisible, column.auto_increment, column.on_update_now];
     format!(
@@ -127,7 +128,7 @@ fn column_text(column: &Column) -> String {
 }
 
 fn key_text(key: &Key) -> String {
-    // MySQL 5.7 prints a prefix for some SPATIAL indexes.
+    // MySQL 5.7 prints a prefix for some SPATIAL indexes, so the shape ignores the prefixes of special indexes.
     let prefix = |length: Option<u32>| if key.special { 0 } else { length.unwrap_or(0) };
     let parts = key
         .parts
@@ -145,7 +146,8 @@ fn hash_details(create: &str) -> u64 {
 
     let mut lines = vec![String::new()];
     while !cursor.at_end() {
-        // The shape has the collations, which a server prints or omits depending on the table's history.
+        // The shape has the collations, which a server prints or omits depending on the table's history, so they are
+        // skipped here. So are constraint names, the AUTO_INCREMENT counter and the parents of foreign keys.
         if cursor.eat_words(&["CHARACTER", "SET"])
             || cursor.eat_any_word(&["CHARSET", "COLLATE", "CONSTRAINT"])
         {

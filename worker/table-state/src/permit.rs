@@ -75,12 +75,13 @@ impl<A> Permit<A> {
 /// The way in which the user has allowed an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consent {
-    /// The running load has found the table missing or empty, or has been permitted to empty it.
+    /// The user has started the load, which has found the table missing or empty, or has had a permit to empty it.
     Load,
     /// The user has confirmed a reload that lists the table.
     Reload,
-    /// The running load needs a table that is not part of it.
+    /// The user has started a load, and that load must add the table to those that it copies.
     JoinLoad,
+    /// The task has `auto-repair`.
     AutoRepair,
     /// The load may overwrite an earlier copy of each row, as after `--remove-meta`.
     EarlierCopy,
@@ -108,24 +109,31 @@ impl Consent {
 /// Why a target table may be more than a copy of one source table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
+    /// Other tables or sources of the task may write to the table.
     SeveralWriters,
+    /// The task with this name has written to the table.
     OtherTask(String),
+    /// A source has left the task, so the table may still have that source's rows.
     RemovedSource,
+    /// The table had rows or other writers when it was loaded.
     RowsBeforeLoad,
+    /// The table merges shards, so it keeps the rows of any shard that the source has dropped.
     DroppedShards,
+    /// The task's filters make the table's rows differ from the source's.
     RowFilter,
     /// The target has kept rows that the source has removed, for this reason.
     KeptRows(String),
-    /// This task or source has copied the rows of another source table into it.
+    /// The task or source that is named here has copied the rows of another source table into the table.
     OtherOrigin(String),
     /// The table may have rows that the task has not written, for this reason.
     ForeignRows(String),
-    /// The last comparison has found rows that the source lacks, and the user has not named the table since.
+    /// The last comparison has found rows that the source lacks. A reload for which the user names the table ignores them.
     ExtraRows,
-    /// An earlier load has completed the table, and the running load does not list it.
+    /// An earlier load has completed the table, and the running reload does not list it, so its rows must stay.
     InUse,
     /// The user has confirmed a list of tables that lacks this one.
     Unconfirmed,
+    /// An event filter applies to the source table, so the target may deliberately lack some of its changes.
     EventFilter,
     /// The user has caused or seen differences, for this reason.
     UserIntervention(String),
@@ -133,13 +141,19 @@ pub enum Obstacle {
     ForeignDefinition(String),
     /// Only the target has the column with this quoted name.
     ForeignColumn(String),
-    /// The same, and no key pairs the wrong rows with the source's, so that a repair would delete and insert them.
+    /// Only the target has the column with this quoted name, and the table has both missing and extra rows. A repair
+    /// would delete and insert those rows instead of updating them, and so erase the column's values.
     UnpairedRows(String),
-    /// A REPLACE could hit another row, or erase values that only the target has.
+    /// The table's keys or columns differ from the source's, so a REPLACE could hit another row, or erase values that
+    /// only the target has.
     OtherKeys,
+    /// A cutover has started the task, so the application may have to return to the task's target.
     IdleSide,
+    /// Another client may have written to the idle side of a cutover.
     ForeignWrites,
+    /// The task allows triggers on the target, which a rebuild would drop.
     Triggers,
+    /// The task does not have `auto-repair`.
     NoAutoRepair,
     /// The consent does not extend to the action.
     NoConsent,
@@ -167,8 +181,11 @@ impl Obstacle {
     fn forbids(&self, action: Kind, consent: Consent) -> bool {
         use Obstacle::*;
         match consent {
+            // This setting asks for rows to be overwritten, so nothing forbids it.
             Consent::OnDuplicateReplace => false,
-            // The other obstacles are suspicions, which would stop ordinary DDL. The record of kept rows follows a rename.
+            // Only evidence about the table itself stops replicated DDL. Most tables with a route or a filter have one
+            // of the remaining obstacles, which would therefore stop ordinary DDL. Kept rows do not stop a rename,
+            // because their record follows the table to its new name.
             Consent::ReplicatedDdl => match self {
                 KeptRows(_) => action != Kind::Rename,
                 OtherOrigin(_) => true,
@@ -192,13 +209,14 @@ impl Obstacle {
         }
     }
 
-    /// Returns whether the obstacle ends with the table's rows. Another writer can add rows at any time.
+    /// Returns whether the obstacle is void if the table is empty, because an empty table has no rows to lose.
+    /// `SeveralWriters` remains, because another writer can add rows at any time.
     fn ends_with_rows(&self) -> bool {
         *self == Self::InUse || (self.concerns_rows() && *self != Self::SeveralWriters)
     }
 }
 
-/// Displays the rest of a sentence about the table that ends with "because".
+/// Completes a sentence such as "the table cannot be emptied, because ...".
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -38,6 +38,7 @@ impl ApplyState<'_> {
             Box::pin(self.follow_removed_staging_columns(open.as_ref())).await?;
         }
 
+        // The empty change only discards what is cached about these tables, so that their writers are created again.
         self.tables.apply_ddl_to_tables(&tables, PendingDdl::default());
         self.shards.pauses.clone_from(&order.pauses);
         self.publish_shards(open)
@@ -93,7 +94,7 @@ impl ApplyState<'_> {
             return Ok(true);
         }
 
-        // The other source may in turn be paused for a statement of this one.
+        // The other source may in turn be paused for a statement of this source, so that statement must finish first.
         self.wait_for_concurrent_ddl().await?;
         self.flush().await?;
 

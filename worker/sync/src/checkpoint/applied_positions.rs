@@ -10,7 +10,7 @@ use dm_worker_db::source::SourceFingerprint;
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
-/// Further transaction ends are merged. This bounds memory, and lets the written position lag slightly.
+/// Beyond this many entries, transaction ends are merged. This bounds memory, and lets the written position lag slightly.
 const MAX_TRACKED_ENDS: usize = 8192;
 /// This and the next two limits are the column sizes of DM's checkpoint table.
 const MAX_SOURCE_ID_BYTES: usize = 32;
@@ -23,7 +23,7 @@ struct TransactionEnd {
     /// `None` if the transaction was already applied when the stream started.
     txn: Option<TxnId>,
     position: BinlogPosition,
-    /// Whether later transactions may overtake this one, so that their being applied says nothing about it.
+    /// Whether later transactions may be applied before this one, as they are during a concurrent DDL statement.
     hole: bool,
     /// Whether this entry also stands for earlier ends that were merged into it.
     merged: bool,
@@ -167,13 +167,13 @@ impl AppliedPositions {
 
         let full = state.ends.len() >= MAX_TRACKED_ENDS;
         match state.ends.back_mut() {
-            // An applied transaction hides no hole, so its end is reached together with the previous entry.
+            // An applied transaction needs no wait, so its end is reached together with the previous entry.
             Some(last) if full && txn.is_none() => {
                 last.position = end.clone();
                 last.merged = true;
             }
-            // Once the later end is before every hole, so is the earlier end, unless that is a hole itself.
-            // Holes are few.
+            // Unless the last entry is a hole, it is applied by the time that the later transaction is, so the later
+            // end can replace it. A hole keeps its entry, which costs little because holes are few.
             Some(last) if full && !last.hole => {
                 *last = TransactionEnd { txn, position: end.clone(), hole: false, merged: true };
             }
@@ -209,7 +209,7 @@ impl AppliedPositions {
         };
         let (exit, exit_gtids) = match &state.until {
             None => (highest.map_or(&state.low, |end| &end.position), dm_gtids(applied)),
-            // The highest applied position is unknown, but this is an upper bound.
+            // The highest applied position is unknown, so DM's safe mode lasts until `until`, which is an upper bound.
             Some(until) => (&until.position, until.gtids.clone()),
         };
 
@@ -244,8 +244,8 @@ impl AppliedPositions {
         let id = text(&state.source);
         let mut statements = Vec::new();
         if state.written.is_empty() {
-            // DM's per-table rows hold outdated definitions. Without them, DM reads the definitions from the
-            // target.
+            // DM's per-table rows hold outdated definitions, so the first write deletes them. Without them, DM reads
+            // the definitions from the target.
             statements
                 .push(format!("DELETE FROM {table} WHERE id = {id} AND (cp_schema <> '' OR cp_table <> '')"));
         }

@@ -25,7 +25,8 @@ pub(crate) struct EchoTracker {
 
 impl EchoTracker {
     pub(crate) fn record_transaction(&mut self, txn: &TxnId, transaction: &Transaction) {
-        // The checkpoint must reach each new file, because the source may purge the previous one.
+        // The checkpoint must reach each new file, because the source may purge the previous one. So the first
+        // transaction of a file never counts as an echo.
         let is_in_new_file = self.file != transaction.end.file;
         if is_in_new_file {
             self.file.clone_from(&transaction.end.file);

@@ -46,7 +46,7 @@ impl FingerprintCandidate {
 struct Slots {
     /// The candidate that becomes the fingerprint when it is applied.
     waiting: Option<FingerprintCandidate>,
-    /// The newest candidate, which waits next.
+    /// The newest candidate, which moves to `waiting` once that candidate is applied.
     newest: Option<FingerprintCandidate>,
     /// The oldest and the newest resume location that are not stored yet.
     locations: Vec<ResumeLocation>,
@@ -97,7 +97,7 @@ impl LatestFingerprint {
         let Some(last) = &mut slots.last else { return };
         let known = last.reached.as_ref().map_or(&last.file, |reached| &reached.file);
 
-        // A resumed stream may read earlier files again.
+        // A resumed stream may read earlier files again, which must not move `reached` back.
         if known != file && !is_later_file(known, file) && created > 0 {
             last.reached = Some(ReachedFile { file: file.to_owned(), created });
             slots.changed = true;
@@ -114,6 +114,7 @@ impl LatestFingerprint {
     /// Adds the stream's current location, which is stored once everything before it is applied.
     pub(crate) fn offer_location(&self, location: ResumeLocation) {
         let mut slots = self.lock();
+        // The oldest location stays, so that one is eventually applied however fast new locations arrive.
         slots.locations.truncate(1);
         slots.locations.push(location);
     }

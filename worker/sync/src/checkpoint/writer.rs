@@ -102,7 +102,7 @@ impl<'a> CheckpointWriter<'a> {
             source_identity: state.identity.clone(),
             source_fingerprint: fingerprint.map(|fingerprint| self.fingerprint_text(fingerprint)),
             tables: state.tables.clone(),
-            // DM's row cannot be ahead either, because the sets only grow.
+            // DM's row is not ahead of the written executed set either, because the sets only grow.
             extra_statements,
             ..CheckpointUpdate::default()
         };

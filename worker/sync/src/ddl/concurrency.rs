@@ -104,7 +104,8 @@ pub(super) fn allows_writes(
     transaction: &Transaction,
 ) -> bool {
     let [step] = plan.steps.as_slice() else { return false };
-    // The rows follow the source's statement, of which a filter, a swap or a merge may have left only this step.
+    // The later rows follow the source's statement, of which a filter, a swap or a merge may have left only this step.
+    // So the source's statement must only add indexes too, and the task must not merge shards.
     let is_ordinary =
         !catalog.merges_shards && transaction.ddl.as_ref().is_some_and(|ddl| only_adds_indexes(&ddl.sql));
     is_ordinary

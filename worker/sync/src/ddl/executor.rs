@@ -47,7 +47,7 @@ pub(crate) struct DdlExecutor<'a> {
     runner: RuleRunner<'a>,
     /// The steps that an earlier attempt executed for transactions that are not in the executed set yet.
     executed_steps: Vec<DdlRecord>,
-    /// A task that does not heal needs the history of its tables only when one is renamed.
+    /// Whether a rename has caused the history of the tables to be read. A task that does not heal needs it only then.
     has_read_provenance: bool,
 }
 
@@ -105,6 +105,7 @@ impl<'a> DdlExecutor<'a> {
         let heals = injected.is_empty() && self.prepare_healing(state.catalog(), statement).await?;
 
         // Only other shards, earlier DDL and the preparation of a swap change the target before the statement runs.
+        // Without them, the rules can reuse the target's definitions instead of reading them again.
         let is_alone = state.catalog().others.is_empty()
             && !state.catalog().merges_shards
             && !state.has_concurrent_ddl();
@@ -143,7 +144,8 @@ impl<'a> DdlExecutor<'a> {
             plan.steps = injected.into_iter().chain(steps).collect();
         } else if gone.is_empty() && after.is_empty() && charsets.is_empty() {
             rows.apply_rows(state, txn, transaction).await?;
-            // An excluded statement has not waited for the concurrent DDL statement, which must keep its turn.
+            // An excluded statement has not waited for the concurrent DDL statement. A report to the masters would end
+            // that statement's turn, so none is sent while it runs.
             return if state.has_concurrent_ddl() { Ok(()) } else { state.publish_shards(None) };
         }
 

@@ -47,12 +47,12 @@ impl DdlOrigins {
         let mut ddl = Vec::new();
 
         // Two tasks can move different tables of one database in opposite directions. Creating or altering that
-        // database twice does no harm.
+        // database twice does no harm, so those statements are not checked for loops.
         let parts = statement.statements.iter().filter(|part| {
             part.kind.is_ddl() && !matches!(part.kind, DdlKind::CreateDatabase | DdlKind::AlterDatabase)
         });
         for source in parts.flat_map(|part| &part.tables) {
-            // The planner reports an ambiguous route, unless a filter skips the statement.
+            // An ambiguous route is ignored here. The planner reports it, unless a filter skips the statement.
             let Ok(Some(target)) = rules.target_of(source) else { continue };
             origins.insert(loops.check(source, &target, &OriginMarker::default())?);
 

@@ -21,7 +21,7 @@ use super::{
 use crate::apply_state::ApplyState;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
-/// A scan reads a whole table, as the ALTER TABLE after it will.
+/// The timeout is long, because a scan reads a whole table, as the ALTER TABLE after it will.
 pub(super) const SCAN_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(6 * 3600));
 
 /// Evaluates DDL rules, and runs the queries that they request.
@@ -93,7 +93,8 @@ impl<'a> RuleRunner<'a> {
             }
             FactRequest::LaterDdl(name) => {
                 let until = servers.source.binlog_end().await?.position;
-                // Earlier statements on excluded tables enter the executed set with a batch.
+                // Earlier statements on excluded tables enter the executed set only with a batch. Without the drain,
+                // the scan would take them for unapplied.
                 state.drain().await?;
                 let executed = state.target().executed();
                 let later = Box::pin(read_later_ddl(self.context, &executed, &until, &name)).await?;

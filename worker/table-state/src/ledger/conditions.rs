@@ -122,14 +122,15 @@ impl Ledger {
         for (table, stored, current) in changed {
             self.edit(&table).rules = Some(current);
 
-            // Under the same rules, a table's hash changes only if the source creates, drops or renames a shard.
+            // A record without stored rules only adopts the present ones. Under the same task rules, a table's hash
+            // changes only if the source creates, drops or renames a shard. Neither case outdates the table.
             let Some(stored) = stored else { continue };
             if stored.task == current.task {
                 continue;
             }
 
             if table == ALL_TABLES {
-                // An unfinished comparison has read some of its rows under the previous rules.
+                // An unfinished comparison has read some of its rows under the previous rules, so it becomes obsolete.
                 self.edit(&table).replaced_serial = self.next_serial();
             } else if stored.table != current.table {
                 self.edit(&table).rules_changed_serial = self.next_serial();
@@ -164,7 +165,8 @@ impl Ledger {
     pub fn record_source_start(&mut self, started_at: u32, is_current_run: bool, previous_end: Shutdown) {
         let stored = self.records.get(&ALL_TABLES).and_then(|all| all.source_started_at);
         let is_earlier_run = !is_current_run && stored.is_some_and(|stored| started_at < stored);
-        // A resumed stream can pass the same start again. A crash can follow a start within the tolerance.
+        // A resumed stream can pass the same start again, which must not add a second risk. A crash can follow a start
+        // within the tolerance, so a crash is recognised by its binlog file instead of by the time.
         let is_recorded = match &previous_end {
             Shutdown::Crash(file) => {
                 self.records.get(&ALL_TABLES).is_some_and(|all| all.crashed_file.as_ref() == Some(file))
@@ -198,7 +200,7 @@ impl Ledger {
 
     fn add_failover_risk(&mut self) {
         self.add_server_risk(FAILOVER_REASON);
-        // The start times are those of other servers.
+        // The stored start times are those of the previous servers, so they are replaced.
         let Conditions { source_started_at, target_started_at, .. } = self.conditions;
         let all = self.edit(&ALL_TABLES);
         all.source_started_at = source_started_at;
@@ -207,7 +209,8 @@ impl Ledger {
     }
 
     fn add_server_risk(&mut self, reason: &str) {
-        // This risk must not hide an earlier risk that keeps the task from healing.
+        // This risk replaces the previous general risk. If that was not a failover, it keeps the task from healing, so
+        // the new risk must not count as a failover either.
         let is_failover = self.general_risk().is_none_or(|risk| risk.is_failover);
         let serial = self.next_serial();
         self.edit(&ALL_TABLES).risk =

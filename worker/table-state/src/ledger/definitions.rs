@@ -15,7 +15,7 @@ impl Ledger {
     }
 
     /// Compares the definition that the target has now with the one that the worker left, and marks any change as
-    /// somebody else's. Returns false if that cannot be decided.
+    /// somebody else's. Returns false, and records nothing, if there is neither a valid record nor `unexplained`.
     ///
     /// Without a valid record, `unexplained` decides if it is given. It describes a difference that the source's
     /// definition does not account for.

@@ -115,7 +115,7 @@ impl Ledger {
         }
     }
 
-    /// Ends a table's suspicion unless an event has followed `serial`, and returns whether it did.
+    /// Ends a table's suspicion unless an event has followed `serial`. Returns whether a suspicion has ended.
     pub fn clear_suspicion(&mut self, table: &TableName, serial: u64) -> bool {
         let is_current = self.suspicion(table).is_some_and(|suspicion| suspicion.serial <= serial);
         if is_current {

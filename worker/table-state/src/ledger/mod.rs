@@ -214,7 +214,8 @@ impl Ledger {
     pub fn restore(&mut self, epoch: u64, serial: Option<u64>, records: BTreeMap<TableName, TableRecord>) {
         let previous = std::mem::replace(&mut self.records, records);
 
-        // A running diff may have a serial that the target has lost, and its results must not clear this risk.
+        // A running diff may have a serial that the target has lost. Its results must not clear an unsaved risk to all
+        // tables, so the serial does not go back while there is such a risk.
         let has_unsaved_general_risk = self.unsaved.contains(&ALL_TABLES)
             && previous.get(&ALL_TABLES).is_some_and(|all| all.open_risk().is_some());
         let lowest_serial = if has_unsaved_general_risk { self.serial } else { 0 };
@@ -223,7 +224,7 @@ impl Ledger {
         self.serial = serial.unwrap_or(0).max(lowest_serial);
 
         if let Some(risk) = self.records.get_mut(&ALL_TABLES).and_then(|all| all.risk.as_mut()) {
-            // Release f0aa9b84 stored only the text.
+            // Release f0aa9b84 did not store `is_failover`, so the flag is derived from the reason.
             risk.is_failover |= risk.reason == FAILOVER_REASON;
         }
 
@@ -244,8 +245,8 @@ impl Ledger {
         !self.unsaved.is_empty()
     }
 
-    /// Returns the records to store, of which `None` is to be deleted. [`ALL_TABLES`] comes first if the serial
-    /// has changed.
+    /// Returns the records to store. `None` means that the table's record must be deleted. [`ALL_TABLES`] comes first
+    /// if the serial has changed.
     pub fn unsaved(&self) -> Vec<(TableName, Option<TableRecord>)> {
         self.unsaved.iter().map(|table| (table.clone(), self.records.get(table).cloned())).collect()
     }
@@ -268,6 +269,7 @@ impl Ledger {
         record
     }
 
+    /// Advances the serial and returns it. Also marks the record of `ALL_TABLES` as unsaved, so that the serial is stored.
     fn next_serial(&mut self) -> u64 {
         self.edit(&ALL_TABLES);
         self.serial += 1;

@@ -17,7 +17,7 @@ pub struct Passes {
     pub ended_at_ms: Option<u64>,
     /// How long the current pass has worked and paused so far. The time in which it gave way does not count.
     pub elapsed_ms: u64,
-    /// The same for the last complete pass.
+    /// The `elapsed_ms` of the last complete pass.
     pub last_duration_ms: u64,
     /// The encoded progress within the table that is being compared.
     pub cursor: Option<String>,

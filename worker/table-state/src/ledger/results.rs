@@ -144,7 +144,8 @@ impl Ledger {
         let record = self.edit(&result.table);
         record.uncompared = (result.outcome == Outcome::NotCompared).then(|| result.reason.clone());
         if is_current && !result.is_background {
-            // A table that no diff can compare would otherwise block the switch for ever.
+            // Even an incomplete diff counts as an attempt. A table that no diff can compare would otherwise block the
+            // switch for ever.
             record.attempted_serial = record.attempted_serial.max(result.serial);
         }
 
@@ -210,7 +211,7 @@ impl Ledger {
 
         record.different = true;
         record.has_equal_rows = result.outcome == Outcome::OnlyDefinitionDiffers && is_current;
-        // Healing reports no details, and an acknowledgement must not cover unknown ones.
+        // Healing reports no details. Such a result is not stored, so that no acknowledgement can cover it.
         record.differing_result = (difference != Difference::default()).then_some(DifferingResult {
             difference,
             serial: result.serial,
@@ -234,7 +235,8 @@ impl Ledger {
             return was_rebuilt;
         };
         if !self.is_healing(table) {
-            // Healing has given the table up, and withholds `synced` until the user decides.
+            // A remaining suspicion is one that healing has given up. It withholds `synced` until the user decides, so
+            // the acknowledgement ends it.
             self.clear_suspicion(table, self.serial);
         }
 
@@ -252,7 +254,8 @@ impl Ledger {
     fn is_obsolete(&self, table: &TableName, serial: u64) -> bool {
         let is_replaced =
             |name: &TableName| self.records.get(name).is_some_and(|record| record.replaced_serial > serial);
-        // A serial from the future belongs to records that were deleted, and would clear risks yet to come.
+        // A serial from the future belongs to records that were deleted. Its result would clear risks yet to come, so
+        // it is obsolete too.
         is_replaced(table) || is_replaced(&ALL_TABLES) || serial > self.serial
     }
 

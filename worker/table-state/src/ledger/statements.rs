@@ -49,7 +49,7 @@ impl Ledger {
         }
         for (table, reason) in &pending.risks {
             self.add_risk(table, reason);
-            // The user has intervened, so the table is theirs to verify.
+            // The user has intervened, so the table is theirs to verify, and its suspicion ends unless it is abandoned.
             self.edit(table).suspicion.take_if(|suspicion| !suspicion.is_abandoned);
         }
         if !self.is_in_use() {

@@ -71,7 +71,7 @@ fn remaining_work(
     pending: &PendingDdl,
 ) -> Result<RemainingDdl, RuleError> {
     let Some(subject) = part.subject().filter(|s| !s.is_schema()) else { return Ok(RemainingDdl::All) };
-    // The shard coordinator has already compared a merged table with the target.
+    // A sequence is not compared, and the shard coordinator has already compared a merged table with the target.
     if part.sequences == SequenceUse::Subject || facts.catalog.is_merged(subject) {
         return Ok(RemainingDdl::All);
     }
@@ -80,6 +80,7 @@ fn remaining_work(
     let existing = existing_table(facts, subject, zone)?;
     let nothing_if = |done: bool| if done { RemainingDdl::Nothing } else { RemainingDdl::All };
 
+    // A plain rename is already applied if the target has the new name and lacks the old one.
     if let Some(new) = &part.new_name {
         if !new.is_only_change || part.if_exists || existing.is_some() {
             return Ok(RemainingDdl::All);
@@ -237,7 +238,7 @@ fn is_already_renamed(
         let reason = "a table with the new name exists and has different columns";
         return Err(definition_conflict(to, reason, &expected.shape(), &existing.create));
     }
-    // No definition is stored. The table's first row will reveal a mismatch.
+    // No definition can be compared, so the rename counts as applied. The table's first row will reveal a mismatch.
     Ok(true)
 }
 

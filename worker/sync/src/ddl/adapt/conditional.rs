@@ -69,7 +69,7 @@ pub(crate) fn resolve_conditional_clauses(facts: &Facts<'_>, plan: &mut Plan) ->
         };
 
         if let Some(table) = &mut table {
-            // The model stays as it is after any other kind of statement.
+            // `apply_alter` fails for any other kind of statement, which leaves the model as it is.
             table.model.apply_alter(&resolved, SqlMode::default()).unwrap_or_default();
         }
         tables.insert(name.clone(), None);
@@ -155,7 +155,7 @@ fn parse_index_statement(sql: &str, table: &TableObjects) -> Option<(String, Opt
 
     let on = tokens.iter().position(|token| token.is_word("ON"))?;
     let columns = tokens.iter().position(|token| token.is_punct('('))?;
-    // ALTER TABLE separates these options by commas; the target chooses its own.
+    // ALTER TABLE would need commas before ALGORITHM and LOCK. They are omitted instead, so the target chooses its own.
     let end = tokens
         .iter()
         .skip(columns)
@@ -170,8 +170,8 @@ fn parse_index_statement(sql: &str, table: &TableObjects) -> Option<(String, Opt
 }
 
 /// Removes MariaDB's locking clauses and IGNORE; the target then rejects the rows that the source has deleted, if any.
-/// Keeps the names of foreign keys: MySQL takes the name in `FOREIGN KEY name`
-/// only for the index, so that a later DROP FOREIGN KEY would not find the key.
+/// Also rewrites `FOREIGN KEY name` as `CONSTRAINT name FOREIGN KEY name`. MySQL would take the name only for the index,
+/// so that a later DROP FOREIGN KEY would not find the key.
 fn to_mysql_syntax(sql: &str) -> String {
     let tokens = tokenize_or_empty(sql, SqlMode::default());
     let header = AlterTable::from_tokens(&tokens).ok().map(|alter| alter.header);

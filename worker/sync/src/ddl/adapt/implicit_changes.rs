@@ -46,7 +46,7 @@ pub(crate) fn add_implicit_changes(
     let Some(before) = facts.target_table(&target_name)? else { return Ok(()) };
     let mut after = before.clone();
     if after.apply_alter(&sql, SqlMode::default()).is_err() {
-        // The target either rejects the statement or already has its result.
+        // The target either rejects the statement or already has its result, so nothing needs to be added.
         return Ok(());
     }
 
@@ -75,7 +75,7 @@ pub(crate) fn add_implicit_changes(
 fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Result<Vec<String>, RuleError> {
     let Alteration { sql, source_name, before, after, .. } = alteration;
     let mut drops = Vec::new();
-    // TiDB rejects a statement that drops the index of a foreign key and adds its replacement.
+    // TiDB rejects a statement that drops the index of a foreign key and adds its replacement, so the index stays there.
     if facts.target_is_tidb() {
         return Ok(drops);
     }
@@ -93,7 +93,8 @@ fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Resu
             continue;
         };
 
-        // If a later statement has dropped the old index instead, dropping it now must not change a generated name.
+        // The source may have lost the old index in a later statement instead. Dropping it here could then change the
+        // generated name of the new index, so it is dropped only if all indexes keep their right names.
         let mut without = TableModel::clone(before);
         without.keys.retain(|key| key != old);
         let has_right_name =

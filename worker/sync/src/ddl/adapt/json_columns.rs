@@ -77,7 +77,8 @@ pub(crate) fn adapt_json_columns(facts: &Facts<'_>, mut step: DdlStep) -> Result
         return Ok(vec![step, second]);
     }
 
-    // The second step has restored the defaults that the columns had before the statement.
+    // The second step restores the defaults that the columns had before the statement, so a third step repeats the
+    // statement's ALTER COLUMN clauses.
     let third = DdlStep {
         ordinal: second.ordinal | DEFAULTS_ORDINAL,
         sql: format!("ALTER TABLE {} {}", new_name.quoted(), new_defaults.join(", ")).into_bytes(),
@@ -94,7 +95,7 @@ fn existing_json_columns<'a>(
 ) -> Result<Vec<(String, &'a str)>, RuleError> {
     let create = match facts.target_create_table(step_table(step).as_ref().unwrap_or(new_name), None)? {
         Some(create) => create,
-        // The worker has restarted between the two steps.
+        // The table already has its new name, because the worker has restarted between the two steps.
         None => facts.target_create_table(new_name, None)?.unwrap_or_default(),
     };
 
@@ -103,6 +104,7 @@ fn existing_json_columns<'a>(
         let definition = create.get(span)?.strip_suffix(&check)?;
         let tokens = tokenize(definition, SqlMode::default()).ok()?;
         let mut c = Cursor::new(&tokens);
+        // Skip the column's name and its type.
         c.seek(2);
         while c.eat_words(&["CHARACTER", "SET"]) || c.eat_word("COLLATE") {
             c.take();

@@ -109,7 +109,7 @@ fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Ve
         step.session.extend(dialect.session_setting().map(str::to_owned));
 
         let Some(table) = step_table(step) else { continue };
-        // The target's definition is out of date after the first statement on a table.
+        // The target's definition is out of date after the first statement on a table, so later steps are not adapted.
         if !altered.insert(table.clone()) || !dialect.depends_on_table(&sql) {
             continue;
         }

@@ -11,11 +11,12 @@ use crate::ddl::{
 
 /// Makes a step that renames an indexed column disable the table's CHECK constraints, and returns the step that
 /// enables them again. Any index counts, because a definition does not show the foreign keys that refer to it.
+/// Returns `None`, and leaves the step unchanged, if no constraint needs to be disabled.
 pub(crate) fn suspend_checks_for_rename(
     facts: &Facts<'_>,
     step: &mut DdlStep,
 ) -> Result<Option<DdlStep>, RuleError> {
-    // Renaming the table would rename its constraints too.
+    // A step with two objects also renames the table. That would rename its constraints too, so the step is left alone.
     if facts.dialect.is_same_family() || !facts.target_is_mysql_8() || step.objects.len() != 1 {
         return Ok(None);
     }
@@ -30,7 +31,7 @@ pub(crate) fn suspend_checks_for_rename(
             table.keys.iter().flat_map(|key| &key.parts).filter_map(|part| part.column.as_deref());
         table.column(name).is_some_and(|column| parts.any(|part| column.is_named(part)))
     };
-    // After a restart, the table may already have the new names.
+    // After a restart, the table may already have the new column names, so both names are checked.
     if !clauses.renamed_columns().any(|(old, new)| is_indexed(old) || is_indexed(new)) {
         return Ok(None);
     }

@@ -39,7 +39,8 @@ pub(crate) struct Cast<'a> {
     pub column: &'a str,
     pub from: &'a ColumnType,
     pub to: &'a ColumnType,
-    /// In strict mode a server rejects most of the values that it would otherwise adjust in its own way.
+    /// Whether the statement ran in strict mode, in which a server rejects most of the values that it would otherwise
+    /// adjust in its own way. Most hazards therefore exist only without strict mode.
     pub strict: bool,
     pub servers: ServerDifferences,
 }
@@ -138,7 +139,7 @@ impl Cast<'_> {
             return Some(ConversionHazard::without_update(format!("{column} > 9.2e18"), OUT_OF_RANGE));
         }
 
-        // A temporal type is parsed from the printed number.
+        // A temporal type is parsed from the printed number, so it depends on the printing as a string type does.
         let is_printed = to.is_text() || to.is_binary() || has_date(to);
         if !is_printed || self.from.decimals.is_some() || !self.servers.one_is_mysql_8 {
             return None;

@@ -112,7 +112,7 @@ fn cast_hazard(
         one_is_mysql_8: facts.source_is_mysql_8() != facts.target_is_mysql_8(),
     };
 
-    // MariaDB shows a JSON column as LONGTEXT.
+    // A MariaDB target shows a JSON column as LONGTEXT, so the type of such a column comes from the source's definition.
     let subject = statement.statements.last().and_then(|part| part.subject());
     let source = subject.map(|table| facts.table_before(table)).transpose()?.flatten();
     let json = source
@@ -146,7 +146,7 @@ fn current_date_hazard(facts: &Facts<'_>, statement: &Statement, old: &Column) -
 /// Returns a hazard for a column that becomes NOT NULL. MySQL replaces NULL with the type's zero value, while
 /// MariaDB uses the column's previous default unless it copies the table.
 fn null_replacement_hazard(facts: &Facts<'_>, old: &Column, new: &Column) -> Option<ConversionHazard> {
-    // No server changes an integer type in place.
+    // No server changes an integer type in place, so such a change copies the table.
     let is_copied =
         old.ty.kind.is_integer() && (old.ty.kind != new.ty.kind || old.ty.unsigned != new.ty.unsigned);
     // A TIMESTAMP column can get the current time instead.
@@ -214,7 +214,7 @@ fn json_number_hazard(facts: &Facts<'_>, old: &Column) -> Option<ConversionHazar
         return None;
     }
 
-    // MySQL 5.7 does not show which of its whole numbers are DOUBLE values.
+    // MySQL 5.7 does not show which of its whole numbers are DOUBLE values, so on such a target any whole number counts.
     let number = if source_is_57 { "[0-9][.]0" } else { r"(^|\\[| )-?[0-9]+" };
     Some(ConversionHazard::new(
         format!("CAST({} AS CHAR) REGEXP '{number}(,|[}}]|\\\\]|$)'", quote_identifier(&old.name)),

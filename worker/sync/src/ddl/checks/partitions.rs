@@ -28,7 +28,7 @@ enum PartitionMethod {
     RangeColumns(Vec<String>),
     Hash,
     LinearHash,
-    /// KEY or LINEAR KEY with these columns; none stands for the primary key.
+    /// KEY or LINEAR KEY with these columns. An empty list stands for the primary key.
     Key(Vec<String>),
 }
 
@@ -201,7 +201,7 @@ pub(crate) fn sorts_alike(
         return Ok(true);
     };
 
-    // Dates and codes sort alike in a collation and its closest substitute.
+    // Dates and codes sort alike in a collation and its closest substitute, so only values with other characters count.
     let letters =
         if [&on_source, &on_target].iter().all(|name| name.ends_with("_ci")) { "A-Za-z" } else { "" };
     let table = target.quoted();

@@ -121,7 +121,8 @@ fn has_same_row_order(
 
     let Some(source) = part.subject() else { return Ok(true) };
 
-    // MySQL 5.7 ignores DESC, and so does a task that reads from it.
+    // A key that descends only on the source reverses the order of the rows. MySQL 5.7 ignores DESC, so a key of such a
+    // source never descends.
     let descends = |key: &Key| key.parts.iter().any(|part| part.descending);
     let on_source = facts.table_before(source)?;
     let source_descends =

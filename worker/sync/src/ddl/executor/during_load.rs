@@ -31,7 +31,7 @@ impl<'a> DdlExecutor<'a> {
     ) -> Result<(), Failure> {
         let DdlEvent { txn, transaction, statement } = event;
         info!(ddl = %abbreviate_sql(&statement.sql), "skipping DDL: the load has already copied its result");
-        // The load has recorded which lookalikes exist after the statement.
+        // The load has recorded which lookalikes exist after the statement, so the rules return to the catalog's list.
         state.catalog().publish_lookalikes();
 
         let pending = end_online_changes(state.catalog(), event);

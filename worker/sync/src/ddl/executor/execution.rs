@@ -41,6 +41,7 @@ impl<'a> DdlExecutor<'a> {
         state.online_log = OnlineLog::default();
         if allows_writes(self.context, state.catalog(), &plan, transaction) {
             state.online_log = OnlineLog::read(self.context).await?;
+            // Without any listed table, no row waits for the statement.
             tables.clear();
         }
 

@@ -52,7 +52,7 @@ impl<'a> DdlExecutor<'a> {
             self.context.status.sync.set_blocking_ddl("");
 
             state.finish_alteration().await?;
-            // The cached foreign keys may be outdated now.
+            // The step may have changed foreign keys, so an empty change discards the cached definitions.
             state.tables_mut().apply_ddl(PendingDdl::default());
         }
 

@@ -54,7 +54,8 @@ pub(crate) fn complete_printed_definition(
 }
 
 /// Adds the source table's current character set to a CREATE TABLE that was logged without one. Returns a
-/// mismatch if it differs from the database's, because a later statement may have converted the table.
+/// mismatch instead if that character set differs from the database's, because a later statement may have converted
+/// the table.
 fn add_table_charset(
     facts: &Facts<'_>,
     part: &mut DdlStatement,

@@ -35,7 +35,8 @@ pub(crate) fn remove_ignored_foreign_keys(
     statement: &mut Statement,
 ) -> Result<(), RuleError> {
     let mode = SqlMode::default();
-    // InnoDB in MySQL 5.7 reads foreign keys from the statement's text, and skips executable comments.
+    // InnoDB in MySQL 5.7 reads foreign keys from the statement's text, and skips executable comments. So it ignores
+    // the keys in such comments, as MyISAM ignores all keys.
     let in_comments = facts.source_is_mysql_57() && has_foreign_keys_only_in_comments(&statement.sql);
     for part in &mut statement.statements {
         let sql = part.canonical().to_owned();
@@ -61,7 +62,8 @@ pub(crate) fn remove_ignored_foreign_keys(
             (before.keys, after)
         };
 
-        // Without foreign key checks, ALTER TABLE can run in place, and then uses the parsed statement.
+        // Without foreign key checks, ALTER TABLE can run in place. It then uses the parsed statement, and so creates
+        // even the keys in comments. The source's current number of foreign keys shows whether that has happened.
         let added_in_place = in_comments
             && part.kind == DdlKind::AlterTable
             && statement.variables.foreign_key_checks_off

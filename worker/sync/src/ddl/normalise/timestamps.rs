@@ -46,7 +46,7 @@ fn attributes_for_alter(
         return Ok(Some(insertions));
     }
 
-    // The stored definition is missing or newer than the statement.
+    // The stored definition is missing or newer than the statement, so the target's definition is used instead.
     let Some(target) = facts.catalog.rules.target_of(table)? else { return Ok(None) };
     let Some(on_target) = facts.target_table(&target)? else { return Ok(None) };
     Ok(implicit_timestamp_attributes(text, Some(on_target), explicit))

@@ -43,7 +43,8 @@ fn source_used_utf8mb4(facts: &Facts<'_>, part: &DdlStatement, by_default: bool)
         return Ok(by_default);
     }
 
-    // Either the session had its own `old_mode`, or a later statement has changed the character set.
+    // The current table contradicts the global `old_mode`. Either the session had its own `old_mode`, or a later
+    // statement has changed the character set, so the check is repeated without what later statements redefine.
     let Some(later) = facts.later_ddl(name)? else { return Ok(by_default) };
     Ok(is_utf8mb4_now(facts, part, name, later)?.unwrap_or(by_default))
 }

@@ -43,7 +43,7 @@ fn is_view(facts: &Facts<'_>, old: &TableName, new: &TableName) -> Result<bool, 
     };
     let is_table = match rules.target_of(old)? {
         Some(target) => has_table(&target)?,
-        // The task ignores a rename between two excluded names, whatever the object is.
+        // The task ignores a rename between two excluded names, whatever the object is, so it counts as a table.
         None => rules.target_of(new)?.is_none(),
     };
     Ok(!is_table && !facts.source_table_names()?.contains(new))

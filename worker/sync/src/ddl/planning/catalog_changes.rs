@@ -31,7 +31,8 @@ fn remove_foreign_keys(table: &mut StoredTable) -> Result<(), Failure> {
         names.map(|name| format!("DROP FOREIGN KEY {}", quote_identifier(name))).collect();
     if !drops.is_empty() {
         let name = table.name().quoted();
-        // The stored statements name the template, and generated names follow the table's name.
+        // The stored statements name the template, and generated key names follow the table's name. So the copy is
+        // renamed before its keys are dropped.
         for clauses in [format!("RENAME TO {name}"), drops.join(", ")] {
             table.altered.push(StoredDdl { sql: format!("ALTER TABLE {name} {clauses}"), mode: 0 });
         }
@@ -153,8 +154,8 @@ impl<'a> CatalogChanges<'a> {
                     self.online = Some(online);
                 }
 
-                // The statement may not fit: the shadow's template can be a definition that the load has
-                // copied after the cutover.
+                // The statement may not fit, because the shadow's template can be a definition that the load has
+                // copied after the cutover. The shadow's definition is then removed, and the task continues.
                 self.apply_or_invalidate(part, mode, included);
                 Ok(())
             }
@@ -275,7 +276,7 @@ impl<'a> CatalogChanges<'a> {
             return Ok(());
         }
 
-        // The canonical text does not depend on the quoting modes, but it still depends on REAL_AS_FLOAT.
+        // The canonical text does not depend on the quoting modes, so they are not stored. REAL_AS_FLOAT still matters.
         let mode = mode.for_canonical_sql().bits();
         match part.kind {
             DdlKind::CreateTable | DdlKind::CreateTableLike

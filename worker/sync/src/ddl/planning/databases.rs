@@ -44,7 +44,7 @@ pub(crate) fn route_database_ddl(
 }
 
 /// Removes the `READ ONLY` option from an ALTER DATABASE, and skips the statement if it has no other option.
-/// Returns a warning if the option was present. It controls access to one server, as a grant does, and would
+/// Returns a warning if the option was present. The option controls access to one server, as a grant does, and would
 /// block every write to that database of the target.
 pub(crate) fn remove_read_only(statement: &mut Statement) -> Option<PlanNote> {
     let part = statement.statements.iter_mut().find(|part| part.kind == DdlKind::AlterDatabase)?;
@@ -69,7 +69,7 @@ pub(crate) fn remove_read_only(statement: &mut Statement) -> Option<PlanNote> {
     if options.is_empty() {
         return None;
     }
-    // ALTER, DATABASE and the name.
+    // If only ALTER, DATABASE and the name remain, the statement has no other option.
     if other_tokens == 3 {
         part.skip(SkipReason::Other("READ ONLY option"));
     } else {
@@ -106,7 +106,7 @@ pub(crate) fn restrict_database_steps(
         let ddl = DatabaseDdl { part, source, target, statement };
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
 
-        // TiDB has no routines and events.
+        // The account may be unable to see a database's routines and events. TiDB has neither, so it hides nothing.
         let with_hidden_objects = facts
             .target_database(&ddl.target.schema)?
             .filter(|db| db.hides_objects && !facts.target_is_tidb());
@@ -118,7 +118,7 @@ pub(crate) fn restrict_database_steps(
             && !is_shared_database(facts.catalog, source, &ddl.target)?
         {
             // An earlier DROP DATABASE has dropped only the tables, so the database still has its old
-            // options.
+            // options. ALTER DATABASE gives it the new options instead.
             plan.steps.extend(alter_database_step(&step, &sql));
             continue;
         }
@@ -130,7 +130,7 @@ pub(crate) fn restrict_database_steps(
         }
 
         if is_shared_database(facts.catalog, source, &ddl.target)? {
-            // Another source may be creating the database concurrently.
+            // Another source may be creating the database concurrently, so the step must tolerate an existing one.
             step.sql = create_database_if_not_exists(&step.sql);
         }
         if part.kind == DdlKind::DropDatabase && facts.catalog.others_write_to(&ddl.target) {
@@ -163,7 +163,8 @@ fn drop_tables_only(plan: &mut Plan, step: DdlStep, sql: &str, existing: &Databa
     plan.steps.extend(alter);
 }
 
-/// Returns the step that gives an existing database the options of a CREATE DATABASE; `None` for other statements.
+/// Returns the step that gives an existing database the options of a CREATE DATABASE. Returns `None` for other
+/// statements, and for a CREATE DATABASE without options.
 fn alter_database_step(step: &DdlStep, sql: &str) -> Option<DdlStep> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
@@ -216,7 +217,7 @@ fn create_skip_reason(
     let target = &ddl.target;
     // MySQL and MariaDB have different defaults, so between them only the explicit options are compared.
     let text = if facts.dialect.is_same_family() { sql } else { ddl.statement.sql.as_str() };
-    // If several databases are merged, the first of them has determined the options.
+    // If several databases are merged, the first of them has determined the options, so they are not compared.
     let shared = is_shared_database(facts.catalog, ddl.source, target)?;
     if ddl.part.if_not_exists || shared || database_options_match(text, existing) {
         return Ok(Some("the database already exists on the target".to_owned()));
@@ -378,7 +379,7 @@ fn database_options_match(sql: &str, existing: &DatabaseContents) -> bool {
         same &= if collation {
             let name = charset::normalise_collation(&name);
             let existing = charset::normalise_collation(&existing.collation);
-            // MariaDB's short collation names apply to any character set.
+            // MariaDB's short collation names apply to any character set, so only the end of the name must match.
             existing == name || (name.starts_with("uca") && existing.ends_with(&name))
         } else {
             charset::normalise_charset(&name) == charset::normalise_charset(&existing.charset)

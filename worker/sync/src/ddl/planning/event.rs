@@ -84,7 +84,8 @@ pub(crate) fn plan_event(
         row_order::check_row_order(facts, &plan.steps, &statement)?;
         conversions::check_type_conversions(facts, &plan.steps, &statement)?;
     }
-    // Many applications drop a partition every day, which must not cause a comparison of the whole table.
+    // Many applications drop a partition every day, which must not cause a comparison of the whole table. So this check
+    // runs even if the task heals, and only its rejection makes the table doubtful.
     match partitions::check_partition_rows(facts, &plan.steps, &statement) {
         Err(RuleError::Rejected(failure)) if heals => plan.doubt = Some(failure.error.message.clone()),
         checked => checked?,
@@ -196,7 +197,7 @@ pub(crate) fn normalise_statement(facts: &Facts<'_>, statement: &Statement) -> R
 /// tables of a DROP TABLE, including one that a foreign key has kept. The event does not record which part
 /// took effect.
 fn reject_if_failed_on_source(statement: &Statement) -> Result<(), RuleError> {
-    // A DROP TABLE that failed on an unknown table has dropped all of its tables that existed.
+    // A DROP TABLE that failed on an unknown table has dropped all of its tables that existed, so it can be replicated.
     if matches!(statement.error_code, 0 | ER_BAD_TABLE_ERROR) {
         return Ok(());
     }

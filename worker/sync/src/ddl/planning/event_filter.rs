@@ -15,8 +15,9 @@ use dm_worker_db::failure::Failure;
 
 use crate::ddl::facts::{Facts, RuleError};
 
-/// Returns the target's definition of the table that a filtered statement alters, unless the task tracks a definition
-/// from before the statement. One that has `included` the statement would show no change.
+/// Returns the target's definition of the table that a statement alters, for the event filters to use as the definition
+/// before the statement. Returns `None` if no filter applies to the table, or if the task tracks such a definition. A
+/// tracked definition that has already `included` the statement does not count, because it would show no change.
 pub(crate) fn substitute_definition(
     facts: &Facts<'_>,
     parts: &[DdlStatement],

@@ -41,7 +41,7 @@ pub(super) fn check_partition_move(part: &DdlStatement, rules: &Rules) -> Result
         )
     } else if operation == Some(PartitionOperation::ConvertToTable) {
         if migrates_partitioned {
-            // The partition's rows only leave the task, and the target has them.
+            // The partition's rows only leave the task, and the target has them, so it can execute the statement.
             return Ok(());
         }
         format!("The target lacks {migrated}: run {}, then `binlog skip`.", reload_command(migrated))

@@ -20,8 +20,8 @@ use crate::ddl::{
     table_events::has_words,
 };
 
-/// Replaces the step of such a statement with the CREATE TABLE that a load would execute. Fails if the definition is
-/// unknown and the target has no table with the template's name.
+/// Replaces the step of a `CREATE TABLE ... LIKE` an excluded table with the CREATE TABLE that a load would execute.
+/// Fails if the definition is unknown and the target has no table with the template's name.
 pub(super) fn expand_excluded_template(
     facts: &Facts<'_>,
     plan: &mut Plan,
@@ -43,7 +43,7 @@ pub(super) fn expand_excluded_template(
             return Ok(());
         }
         if part.if_not_exists {
-            // The target would fail for the missing template, although it has nothing to create.
+            // The target has nothing to create, but would fail for the missing template, so the step is removed.
             plan.steps.clear();
             return Ok(());
         }
@@ -88,12 +88,13 @@ fn definition_at_creation(
         return Ok(Some(strip_auto_increment(create)));
     }
 
-    // The account may have no privilege on an excluded table.
+    // The account may have no privilege on an excluded table, so the template is read only if the source lists it.
     if !facts.source_table_names()?.contains(template) {
         return Ok(None);
     }
     let Some(create) = facts.source_create_table(template)? else { return Ok(None) };
-    // LIKE omits foreign keys and directories, and MySQL gives CHECK constraints new names.
+    // LIKE omits foreign keys and directories, and MySQL gives CHECK constraints new names. A template with any of
+    // these therefore does not show the new table's definition.
     let is_copied_exactly = !has_words(create, &["CONSTRAINT"]) && !has_words(create, &["DIRECTORY"]);
     if !is_copied_exactly || !facts.unapplied_ddl(template)?.is_some_and(keeps_definition) {
         return Ok(None);

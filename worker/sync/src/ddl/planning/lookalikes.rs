@@ -24,7 +24,8 @@ pub(crate) fn new_lookalikes(facts: &Facts<'_>, parts: &[DdlStatement]) -> Resul
         return Ok(Vec::new());
     }
 
-    // A swap with a lookalike runs on the target as it is written, so the target needs all of its tables.
+    // A swap with a lookalike runs on the target as it is written, so the target needs all of its tables. The names
+    // that such an event introduces are therefore lookalikes even if their original table exists.
     let moves_lookalike =
         parts.iter().filter_map(DdlStatement::subject).any(|name| rules.lookalikes.contains(name));
 

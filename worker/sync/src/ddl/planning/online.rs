@@ -78,7 +78,7 @@ pub(crate) fn two_step_action(
     let old = part.subject()?;
     let new = &part.new_name.as_ref().filter(|new| new.is_only_change)?.name;
 
-    // gh-ost renames with ALTER TABLE.
+    // gh-ost renames with ALTER TABLE, so only that statement counts as the first half of its cutover.
     let retires = part.kind == DdlKind::AlterTable && rules.online_ddl_role(new) == OnlineDdlRole::Trash;
     for change in in_progress.iter().filter(|change| !change.statements.is_empty()) {
         if retires && change.real_table() == *old {

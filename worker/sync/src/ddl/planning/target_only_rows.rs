@@ -36,7 +36,7 @@ pub(crate) fn protect_target_only_rows(
     parts: &[DdlStatement],
 ) -> Result<(), RuleError> {
     if let Some(AlteredShard { target, .. }) = altered_shard(facts.catalog, &plan.steps, parts)? {
-        // The coordinator keeps the wider column and the partitions instead.
+        // For a shard, the coordinator keeps the wider column and the partitions, so only ALTER IGNORE needs a permit.
         if plan.steps.iter().any(|step| ignores_duplicates(&String::from_utf8_lossy(&step.sql)))
             && let Some(refusal) = check_permit::<action::Empty>(facts, &[target], "remove rows from")?
         {
@@ -66,7 +66,8 @@ fn is_skipped_for_shards(kind: DdlKind) -> bool {
 }
 
 fn find_refusal(facts: &Facts<'_>, step: &DdlStep) -> Result<Option<(DdlKind, Refusal)>, RuleError> {
-    // A step of an unknown kind passes through only if it has no route and no filter.
+    // A step that cannot be parsed needs no permit: a statement of an unknown kind passes through only if it has no
+    // route and no filter.
     let parts = parse(&String::from_utf8_lossy(&step.sql), SqlMode::default(), "").unwrap_or_default();
     for part in &parts {
         if let Some(refusal) = check_statement(facts, part)? {
@@ -118,7 +119,7 @@ fn ignores_duplicates(sql: &str) -> bool {
 
 /// Returns false for an ALTER TABLE that certainly keeps all values, so that most statements need no query.
 pub(crate) fn may_lose_values(sql: &str) -> bool {
-    // The keyword also counts in an unknown clause.
+    // The word DROP is searched in the text, so that it also counts in a clause that the parser does not know.
     redefines_columns(sql) || has_words(sql, &["DROP"])
 }
 

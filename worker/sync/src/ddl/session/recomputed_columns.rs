@@ -36,11 +36,12 @@ pub(crate) fn adapt_column_recomputation(
     let columns: Vec<&Column> = table.columns.iter().filter(is_affected).collect();
     let Some(first) = columns.first() else { return Ok(None) };
 
-    // A statement that computes such a column logs its time zone.
+    // A statement that computes a zone-dependent column logs its time zone. Without a logged zone, the source has
+    // therefore not copied the table.
     let may_have_copied = statement.time_zone.is_some();
 
     if facts.target_is_tidb() {
-        // TiDB never computes the columns again.
+        // TiDB never computes the columns again, so it agrees with a source that has not copied the table.
         if !may_have_copied {
             return Ok(None);
         }
@@ -48,12 +49,14 @@ pub(crate) fn adapt_column_recomputation(
         let always_copies = may_have_copied && facts.source_has_old_alter_table()?;
         step.session.push(format!("SET old_alter_table = {}", u8::from(always_copies)));
         if always_copies || (may_have_copied && requires_copy(&sql, table)) {
+            // Both servers copy the table, so both compute the columns again.
             return Ok(None);
         }
     }
 
     if SessionVariable::TimeZone.find_statement(&step.session).is_none() {
-        // Most rows were probably written in this zone, so that a copy changes nothing.
+        // Most rows were probably written in the source's default zone. The step runs in that zone, so that a copy of
+        // the table leaves their values unchanged.
         if let Some(zone) = time_zone::target_zone_for_source_default(facts)? {
             step.session.push(SessionVariable::TimeZone.set_string(&zone));
         }
@@ -64,12 +67,14 @@ pub(crate) fn adapt_column_recomputation(
         setup: SessionVariable::TimeZone.find_statement(&step.session).map(str::to_owned),
     };
     let servers = &facts.dialect.servers;
+    // Equal servers choose the same algorithm. On other servers, the algorithm matters only if a copy would change a row.
     if servers.source == servers.target || facts.target_scan_with_setup(scan)?.is_empty() {
         return Ok(None);
     }
 
     if !may_have_copied {
-        // A target that would have to copy the table rejects the statement.
+        // The source has kept the values, so the target must keep them too. With ALGORITHM=INPLACE, a target that
+        // would have to copy the table rejects the statement instead.
         clauses.set_algorithm("INPLACE");
         step.sql = clauses.to_string().into_bytes();
         return Ok(None);

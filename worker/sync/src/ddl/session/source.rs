@@ -137,7 +137,8 @@ pub(crate) fn source_session(statement: &Statement) -> Vec<String> {
     ];
     session.extend(statement.time_zone.as_deref().map(|zone| SessionVariable::TimeZone.set_string(zone)));
 
-    // An event omits the default values, and the target's global values can be others.
+    // An event omits these variables if they have their defaults, but the target's global values can differ. So a
+    // statement that numbers rows sets the defaults explicitly.
     let numbers_rows = alters && tokens.iter().any(|t| is_any_keyword(t, &["AUTO_INCREMENT", "SERIAL"]));
     let default_numbering = if numbers_rows { Some((1, 1)) } else { None };
     if let Some((increment, offset)) = variables.auto_increment.or(default_numbering) {
@@ -160,7 +161,8 @@ pub(crate) fn source_session(statement: &Statement) -> Vec<String> {
     if variables.foreign_key_checks_off {
         session.push("SET foreign_key_checks = 0".to_owned());
     }
-    // ALTER IGNORE deletes the rows that violate a CHECK constraint, and the target's sessions do not evaluate those.
+    // ALTER IGNORE deletes the rows that violate a CHECK constraint. The target's sessions normally do not evaluate
+    // those constraints, so they are enabled for this statement.
     if ignores && mode.is_mariadb() && !variables.check_constraint_checks_off {
         session.push("SET autocommit = 1 /*M!100201 , check_constraint_checks = 1 */".to_owned());
     }
@@ -172,7 +174,7 @@ fn set_sql_mode(mode: SqlMode) -> String {
     let names = REPLAYED_MODES.iter().filter(|(bit, _)| mode.bits() & bit != 0).map(|(_, name)| *name);
     let names = names.collect::<Vec<_>>().join(",");
 
-    // In ORACLE mode, `||` takes NULL for an empty string.
+    // Only MariaDB has these flags. ORACLE affects values, because `||` takes NULL for an empty string in that mode.
     let own = [(SqlMode::ORACLE, ",ORACLE"), (IGNORE_BAD_TABLE_OPTIONS, ",IGNORE_BAD_TABLE_OPTIONS")];
     let own = own.iter().filter(|(bit, _)| mode.is_mariadb() && mode.bits() & bit != 0);
     match own.map(|(_, name)| *name).collect::<String>().as_str() {

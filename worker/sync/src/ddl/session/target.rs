@@ -82,7 +82,8 @@ fn set_unlogged_variables(
         set_to_source_global(facts, step, "default_week_format", 0)?;
     }
 
-    // With an increment of 3, the COPY algorithm numbers existing rows from 1, and INPLACE from 4.
+    // With an increment of 3, the COPY algorithm numbers existing rows from 1, and INPLACE from 4. So the target gets
+    // the source's `old_alter_table`, which selects COPY.
     if alter.is_some()
         && tokens.iter().any(|token| is_any_keyword(token, &["AUTO_INCREMENT", "SERIAL"]))
         && !facts.target_is_tidb()
@@ -90,7 +91,7 @@ fn set_unlogged_variables(
         step.session.push(format!("SET old_alter_table = {}", u8::from(facts.source_has_old_alter_table()?)));
     }
 
-    // An event omits the locale if it is en_US.
+    // An event omits the locale if it is en_US, so that locale, number 0, is set explicitly.
     if calls_any_function(tokens, LOCALE_FUNCTIONS)
         && SessionVariable::LcTimeNames.find_statement(&step.session).is_none()
     {
@@ -116,7 +117,7 @@ fn set_to_source_global(
     let Some(value) = facts.source_global(variable)?.and_then(|value| value.parse::<u32>().ok()) else {
         return Ok(());
     };
-    // Earlier versions of TiDB reject the variables.
+    // Earlier versions of TiDB reject the variables, so TiDB gets only a value that differs from the default.
     if value != default || !facts.target_is_tidb() {
         step.session.push(format!("SET {variable} = {value}"));
     }

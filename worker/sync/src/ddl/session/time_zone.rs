@@ -41,7 +41,8 @@ pub(crate) fn adapt_time_zone(
     let logged = SessionVariable::TimeZone.take_value(&mut step.session);
     let name = match &logged {
         Some(name) => name.as_str(),
-        // The source logs the zone only if the statement has used it, and the shadow table of a tool is empty.
+        // The source logs the zone only if the statement has used it. The statement may still depend on the zone, for
+        // example if it ran on a tool's empty shadow table. The source's global zone is used then.
         None if zone_dependences(facts, step, is_online)?.is_empty() => return Ok(None),
         None => facts.source_global(SessionVariable::TimeZone.name())?.unwrap_or("SYSTEM"),
     };
@@ -169,7 +170,8 @@ fn zone_dependences(
 ) -> Result<Vec<ZoneDependence>, RuleError> {
     let sql = String::from_utf8_lossy(&step.sql);
     let alters = sql.get(..5).is_some_and(|verb| verb.eq_ignore_ascii_case("ALTER"));
-    // MySQL 5.7 does not log the zone in which it gave TIME values the current date.
+    // MySQL 5.7 does not log the zone in which it gave TIME values the current date, so such columns count even without
+    // `with_rows`.
     let to_dates = if alters { columns_changed_to_dates(&sql) } else { Vec::new() };
     let before = match step_table(step) {
         Some(table) if alters && (with_rows || !to_dates.is_empty()) => facts.target_table(&table)?,

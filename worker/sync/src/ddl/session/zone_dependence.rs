@@ -85,7 +85,7 @@ fn parse_time_constant(c: &mut Cursor<'_, '_>) -> Option<ZoneDependence> {
     let text = token.text.trim_matches(['\'', '"']);
     let (seconds, rest) = text.split_at_checked(text.len().min(19)).unwrap_or((text, ""));
     if rest.contains(['+', '-']) {
-        // The literal has its own offset.
+        // The literal has its own offset, so it does not depend on the session's zone.
         return None;
     }
 
@@ -151,7 +151,7 @@ pub(crate) fn row_dependences(sql: &str, before: &TableModel) -> Vec<ZoneDepende
         }
     }
 
-    // A rebuild computes stored columns again.
+    // A rebuild computes the existing stored columns again, so their expressions count too.
     for column in before.columns.iter().filter(|column| column.generated == Generated::Stored) {
         add_expression_dependences(&column.expression.0, column, before, &defined, &mut found);
     }
@@ -190,7 +190,7 @@ fn add_expression_dependences(
     if has(&["FROM_UNIXTIME", "CONVERT_TZ"]) || names.iter().any(|name| is_new_timestamp(name)) {
         found.push(ZoneDependence::Rows);
     } else if is_timestamp(result) && has(&["INTERVAL"]) {
-        // The result may lie beyond a transition that no input reaches.
+        // The result may lie beyond a transition that no input reaches, so the inputs do not show which times matter.
         found.push(ZoneDependence::Rows);
     } else {
         let converts_local = is_timestamp(result) || has(&["UNIX_TIMESTAMP"]);

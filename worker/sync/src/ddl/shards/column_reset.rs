@@ -136,7 +136,7 @@ impl<'a> OwnKeys<'a> {
         Ok(found.is_some())
     }
 
-    /// Returns the keys for one UPDATE, which are none at the end. Returns `None` if the source cannot look keys up.
+    /// Returns the keys for one UPDATE, or an empty list at the end. Returns `None` if the source cannot look keys up.
     async fn next_batch(&mut self) -> Result<Option<Vec<String>>, Failure> {
         let mut keys: Vec<String> = Vec::new();
         let mut bytes = 0;

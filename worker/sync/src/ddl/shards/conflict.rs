@@ -83,7 +83,7 @@ pub(super) struct WaitReport<'a> {
 }
 
 impl<'a> WaitReport<'a> {
-    /// `definitions` are those before the statement, which `binlog-schema list` shows meanwhile.
+    /// Starts the report. `definitions` are those before the statement, which `binlog-schema list` shows meanwhile.
     pub(super) fn new(
         context: &'a SubtaskContext,
         transaction: &'a Transaction,

@@ -43,7 +43,7 @@ struct Blocked {
     target_definition: Option<String>,
     /// Whether the decision has found that waiting cannot help.
     is_conflict: bool,
-    /// There is none while the statement only waits for other sources to suspend their writes.
+    /// The commands that end the wait, or `None` while the statement only waits for other sources to suspend their writes.
     advice: Option<WaitAdvice>,
 }
 
@@ -110,8 +110,9 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         self.coordinate(request, plan, txn, transaction).await
     }
 
-    /// Works like [`Self::coordinate_shard_ddl`] for the plan of a binlog operator with the statements `parts`. A plan
-    /// without steps skips the event, which concerns the other shards only if the event has requested a turn before.
+    /// Waits for the shard's turn, as [`Self::coordinate_shard_ddl`] does, for the plan of a binlog operator with the
+    /// statements `parts`. A plan without steps skips the event, which concerns the other shards only if the event has
+    /// requested a turn before.
     pub(crate) async fn coordinate_operator(
         &mut self,
         plan: &mut Plan,
@@ -121,7 +122,8 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
     ) -> Result<Coordination, Failure> {
         let open = self.context.status.shard_ddl().filter(|ddl| ddl.transaction == txn.to_string());
 
-        // One command gives all sources the same statements, which may therefore name another source's shard.
+        // One command gives all sources the same statements, which may therefore name another source's shard. So the
+        // shard of the event itself is preferred to the one that the statements name.
         let own = transaction.ddl.as_ref().map_or(&[][..], |ddl| &ddl.statements);
         let altered = |parts| altered_shard(self.state.catalog(), &plan.steps, parts);
         let tables = match altered(parts)? {

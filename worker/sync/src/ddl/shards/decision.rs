@@ -75,7 +75,8 @@ pub(super) fn decide_shard_ddl(
         })));
     };
 
-    // An ADD COLUMN replaces a column that the shard has dropped, if the target has kept that column.
+    // An ADD COLUMN replaces a column that the shard has dropped, if the target has kept that column. So any statement
+    // of a shard with dropped columns may destroy values.
     let has_dropped_columns = !stored_merge_state(facts.catalog.get(&request.shard)).drop_counts.is_empty();
     let may_destroy =
         has_dropped_columns || steps.iter().any(|step| may_lose_values(&String::from_utf8_lossy(&step.sql)));
@@ -367,7 +368,8 @@ fn shards_with_old_column_names(
     renames: &[(String, String)],
 ) -> Result<Vec<StoredTable>, Failure> {
     let after = request.after.as_ref().map(StoredTable::model).transpose()?;
-    // A binlog operator may rename a column only on the target, to free its name.
+    // A binlog operator may rename a column only on the target, to free its name. The shard then lacks the new name, and
+    // the other shards must not follow that rename.
     let is_own =
         |to: &str| !request.has_user_steps || after.as_ref().is_none_or(|after| after.column(to).is_some());
 

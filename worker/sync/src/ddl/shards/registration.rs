@@ -33,7 +33,8 @@ pub(crate) async fn register_shards(
     let executed = state.target().executed();
     let previous_ddl =
         context.desired.borrow().as_ref().and_then(|d| d.shards.as_ref()?.turn.as_ref()?.ddl.clone());
-    // A transaction with another kind of id was applied before the task switched from GTIDs to positions.
+    // A transaction with another kind of id was applied before the task switched from GTIDs to positions, so it does
+    // not wait either.
     let open = previous_ddl.filter(|ddl| {
         TxnId::parse(executed.mode(), &ddl.transaction).is_some() && !executed.contains_text(&ddl.transaction)
     });

@@ -68,7 +68,8 @@ pub(super) fn replace_checks(
 
     let Some(create) = facts.target_create_table(&swap.target, None)? else { return Ok(None) };
     let mut existing = find_checks(create);
-    // The constraints of MariaDB's columns have no name there, and are named after their columns on MySQL.
+    // The constraints of MariaDB's columns have no name there, and are named after their columns on MySQL. They belong
+    // to the columns, so they are left alone.
     existing.retain(|check| {
         check
             .short_name()

@@ -38,7 +38,7 @@ pub(super) fn allow_null_replacement(
 
     // With foreign key checks, a server refuses to change the values of a foreign key's column.
     step.session.extend([DISABLE_STRICT_MODE, DISABLE_FOREIGN_KEY_CHECKS].map(str::to_owned));
-    // In place, MariaDB would store the column's previous default.
+    // In place, MariaDB would replace NULL with the column's previous default, so the step must copy the table.
     if let Some(mut clauses) = AlterClauses::parse(&sql) {
         clauses.set_algorithm("COPY");
         step.sql = clauses.to_string().into_bytes();
@@ -58,7 +58,7 @@ pub(super) fn delete_duplicates(
     for step in &swap.replay {
         let sql = String::from_utf8_lossy(&step.sql);
         if after.apply_alter(&sql, SqlMode::default()).is_err() {
-            // The target already has a part of the result, or will reject the statement.
+            // The target already has a part of the result, or will reject the statement, so no row is deleted.
             return Ok(None);
         }
         if let Some(clauses) = AlterClauses::parse(&sql) {
@@ -123,7 +123,7 @@ fn key_values(key: &Key, columns: &[&Column]) -> Option<Vec<String>> {
     Some(values)
 }
 
-/// Returns why the task cannot delete the duplicates of `key` itself.
+/// Returns why the task cannot delete the duplicates of `key` itself, or `None` if it can.
 fn deletion_obstacle(
     facts: &Facts<'_>,
     swap: &Swap,

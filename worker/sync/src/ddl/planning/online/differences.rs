@@ -23,7 +23,7 @@ const COLUMN_ATTRIBUTES: [Attribute; 8] = [
 ];
 
 /// Rejects the swap if the shadow table was created with a difference from both the original table and the `target`
-/// table. What was changed only on the target is no such difference, and neither is a server's spelling.
+/// table. A change that was made only on the target, or a server's own spelling, therefore does not reject the swap.
 pub(super) fn check_initial_definition(swap: &Swap, target: &TableModel) -> Result<(), Failure> {
     let (Some(original), Some(shadow)) = (swap.original_model()?, swap.initial_model()?) else {
         return Ok(());
@@ -64,7 +64,8 @@ fn find_differences(shadow: &TableModel, others: [&TableModel; 2]) -> Vec<String
         }
     }
 
-    // Each server names the implicit index of a foreign key in its own way.
+    // Each server names the implicit index of a foreign key in its own way, so index names are compared only in tables
+    // without foreign keys.
     let with_names = others.iter().all(|table| table.foreign_keys.is_empty());
     let indexes = describe_indexes(shadow, with_names);
     let [original, target] = others.map(|table| describe_indexes(table, with_names));
@@ -79,7 +80,8 @@ fn flag(is_set: bool, name: &str) -> String {
     if is_set { name.to_owned() } else { format!("no {name}") }
 }
 
-/// Compares collations coarsely, because a definition need not name them. MariaDB prints JSON as binary LONGTEXT.
+/// Describes only whether the collation is binary, because a definition need not name its collations. Returns `None` for
+/// JSON and LONGTEXT, because MariaDB prints JSON as binary LONGTEXT.
 fn describe_binary_collation(column: &Column) -> Option<String> {
     let is_binary = column.collation.as_ref().is_some_and(|name| name.ends_with("_bin"));
     let is_known = column.charset.is_some() && !matches!(column.ty.kind, TypeKind::Json | TypeKind::LongText);
@@ -109,7 +111,7 @@ fn describe_default(column: &Column) -> Option<String> {
 fn describe_indexes(table: &TableModel, with_names: bool) -> BTreeSet<String> {
     let mut indexes = BTreeSet::new();
     for key in &table.keys {
-        // For `SERIAL PRIMARY KEY`, only MySQL creates a second index.
+        // For `SERIAL PRIMARY KEY`, only MySQL creates a second index, so a duplicate of the primary key is ignored.
         if key.unique && !key.primary && table.primary_key().is_some_and(|primary| primary.parts == key.parts)
         {
             continue;

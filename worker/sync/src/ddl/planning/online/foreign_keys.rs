@@ -45,7 +45,8 @@ pub(super) fn replace_foreign_keys(
 
     if swap.original.is_none() {
         for key in only_on_target {
-            // A cascade that only the target keeps would delete rows that the source has.
+            // A shadow table that was created with LIKE has no foreign keys. A cascade that only the target keeps would
+            // delete rows that the source has, so the key is dropped in that case.
             let verb = if swap.shadow.is_created_like {
                 clauses.push(drop_clause(key));
                 "dropping"
@@ -83,7 +84,7 @@ pub(super) fn restore_index_names(swap: &Swap, table: &TableModel) -> Result<Opt
 }
 
 /// Removes the foreign key that has the columns of `key` and refers to `parent` from the `keys` of table `child`, and
-/// returns it. Among several, the name decides.
+/// returns it. If several keys match, the one with the same name is preferred.
 fn take_counterpart<'k>(
     keys: &mut Vec<&'k ForeignKey>,
     child: &TableName,

@@ -84,7 +84,7 @@ impl Swap {
 
         let mut step =
             DdlStep { ordinal: preparation.ordinal(), sql: sql.into_bytes(), class, ..first.clone() };
-        // Otherwise a DELETE would cascade, and a new foreign key would copy the table.
+        // With foreign key checks, a DELETE would cascade, and a new foreign key would copy the table.
         step.session.push(DISABLE_FOREIGN_KEY_CHECKS.to_owned());
         step.session.extend(facts.dialect.session_setting().map(str::to_owned));
         plan.steps.push(step);

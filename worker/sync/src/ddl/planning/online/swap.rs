@@ -80,7 +80,8 @@ impl Swap {
         Some(format!("ALTER TABLE {} {}", self.target.quoted(), clauses.join(", ")))
     }
 
-    /// Works like [`Self::alter_table`] for clauses with the source's table names and syntax.
+    /// Returns an ALTER TABLE for the target from clauses with the source's table names and syntax, or `None` without
+    /// clauses.
     pub(super) fn translated_alter_table(
         &self,
         facts: &Facts<'_>,

@@ -33,7 +33,8 @@ pub(crate) fn check_two_step_swap(
         }
 
         if begins {
-            // Otherwise the binlog has a later statement that completes or abandons the swap.
+            // The swap is undecided while the source has only the shadow table. In any other state, the binlog has a
+            // later statement that completes or abandons the swap.
             let is_undecided =
                 facts.source_create_table(&real)?.is_none() && facts.source_create_table(&shadow)?.is_some();
             if is_undecided && facts.target_create_table(&target, None)?.is_some() {
