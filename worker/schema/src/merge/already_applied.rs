@@ -60,7 +60,7 @@ pub fn remaining_ddl(
     let mut remaining = Vec::new();
     let mut any_applied = false;
     for clause in &alter.clauses {
-        // The server evaluates `IF [NOT] EXISTS` itself.
+        // The server evaluates `IF [NOT] EXISTS` itself, so a conditional clause always remains.
         if !is_conditional(&clause.text) && table.is_applied(clause)? {
             any_applied = true;
         } else {
@@ -211,18 +211,20 @@ impl ClauseChecker<'_> {
         }
     }
 
-    /// Returns false if the source's table is known, and has no such index. The target may then have it under another name.
+    /// Returns `false` if the source's table is known and has no index of this name. The target may then have the
+    /// dropped index under another name, so a missing name does not prove that the drop is applied.
     fn is_known_index(&self, name: &str) -> bool {
         self.before.is_none_or(|table| table.keys.iter().any(|key| same_name(&key.name, name)))
     }
 
     /// Returns whether a clause may drop one of the target's foreign keys by a name that the source's definition lacks.
-    /// That key would keep deleting rows on the target.
+    /// Such a clause must not count as applied, because the foreign key would keep deleting rows on the target.
     fn may_drop_unknown_foreign_key(&self, clause: &Clause, name: &str) -> bool {
         let Some(before) = self.before else { return false };
         let names_foreign_key = match clause.operation() {
             Operation::Drop(Dropped::ForeignKey) => true,
-            // The model has no CHECK constraints, which DROP CONSTRAINT can also name.
+            // DROP CONSTRAINT can also name a CHECK constraint, which the model does not have, so only a numeric name
+            // is taken for a foreign key.
             Operation::Drop(Dropped::Constraint) => name.parse::<u32>().is_ok(),
             _ => false,
         };
@@ -331,12 +333,13 @@ impl ClauseChecker<'_> {
             return Ok(false);
         }
 
-        // Only a clause without a name can be applied to a table in which that name is taken.
+        // This tests whether the clause names its index: only a clause without a name can be applied to a table in
+        // which a unique key has taken that name.
         let taken = Key { unique: true, special: false, ..actual.clone() };
         let taken = TableModel { keys: vec![taken], foreign_keys: Vec::new(), ..self.target.clone() };
         if self.with_clause_applied(taken, &clause.text).is_some() {
-            // The index is unnamed, so the server would generate another name. The source may have several
-            // such indexes.
+            // The index is unnamed, so the server would generate another name. The source may have several equivalent
+            // indexes, so the clause counts as applied only if the target has at least as many.
             let count =
                 |table: &TableModel| table.keys.iter().filter(|key| equivalent_keys(key, &expected)).count();
             return Ok(equivalent_keys(actual, &expected)
@@ -347,7 +350,7 @@ impl ClauseChecker<'_> {
             return Ok(true);
         }
         if self.with_clause_applied(self.target.clone(), &clause.text).is_some() {
-            // The server replaces an implicit foreign key index.
+            // The existing index is an implicit foreign key index, which the server replaces, so the clause can run.
             return Ok(false);
         }
 
@@ -370,7 +373,8 @@ impl ClauseChecker<'_> {
         };
 
         let same = |key: &ForeignKey| equivalent_foreign_keys(self.target, key, &expected);
-        // A generated name does not appear in the clause.
+        // A generated name does not appear in the clause. Such a foreign key is recognised by its definition, and the
+        // target must have as many foreign keys on these columns as the source.
         let Some(name) = expected.name.as_ref().filter(|name| clause.text.contains(name.as_str())) else {
             let count = |table: &TableModel| {
                 table.foreign_keys.iter().filter(|k| k.columns.iter().eq(expected.columns.iter())).count()

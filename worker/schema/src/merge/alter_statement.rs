@@ -135,7 +135,8 @@ impl AlterStatement {
 /// statement drops the column, or may do so.
 pub fn column_name_after(sql: &str, name: &str) -> Option<String> {
     for clause in AlterStatement::parse(sql)?.clauses {
-        // A clause that ends with partitioning options is not classified as a whole.
+        // `parse` gives the kind `Other` to a clause that ends with partitioning options, so the start of each clause
+        // is classified again here.
         match classify_clause(&clause.text) {
             Some(ClauseKind::DropColumn(dropped)) if same_name(&dropped, name) => {
                 return None;

@@ -42,7 +42,7 @@ impl ShardMerge {
     }
 
     /// Merges the ADD COLUMN of a dropped column by sharing the target's column. Returns `None`, and changes nothing, if
-    /// the shard must replace that column instead.
+    /// the shard must replace that column instead. Otherwise returns the clause to run, if any, or the reason to wait.
     pub(super) fn try_reset(
         &mut self,
         alter: &AlterStatement,
@@ -68,7 +68,7 @@ impl ShardMerge {
                 *self = merged;
                 Some(Ok(clause))
             }
-            // A shard that is ahead would never join a staging column.
+            // A shard that is ahead would never join a staging column, so this shard waits instead of creating one.
             Err(reason) if is_overtaken => Some(Err(reason)),
             Err(_) => None,
         }
@@ -102,7 +102,8 @@ impl ShardMerge {
         self.state.forget_dropped(name);
 
         if !self.target_column(name)?.is_generated() {
-            // The source could have replaced the shard by another table since.
+            // The source could have replaced the shard by another table since, so the column is doubtful even after
+            // the reset.
             self.doubtful_columns.insert(name.clone());
             self.resets.get_or_insert_default().push(reset);
         }
@@ -171,7 +172,8 @@ impl ColumnReset {
         )
     }
 
-    /// Returns the condition for the rows after `key`. Servers do not use an index for a comparison of row constructors.
+    /// Returns the condition for the rows after `key`. Servers do not use an index for a comparison of row constructors,
+    /// so the condition has the form `a > 1 OR a = 1 AND b > 2`.
     fn after_condition(&self, key: &str) -> String {
         // The literals are numbers or hexadecimal strings, so none has a comma.
         let literals = key.trim_matches(['(', ')']).split(',');

@@ -73,7 +73,8 @@ impl ShardMerge {
 
         let text = self.with_valid_position(alter, &text);
         if self.is_keyless() && !InitialValue::for_column(requested).is_constant() {
-            // Rows that got a non-constant default could not be distinguished from rows with an explicit value.
+            // Rows that got a non-constant default could not be distinguished from rows with an explicit value, so a
+            // table without a key gets the column only when all shards have it.
             self.require_column_in_all_shards(name)?;
         }
 
@@ -122,7 +123,8 @@ impl ShardMerge {
 
         let values_equal = InitialValue::for_column(requested).is_constant() && !existing.on_update_now;
         if !requested.is_generated() {
-            // Another statement may have changed the column in this shard's rows since it was added.
+            // Another statement may have changed the column in this shard's rows since it was added, so the column
+            // is not used to match rows.
             self.mark_unreliable(name, values_equal)?;
         }
         if !values_equal {
@@ -138,7 +140,8 @@ impl ShardMerge {
                 .map_err(|e| format!("column {lower}: {reason}; {e}"));
         }
 
-        // A wider column that the user has prepared stays as it is.
+        // A column that another shard's statement has created gets this shard's type once all shards agree on that
+        // type. A wider column that the user has prepared stays as it is.
         if self.turn.created_columns.contains_key(&lower)
             && !has_same_type(requested, existing)
             && self.others_agree_on(requested)
@@ -187,7 +190,8 @@ impl ShardMerge {
             Err(reason) => reason,
         };
 
-        // The rows that this shard inserts from now on all get the same value.
+        // The column stays for the other shards. The rows that this shard inserts from here on all get the same value
+        // in it, so its unique keys must be dropped.
         let unique: Vec<Key> =
             self.target.unique_keys().filter(|key| key.has_column(name)).cloned().collect();
         let mut clauses = Vec::new();
@@ -221,7 +225,7 @@ impl ShardMerge {
     /// Returns the clause after which an INSERT may omit a column of the target.
     pub(super) fn omittable_clause(&self, existing: &Column) -> Result<String, String> {
         let name = quote_identifier(&existing.name);
-        // Not every server accepts a default for TEXT, BLOB, JSON or spatial columns.
+        // Not every server accepts a default for TEXT, BLOB, JSON or spatial columns, so those become nullable instead.
         if !existing.ty.kind.is_text_or_blob()
             && let Some(value) = placeholder_default(existing)
         {
@@ -261,12 +265,14 @@ impl ShardMerge {
                 .map(Some);
         }
 
-        // A redundant MODIFY is cheap, and applies attributes that the model does not track, such as a comment.
+        // The MODIFY runs even if it seems redundant: it is cheap, and applies attributes that the model does not
+        // track, such as a comment.
         if let Ok(text) = self.try_apply(alter, text) {
             return Ok(Some(text));
         }
 
         // The target column stays wider, so it does not reflect how the narrower type has changed existing values.
+        // The column is therefore not used to match this shard's rows.
         let previous = self.own.as_ref().and_then(|own| own.before.column(name)).unwrap_or(&existing);
         self.mark_unreliable(name, keeps_identity(previous, requested))?;
         Ok(None)
@@ -293,7 +299,8 @@ impl ShardMerge {
         }
 
         let text = if existing.nullable { as_nullable(text) } else { text.to_owned() };
-        // Shards that lack the column rely on its default, which is certain to be valid only in a wider type.
+        // Shards that lack the column rely on its default, so the second candidate keeps that default. The default is
+        // certain to be valid only in a wider type, which was checked above.
         let implicit = if existing.nullable { Some("NULL".to_owned()) } else { explicit_default(existing) };
         let same_default = existing.default.clone().or(implicit).map(|value| with_default(&text, &value));
 

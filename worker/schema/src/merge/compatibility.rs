@@ -94,7 +94,7 @@ pub(super) fn fits(source: &Column, target: &Column) -> bool {
 pub fn lost_values(before: &TableModel, sql: &str) -> Option<String> {
     let mut after = before.clone();
     if after.apply_alter(sql, SqlMode::default()).is_err() {
-        // The server rejects such a statement, or the target has its result already.
+        // The server rejects such a statement, or the target has its result already. Either way, no value is lost.
         return None;
     }
 

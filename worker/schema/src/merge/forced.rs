@@ -34,7 +34,7 @@ impl ShardMerge {
                 _ => {}
             }
         }
-        // The statement that ends an online schema change names no column.
+        // The statement that ends an online schema change names no column, so the definitions are compared too.
         if let Some(before) = &self.definition {
             let changed = after.columns.iter().filter(|column| before.column(&column.name) != Some(*column));
             let removed = before.columns.iter().filter(|column| after.column(&column.name).is_none());
@@ -67,7 +67,7 @@ impl ShardMerge {
     }
 
     /// Works like [`Self::merge_alter`] for a statement that the operator has supplied or forced. Returns the clauses
-    /// whose result the target lacks, even if they conflict with other shards.
+    /// whose result the target lacks, even if they conflict with other shards, or `None` if nothing is left to run.
     pub fn force_alter(&mut self, sql: &str) -> Option<String> {
         let Some(mut alter) = AlterStatement::parse(sql) else { return Some(sql.to_owned()) };
         self.follow_missed_promotions(&clause_kinds(sql));
@@ -86,7 +86,7 @@ impl ShardMerge {
             return None;
         }
 
-        // Some clauses, such as ORDER BY, must stay last.
+        // Some clauses, such as ORDER BY, must stay last, so the clauses get their written order back.
         run.sort_by_key(|(clause, _)| written.iter().position(|other| other == *clause));
         Some(alter.sql_with(&run.into_iter().map(|(_, text)| text).collect::<Vec<_>>()))
     }
@@ -132,7 +132,7 @@ impl ShardMerge {
             return None;
         }
 
-        // The target reports the error if the clause does not fit the table.
+        // A clause that does not fit the model is returned all the same, so that the target reports the error.
         if let Ok(next) = self.target_after(alter, &clause.text) {
             self.target = next;
         }

@@ -56,7 +56,8 @@ impl ShardMerge {
         let Some(key) = self.key_to_drop(name).cloned() else { return Ok(None) };
         let text = &with_index_name(text, name, &key.name);
 
-        // The statement recreates the index, and another shard has already applied that change.
+        // If the statement recreates the index and the target's index has the new definition, another shard has
+        // already applied that change, so the index stays.
         let is_new = |part: &Clause| {
             part.kind == ClauseKind::AddKey
                 && matches!(self.added_key(alter, &part.text), Ok(Some(new)) if same_key(&new, &key))
@@ -80,7 +81,7 @@ impl ShardMerge {
     }
 
     /// Returns the target's index for the one that the shard drops. Servers number unnamed indexes, so the names may
-    /// differ.
+    /// differ. Returns `None` if the target lacks the index, or if the shard still has a duplicate that needs it.
     fn key_to_drop(&self, name: &str) -> Option<&Key> {
         let is_named = |key: &&Key| same_name(&key.name, name);
         let named = self.target.keys.iter().find(is_named);
@@ -89,11 +90,13 @@ impl ShardMerge {
 
         let same = Vec::from_iter(self.target.keys.iter().filter(|key| same_key(key, dropped)));
         if same.is_empty() {
-            // The user may have extended a unique key, which could still reject the shard's rows.
+            // The user may have extended a unique key, which could still reject the shard's rows, so a unique key of
+            // the same name is dropped although its columns differ.
             return named.filter(|key| key.unique && dropped.unique);
         }
 
-        // The target has only one of the shard's duplicate indexes, unless the load has copied them.
+        // The target has only one of the shard's duplicate indexes, unless the load has copied them. That single
+        // index stays while the shard keeps a duplicate.
         let is_still_needed = same.len() == 1 && own.after.keys.iter().any(|key| same_key(key, dropped));
         if is_still_needed { None } else { same.into_iter().max_by_key(is_named) }
     }

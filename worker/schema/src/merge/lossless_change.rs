@@ -40,13 +40,14 @@ pub(super) fn set_aside_clause(existing: &Column) -> String {
     format!("CHANGE COLUMN {} {}", quote_identifier(&existing.name), kept.definition())
 }
 
-/// Returns `existing` with a type that also holds the values of `wanted`. Shards that lack the column rely on its default.
+/// Returns `existing` with a type that also holds the values of `wanted`, or `None` if no type does. The default is kept,
+/// because shards that lack the column rely on it.
 pub(super) fn common_column(existing: &Column, wanted: &Column) -> Option<Column> {
     let common = interim_column(existing, wanted)?;
     Some(Column { default: existing.default.clone(), ..common })
 }
 
-/// Returns a column that an INSERT may omit. It has no counter, because each shard numbers its own rows.
+/// Returns a column that an INSERT may omit. It has no AUTO_INCREMENT, because each shard numbers its own rows.
 fn omittable(column: &Column) -> Column {
     let plain = Column { auto_increment: false, ..column.clone() };
     Column { nullable: plain.nullable || !can_be_omitted(&plain), ..plain }

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Returns an ALTER TABLE with the target's name for each numbered foreign key that it drops. `source` is the source's
-/// table before the statement. A name that it does not know stays as it is.
+/// table before the statement. A name that `source` does not have stays as it is.
 pub fn resolve_numbered_foreign_keys(sql: &str, source: &TableModel, target: &TableModel) -> String {
     let Some(alter) = AlterTable::recognise(sql) else { return sql.to_owned() };
     let mut resolved = sql.to_owned();

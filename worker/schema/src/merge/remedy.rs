@@ -79,7 +79,8 @@ impl ShardMerge {
             return None;
         }
 
-        // A shard may join a staging column that exists already, which a skip would not record.
+        // A draft without effect becomes a skip, unless the shard joins a staging column that exists already, which a
+        // skip would not record.
         if !has_effect && forced.state.renamed == self.state.renamed {
             return Some(ConflictRemedy::Skip);
         }
@@ -97,7 +98,8 @@ impl ShardMerge {
         let others_fit = before.others.iter().zip(&self.others).all(|(old, new)| {
             new.shape.as_ref().is_none_or(|shape| self.fits_as_well(shape, before, old.shape.as_ref()))
         });
-        // No repair corrects the values of a generated column.
+        // No repair corrects the values of a generated column, so the target must compute each new column as the
+        // shard does.
         let is_new =
             |column: &&Column| own_before.as_ref().is_some_and(|own| own.column(&column.name).is_none());
         let is_miscomputed = |column: &Column| {
@@ -122,7 +124,8 @@ impl ShardMerge {
     fn write_problems(&self, shard: &TableModel) -> Vec<Incompatibility> {
         let target = self.target.without_columns(self.extracted_columns.iter().map(String::as_str));
         let mut problems = Vec::from_iter(incompatibilities(&target, shard));
-        // A key that the shard has given up rejects only some rows, and the operator may have wanted it.
+        // A key that the shard has given up rejects only some rows, and the operator may have wanted it, so it is no
+        // problem. A unique key counts only if it gets the same value in every row of the shard.
         problems.retain(|problem| !matches!(problem, Incompatibility::UniqueKey(_)));
 
         let is_constant = |part: &KeyPart| {
@@ -191,7 +194,8 @@ impl<'a> Draft<'a> {
         }
         *self.merge = merged;
 
-        // A replacement defers a change of a column as usual, but it runs other clauses and disregards kept rows.
+        // A replacement defers a change of a column as usual, so the draft keeps such a clause as written. But it runs
+        // other clauses and disregards kept rows, so in those cases the draft gets only what the merge would run now.
         let is_merged_again = match clause.kind {
             ClauseKind::AddColumn(_) => true,
             ClauseKind::DropColumn(_) | ClauseKind::ChangeColumn(..) => self.merge.kept_rows.is_none(),
@@ -201,7 +205,8 @@ impl<'a> Draft<'a> {
         true
     }
 
-    /// Adds the clauses that take the place of a blocked one. The shard's rows need only those on columns.
+    /// Adds the clauses that take the place of a blocked one. Only a clause on a column gets a substitute, because the
+    /// shard's rows need no other.
     fn substitute(&mut self, blocked: &ClauseKind) {
         match blocked {
             ClauseKind::AddColumn(name) => {
@@ -282,7 +287,7 @@ impl<'a> Draft<'a> {
         for column in
             target.columns.iter().filter(|c| written.column(&c.name).is_none() && !can_be_omitted(c))
         {
-            // Without the clause, the verification rejects the draft.
+            // A failure needs no handling here: without the clause, the verification rejects the draft.
             if let Ok(clause) = self.merge.omittable_clause(column) {
                 self.push(clause);
             }
@@ -317,7 +322,8 @@ fn format_statement(table: &TableName, clauses: &[String]) -> String {
     let quoted = clauses.join(", ");
     let bare = without_backticks(&quoted);
 
-    // The worker quotes the names again, which restores the text unless it takes a name for a keyword.
+    // The worker quotes the names again, which restores the text unless it takes a name for a keyword. In that case
+    // the backticks stay.
     let as_read = |clauses: &str| quote_names(&format!("{DRAFT_HEAD} {clauses}")).into_owned();
     let clauses = if as_read(&bare) == as_read(&quoted) { bare } else { quoted };
     format!("ALTER TABLE {} {clauses};", without_backticks(&table.quoted()))

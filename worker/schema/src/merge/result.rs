@@ -68,7 +68,8 @@ impl ShardMerge {
 
             let name = self.state.renamed.get(&new.name.to_lowercase()).unwrap_or(&new.name).clone();
             let written = Column { name, ..new.clone() };
-            // The target converts the values at another time than the shard, and possibly from another type.
+            // The target converts the values at another time than the shard, and possibly from another type, so any
+            // conversion may give other values there.
             let is_converted = !keeps_values(old, new);
             let is_behind =
                 !has_same_type(old, new) && self.others_agree_on(&written) && !self.target_has(&written);
@@ -79,7 +80,7 @@ impl ShardMerge {
         }
     }
 
-    /// Names the generated columns of a new shard that the target computes differently.
+    /// Marks the generated columns of a new shard as doubtful if the target computes them differently.
     pub(super) fn doubt_other_expressions(&mut self, shard: &TableModel) {
         let differing = shard.columns.iter().filter(|column| self.computes_differently(column));
         let names = Vec::from_iter(differing.map(|column| column.name.clone()));
@@ -102,7 +103,7 @@ impl ShardMerge {
     /// Returns whether the target generates a shard's column from another expression. A server rewrites an expression
     /// when it prints it, so the text of the shards that have defined the target's column counts too.
     pub(super) fn computes_differently(&self, column: &Column) -> bool {
-        // A shard that waits at its own ADD COLUMN has not defined anything yet.
+        // A shard that waits at its own ADD COLUMN has not defined the target's column, so its text does not count.
         let holders = self.others.iter().filter(|other| !other.relies_on_default(column));
         let mut others = holders.filter_map(|other| other.column(&column.name)).peekable();
         let matches_others = others.peek().is_some() && others.all(|own| !own.has_other_expression(column));
@@ -111,6 +112,7 @@ impl ShardMerge {
     }
 }
 
+/// Returns `table` after the statement `sql`, or `None` if the statement does not fit the table.
 fn altered(table: &TableModel, sql: &str) -> Option<TableModel> {
     let mut after = table.clone();
     after.apply_alter(sql, SqlMode::default()).ok()?;

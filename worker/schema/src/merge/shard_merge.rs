@@ -245,7 +245,7 @@ impl ShardMerge {
             }
             ClauseKind::AddForeignKey => self.add_foreign_key(alter, text),
             ClauseKind::DropConstraint(name) => self.drop_constraint(alter, text, name),
-            // The sources enforce CHECK constraints.
+            // The sources enforce CHECK constraints, so the target does not need them.
             ClauseKind::AddCheck | ClauseKind::AlgorithmOrLock => Ok(None),
             ClauseKind::Partitions => self.change_partitions(text),
             ClauseKind::TableOption => self.change_table_option(alter, text),
@@ -344,11 +344,14 @@ impl ShardMerge {
     fn change_table_option(&mut self, alter: &AlterStatement, text: &str) -> Result<Option<String>, String> {
         let next = self.target_after(alter, text)?;
         if next == self.target {
-            // Rebuilding one shard does not require rebuilding the merged table.
+            // The option changes nothing in the model. Rebuilding one shard does not require rebuilding the merged
+            // table, so only a COMMENT is passed on.
             let comment = text.trim_start().to_ascii_uppercase().starts_with("COMMENT");
             return Ok(comment.then(|| text.to_owned()));
         }
 
+        // If another shard conflicts with the option, it is omitted, provided that the target's columns hold the
+        // shard's new values. The columns that it would change are then not used to match rows.
         let Err(reason) = self.try_apply(alter, text.to_owned()) else { return Ok(Some(text.to_owned())) };
         for column in &next.columns {
             let existing = self.target_column(&column.name)?;

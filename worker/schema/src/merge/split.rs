@@ -44,7 +44,7 @@ pub fn split_alter(sql: &str) -> Vec<String> {
 /// name of the object that it alters, but the new names of other objects.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum ClauseOrder {
-    /// New columns take the table's new defaults.
+    /// Table options come first, because new columns take the table's new defaults.
     Options,
     DropConstraint,
     DropKey,

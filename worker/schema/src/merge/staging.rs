@@ -125,10 +125,11 @@ impl ShardMerge {
         let is_staged = self.latest_generation(&lower).is_some()
             || self.state.dropped_columns.keys().any(|column| generation_of(&lower, column).is_some());
         if is_staged {
-            // The drop determines the shard's next staging column.
+            // The drop determines the generation of the shard's next staging column, so it stays on record.
             self.state.dropped_columns.insert(lower, self.turn.latest);
         } else if !is_staging_column(&lower) {
-            // Any later column of this name is new, even if a crash loses the record of its creation.
+            // The removal is recorded like a creation, because any later column of this name is new, even if a crash
+            // loses the record of its creation.
             self.record_created_column(&lower);
         }
     }
@@ -162,7 +163,8 @@ impl ShardMerge {
             return self.stage_column(alter, text, name);
         }
 
-        // The old column is left over if the last shard that had it was dropped.
+        // The old column is left over if the last shard that had it was dropped, so it is dropped and added again. If
+        // a shard still needs it, the drop fails and this shard waits.
         let dropped = self.try_apply(alter, format!("DROP COLUMN {}", quote_identifier(name))).map_err(|_| {
             format!(
                 "column {} was dropped from this shard, but the target keeps it for other shards, so adding it \
@@ -248,7 +250,7 @@ impl ShardMerge {
         let to = quote_identifier(name);
         let definition = match self.try_apply(alter, format!("MODIFY COLUMN {from} {definition}")) {
             Ok(_) => definition.to_owned(),
-            // MariaDB prints the CHECK of a JSON column as part of its definition.
+            // MariaDB prints the CHECK of a JSON column as part of its definition, so the name is replaced there too.
             Err(_) => self.printed_definition(staging)?.replace(&from, &to),
         };
 
@@ -278,7 +280,8 @@ impl ShardMerge {
 
     /// Follows the promotions that this source has not recorded: those of another source, and its own before a crash.
     pub(super) fn follow_missed_promotions(&mut self, clauses: &[ClauseKind]) {
-        // A staging column that this statement drops may be missing because another shard has dropped it.
+        // A staging column that this statement drops may be missing because another shard has dropped it, so its
+        // absence does not count as a promotion.
         let drops = |own: &str| {
             clauses
                 .iter()
@@ -298,7 +301,8 @@ impl ShardMerge {
             let lower = column.to_lowercase();
             let adds = |kind: &ClauseKind| matches!(kind, ClauseKind::AddColumn(name) if name.to_lowercase() == lower);
             let is_last_shard = clauses.iter().any(adds) && self.state.renamed.get(&lower) != Some(&staging);
-            // A second record would make the next DROP COLUMN of another source look as if it were applied.
+            // The creation is recorded only once, because a second record would make the next DROP COLUMN of another
+            // source look as if it were applied.
             if is_last_shard && !self.was_created_while_waiting(&lower) {
                 self.record_created_column(&column);
                 self.turn.created_columns.insert(lower, self.turn.latest);

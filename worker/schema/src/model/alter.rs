@@ -114,7 +114,7 @@ impl TableModel {
         use Dropped::{Check, Constraint, ForeignKey, Index, PrimaryKey};
 
         match (pass, clause.operation) {
-            // The model has no partitions and no row order.
+            // The model has no partitions and no row order, so these clauses leave it unchanged.
             (_, Operation::Partition(_) | Operation::OrderBy) => Ok(()),
 
             (AlterPass::Drops, Operation::Drop(PrimaryKey)) => self.drop_key("PRIMARY", false),
@@ -214,7 +214,7 @@ impl TableModel {
             collation = Some(normalise_collation(&parse_name_or_string(c)?));
         }
 
-        // DEFAULT means the character set of the database, which the model does not know.
+        // DEFAULT means the character set of the database, which the model does not know, so it becomes `None`.
         let charset = match (&collation, charset.as_str()) {
             (Some(collation), _) => charset_of_collation(collation).map(str::to_owned).or(Some(charset)),
             (None, "default") => None,

@@ -80,7 +80,7 @@ impl AlterState {
         clause: &AlterClause<'_>,
         mode: SqlMode,
     ) -> Result<(), ModelError> {
-        // MariaDB's `DROP PERIOD IF EXISTS FOR p` starts like the DROP of a column.
+        // MariaDB's `DROP PERIOD IF EXISTS FOR p` starts like the DROP of a column, but changes no column.
         if clause.operation == Operation::Drop(Dropped::Column) && clause.after_verb().is_word("PERIOD") {
             return Ok(());
         }

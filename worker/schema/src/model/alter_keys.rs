@@ -66,7 +66,8 @@ impl TableModel {
     pub(super) fn drop_key(&mut self, key: &str, if_exists: bool) -> Result<(), ModelError> {
         let before = self.keys.len();
         self.keys.retain(|k| !same_name(&k.name, key));
-        // The server may have given an implicit foreign key index a name that the model does not know.
+        // The server may have given an implicit foreign key index a name that the model does not know, so an unknown
+        // name is accepted if the table has foreign keys.
         if self.keys.len() == before && !if_exists && self.foreign_keys.is_empty() {
             return Err(ModelError::NoKey { table: self.quoted_name(), key: key.to_owned() });
         }

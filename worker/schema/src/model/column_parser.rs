@@ -101,7 +101,7 @@ impl ColumnDefinition {
             column.on_update_now = true;
             skip_default_expression(c)?;
         } else if c.eat_word("AUTO_INCREMENT") {
-            // A later NULL attribute overrides this.
+            // AUTO_INCREMENT implies NOT NULL, which a later NULL attribute overrides.
             column.nullable = false;
             column.auto_increment = true;
         } else if c.eat_words(&["PRIMARY", "KEY"]) || c.is_word("KEY") {

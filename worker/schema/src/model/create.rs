@@ -101,7 +101,7 @@ impl TableModel {
         c.eat_word("DEFAULT");
         if c.eat_words(&["CHARACTER", "SET"]) || c.eat_word("CHARSET") {
             c.eat_punct('=');
-            // DEFAULT means the character set of the database.
+            // DEFAULT means the character set of the database, which is represented by `None`.
             self.charset =
                 Some(normalise_charset(&parse_name_or_string(c)?)).filter(|charset| charset != "default");
             self.collation = None;
@@ -130,7 +130,7 @@ impl TableModel {
     /// Parses the parenthesised list of columns, indexes and constraints.
     fn parse_elements(&mut self, sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), ModelError> {
         expect_punct(c, '(')?;
-        // An index may be listed before its columns.
+        // An index may be listed before its columns, so indexes and constraints are added after all columns.
         let mut elements = Vec::new();
         loop {
             match parse_table_element(c)? {

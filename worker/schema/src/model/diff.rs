@@ -91,7 +91,8 @@ impl Difference<'_> {
         let new = &new.ty;
         match attribute {
             ColumnAttribute::Kind => !old.kind.is_equivalent(new.kind),
-            // A definition may omit the default length, and the display width of an integer has no effect.
+            // A definition may omit the default length, and the display width of an integer has no effect, so only
+            // two explicit lengths of another type count as different.
             ColumnAttribute::Length => old.length.is_some() && new.length.is_some() && !old.kind.is_integer(),
             ColumnAttribute::Decimals => old.decimals.unwrap_or(0) != new.decimals.unwrap_or(0),
             ColumnAttribute::Unsigned => true,

@@ -43,7 +43,8 @@ impl TableModel {
         let key = Key { implicit: true, ..Key::from_columns(key_name, &foreign.columns) };
         self.foreign_keys.push(foreign);
 
-        // If two implicit indexes have the same columns, the server keeps the newer one.
+        // An index that covers the foreign key makes a new one unnecessary. The exception is an implicit index with the
+        // same columns, because the server keeps the newer of the two.
         let equal = |old: &Key| old.implicit && old.parts.len() == key.parts.len();
         if self.keys.iter().any(|old| old.covers(&key) && !equal(old)) {
             return Ok(None);
@@ -51,8 +52,8 @@ impl TableModel {
         self.add_key(key)
     }
 
-    /// Returns the name that MariaDB 12.1 gives to the next unnamed foreign key. It is unknown if an earlier version
-    /// has named one of the table's keys.
+    /// Returns the name that MariaDB 12.1 gives to the next unnamed foreign key. Returns `None` if an earlier version
+    /// has named one of the table's keys, because the name is then unknown.
     fn next_foreign_key_number(&self) -> Option<String> {
         let mut highest: u32 = 0;
         for key in &self.foreign_keys {

@@ -88,6 +88,8 @@ fn expand_json_operators(words: &mut Vec<String>) {
     }
 }
 
+/// Returns whether the parentheses around `content` can be omitted between the words `left` and `right`. They can in
+/// `a + (b * c)` and `(a - b) - c`, but not in `a - (b - c)`.
 fn are_parentheses_redundant(left: Option<&String>, content: &[String], right: Option<&String>) -> bool {
     let [left, right] = [left, right].map(|word| word.map_or(Precedence::Separator, |word| precedence(word)));
     let inner = content.iter().map(|word| precedence(word)).min().unwrap_or(Precedence::Separator);

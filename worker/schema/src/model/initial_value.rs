@@ -61,7 +61,7 @@ impl InitialValue {
         };
 
         InitialValue::Value(match column.ty.kind {
-            // This is the implicit default.
+            // The zero date is the implicit default, which `for_column` represents by the empty string.
             TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp
                 if value.chars().all(|c| "0-:. ".contains(c)) =>
             {
@@ -72,7 +72,8 @@ impl InitialValue {
                 value.trim_end_matches('0').trim_end_matches('.').to_owned()
             }
             kind if kind.has_charset() || kind.is_binary() => value,
-            // An `f64` would make BIGINT and DECIMAL values equal that differ only in their last digits.
+            // An `f64` would make BIGINT and DECIMAL values equal that differ only in their last digits, so a long
+            // number is compared as text.
             kind if !matches!(kind, TypeKind::Float | TypeKind::Double)
                 && without_trailing_zeros(&value).len() > f64::DIGITS as usize =>
             {
@@ -117,7 +118,7 @@ pub(crate) fn equals_default_condition(column: &Column) -> Option<String> {
     let start = if column.is_generated() { InitialValue::Unknown } else { InitialValue::for_column(column) };
     Some(match (start, column.default.as_deref()) {
         (InitialValue::Null, _) => format!("{name} IS NULL"),
-        // MySQL does not support DEFAULT() for an expression default.
+        // MySQL does not support DEFAULT() for an expression default, so the expression itself is compared.
         (InitialValue::Value(_), Some(text)) if text.starts_with('(') => format!("{name}={text}"),
         (InitialValue::Value(_), Some(_)) => format!("{name}=DEFAULT({name})"),
         _ => return None,

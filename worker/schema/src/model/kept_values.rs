@@ -41,7 +41,7 @@ fn is_same_or_wider(old: &ColumnType, new: &ColumnType) -> bool {
             Char | VarChar | VarBinary | Bit => old.length.unwrap_or(1) <= new.length.unwrap_or(1),
             Time | DateTime | Timestamp => old.length.unwrap_or(0) <= new.length.unwrap_or(0),
             Enum | Set => new.labels.starts_with(&old.labels),
-            // A longer BINARY is padded, and FLOAT(M,D) is rounded.
+            // A longer BINARY is padded, and FLOAT(M,D) is rounded, so these types must stay exactly the same.
             Binary | Float | Double | Vector => old == new,
             _ => true,
         }

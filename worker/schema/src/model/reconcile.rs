@@ -86,7 +86,7 @@ impl TableModel {
 
 /// Returns a column of the logged type, if the event describes the type completely.
 fn logged_column(meta: &ColumnMeta, charset_of: &impl Fn(u16) -> Option<&'static str>) -> Option<Column> {
-    // Only integers need their signedness to be decoded.
+    // Only integers need their signedness to be decoded, so other numbers count as signed if the event does not say.
     let is_signed = matches!(meta.kind, BinlogType::Float | BinlogType::Double | BinlogType::Decimal { .. });
     let meta = ColumnMeta { unsigned: meta.unsigned.or(is_signed.then_some(false)), ..meta.clone() };
 

@@ -23,7 +23,7 @@ fn with_hex_literals(mut rest: &[u8]) -> String {
         let (value, length) = unquote(&rest[start..]);
         let quoted = &rest[start..start + length];
 
-        // A comment has to be a quoted string.
+        // A COMMENT has to be a quoted string, so it is never rewritten in hexadecimal.
         let is_value = rest[start] == b'\'' && !out.trim_end_matches([' ', '=']).ends_with("COMMENT");
         if is_value && std::str::from_utf8(quoted).is_err() {
             // The space separates the literal from an introducer.

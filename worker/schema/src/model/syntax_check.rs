@@ -143,7 +143,8 @@ fn check_definition(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<
     }
     let Err(error) = parse_column(sql, c, mode) else { return Ok(()) };
 
-    // The parser also fails at some valid literals and operators, as in `DEFAULT DATE '2000-01-01'`.
+    // The parser also fails at some valid literals and operators, as in `DEFAULT DATE '2000-01-01'`, so a failure is
+    // reported only at a word, a name or the end of the definition.
     let is_certain = c.peek().is_none_or(|token| {
         matches!(token.kind, TokenKind::Word | TokenKind::QuotedIdent | TokenKind::Punct(',' | ')'))
     });

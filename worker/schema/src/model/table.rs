@@ -151,7 +151,8 @@ impl TableModel {
 
         let mut replaced = None;
         if let Some(old) = self.keys.iter().position(|k| same_name(&k.name, &key.name)) {
-            // The server silently replaces an implicit foreign key index.
+            // The server silently replaces an implicit foreign key index, so the duplicate name is an error only if
+            // the existing index cannot be one.
             let existing = &self.keys[old];
             let uses_existing = |f: &ForeignKey| {
                 f.columns.iter().map(Some).eq(existing.parts.iter().map(|p| p.column.as_ref()))

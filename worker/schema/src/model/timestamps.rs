@@ -33,7 +33,8 @@ pub fn implicit_timestamp_attributes(
     let mut insertions = Vec::new();
     for at in (1..tokens.len()).filter(|at| tokens[*at].is_word("TIMESTAMP")) {
         let mut c = Cursor::at(&tokens, at - 1);
-        // TIMESTAMP may also be an identifier or the prefix of a literal.
+        // TIMESTAMP may also be an identifier or the prefix of a literal, so an occurrence is skipped unless it is the
+        // type in a column definition.
         let Ok(definition) = parse_column(sql, &mut c, mode) else { continue };
         let end = c.index();
         let definition = definition.column;

@@ -62,7 +62,7 @@ pub fn with_portable_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
         {
             "DATETIME"
         } else if ty.is_word("SERIAL") && tokens.get(after).is_some_and(|t| t.is_word("NULL")) {
-            // MariaDB does not accept NULL after SERIAL.
+            // MariaDB does not accept NULL after SERIAL, so the type is spelled out.
             "BIGINT UNSIGNED AUTO_INCREMENT UNIQUE"
         } else if of_oracle("VARCHAR2") {
             "VARCHAR"

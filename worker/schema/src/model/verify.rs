@@ -154,7 +154,8 @@ fn length_mismatch(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
                 _ => return None,
             };
             let size = |n: u8| (1_u64 << (8 * n)) - 1;
-            // The model may underestimate `TEXT(n)`, whose size depends on the bytes per character.
+            // The model may underestimate `TEXT(n)`, whose size depends on the bytes per character, so only a smaller
+            // type in the binlog is a mismatch.
             return (known > length_bytes).then(|| (size(length_bytes), size(known)));
         }
         _ => return None,
@@ -163,7 +164,7 @@ fn length_mismatch(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
     let characters = u64::from(column.ty.length.unwrap_or(1));
     let (char_bytes, other_char_bytes) = match (column.ty.kind, column.charset.as_deref()) {
         (T::Binary | T::VarBinary, _) => (1, 1),
-        // Some servers read `utf8` as utf8mb4.
+        // Some servers read `utf8` as utf8mb4, so both three and four bytes per character are accepted.
         (T::Char | T::VarChar, Some("utf8mb3")) => (3, 4),
         (T::Char | T::VarChar, Some(charset)) => (max_char_bytes(charset), max_char_bytes(charset)),
         _ => return None,
