@@ -65,13 +65,15 @@ pub(crate) async fn first_missing_write(
         }
     };
 
-    // A checkpoint need not record the events that change nothing.
+    // A checkpoint need not record the events that change nothing. A checkpoint before `end` therefore does not prove
+    // that a write is missing, and the rest of the binlog has to be read.
     let mut detector = WriteDetector::open(process, topology, &old.main.server, &old.info, start).await?;
     detector.ignored = Some(applied.executed);
     detector.first_write_before(&end.in_binlog()).await
 }
 
-/// States up to where a source has the target's changes.
+/// Returns a sentence that states how much of the target's binlog `source` has applied. Without a checkpoint of the
+/// reverse task, that is the position of the switch.
 pub(crate) async fn describe_applied(
     source: &Link,
     topology: &Topology,

@@ -132,7 +132,8 @@ impl Barrier {
         let mut work = TriggerWork::default();
         for table in BTreeSet::from_iter(tables) {
             for event in EVENTS.into_iter().filter(|event| !existing.contains(&(table, event))) {
-                // A renamed table keeps its triggers, so their names cannot be derived from the table's.
+                // A renamed table keeps its triggers. A name derived from the table's name could therefore be in use
+                // already, so the name is random.
                 let name = format!("{}{:016x}", self.trigger_prefix(), rand::random::<u64>());
                 work.add(
                     table,
@@ -158,7 +159,8 @@ impl Barrier {
         }
         link.execute(action, &statements).await?;
 
-        // With autocommit, an abandoned UPDATE could still close the barrier after an undo.
+        // With autocommit, an abandoned UPDATE could still close the barrier after an undo. In an explicit transaction,
+        // the UPDATE is rolled back when its connection closes.
         let update = ["BEGIN".to_owned(), self.close_sql()];
         while !link.execute_tolerating(action, &update, &LOCK_CONFLICTS).await? {
             // The UPDATE has waited a second for an open writer, and tries again.
@@ -166,7 +168,8 @@ impl Barrier {
         link.execute(action, commit).await?;
 
         if gate.info.cluster() == Some(Cluster::Galera) && gate.info.has_writable_peers() {
-            // Another node may have read the counter already. After DDL on the database, its transaction fails certification.
+            // A transaction on another node may have read the counter while the barrier was open. DDL on the database
+            // makes that transaction fail certification, so a harmless statement runs on each database.
             let conflict =
                 |schema: &String| format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(schema));
             link.execute(action, &Vec::from_iter(self.schemas.iter().map(conflict))).await?;

@@ -91,7 +91,8 @@ impl Counters {
 
     /// Raises the counters and sequences that are behind, and returns their number.
     pub(crate) async fn raise(&mut self, new: &Gate) -> Result<usize, Failure> {
-        // Each TiDB node caches a range of values, which only ALTER TABLE discards.
+        // Each TiDB node caches a range of values, which only ALTER TABLE discards. TiDB's counters are therefore not
+        // read, so that its tables are altered whatever they show.
         if !new.info.is_tidb() {
             self.refresh_known(new).await?;
         }
@@ -126,7 +127,7 @@ impl Counters {
             for (sequence, &state) in &self.sequences {
                 if read_sequence(&new.pool[0], sequence).await? != Some(state) {
                     let SequenceState { last, cycle } = state;
-                    // SETVAL never moves a sequence backwards.
+                    // SETVAL never moves a sequence backwards, so it is also safe if the new side is ahead.
                     scripts.push(script(
                         sequence,
                         format!("DO SETVAL({}, {last}, 1, {cycle})", sequence.quoted()),
@@ -136,7 +137,7 @@ impl Counters {
         }
 
         let count = scripts.len();
-        // A filter may have skipped a table's creation.
+        // A filter may have skipped a table's creation, so a missing table is no error.
         run_in_parallel(new, scripts, &MISSING_TABLE).await?;
         self.known.extend(behind);
         Ok(count)
@@ -176,7 +177,7 @@ impl Counters {
     }
 }
 
-/// Reads the counters of a database's tables, or `only` of those.
+/// Reads the counters of all tables in `schema`, or of the tables in `only`. Tables without a counter are omitted.
 async fn read_tables(
     gate: &Gate,
     link: &Link,

@@ -51,7 +51,7 @@ pub(crate) struct WriteDetector {
 }
 
 impl WriteDetector {
-    /// Starts at `start`. On another server than its own, only the GTID set of `start` has a meaning.
+    /// Opens the stream at `start`. If `start` is a position of another server, only its GTID set is used.
     pub(crate) async fn open(
         process: &Process,
         topology: &Arc<Topology>,

@@ -34,7 +34,8 @@ use super::{position::Position, topology::Server};
 /// Triggers and counters are spread over this many connections.
 const CONNECTIONS: usize = 4;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// A statement that waits for a metadata lock blocks all later statements on its table.
+/// A statement that waits for a metadata lock blocks all later statements on its table, so `lock_wait_timeout` is
+/// short.
 pub(crate) const SESSION_SETTINGS: &str = "SET SESSION lock_wait_timeout = 5, wait_timeout = 7200";
 
 /// The errors for a table that does not exist.
@@ -78,7 +79,8 @@ impl Link {
             link.execute("set up the session", &["SET SESSION wsrep_sync_wait = 9".to_owned()]).await?;
         }
         if info.variable("binlog_format") == "MIXED" {
-            // This forces the row format. A replica would filter a statement on a meta table by the default database.
+            // READ COMMITTED forces the row format. In the statement format, a replica would filter a write to a meta
+            // table by the default database.
             link.execute(
                 "set up the session",
                 &["SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED".to_owned()],
@@ -221,7 +223,7 @@ impl Gate {
             if let Some(problem) = check_user_locks(server, &info) {
                 return Err(problem.to_failure(Code::CutoverFailed));
             }
-            // TiDB does not reveal the holder of a lock.
+            // TiDB does not reveal the holder of a lock, so a successor could not kill it. No lock is taken there.
             if !info.is_tidb() {
                 let hash = xxh3_128(format!("{task}\0{}", server.key).as_bytes());
                 link.take_lock(&format!("raft-dm.cutover.{hash:032x}.{number}")).await?;

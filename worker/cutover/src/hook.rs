@@ -89,7 +89,8 @@ async fn run_once(
     let target = &channel.subtask.target;
     let (old, new) = if topology.options.back { (target, source) } else { (source, target) };
 
-    // A pipe would stay open for as long as a daemon that the hook has started.
+    // The output goes to a file. A pipe would stay open for as long as a daemon that the hook has started keeps
+    // running.
     let mut output = tempfile::tempfile_in(&worker.data_dir)?;
     let mut child = Command::new(std::path::absolute(path)?)
         .arg(event.as_str())

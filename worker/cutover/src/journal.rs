@@ -96,7 +96,7 @@ impl Journal {
     }
 
     async fn wait_for(&mut self, condition: impl FnMut(&CutoverRecord) -> bool) {
-        // Without a sender, the coordinator is about to be cancelled.
+        // The sender is dropped only when the coordinator is about to be cancelled, so this waits for the cancellation.
         if self.record.wait_for(condition).await.is_err() {
             std::future::pending().await
         }

@@ -24,7 +24,7 @@ use crate::{
     triggers::list_migrated_tables,
 };
 
-/// The operator waits for the status meanwhile.
+/// The timeout is short, because the operator is waiting for the status.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 const ACTION: &str = "read the marks of a switch";
 
@@ -35,7 +35,7 @@ enum Seal {
     Unsealed,
     /// A switch was interrupted while it was sealing, or was forced.
     Incomplete,
-    /// The seals of earlier releases do not name their switch.
+    /// A switch has sealed the checkpoint. `switch_id` is `None` for the seals of earlier releases, which lack it.
     Complete {
         switch_id: Option<u64>,
     },
@@ -90,7 +90,8 @@ pub(crate) async fn read_marks(assigned: &AssignedCutover) -> CutoverMarks {
     if servers.len() == topology.servers.len()
         && let Some((target, sources)) = servers.split_last()
     {
-        // The plan of a recorded switch tells its locks from those that a source had before.
+        // A source that looks closed may have been so before any switch. That is no reason for doubt while the task
+        // replicates, or if a recorded plan tells the switch's locks from those that the source had before.
         let side = side_in_charge(target, sources, assigned.is_replicating || !plan.idle.is_empty());
         result.confirms_record = confirms_record(&topology, &plan, side, &servers);
         if result.confirms_record {
@@ -137,7 +138,7 @@ async fn read_server(topology: &Topology, server: &Server) -> Result<ServerMarks
     );
     let has_closed_barrier = !read_meta::<u8>(&link, closed_barriers).await?.is_empty();
 
-    // Only a reverse task would say which of the target's tables are migrated.
+    // Only a reverse task would say which of the target's tables are migrated. There may be none, so all tables count.
     let tables = if server.key == TARGET {
         link.call("list the tables", |conn| Box::pin(list_user_tables(conn))).await?
     } else {
@@ -159,7 +160,8 @@ async fn read_meta<T: mysql_async::prelude::FromRow + Send + 'static>(
     link: &Link,
     sql: String,
 ) -> Result<Vec<T>, Failure> {
-    // A source's account needs no privilege on the meta schema until a switch writes there.
+    // A source's account needs no privilege on the meta schema until a switch writes there. On a source, denied access
+    // therefore counts as a missing table.
     const MISSING_OR_DENIED: [u16; 4] =
         [MISSING_TABLE[0], MISSING_TABLE[1], ACCESS_DENIED[0], ACCESS_DENIED[1]];
     let tolerated: &[u16] = if link.server.key == TARGET { &MISSING_TABLE } else { &MISSING_OR_DENIED };
@@ -221,7 +223,8 @@ fn confirms_record(topology: &Topology, plan: &Plan, side: MarkedSide, servers: 
     let is_in_charge = |server: &Server| (server.key == TARGET) == cutover.target_in_charge();
     let mut in_charge = topology.servers.iter().zip(servers).filter(|(server, _)| is_in_charge(server));
     in_charge.all(|(server, marks)| {
-        // After a forgotten switch back and another switch, the side is the same, but the plan is not.
+        // After a forgotten switch back and another switch, the side is the same, but the plan is not. The seals must
+        // therefore name a switch that the masters know.
         let has_recorded_seals = marks.seals.iter().all(|(_, seal)| match seal {
             Seal::Complete { switch_id } => {
                 switch_id.is_none_or(|id| [cutover.id, plan.idle_switch_id].contains(&id))
@@ -231,7 +234,8 @@ fn confirms_record(topology: &Topology, plan: &Plan, side: MarkedSide, servers: 
             Seal::Unsealed | Seal::NoCheckpoint => plan.idle.is_empty(),
         });
 
-        // A forgotten switch may have closed this side, and not have sealed the other yet.
+        // A forgotten switch may have closed this side without having sealed the other yet, so the side must also be
+        // open.
         let recorded = cutover.servers.iter().filter(|recorded| recorded.source == server.key);
         let mut opened = recorded.flat_map(|recorded| &recorded.accounts);
         let is_locked =

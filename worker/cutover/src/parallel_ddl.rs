@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 
 use super::gate::{Gate, Link};
 
-/// On its own, a statement can deadlock only with other clients.
+/// Limits the attempts on a single connection, where a statement can deadlock only with other clients.
 const SERIAL_ATTEMPTS: usize = 3;
 /// The scripts that share one timeout.
 const BATCH_SIZE: usize = 16;
@@ -38,7 +38,8 @@ pub(crate) async fn run_in_parallel(
     let runs = gate.pool.iter().zip(&mut shares).map(|(link, share)| run_share(link, share, tolerated, true));
     try_join_all(Vec::from_iter(runs)).await?;
 
-    // The scripts that a deadlock has left run on one connection.
+    // A deadlock leaves the rest of its share undone. Those scripts run on one connection, so that they cannot deadlock
+    // with each other again.
     let mut rest = shares.concat();
     for attempt in 1..=SERIAL_ATTEMPTS {
         run_share(&gate.pool[0], &mut rest, tolerated, attempt < SERIAL_ATTEMPTS).await?;
@@ -55,7 +56,8 @@ pub(crate) async fn run_in_order(
     run_share(link, &mut scripts, tolerated, false).await
 }
 
-/// Removes each script from `share` when it has run. If the caller `retries`, a deadlock leaves the remaining scripts.
+/// Runs the scripts of `share` in order, and removes those that have run. If the caller `retries`, a deadlock is no
+/// error: the function returns `Ok`, and leaves the remaining scripts in `share`.
 async fn run_share(
     link: &Link,
     share: &mut Vec<NamedScript>,

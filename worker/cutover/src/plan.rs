@@ -37,9 +37,9 @@ pub(crate) struct Plan {
     pub reverse: BTreeMap<String, ReverseRules>,
     /// The switch that closed the idle side.
     pub idle_switch_id: u64,
-    /// That switch's plans for the idle servers. Their positions advance as their binlogs are checked.
+    /// The plans of switch `idle_switch_id` for the idle servers. Their positions advance as their binlogs are checked.
     pub idle: BTreeMap<String, ServerPlan>,
-    /// That switch's plans for the servers that it opened, once another switch has replaced `servers`.
+    /// The plans of switch `idle_switch_id` for the servers that it opened, once another switch has replaced `servers`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub opened: BTreeMap<String, ServerPlan>,
     /// The Unix time in milliseconds of each recurring event's next execution, as of when the latest switch disabled it.
@@ -201,7 +201,8 @@ impl ServerPlan {
             && self.checked.as_ref().is_some_and(|checked| checked.instance != info.server().instance())
     }
 
-    /// Adapts the plan to the server that its address leads to now. Unlike the other changes, variables are not replicated.
+    /// Adapts the plan to the server to which its address currently leads. Unlike the other changes, global variables
+    /// are not replicated, so the plan's variables are omitted if that is another server than the checked one.
     pub(crate) fn on(self, info: &ServerInfo) -> Self {
         if self.is_for_other_than(info) {
             Self { read_only: None, lax_settings: BTreeMap::new(), ..self }
@@ -215,7 +216,8 @@ impl ServerPlan {
         let Some(checked) = &self.checked else { return false };
         let has_moved = self.is_for_other_than(info);
 
-        // A promoted replica may keep its replication settings.
+        // A promoted replica may keep its replication settings, so after a failover, stopped replication is no
+        // demotion.
         let follows = info.role().is_follower() && !(has_moved && info.role() == Role::StoppedReplica);
         let may_be_read_only = !has_moved && (checked.was_read_only || self.read_only.is_some());
         (follows && !checked.was_follower) || (info.is_read_only() && !may_be_read_only)
@@ -247,8 +249,8 @@ impl ServerPlan {
         }
     }
 
-    /// Returns the statements that admit the application. Clearing `read_only` also clears `super_read_only`, which
-    /// would reject ALTER USER.
+    /// Returns the statements that admit the application. `read_only` is cleared first, because that also clears
+    /// `super_read_only`, which would reject ALTER USER.
     pub(crate) fn open_sql(&self) -> Vec<String> {
         let mut statements = Vec::new();
         if self.read_only.is_some() {

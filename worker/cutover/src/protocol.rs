@@ -200,7 +200,8 @@ impl<D: Databases> Coordinator<D> {
         prepared.map_err(|_| expired("the preparation did not complete", PREPARE_TIMEOUT))??;
 
         let lags = |_| expired("writes were not stopped, because replication did not catch up", limit);
-        // While replication lags, almost every counter is behind.
+        // While replication lags, almost every counter is behind, so the counters are raised only once it has caught
+        // up.
         timeout(limit, self.wait_for_low_lag(limit)).await.map_err(lags)??;
         let raised = timeout(PREPARE_TIMEOUT, self.databases.raise_counters()).await;
         raised.map_err(|_| expired("the counters were not raised", PREPARE_TIMEOUT))??;
@@ -279,6 +280,7 @@ impl<D: Databases> Coordinator<D> {
         {}
     }
 
+    /// Reopens the old side without a commit if the third rule allows that. Only the first call tries.
     async fn reopen_alone(&mut self) {
         let may_reopen = self.may_reopen_alone;
         self.may_reopen_alone = false;

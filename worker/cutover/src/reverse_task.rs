@@ -50,7 +50,8 @@ impl ReverseRules {
             |table: &&TableName| databases.contains_key(&table.schema) && !tables.contains_key(table);
         let mut ignored: Vec<Name> = existing.iter().filter(is_foreign).map(name).collect();
 
-        // Single tables need `do-tables`, which overrides `ignore-tables`.
+        // Single tables need `do-tables`, which overrides `ignore-tables`. A database with ignored tables cannot be
+        // selected as a whole then, so its migrated tables are listed one by one too.
         if tables.keys().any(|table| !databases.contains_key(&table.schema)) {
             for (schema, _) in ignored.drain(..) {
                 databases.remove(&schema);
@@ -172,7 +173,7 @@ pub(crate) fn reverse_files(
         "routes": routes,
     });
 
-    // DROP DATABASE would also destroy the tables that only the source has.
+    // DROP DATABASE would also destroy the tables that only the source has, so it is filtered for those databases.
     let shared =
         BTreeSet::from_iter(rules.ignored.iter().map(|(schema, _)| schema).chain(rules.partial_databases()));
     let mut filters = Map::new();
@@ -189,7 +190,7 @@ pub(crate) fn reverse_files(
     if subtask.diff.auto_repair {
         task["diff"] = json!({"auto-repair": true});
     }
-    // Other session variables may exist only on the target.
+    // Only `foreign_key_checks` is passed on, because the other session variables may exist only on the target.
     if let Some(checks) = subtask.session.get("foreign_key_checks") {
         task["target-database"]["session"] = json!({"foreign_key_checks": checks});
     }

@@ -8,7 +8,7 @@ use dm_worker_objects::accounts::Account;
 
 use crate::gate::Link;
 
-/// The times of an event are in its own time zone.
+/// The times of an event are in its own time zone, so the query converts the current time to that zone, as `here`.
 const SCHEDULES_SQL: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, STATUS = 'ENABLED', \
     IFNULL(LAST_EXECUTED >= EXECUTE_AT, 0), IFNULL(INTERVAL_VALUE, ''), IFNULL(INTERVAL_FIELD, ''), \
     IFNULL(TIMESTAMPDIFF(MICROSECOND, IFNULL(STARTS, EXECUTE_AT), here), 0), IFNULL(TIMESTAMPDIFF(MONTH, STARTS, here), 0), \

@@ -57,7 +57,8 @@ pub(crate) struct WriterSessions {
     pub programs: BTreeSet<(String, String)>,
     /// The procedure that a managed service provides instead of the privilege to kill.
     pub kill_procedure: Option<String>,
-    /// A barrier stops the sessions whose user is hidden, and which may belong to another application.
+    /// Sessions that hide their user are not killed, because they may belong to another application. This is set if a
+    /// barrier stops them anyway, and on a new side that may have other data.
     pub spares_unknown_sessions: bool,
 }
 
@@ -65,7 +66,8 @@ impl WriterSessions {
     /// Kills the writers' sessions and waits until they are gone. The caller must apply a timeout, because a large
     /// transaction takes long to roll back.
     pub(crate) async fn disconnect(&self, link: &Link) -> Result<(), Failure> {
-        // Without writers, the account may lack the privilege to kill. The check of the binlog detects a running event.
+        // Without writers, the account may lack the privilege to kill, so nothing is killed. If a running event still
+        // writes, the check of the binlog detects that.
         if self.users.is_empty() {
             return Ok(());
         }
@@ -94,15 +96,16 @@ impl WriterSessions {
             link.execute_tolerating("close the writers' connections", &kills, &[ER_NO_SUCH_THREAD]).await?;
             sleep(POLL_INTERVAL.max(started.elapsed() / 10)).await;
 
-            // A later login cannot be a writer's, but an earlier one may have returned from a hidden routine.
+            // The writers' accounts are locked, so a new login needs no watching. But an older session may have
+            // returned from a routine that hid its user, so all sessions are checked for a writer's name again.
             let watched: BTreeSet<u64> = remaining.iter().map(|session| session.id).collect();
             remaining = list_sessions(link).await?;
             remaining.retain(|session| watched.contains(&session.id) || self.is_writer(session));
         }
     }
 
-    /// Kills the sessions that hold a row lock for which the connection `waiter` waits. Without the privileges for that, they
-    /// can take until the switch times out.
+    /// Kills the sessions that hold a row lock for which the connection `waiter` waits. Missing privileges are no
+    /// error, but those sessions can then keep their locks until the switch times out.
     pub(crate) async fn kill_blockers(
         &self,
         link: &Link,

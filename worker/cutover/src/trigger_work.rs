@@ -81,7 +81,8 @@ impl TriggerWork {
         self.statements.keys().cloned().collect()
     }
 
-    /// Splits off the work for the tables that were written last. Only their writers can be rolled back.
+    /// Splits off the work for the most recently written tables. Waiting for a table's metadata lock can roll back only
+    /// a transaction that writes to the table, so these are the tables at risk.
     pub(crate) async fn take_written(&mut self, gate: &Gate) -> Result<Self, Failure> {
         let link = &gate.pool[0];
         let mut written = Vec::new();
@@ -179,7 +180,8 @@ impl TriggerWork {
             rest = &rest[done..];
 
             let (Some(error), Some((table, _))) = (error, rest.first()) else { continue };
-            // An interrupted CREATE TRIGGER may have succeeded.
+            // An interrupted CREATE TRIGGER may have succeeded, so an existing trigger counts as done. A table that has
+            // been dropped needs no work either.
             if error.code == ER_TRG_ALREADY_EXISTS || MISSING_TABLE.contains(&error.code) {
                 rest = &rest[1..];
             } else if error.code == ER_QUERY_INTERRUPTED || LOCK_CONFLICTS.contains(&error.code) {
@@ -205,7 +207,7 @@ async fn execute(
     let Waiting::UntilInterrupted(id) = waiting else {
         return gate.pool[0].execute_until_error(ACTION, statements).await;
     };
-    // A server that is interrupted between two statements sends no further result.
+    // A server that is interrupted between two statements sends no further result, so each request has only one.
     statements.truncate(1);
 
     let finished = CancellationToken::new();

@@ -132,7 +132,7 @@ impl<'a> SavedTriggers<'a> {
         let tables = list_migrated_tables(self.link, self.topology).await?;
         let existing = read_triggers_of(self.link, BTreeSet::from_iter(tables)).await?;
 
-        // An earlier attempt may have dropped some triggers already.
+        // An earlier attempt may have dropped some triggers already, so the triggers that it has saved are kept.
         let mut triggers = self.read().await?;
         let saved: BTreeSet<TableName> = triggers.iter().map(qualified_name).collect();
         triggers.extend(existing.iter().filter(|trigger| !saved.contains(&qualified_name(trigger))).cloned());
@@ -143,7 +143,8 @@ impl<'a> SavedTriggers<'a> {
                 self.link.execute(&action, statements).await?;
             }
             self.link.execute(&action, &durably(vec!["COMMIT".to_owned()])).await?;
-            // After an interruption, the missing triggers are then the last ones in the firing order.
+            // The triggers are dropped in reverse order. After an interruption, the missing triggers are then the last
+            // ones in the firing order, so creating them again restores that order.
             drop_triggers(self.link, existing.iter().rev().map(qualified_name).collect()).await?;
         }
         Ok(triggers.len())
@@ -155,7 +156,7 @@ impl<'a> SavedTriggers<'a> {
         let source = quote_string(&self.link.server.key);
 
         let mut statements = vec![
-            // DDL would commit the incomplete transaction of a failed attempt.
+            // The DDL below would commit the incomplete transaction of a failed attempt, so that is rolled back first.
             "ROLLBACK".to_owned(),
             format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&self.table.schema)),
             use_sql(&self.table.schema),
@@ -180,7 +181,8 @@ impl<'a> SavedTriggers<'a> {
         let mut obsolete = Vec::new();
         let count = triggers.len();
 
-        // A repeated attempt may find the application running, so no trigger may be missing even for a moment.
+        // A repeated attempt may find the application running, so no trigger may be missing even for a moment. The
+        // triggers that exist are therefore left as they are.
         let existing =
             read_triggers_of(self.link, triggers.iter().map(|trigger| trigger.table.clone()).collect())
                 .await?;

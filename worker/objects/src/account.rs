@@ -44,7 +44,7 @@ impl Account {
     /// Returns whether the account belongs to the server or to its provider.
     pub(crate) fn is_system(&self, server: &ServerInfo) -> bool {
         let user = self.user.as_str();
-        // On other servers, these names can be the user's own.
+        // These names are reserved only by one provider. On other servers, they can belong to ordinary accounts.
         let is_reserved = match server.provider() {
             Some(Provider::Google) => user == "root" && self.is_local(),
             Some(Provider::Aiven) => {

@@ -31,8 +31,8 @@ use super::{
 use crate::accounts::copy_accounts;
 
 pub(crate) const WRITE_ERROR: &str = "cannot update the views and stored programs of the target";
-/// A waiting DDL statement blocks the object's other users. The server ends the session of a frozen worker, and
-/// so releases its lock.
+/// `lock_wait_timeout` is short, because a waiting DDL statement blocks the object's other users. With `wait_timeout`,
+/// the server closes the session of a frozen worker, and so releases its lock.
 const SESSION_SQL: &str = "SET SESSION lock_wait_timeout = 2, wait_timeout = 120";
 const LOCK_TIMEOUT_SECONDS: u32 = 150;
 const WRITES_PER_BATCH: usize = 64;
@@ -104,7 +104,8 @@ impl<'a> ObjectWriter<'a> {
             TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.drop_obsolete(&comparison))).await?;
         let mut results = Box::pin(self.write_all(&comparison, groups)).await?;
         if results.values().any(|need| matches!(need, Need::Nothing(_))) {
-            // A grant on a view or a routine needs its object.
+            // A grant on a view or a routine needs its object, so the accounts are copied again after objects were
+            // created.
             account_problems = Box::pin(self.copy_accounts()).await?;
         }
 
@@ -186,12 +187,14 @@ impl<'a> ObjectWriter<'a> {
             }
         }
 
-        // Later comparisons read without a default database, and a session cannot return to having none.
+        // Views must be read without a default database, and the writing session cannot return to having none, so a new
+        // connection reads the objects back.
         let mut reader = connect_target(self.subtask).await?;
         let reading = Box::pin(Self::read_back(&mut reader, comparison, groups, written));
         let verified = TARGET_TIMEOUT.query(TARGET_ERROR, reading).await?;
 
-        // Later comparisons must know that these copies have lost a clause.
+        // Later comparisons must know that these copies have lost a clause, so their records are stored with that
+        // rejection.
         let mut incomplete = Vec::new();
         for (_, need) in &verified {
             if let Need::Write(write) = need {
@@ -216,7 +219,8 @@ impl<'a> ObjectWriter<'a> {
         };
         let is_new = |write: &PendingWrite| write.record.target_hash.is_empty();
 
-        // After a crash an object must be known as ours. A rejection stays visible during its retry, though.
+        // The records are stored first, so that an object is known as the task's after a crash. A record with a
+        // rejection is left as it is, so that the rejection stays visible during the retry.
         let claims =
             Vec::from_iter(writes.iter().filter(|write| write.record.rejection.is_none()).map(claim));
         store_records(&mut self.target, self.subtask, &claims).await?;
@@ -330,7 +334,8 @@ pub(crate) fn in_dependency_order(writes: Vec<&PendingWrite>) -> Vec<&PendingWri
             .iter()
             .map(|(view, _)| folded(&view.wanted.key.name.schema, &view.wanted.key.name.table))
             .collect();
-        // An alias can look like a cycle.
+        // An alias can look like a reference to another view, and so like a cycle. All remaining views are then taken
+        // as they are.
         let has_cycle = views.iter().all(|(_, names)| !names.is_disjoint(&waiting));
         ordered.extend(
             views.extract_if(.., |(_, names)| has_cycle || names.is_disjoint(&waiting)).map(|(view, _)| view),

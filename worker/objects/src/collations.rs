@@ -91,7 +91,8 @@ impl LostDefaults<'_> {
             }
             None if tokens[at - 1].is_word("USING") => None,
             None => {
-                // `SET CHARACTER SET` takes no collation, and a column can have its collation after other attributes.
+                // Nothing is added to the statement `SET CHARACTER SET`, which takes no collation, or to a column that
+                // has its own COLLATE after other attributes.
                 let is_statement = before[..before.len() - 1].iter().any(|token| token.is_word("SET"));
                 let mut attributes =
                     tokens[at..].iter().take_while(|token| ![",", ";", ")"].contains(&token.text));
@@ -103,8 +104,8 @@ impl LostDefaults<'_> {
         }
     }
 
-    /// Returns whether a conversion meets an operand whose collation prevails over any default. A COLLATE clause would
-    /// reverse that.
+    /// Returns whether a conversion meets an operand whose collation prevails over any default. Adding a COLLATE clause
+    /// to the conversion would make the conversion's collation prevail instead, so none may be added.
     fn has_stronger_operand(&self, before: &[Token<'_>], after: &[Token<'_>]) -> bool {
         let is_inside = |pair: &&[Token<'_>]| {
             let is_alias = pair[0].is_word("AS") && pair[1].kind == TokenKind::QuotedIdent;
@@ -126,7 +127,8 @@ impl LostDefaults<'_> {
     }
 }
 
-/// Returns the index of the type of each parameter and variable. A server prints a return type with its character set.
+/// Returns the index of the type of each parameter and variable. The return type is omitted, because a server prints it
+/// with its character set.
 fn declared_types(tokens: &[Token<'_>], is_routine: bool) -> Vec<usize> {
     let mut types = Vec::new();
     let mut c = Cursor::new(tokens);

@@ -159,13 +159,14 @@ impl Comparison {
                 Need::Occupied(_) => problems.push(occupied(&object.key, FOREIGN_ORIGIN)),
                 Need::Substitute(_) => problems.push(substituted(&object.key)),
                 Need::Write(write) => {
-                    // The cause may be gone, which only a running task finds out.
+                    // The cause of a stored rejection may be gone. Only a running task finds that out, so the problem
+                    // must not keep the task from starting.
                     if let Some(rejection) = &write.record.rejection {
                         problems.push(Problem { waits_for_copy: true, ..rejection.problem(&object.key) });
                     }
                 }
                 Need::Access(problem) => {
-                    // One grant usually reveals many objects.
+                    // One grant usually reveals many objects, so each grant is advised only once.
                     let has_same_remedy = |other: &Problem| {
                         other.statements == problem.statements && other.advice == problem.advice
                     };
@@ -205,7 +206,8 @@ impl TargetState {
 
         let mut records = read_records(target, subtask).await;
         if !facts.grants.has_on_schema(&subtask.meta_schema, &["SELECT"]) {
-            // No task can have run with this account. The pre-check must still find the other missing privileges.
+            // No task can have run with this account, so denied access means that there are no records. Failing here
+            // would keep the pre-check from finding the other missing privileges.
             records = none_if_denied(records).map(Option::unwrap_or_default);
         }
 
@@ -272,7 +274,7 @@ impl Comparer<'_> {
                 Ok(original) => {
                     let wanted = self.translate(listed, original, &key);
                     let fingerprint = wanted.as_ref().ok().map(Definition::fingerprint);
-                    // Merged databases usually have the same objects.
+                    // Merged databases usually have the same objects, so an identical definition is compared only once.
                     match seen.insert(key.clone(), fingerprint.clone()) {
                         Some(previous) if previous == fingerprint => continue,
                         Some(_) => {
@@ -364,7 +366,8 @@ impl Comparer<'_> {
         let verdict = history.judge(&record.source_hash, &record.wanted_hash, &record.target_hash);
         let differences = match (self.state.objects.get(key), verdict) {
             (None, _) => Vec::new(),
-            // An outdated view can be unreadable because its tables have changed.
+            // An outdated view can be unreadable because its tables have changed, so it is replaced instead of being
+            // reported.
             (Some(Err(_)), Verdict::Outdated) if attempt.is_none_or(|own| own.rejection.is_some()) => {
                 vec!["definition"]
             }
@@ -384,7 +387,8 @@ impl Comparer<'_> {
             }
         };
 
-        // Only a switch retries an event, so a stored rejection would block every later switch.
+        // Only a switch retries an event, so a stored rejection would block every later switch. Events therefore keep
+        // none.
         if key.kind != ObjectKind::Event {
             record.rejection = attempt.and_then(|own| own.rejection.clone());
         }

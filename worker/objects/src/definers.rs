@@ -25,7 +25,7 @@ use super::{
 pub(crate) fn map_definer(mapping: &DefinerMap, definer: &Account) -> Account {
     let find = |host: &str| mapping.get(&format!("{}@{host}", definer.user));
     let mut mapped = find(&definer.host.to_lowercase());
-    // A role of MariaDB is written without a host.
+    // A role of MariaDB has no host, so the mapping's entry for the host `%` applies to it too.
     if mapped.is_none() && definer.host.is_empty() {
         mapped = find("%");
     }
@@ -80,6 +80,7 @@ impl TargetAccounts {
         Ok(accounts)
     }
 
+    /// Returns whether the target has an account, or `None` if `mysql.user` was not read.
     fn has(&self, account: &Account) -> Option<bool> {
         Some(self.existing.as_ref()?.contains(&Account::new(&account.user, account.host.to_lowercase())))
     }
@@ -97,7 +98,8 @@ impl TargetAccounts {
     fn has_system_user(&self, account: &Account) -> bool {
         match &self.with_system_user {
             Some(accounts) => accounts.contains(account),
-            // Every installation gives this account the privilege. Others show in a rejection.
+            // The grants are unknown. Every installation gives root@localhost the privilege, so that is assumed. For
+            // any other definer, the target's rejection reveals it later.
             None => *account == Account::new("root", "localhost") && self.has(account) != Some(false),
         }
     }

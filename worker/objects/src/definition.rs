@@ -97,7 +97,8 @@ impl Definition {
         if let Some(firing) = &mut self.firing
             && let Some(action) = parts.action
         {
-            // Only the body stays raw. The names of columns are valid in the character set.
+            // Only the body stays raw. The column names in a trigger's action are valid in the character set, so the
+            // action is decoded properly.
             firing.action =
                 if self.is_raw { self.settings.decode(&RAW_BYTES.encode(&action).0)? } else { action };
         }
@@ -106,7 +107,7 @@ impl Definition {
 
     /// Returns the tokens of the body.
     pub fn tokens(&self) -> Vec<Token<'_>> {
-        // The text was tokenised when it was read.
+        // The text was already tokenised when it was read, so this cannot fail.
         tokenize_or_empty(&self.body, self.settings.lexer_mode())
     }
 
@@ -118,7 +119,7 @@ impl Definition {
     /// Returns the compared properties with their names, in a form that does not depend on the server.
     fn properties(&self) -> [(&'static str, String); 6] {
         let Settings { charset, collation, time_zone, .. } = &self.settings;
-        // `TRADITIONAL` includes this mode only on some servers.
+        // `TRADITIONAL` includes this mode only on some servers, so it is not compared.
         let modes: BTreeSet<&str> = self.settings.modes().filter(|m| *m != "NO_AUTO_CREATE_USER").collect();
         let firing = self.firing.as_ref().map(|f| format!("{} {} {}", f.order, f.action, f.table));
 
@@ -215,7 +216,8 @@ impl Definition {
         Ok(script)
     }
 
-    /// Returns whether the parser knows the end of the body without reading the next token. A label could follow END.
+    /// Returns whether the parser knows the end of the body without reading the next token. That is not so for a
+    /// labelled block, whose END can be followed by the label.
     fn is_closed_block(&self) -> bool {
         let tokens = self.tokens();
         let has_label = tokens.windows(2).any(|pair| pair[0].is_punct(':') && pair[1].is_word("BEGIN"));

@@ -53,7 +53,7 @@ pub fn diff_objects<'a>(
             let definers = SourceObjects::definers(&mut conn, subtask).await?;
             let (accounts, different) = diff_accounts(source, subtask, &definers).await?;
             count += accounts;
-            // A missing definer is the cause of other differences.
+            // The accounts are listed first, because a missing definer can be the cause of other differences.
             differences.splice(..0, different);
         }
         Ok((count, differences))

@@ -37,7 +37,8 @@ impl EventState {
     pub fn alter_sql(&self, enabled: bool) -> Vec<String> {
         let mut settings = self.settings();
         let statement = self.encoded_statement(enabled).unwrap_or_else(|| {
-            // `read_event_states` has checked that the body is the same in both character sets.
+            // The statement cannot be sent in the event's character set, so utf8mb4 is used. `read_event_states` has
+            // checked that the body is the same in both.
             "utf8mb4".clone_into(&mut settings.charset);
             self.statement(enabled)
         });

@@ -56,7 +56,8 @@ pub(crate) async fn find_lost_clauses(
 
     let verify = |wanted: &&Definition| {
         let (_, stored) = shown.iter().find(|(object, _)| object.key == wanted.key)?;
-        // The account may lack the privilege to read a scratch view. The task reports that for the real view.
+        // The account may lack the privilege to read a scratch view, which is then not verified. The task reports the
+        // missing privilege for the real view.
         compare_headers(wanted, stored.as_ref().ok()?)
     };
     Ok(created.iter().map(verify).collect())

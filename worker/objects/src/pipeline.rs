@@ -12,14 +12,15 @@ pub const LEAVE_DATABASE_SQL: &str = "USE information_schema";
 /// A request stays well below the smallest usual `max_allowed_packet`, unless a single script is larger.
 const MAX_REQUEST_BYTES: usize = 256 << 10;
 const MAX_REQUEST_SCRIPTS: usize = 64;
-/// A body can end in a comment.
+/// Separates the statements of a request. It begins with a newline, because a body can end in a line comment.
 const SEPARATOR: &[u8] = b"\n;";
 
 /// The encoded statements that change one object. They may change the variables of [`Settings`].
 #[derive(Clone)]
 pub struct DdlScript {
     pub(crate) statements: Vec<Vec<u8>>,
-    /// The server would store a following delimiter with the object's body, and its dumps would then be invalid.
+    /// Nothing may follow this script in its request. The server would store the following delimiter with the object's
+    /// body, and its dumps would then be invalid.
     pub(crate) ends_request: bool,
 }
 
@@ -74,7 +75,8 @@ pub async fn run_scripts(
                 outcomes.push(Some(error));
                 is_reset = false;
             }
-            // TiDB parses a whole request before it runs any of it. The first statement is our own, and is valid.
+            // TiDB parses a whole request before it runs any of it. Our own first statement is valid, so the error
+            // belongs to one of the scripts. The request is halved until that script is alone.
             Err(Error::Server(error)) if succeeded == 0 && is_permanent(&error) => {
                 is_reset = was_reset;
                 if ranges.len() == 1 {

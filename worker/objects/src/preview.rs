@@ -46,7 +46,8 @@ pub fn preview_objects<'a>(
     })
 }
 
-/// A misspelt entry of `exclude-objects` would let the object be migrated.
+/// Warns about the entries of `exclude-objects` that match no object. A misspelt entry would let the object be
+/// migrated.
 async fn check_exclusions(source: &mut Conn, subtask: &SubtaskConfig) -> Result<Option<Problem>, Failure> {
     if subtask.exclude_objects.is_empty() {
         return Ok(None);
@@ -76,7 +77,8 @@ async fn check_exclusions(source: &mut Conn, subtask: &SubtaskConfig) -> Result<
     Ok(Some(Problem::warning(OBJECTS, message, "Correct the names.").with_code(Code::CheckFailed)))
 }
 
-/// The pre-check reports every problem as a warning. The code shows `dmctl migrate` which must be solved before the copy.
+/// Gives an error code to a blocker that must be solved before the copy. The pre-check reports every problem as a
+/// warning, so `dmctl migrate` recognises these blockers by their code.
 fn with_code_if_blocker(problem: Problem) -> Problem {
     if problem.is_blocker() && problem.error.is_none() && !problem.waits_for_copy {
         problem.with_code(Code::ObjectNotMigrated)
@@ -131,7 +133,8 @@ impl ObjectTrial {
             .map(|object| &object.key)
             .filter(|key| key.kind == ObjectKind::Function);
 
-        // The definers may not exist yet, and one report must name both a missing privilege and a rejected body.
+        // The definers may not exist yet, and one report must name both a missing privilege and a rejected body. The
+        // objects are therefore tried with the task's own account as their definer.
         let own =
             |object: &Definition| Definition { definer: comparison.accounts.own.clone(), ..object.clone() };
         let rehearsal = Rehearsal {

@@ -45,7 +45,7 @@ impl PrintedParts {
             before_definer: header_text(before_definer),
             after_definer: header_text(after_definer),
             action,
-            // MySQL 8.0 can store the delimiter with the body.
+            // MySQL 8.0 can store the delimiter with the body, so it is removed.
             body: body.trim_end_matches(|c: char| c == ';' || c.is_ascii_whitespace()).to_owned(),
         })
     }
@@ -81,8 +81,9 @@ fn header_text(tokens: &[Token<'_>]) -> String {
     format!("{} ", Cursor::new(tokens).text(0, tokens.len()))
 }
 
-/// MariaDB prints a trigger as its author has typed it. Without further clauses, the result must be the timing and the
-/// event of `information_schema`, because fingerprints contain it.
+/// Normalises a trigger's action, such as `before insert`, to `BEFORE INSERT`. MariaDB prints it as its author has
+/// typed it. Fingerprints contain the action, so without further clauses it must equal the timing and the event in
+/// `information_schema`.
 fn action_text(tokens: &[Token<'_>]) -> String {
     let mut text = String::new();
     for token in tokens {

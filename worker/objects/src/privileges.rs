@@ -40,7 +40,8 @@ fn read_grant(server: &ServerInfo, group: ObjectGroup, schema: &str) -> String {
 
 /// Describes an object that is listed, but whose definition the server did not return.
 pub(crate) fn unreadable(server: &ServerInfo, scope: Scope, key: &ObjectKey, reason: &str) -> Problem {
-    // The view is broken, or uses tables of a hidden database. The grant below would be advised for ever.
+    // The account already has the privileges to read this view, so advising a GRANT would not help. The view is broken,
+    // or uses tables of a database that the account cannot see.
     if scope == Scope::Upstream
         && key.kind == ObjectKind::View
         && server.missing_on(Capability::ReadViews, &key.name).is_empty()
@@ -126,7 +127,7 @@ fn missing_database_grants(
         let capability = creation_capability(key.kind);
         missing.require_on(capability, &TableName::schema_only(&key.name.schema));
         if key.kind == ObjectKind::Trigger {
-            // Triggers are tried in the meta schema.
+            // Triggers are first tried in the meta schema, so the privilege is needed there too.
             missing.require_on(capability, &TableName::schema_only(&subtask.meta_schema));
         }
     }

@@ -26,7 +26,8 @@ pub const ITEM: &str = "other_objects";
 pub(crate) const OBJECTS: &str = "objects";
 pub(crate) const PRIVILEGES: &str = "privileges";
 
-/// A syntax error quotes the body from here on, and a body may hold secrets.
+/// In a syntax error, an excerpt of the body follows this text. A body may hold secrets, so only the first word is
+/// kept.
 const SYNTAX_ERROR_EXCERPT: &str = " near '";
 /// The errors for a missing privilege.
 const DENIED: [u16; 6] = [

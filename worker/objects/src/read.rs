@@ -93,7 +93,8 @@ pub(crate) async fn list_objects(
     let mut objects = Vec::new();
     for group in groups {
         let Some(sql) = listing_sql(*group) else { continue };
-        // Without an equality, MySQL 5.7 and MariaDB open the tables of all databases.
+        // Each database gets its own query. Without an equality, MySQL 5.7 and MariaDB open the tables of all
+        // databases.
         let queries: Vec<String> = schemas.iter().map(|s| format!("{sql} = {}", quote_string(s))).collect();
         let results = match conn.query_batch(&queries).await {
             Err(Error::Server(e)) if e.code == ER_EVENTS_DB_ERROR => continue,
@@ -104,7 +105,8 @@ pub(crate) async fn list_objects(
         for (kind, schema, name, definer, comment, table, action, order) in rows {
             let kind = ObjectKind::from_keyword(&kind)
                 .ok_or_else(|| Error::Other(format!("{schema}.{name} has the unknown type {kind}").into()))?;
-            // Some servers ignore the case of the database's name when they list routines and events.
+            // Some servers ignore the case of the database's name when they list routines and events, so the name is
+            // compared again here.
             if kind == ObjectKind::Trigger || schemas.contains(&schema) {
                 objects.push(ListedObject {
                     key: ObjectKey { kind, name: TableName::new(schema, name) },
@@ -120,7 +122,7 @@ pub(crate) async fn list_objects(
     objects.dedup_by(|a, b| a.key == b.key);
     objects.retain(|object| !object.key.name.table.starts_with(OWN_OBJECT_PREFIX));
 
-    // The triggers of a write barrier must not count in the order.
+    // The triggers of a write barrier must not count in the firing order, so the remaining triggers are renumbered.
     let mut counts: BTreeMap<_, u64> = BTreeMap::new();
     for ListedObject { key, firing, .. } in &mut objects {
         if let Some(Firing { table, action, order }) = firing {
@@ -144,7 +146,8 @@ pub(crate) async fn show_definitions(
 
     let show = |o: &ListedObject| format!("SHOW CREATE {} {}", o.key.kind.keyword(), o.key.name);
     let statements: Vec<String> = listed.iter().map(show).collect();
-    // A conversion would change the bytes of binary strings.
+    // Converting the results to the session's character set would change the bytes of binary strings, so it is turned
+    // off.
     conn.query_drop("SET @dm_results = @@character_set_results, character_set_results = 'binary'").await?;
     // A request ends at its first error, so the next request starts after the last reply.
     let mut replies = Vec::new();

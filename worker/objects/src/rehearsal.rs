@@ -28,7 +28,8 @@ use super::{
 };
 
 const SCRATCH_PREFIX: &str = "raft_dm_trial_";
-/// Tables of two databases can have the same name, which only their scratch copies cannot tell apart.
+/// The errors for an ambiguous name. Tables of two databases can have the same name, and a scratch view, unlike the
+/// real one, cannot tell them apart. These errors therefore leave an object untried.
 const AMBIGUOUS_NAME: [u16; 2] = [ER_NON_UNIQ_ERROR, ER_NONUNIQ_TABLE];
 
 /// The result of trying one definition on the target.
@@ -142,7 +143,8 @@ impl Rehearsal {
         let mut results = self.try_scratch_objects(conn, &scratch, &prepared).await?;
         self.remove_scratch_objects(conn).await?;
 
-        // The users of these objects fail for no reason of their own.
+        // The scratch objects that do not exist although their definitions may be valid. An object that uses one of
+        // them fails through no fault of its own, so it counts as untried.
         let mut unavailable = BTreeSet::new();
         let mut outcomes = Vec::new();
         for (index, ScratchObject { name, uses, .. }) in scratch.into_iter().enumerate() {
@@ -253,11 +255,12 @@ impl Rehearsal {
             trial.body = redirected.body;
             calls_real_function = redirected.functions.iter().any(|name| !originals.contains_key(name));
             uses = [redirected.tables, redirected.functions].concat();
-            // The load has yet to create the sequence.
+            // The load has yet to create the sequences, so a view that uses one cannot be tried.
             can_be_tried =
                 !object.tokens().iter().any(|token| token.is_word("NEXTVAL") || token.is_word("LASTVAL"));
         } else {
-            // In this mode, a body can repeat the routine's name.
+            // A package, or a routine in ORACLE mode, can repeat its name in its body, so it cannot be tried under a
+            // scratch name.
             can_be_tried = !matches!(kind, ObjectKind::Package | ObjectKind::PackageBody)
                 && !object.settings.modes().any(|mode| mode == "ORACLE");
         }
@@ -327,7 +330,9 @@ impl Rehearsal {
         RedirectedView { body, tables, functions }
     }
 
-    /// A delimiter in a scratch object's body does no harm. Each DDL job of TiDB takes so long that a batch would seem to hang.
+    /// Runs scripts, and returns the server's error for each. A delimiter in a scratch object's body does no harm, so
+    /// the scripts share requests. On TiDB, each DDL job takes so long that a batch would seem to hang, so each script
+    /// gets its own request.
     async fn execute(
         &self,
         conn: &mut Conn,
@@ -339,7 +344,8 @@ impl Rehearsal {
         run_scripts(conn, &scripts, |_| false).await
     }
 
-    /// Triggers go with their tables. The guards would take DROP TRIGGER for a sign of a trigger that they have missed.
+    /// Drops all scratch objects. Triggers are dropped with their tables, because the guards would take DROP TRIGGER
+    /// for a sign of a trigger that they have missed.
     async fn remove_scratch_objects(&self, conn: &mut Conn) -> Result<()> {
         let schema = &self.meta_schema;
         let catalogs = [
@@ -392,7 +398,8 @@ fn restore_names(
             error.message =
                 error.message.replace(&qualified, &format!("{schema}.{table}")).replace(&used.table, table);
         } else if error.code == ER_BAD_DB_ERROR && error.message.contains(&format!("'{}'", used.schema)) {
-            // The load may create the database, but it will not create this table.
+            // The load may create the database, but it will not create this table, so the error names the table
+            // instead.
             error.code = ER_NO_SUCH_TABLE;
             error.message = format!("Table '{}.{}' doesn't exist", used.schema, used.table);
         }

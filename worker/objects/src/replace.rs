@@ -28,11 +28,11 @@ struct RoutineGrant {
 pub(crate) async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Definition) -> Result<()> {
     let key = &wanted.key;
     let is_atomic = key.kind == ObjectKind::View;
-    // MariaDB keeps the grants itself.
+    // With CREATE OR REPLACE, MariaDB keeps the grants itself, so they need not be read.
     let has_or_replace = is_atomic || server.is_mariadb();
     let grants = if has_or_replace { Vec::new() } else { read_grants(conn, server, key).await? };
 
-    // In this mode, a body can repeat the routine's name.
+    // In ORACLE mode, a body can repeat the routine's name, so the routine cannot be tried under another name.
     if !is_atomic && !wanted.settings.modes().any(|mode| mode == "ORACLE") {
         let mut trial = wanted.clone();
         trial.key.name =
@@ -57,7 +57,7 @@ pub(crate) async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_asy
         target.query_drop("SET sql_mode = 'ORACLE'").await?;
     }
 
-    // A replica with `replicate-do-db` filters DDL by the default database.
+    // A replica with `replicate-do-db` filters DDL by the default database, so the object's database is selected first.
     let dropped =
         target.query_batch(&[format!("USE {}", quote_identifier(&key.name.schema)), key.drop_sql()]).await;
     target.query_drop(LEAVE_DATABASE_SQL).await?;
@@ -66,7 +66,7 @@ pub(crate) async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_asy
     }
 
     match dropped {
-        // A table has taken the name of the view.
+        // A table has taken the name of the view, so the view is already gone.
         Err(Error::Server(e)) if e.code == ER_WRONG_OBJECT => Ok(()),
         dropped => dropped.map(|_| info!(object = %key, "dropped an object on the target")),
     }

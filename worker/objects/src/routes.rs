@@ -165,7 +165,8 @@ impl Routes {
                     _ => None,
                 },
                 [schema, name, column] => {
-                    // MySQL 8.0 also qualifies the alias of a view with a database.
+                    // MySQL 8.0 also qualifies the alias of a view with a database, so a name that is no table follows
+                    // the route of its database.
                     let to = table(schema, name)
                         .map_or(self.homes.get(schema), |to| to.as_ref().map(|to| &to.schema));
                     to.map(|to| format!("{}.{}", TableName::new(to, name), quote_identifier(column)))
@@ -205,7 +206,7 @@ impl Routes {
         let tokens = program.tokens();
         let home = &program.key.name.schema;
         let mut names: Vec<Vec<String>> = dotted_names(&tokens).into_iter().map(|name| name.parts).collect();
-        // The strings of a program with EXECUTE can be dynamic SQL.
+        // The strings of a program with EXECUTE can be dynamic SQL, so they are searched for names too.
         if tokens.iter().any(|token| token.is_word("EXECUTE")) {
             for text in tokens.iter().filter_map(Token::string_value) {
                 let text = text.replace('`', "");

@@ -66,7 +66,8 @@ impl SourceObjects {
         Ok(objects)
     }
 
-    /// Returns an object's names on both sides. Either excludes it, so that a reverse task can have the same list.
+    /// Returns an object's names on the source and on the target. `exclude-objects` may use either name, so that a
+    /// reverse task can have the same list.
     pub(crate) fn both_names<'a>(&'a self, key: &'a ObjectKey) -> [&'a TableName; 2] {
         [&key.name, &self.names[key].name]
     }

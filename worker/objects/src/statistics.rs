@@ -14,7 +14,7 @@ use super::{
     server::{SOURCE_TIMEOUT, TARGET_TIMEOUT, connect_target},
 };
 
-/// A histogram can need a scan of its table.
+/// The timeout is long, because building a histogram can need a scan of its table.
 const ANALYZE_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(3600));
 const ERROR_MESSAGE: &str = "cannot refresh the statistics of the loaded tables";
 const MYSQL_HISTOGRAMS_SQL: &str = "SELECT SCHEMA_NAME, TABLE_NAME, COLUMN_NAME, \

@@ -30,7 +30,7 @@ pub(crate) async fn recognise_substitutes(
     objects: &mut [ComparedObject],
 ) -> Result<(), Failure> {
     let mut connection = None;
-    // CREATE TRIGGER would lock a real table.
+    // Triggers are skipped, because CREATE TRIGGER would lock a real table.
     for object in objects.iter_mut().filter(|object| object.key.kind != ObjectKind::Trigger) {
         let Need::Occupied(write) = &object.need else { continue };
         let conn = match &mut connection {
@@ -39,7 +39,7 @@ pub(crate) async fn recognise_substitutes(
         };
 
         let probing = async {
-            // The statement queues the object's other users while it waits for its lock.
+            // The statement queues the object's other users while it waits for its lock, so it waits for only a second.
             conn.query_drop("SET SESSION lock_wait_timeout = 1").await?;
             if target.is_mariadb() && object.key.kind == ObjectKind::View {
                 let error = prepare_views(conn, &[&write.wanted]).await?.pop().flatten();
@@ -51,7 +51,8 @@ pub(crate) async fn recognise_substitutes(
 
             let rejection = Rejection::of(write.wanted.create(conn).await)?;
             if rejection.is_none() {
-                // The user has just dropped the object, and only the task's writer may create the copy.
+                // The CREATE has succeeded, so the user has just dropped the object. Only the task's `ObjectWriter` may
+                // create the copy, so it is dropped again.
                 drop_object(conn, &object.key).await?;
             }
             Ok(rejection.filter(|error| error.concerns_definition() && !ALREADY_EXISTS.contains(&error.code)))

@@ -45,7 +45,7 @@ impl Tolerance {
     fn apply(self, subtask: &SubtaskConfig, problems: &mut [Problem]) {
         for problem in problems {
             if self.covers_all(subtask) || (self == Self::Views && problem.concerns_view) {
-                // The operator has followed this advice already.
+                // The operator has already chosen to ignore the object, so the advice to do so is removed.
                 if problem.advice.has_mark(Mark::IgnoreObjects) && problem.statements.is_empty() {
                     problem.advice = Advice::default();
                     problem.flag_advice.clear();

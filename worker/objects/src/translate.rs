@@ -83,7 +83,8 @@ impl<'a> Translator<'a> {
             }
         }
         if source.is_mariadb() != target.is_mariadb() {
-            // The families expand this mode differently, and a definition lists its parts anyway.
+            // MySQL and MariaDB expand this mode differently, and a definition lists its parts anyway, so it is
+            // dropped.
             unknown_modes.insert("ANSI".to_owned());
         }
 
@@ -132,14 +133,15 @@ impl<'a> Translator<'a> {
 
         self.keep_default_collations(&mut wanted);
         if self.target.is_tidb() && !wanted.settings.charset.starts_with("utf8") && !wanted.body.is_ascii() {
-            // TiDB would take the bytes of a latin1 session for UTF-8.
+            // TiDB would take the bytes of a latin1 session for UTF-8, so the definition is sent in utf8mb4.
             "utf8mb4".clone_into(&mut wanted.settings.charset);
             "utf8mb4_general_ci".clone_into(&mut wanted.settings.collation);
         }
         self.replace_collations(&mut wanted);
 
         if self.target.is_mariadb() && !self.source.is_mariadb() {
-            // MariaDB would execute a comment that the source ignores.
+            // MariaDB would execute a comment that the source ignores, so executable comments are resolved as the
+            // source does it.
             let resolved = resolve_executable_comments(&wanted.body, wanted.settings.lexer_mode(), false);
             wanted.body = resolved.map_err(|error| error.to_string())?.into_owned();
         }

@@ -15,7 +15,8 @@ const NOT_DETERMINISTIC: &str = "\n    NOT DETERMINISTIC READS SQL DATA\n";
 
 /// Changes a scratch function so that no CREATE VIEW calls it.
 pub(crate) fn prevent_early_calls(function: &mut Definition) {
-    // The list of parameters is printed as its author has typed it, and may have such a line in a comment.
+    // The list of parameters is printed as its author has typed it, and may have a DETERMINISTIC line in a comment, so
+    // the search starts after that list.
     let tokens = function.tokens();
     let mut cursor = Cursor::new(&tokens);
     cursor.skip_parens();

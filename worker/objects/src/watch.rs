@@ -39,13 +39,15 @@ use super::{
     server::{SOURCE_TIMEOUT, TARGET_TIMEOUT, connect_target},
 };
 
-/// Catches what the binlog does not show, such as a change on the target.
+/// The objects are compared this often even without a change in the binlog. That catches what the binlog does not show,
+/// such as a change on the target.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// A retry also waits for this multiple of the last comparison's duration, which bounds the load on the servers.
 const RETRY_BACKOFF: u32 = 5;
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// Statements on objects come in series, such as a DROP and a CREATE.
+/// The delay between a change and the next comparison. Statements on objects come in series, such as a DROP and a
+/// CREATE, which one comparison should cover.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -128,7 +130,7 @@ async fn update_and_confirm(context: &SubtaskContext, known: &[Problem]) -> Resu
             sleep(CATCH_UP_POLL_INTERVAL).await;
         }
     };
-    // A stream that is far behind must not hide the problems forever.
+    // A stream that is far behind must not hide the problems forever, so the wait is limited.
     timeout(REFRESH_INTERVAL, catching_up).await.unwrap_or_default();
     Box::pin(update_target(context)).await
 }
@@ -137,7 +139,8 @@ async fn update_and_confirm(context: &SubtaskContext, known: &[Problem]) -> Resu
 async fn update_target(context: &SubtaskContext) -> Result<Vec<Problem>, Failure> {
     match Box::pin(reconcile(context)).await {
         Ok(mut problems) => {
-            // The user's substitute for an object needs no further action.
+            // The warnings about objects are dropped, because the user's substitute for an object needs no further
+            // action.
             problems.retain(|p| p.is_blocker() || (p.impact == Impact::Warning && p.name != OBJECTS));
             Ok(problems)
         }
@@ -146,8 +149,9 @@ async fn update_target(context: &SubtaskContext) -> Result<Vec<Problem>, Failure
     }
 }
 
-/// Compares the objects and writes the differences. The stream's DDL waits only for the writes, unless it has
-/// interfered with a comparison that needs some.
+/// Compares the objects and writes the differences. The lock `names`, for which the stream's DDL waits, is normally
+/// held only for the writes. If the stream interferes with a comparison that needs writes, the comparison is repeated
+/// under that lock.
 async fn reconcile(context: &SubtaskContext) -> Result<Vec<Problem>, Failure> {
     let objects = &context.status.guards.objects;
     let groups = live_groups(context);
@@ -172,14 +176,16 @@ async fn reconcile(context: &SubtaskContext) -> Result<Vec<Problem>, Failure> {
             return Ok(Box::pin(writer.apply(compared, &groups)).await?.problems);
         }
 
-        // The stream can hold the names while it waits for other sources, which need the writer's lock on the target.
+        // The stream can hold `names` while it waits for other sources, and those need the writer's lock on the target.
+        // The writer is closed before waiting for `names`, because keeping it could deadlock.
         drop(writer);
         names = Some(objects.names.lock().await);
     }
 }
 
 fn report(context: &SubtaskContext, problems: &[Problem]) {
-    // The checklist of a switch has the warnings, such as a privilege that a managed service cannot grant.
+    // Only blockers are reported here. The checklist of a switch shows the warnings, such as a privilege that a managed
+    // service cannot grant.
     let blockers =
         problems.iter().filter(|problem| problem.is_blocker() && !is_ignored(&context.subtask, ITEM));
     let shown = abbreviate(blockers.map(|problem| problem.clone().for_task(&context.subtask)).collect());
@@ -203,7 +209,8 @@ pub fn count_object_changes(context: &SubtaskContext, statement: &Statement) {
 
 fn changes_accounts(sql: &str) -> bool {
     let sql = sql.to_ascii_uppercase();
-    // A switch locks accounts, and its pause must not wait for a comparison.
+    // A switch locks accounts, and its pause must not wait for a comparison, so ACCOUNT LOCK does not count as a
+    // change.
     let locks = sql.starts_with("ALTER USER") && sql.contains("ACCOUNT LOCK");
     !locks
         && ["GRANT", "REVOKE", "USER", "ROLE", "PASSWORD", "PRIVILEGES"].iter().any(|word| sql.contains(word))
@@ -244,7 +251,7 @@ pub fn release_names<'context: 'a, 'a>(
         TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(dropping)).await?;
 
         if !live_groups(context).is_empty() {
-            // The source may have the objects again by now.
+            // The source may have created the objects again meanwhile, so a new comparison is requested.
             objects.count_change();
         }
         Ok(Some(lock))

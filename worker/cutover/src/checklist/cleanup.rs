@@ -60,13 +60,14 @@ async fn describe_server(topology: &Topology, plan: &Plan, server: &Server) -> R
             None if is_needed || barrier.is_some() => &DATA_PRIVILEGES,
             None => &["USAGE"],
             Some(name) if is_system_schema(name) => &["USAGE"],
-            // Before MySQL 8.0.22, the locking read of the triggers needs UPDATE.
+            // Before MySQL 8.0.22, the barrier's triggers need UPDATE for their locking read, so the account keeps it.
             Some(name) if is_meta(name) && barrier.is_some() => &["ALL PRIVILEGES", "SELECT", "UPDATE"],
             Some(name) if !is_meta(name) && (is_needed || !is_migrated(name)) => continue,
             Some(_) if barrier.is_some() => &["ALL PRIVILEGES", "TRIGGER"],
             Some(_) => &["USAGE"],
         };
-        // Together with GRANT OPTION, ALL PRIVILEGES would be the syntax that takes no level.
+        // `REVOKE ALL PRIVILEGES, GRANT OPTION` is a separate syntax that takes no ON clause, so ALL PRIVILEGES gets a
+        // statement of its own.
         let revoked = privileges.iter().map(String::as_str).filter(|name| !kept.contains(name));
         let (all, named): (Vec<_>, Vec<_>) = revoked.partition(|name| *name == "ALL PRIVILEGES");
         for names in [named, all].iter().filter(|names| !names.is_empty()) {
@@ -108,7 +109,8 @@ async fn is_definer_or_in_use(
         definers.extend(saved.into_iter().map(|trigger| trigger.definition.definer));
     }
 
-    // On the idle side, the sessions with a default database are those of replication.
+    // On the idle side, the sessions with a default database are those of replication. Sessions therefore indicate an
+    // application only on the side in charge.
     let is_in_charge = (link.server.key == TARGET) == topology.cutover.target_in_charge();
     let is_application = |session: &Session| {
         session.user == own.user

@@ -39,7 +39,8 @@ pub(crate) fn plan_closing(
 
     let has_barrier = survey.method.wants_barrier && barrier_grants(topology, survey).is_empty();
     if has_barrier {
-        // The barrier rejects only what such an event does to the migrated tables.
+        // The barrier rejects the writes of other databases' events to the migrated tables, and lets their other work
+        // continue. Only the events of the migrated databases are therefore disabled.
         survey.events.retain(|event| survey.schemas.contains(&event.name.schema));
     }
     survey.writers.spares_unknown_sessions =
@@ -48,12 +49,13 @@ pub(crate) fn plan_closing(
     let writers = &survey.method.locked;
     let lock: BTreeSet<Account> =
         writers.iter().filter(|login| !login.locked).map(|login| login.account.clone()).collect();
-    // Locking spares open sessions. The new side's locked accounts have never been used, or were disconnected before.
+    // Locking an account spares its open sessions, so the writers are also disconnected. That is not needed for the new
+    // side's locked accounts, which have never been used, or were disconnected before.
     let connected = writers.iter().filter(|login| !login.locked || survey.server.side == Side::Old);
     let users: BTreeSet<String> = connected.map(|login| login.account.user.clone()).collect();
     let names = survey.logins.iter().flatten().map(|login| login.account.user.clone());
     survey.writers.named_users = users.contains("").then(|| names.collect());
-    // A TiDB node lists only its own sessions.
+    // A TiDB node lists only its own sessions, so the switch does not try to disconnect anybody there.
     survey.writers.users = if survey.info.is_tidb() { BTreeSet::new() } else { users };
 
     ServerPlan {
@@ -75,7 +77,8 @@ pub(crate) fn plan_closing(
 fn method_for_new_side(topology: &Topology, surveys: &BTreeMap<String, Survey>, survey: &Survey) -> Method {
     let method = Method::for_accounts(&topology.options, &survey.clients);
 
-    // An application that fails over by itself uses the same user name on both sides.
+    // An application that fails over by itself uses the same user name on both sides. If that user stays unlocked here,
+    // only a barrier keeps the application from writing before the switch.
     let old_side = surveys.values().filter(|old| old.server.side == Side::Old);
     let old_users =
         BTreeSet::from_iter(old_side.flat_map(|old| &old.clients.writers).map(|login| &login.account.user));
@@ -221,7 +224,8 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
 
     if !method.shared.is_empty() && !survey.cannot_kill_sessions() {
         advice += " Or name those accounts with `--admin` if they never write there, or lock them with `--allow shared-accounts`.";
-        // The users of a hidden database count as writers, because it may have routines that write.
+        // The users of a hidden database count as writers, because it may have routines that write. These privileges
+        // let the checklist see whether it has any.
         if !survey.sees_all_databases() {
             grants.push(format!("GRANT SELECT, TRIGGER, SHOW VIEW ON *.* TO {}", account.quoted()));
         }

@@ -76,7 +76,7 @@ fn describe_lockouts(topology: &Topology, plan: &Plan, old: &Survey, new: &Surve
     let users =
         old.method.locked.iter().filter(|login| login.reaches_staying && locked.contains(&login.account));
     let users = Vec::from_iter(users.map(|login| &login.account));
-    // On the way back, the line `reverse` names the tables that stay.
+    // On the way back, the line `reverse` already names the tables that stay, so this warning is omitted.
     if !users.is_empty() && !old.excluded_tables.is_empty() && !topology.options.back {
         let message = format!(
             "locking {} also ends the access to these excluded tables: {}",
@@ -90,7 +90,8 @@ fn describe_lockouts(topology: &Topology, plan: &Plan, old: &Survey, new: &Surve
         ));
     }
 
-    // Each server has its own administrators, so the task neither copies nor requires them.
+    // Each server has its own administrators, so the task neither copies nor requires them. A remote client that logs
+    // in as one may thus find no account on the new side.
     for account in locked.iter().filter(|account| account.is_default_administrator() && !account.is_local()) {
         if new.logins.as_ref().is_some_and(|logins| logins.iter().all(|login| login.account != *account)) {
             let message = format!(

@@ -18,7 +18,8 @@ use crate::{names::format_list, plan::ReadOnly};
 pub(crate) struct Clients {
     /// The accounts that can write to migrated tables, without the task's, the server's and those in `--admin`.
     pub writers: Vec<Login>,
-    /// The users whose accounts have privileges on what stays. Sessions show only the user, so its accounts belong together.
+    /// The users whose accounts have privileges on data that is not migrated. The process list shows only user names,
+    /// so all accounts of a user are treated alike.
     pub users_of_other_data: BTreeSet<String>,
     /// The users whose sessions must not or cannot be closed, such as those of replicas.
     pub spared_users: BTreeSet<String>,
@@ -32,7 +33,7 @@ pub(crate) struct Clients {
     pub is_dedicated: bool,
     /// The task's account, if it can write to the migrated tables.
     pub own_writer: Option<String>,
-    /// That account has a session in a migrated database.
+    /// The task's account has a session in a migrated database.
     pub own_account_is_active: bool,
 }
 
@@ -46,12 +47,12 @@ pub(crate) struct Method {
     /// Describes the writers that no account lock stops.
     pub gaps: Vec<String>,
     pub read_only: Option<ReadOnly>,
-    /// A barrier would stop writers that the rest misses, or may miss.
+    /// A barrier would stop writers that the account locks and `read_only` miss, or may miss.
     pub wants_barrier: bool,
 }
 
 impl Method {
-    /// Divides the writers into those to lock and those to spare. That is all for the new side.
+    /// Divides the writers into those to lock and those to spare. This is the part that both sides have in common.
     pub(crate) fn for_accounts(options: &CutoverOptions, clients: &Clients) -> Self {
         let is_shared = |Login { account, .. }: &Login| {
             clients.users_of_other_data.contains(&account.user)
@@ -62,7 +63,7 @@ impl Method {
                 && (options.allows(Risk::SharedAccounts) || !is_shared(login))
         };
 
-        // SUPER alone suggests a replica or a monitor, and locking it would be a guess.
+        // An account that can write only through SUPER is probably a replica's or a monitor's, so it is not locked.
         let writers = clients.writers.iter().filter(|login| login.has_write_grant).cloned();
         let (locked, mut shared): (Vec<_>, Vec<_>) = writers.partition(is_locked);
         shared.retain(|login| !login.locked);
@@ -75,7 +76,7 @@ impl Method {
             return Self { wants_barrier: options.stop_writes() == StopWrites::Databases, ..method };
         }
 
-        // In a cluster, the variable belongs to the cluster's own failover and to its proxies.
+        // In a cluster, the cluster's own failover and its proxies depend on `read_only`, so the switch never sets it.
         if clients.is_dedicated
             && info.can(Capability::SetReadOnly)
             && !info.is_read_only()
@@ -88,7 +89,8 @@ impl Method {
             });
         }
 
-        // The reverse task needs `super_read_only` to be off.
+        // `super_read_only` stops every writer, so no barrier is needed. That does not hold with a reverse task, which
+        // needs the variable to be off.
         if method.read_only == Some(ReadOnly::Super) && !options.reverse {
             return method;
         }
@@ -112,7 +114,8 @@ fn find_gaps(info: &ServerInfo, clients: &Clients) -> Vec<String> {
     if info.has_writable_peers() {
         gaps.push("the sessions on the cluster's other nodes".to_owned());
     }
-    // An application that connects for each request is rarely in the process list.
+    // An application that connects for each request is rarely in the process list. On a server with other databases,
+    // the task's account therefore counts as a gap even if it has no session.
     if let Some(account) = &clients.own_writer
         && (clients.own_account_is_active || !clients.other_databases.is_empty())
     {

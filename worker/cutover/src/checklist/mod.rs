@@ -147,7 +147,7 @@ impl Checklist {
 
     async fn check_both_sides(&mut self, topology: &Topology) -> Result<(), Failure> {
         let Self { checks, plan, surveys, .. } = self;
-        // The new side's tables, accounts and events are derived from the old side's.
+        // The new side's tables, accounts and events are derived from the old side's, so the old side is read first.
         for server in [topology.servers_of(Side::Old), topology.servers_of(Side::New)].concat() {
             let (link, mut survey) = Box::pin(Survey::read(server, topology, surveys)).await?;
             if self.occasion != Occasion::Switch {
@@ -172,7 +172,8 @@ impl Checklist {
         servers::compare_servers(topology, self);
         closing::describe_closing(topology, self);
         consequences::describe_consequences(topology, self);
-        // Before the copy, the pre-check reports these lines. The switch itself needs only blockers.
+        // These lines are only warnings. Before the copy, the pre-check reports them, and the switch itself needs only
+        // blockers, so only a dry run adds them.
         if self.occasion == Occasion::DryRun {
             table_behaviour::describe_table_behaviour(topology, self).await;
         }

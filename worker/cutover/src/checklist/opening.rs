@@ -50,8 +50,9 @@ pub(crate) async fn plan_opening(
             handed_over.extend(survey.counterparts(channel, &event.name)?);
         }
 
-        // A migrated event follows its counterpart, which the operator may have disabled since the earlier switch.
-        // An event that the earlier switch has not enabled there gets its previous state back.
+        // A migrated event follows its counterpart, which the operator may have disabled since the earlier switch. Any
+        // other event that the earlier switch has disabled here is enabled again. That includes an event whose
+        // counterpart the earlier switch did not enable.
         let is_migrated = |name: &TableName| {
             channel.subtask.objects.contains(&ObjectGroup::Events)
                 && survey.schemas.contains(&name.schema)

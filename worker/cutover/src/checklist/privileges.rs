@@ -104,7 +104,8 @@ impl<'a> Missing<'a> {
         }
     }
 
-    /// Returns a blocker for what can be granted, and another for what cannot. `way_out` does without the privileges.
+    /// Returns a blocker for the privileges that can be granted, and another for those that cannot. `way_out` tells the
+    /// operator how to continue without them.
     fn into_blockers(self, name: &str, way_out: &str) -> Vec<Problem> {
         let Survey { server, account, info, .. } = self.survey;
         let mut lines = Vec::new();
@@ -186,8 +187,8 @@ pub(super) fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPl
     };
     let mut checks = missing.into_blockers(NAME, way_out);
 
-    // Proof that the server has no other database avoids a write barrier, whose triggers take time.
-    // That does not justify a line of its own.
+    // SHOW DATABASES can prove that the server has no other database, which avoids a write barrier and the time that
+    // its triggers take. That does not justify a line of its own, so the GRANT is only added to an existing blocker.
     if let Some(line) = checks.first_mut()
         && topology.is_before_copy
         && locks_accounts
@@ -210,7 +211,8 @@ pub(super) fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPl
 
 /// Returns the statements that grant what the task's account lacks for a write barrier.
 pub(super) fn barrier_grants(topology: &Topology, survey: &Survey) -> Vec<String> {
-    // A trigger whose definer lacks a privilege would reject the application's writes before the switch.
+    // A trigger whose definer lacks a privilege would reject the application's writes before the switch. Triggers do
+    // not get the privileges of a MariaDB role, so those do not count.
     let mut missing = MissingPrivileges::new(survey.info_without_role.as_ref().unwrap_or(&survey.info));
     if !survey.info.can(LogPrograms) {
         missing.require(LogPrograms);
@@ -232,7 +234,8 @@ pub(super) fn grant(server: &ServerInfo, capability: Capability) -> String {
     server.grants.grant_globally(server.privileges_for(capability))
 }
 
-/// MySQL 8 lets only an account with SYSTEM_USER lock or disconnect another such account.
+/// Returns a blocker if an account to lock has SYSTEM_USER, and the task's account does not. MySQL 8 requires that
+/// privilege to lock or disconnect any account that has it.
 fn check_system_users(survey: &Survey) -> Option<Problem> {
     let mut protected = Vec::from_iter(&survey.method.locked);
     protected.retain(|login| login.has_system_user && !login.locked && !survey.info.can(ManageSystemUsers));
@@ -285,7 +288,8 @@ pub(super) fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -
     if survey.server.side == Side::New {
         missing.global(ReadBinlog, "read the binlog");
         let mut lines = missing.into_blockers(name, WAY_OUT);
-        // `--back` tries the application's statements. That does not justify a line of its own.
+        // `--back` reads the target's digests to try the application's statements. That does not justify a line of its
+        // own, so the GRANT is only added to an existing blocker.
         if let Some(line) = lines.first_mut()
             && topology.is_before_copy
         {

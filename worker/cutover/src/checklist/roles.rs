@@ -39,21 +39,24 @@ pub(super) fn check_role(options: &CutoverOptions, server: &Server, info: &Serve
     Some(line)
 }
 
-/// Returns whether the old side's role blocks the switch or only warns, or `None` for a primary.
+/// Returns `Some(true)` if the old side's role blocks the switch, `Some(false)` if it only deserves a warning, and
+/// `None` if the server is known to be a primary.
 fn blocks_closing(options: &CutoverOptions, info: &ServerInfo) -> Option<bool> {
     let is_enforced = options.stop_writes().is_enforced();
     match info.role() {
         Role::Primary => info.may_hide_upstream().then_some(true),
-        // `read_only` is a usual way to stop the writes by hand.
+        // `read_only` is a usual way to stop the writes by hand, so it is acceptable if the switch does not stop them.
         Role::ReadOnly => Some(is_enforced || info.may_hide_upstream()),
         Role::Replica | Role::Secondary => Some(is_enforced || options.reverse),
         Role::StoppedReplica => Some(true),
     }
 }
 
-/// Returns whether the new side's role blocks the switch or only warns, or `None` for a primary.
+/// Returns `Some(true)` if the new side's role blocks the switch, `Some(false)` if it only deserves a warning, and
+/// `None` if there is nothing to report.
 fn blocks_opening(info: &ServerInfo) -> Option<bool> {
-    // A primary may receive other databases through filtered replication, and a promoted replica may keep its settings.
+    // A primary may receive other databases through filtered replication, and a promoted replica may keep its
+    // replication settings. If the server is writable, these two cases therefore only cause a warning.
     let is_filtered = info.upstreams.as_ref().is_some_and(|all| all.iter().all(|from| from.has_filters));
     match info.role() {
         Role::Primary => None,

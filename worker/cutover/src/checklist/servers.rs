@@ -24,7 +24,8 @@ use crate::{
 
 const NAME: &str = "servers";
 
-/// A prepared XA transaction is a blocker if it outlasts this many of the waits that closing grants it.
+/// A prepared XA transaction is a blocker if it stays prepared for this many grace periods. The switch itself waits for
+/// only one such period.
 const XA_WAITS: usize = 5;
 /// The checklist announces the next execution of an event with at least this interval.
 const RARE_EVENT_INTERVAL: Duration = Duration::from_secs(3600);
@@ -215,6 +216,7 @@ pub(super) fn compare_servers(topology: &Topology, Checklist { checks, surveys, 
                     "Use `--stop-writes databases`, `--stop-writes manual` or `--stop-writes hook`.",
                 ));
             }
+            // Both sides share the server's status counters, so the switch's own statements would change them.
             surveys.entry(channel.from.clone()).and_modify(|old| old.statement_counts = None);
         }
     }

@@ -92,7 +92,7 @@ pub(super) fn compare_settings(old: &Variables, new: &Variables, is_back: bool) 
     });
     let mut others = Vec::new();
     for name in unclassified {
-        // The paths of files and directories differ between any two servers.
+        // The paths of files and directories differ between any two servers, so they are not listed.
         if let Some(values) = differing_values(old, new, name)
             && !values.either(|value| value.starts_with('/'))
         {
@@ -126,6 +126,7 @@ fn has_word(name: &str, words: &str) -> bool {
     name.split('_').any(|part| words.split(' ').any(|word| word == part))
 }
 
+/// Returns `None` if the values are equal, or if one side lacks the variable.
 fn differing_values(old: &Variables, new: &Variables, name: &str) -> Option<Values> {
     let old = effective_value(old, name)?;
     let new = effective_value(new, name)?;

@@ -25,7 +25,8 @@ use crate::{
     topology::{Channel, Server, Side, Topology},
 };
 
-/// Represents a table that is created later.
+/// A placeholder name for a table that is created later. Passing it to the task's rules shows what they would do with
+/// any new table of a database.
 pub(super) const NEW_TABLE: &str = "\u{1}";
 
 /// The state of a server before the switch.
@@ -58,7 +59,7 @@ pub(crate) struct Survey {
     pub excluded_tables: Vec<TableName>,
     /// All global variables; set by [`Self::read_behaviour`].
     pub variables: BTreeMap<String, String>,
-    /// Those of `non_transactional` that have a FULLTEXT index; set by the same function.
+    /// Those of `non_transactional` that have a FULLTEXT index; set by `read_behaviour`.
     pub full_text_tables: Vec<TableName>,
     /// The definers of the triggers of migrated tables.
     pub trigger_definers: BTreeSet<Account>,
@@ -166,7 +167,7 @@ impl Survey {
         Ok(())
     }
 
-    /// Returns whether the account cannot see the schema yet, so that only the flags show what it will need.
+    /// Returns whether the account cannot see any table yet. Only the command's flags then show what it will need.
     pub(crate) fn is_blind(&self) -> bool {
         !self.info.grants.has_anywhere(&["SELECT"])
     }
@@ -180,14 +181,15 @@ impl Survey {
         let mut schemas =
             &self.routine_schemas | &self.schedules.keys().map(|name| name.schema.clone()).collect();
         if !self.sees_all_databases() && !self.info.is_tidb() {
-            // The statistics name hidden databases too. An `@` marks a name in the encoding of file names.
+            // InnoDB's statistics also name the databases that the account cannot see. A name with `@` is in the
+            // encoding of file names, so it is skipped.
             let sql = "SELECT DISTINCT database_name FROM mysql.innodb_table_stats WHERE database_name NOT LIKE '%@%'";
             schemas.extend(link.rows_unless::<String>("list the databases", sql, &ACCESS_DENIED).await?);
         }
         objects.extend(schemas.difference(&self.schemas).map(TableName::schema_only));
         objects.retain(|object| object.schema != topology.meta_schema() && !is_system_schema(&object.schema));
 
-        // A database from which only single tables are taken stays in use.
+        // A database from which only single tables are migrated stays in use, so it is returned as a whole.
         let widen = |object: TableName| {
             if self.whole_schemas.contains(&object.schema) {
                 object
@@ -239,7 +241,8 @@ impl Survey {
 
         if !self.info.is_tidb() {
             let sql = "SELECT USER FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
-            // Sessions show only the user, so closing them would also hit a provider's account of the same name.
+            // The process list shows only user names, so disconnecting a user would also hit a provider's account of
+            // the same name. The users of system accounts are therefore spared.
             let cannot_kill = self.cannot_kill_sessions();
             let spared = self.logins.iter().flatten().filter(|login| login.is_system || cannot_kill);
             self.clients.spared_users.extend(spared.map(|login| login.account.user.clone()));
@@ -265,7 +268,7 @@ impl Survey {
         let can_write = |account: &Account| {
             logins.iter().any(|login| login.account == *account && login.has_write_grant && !login.is_system)
         };
-        // Any name can belong to an anonymous account.
+        // An anonymous account accepts any user name, so no user counts as dropped on a server that has one.
         let is_dropped = |user: &String| {
             !logins.is_empty()
                 && !["", "unauthenticated user"].contains(&user.as_str())
@@ -302,7 +305,8 @@ impl Survey {
                 .map(|object| object.schema.clone())
                 .collect(),
             is_dedicated,
-            // The way back needs these privileges, so the account is about to get them.
+            // The way back needs write privileges, so with `--reverse` the account counts as a writer before it has
+            // them.
             own_writer: (writes_rows || topology.options.reverse).then(|| self.account.to_string()),
             own_account_is_active: self
                 .sessions
@@ -323,6 +327,7 @@ impl Survey {
     }
 
     pub(crate) fn sees_all_databases(&self) -> bool {
+        // Only a privilege on all databases covers a database with this placeholder name.
         self.info.grants.has_on_schema(NEW_TABLE, &["SELECT"])
     }
 
@@ -411,7 +416,8 @@ impl Survey {
         if let Some((_, _, name)) = kills
             && !self.info.can(Capability::KillSessions)
         {
-            // SELECT is enough to see the procedure. No connection has the id 0.
+            // SELECT is enough to see the procedure, so a call has to show whether the account may execute it. No
+            // connection has the id 0, so the call kills nothing.
             let procedure = format!("mysql.{name}");
             let (_, error) = link
                 .execute_until_error("try to close a connection", vec![format!("CALL {procedure}(0)")])

@@ -74,7 +74,7 @@ async fn check_tables(
         )?;
         for ((table, routed), definitions) in tables.iter().zip(routes).zip(on_source.iter().zip(&on_target))
         {
-            // The diff reports a table that one side lacks.
+            // A table that one side lacks is skipped here, because the diff reports it.
             if let (Some(on_source), Some(on_target)) = definitions {
                 restrictions.extend(restrictions_of(
                     channel,
@@ -150,7 +150,7 @@ fn describe_restrictions(mut restrictions: Vec<String>) -> Option<Problem> {
     if restrictions.is_empty() {
         return None;
     }
-    // Merged shards share their target table.
+    // Merged shards share their target table, so the same restriction can be found several times.
     restrictions.sort();
     restrictions.dedup();
     let message =

@@ -36,7 +36,8 @@ pub(super) async fn check_way_back(
     let Some(target) = surveys.get(TARGET) else { return Ok(()) };
     let mut found = Vec::new();
 
-    // The privileges below are known even before the account can see a table.
+    // Before the copy, the account may not see any table yet. The rules cannot be inverted then, but the privileges
+    // below can still be checked.
     let is_blind = topology.is_before_copy && target.tables.is_empty();
     if !topology.options.back && !is_blind {
         match invert_rules(topology, surveys, target)? {
@@ -102,7 +103,8 @@ fn check_binlog(
     Survey { info, server, tables, .. }: &Survey,
     surveys: &BTreeMap<String, Survey>,
 ) -> Option<Problem> {
-    // Without a visible table, there is no reverse task whose pre-check would find this.
+    // The pre-check of the reverse task normally reports a wrong `binlog_format`. Without a visible table there is no
+    // reverse task to check, so the format is checked here.
     if topology.is_before_copy
         && tables.is_empty()
         && info.has_binlog()
@@ -133,7 +135,7 @@ fn check_binlog(
     )
 }
 
-/// Rows can be applied exactly once only to transactional tables.
+/// Returns a blocker for the non-transactional tables, to which the reverse task could not apply rows exactly once.
 fn check_engines(Survey { server, info, non_transactional: tables, .. }: &Survey) -> Option<Problem> {
     if tables.is_empty() {
         return None;
@@ -146,13 +148,14 @@ fn check_engines(Survey { server, info, non_transactional: tables, .. }: &Survey
     let advice = "Converting them to InnoDB rebuilds each table, and blocks its writes meanwhile. To leave the source as it is, \
                   switch without `--reverse`.";
 
-    // InnoDB rejects ROW_FORMAT = FIXED or PAGE, and these other options of MyISAM and Aria.
+    // InnoDB rejects ROW_FORMAT = FIXED or PAGE, and some other options of MyISAM and Aria, so the ALTER resets them.
     let aria_options = if info.is_mariadb() { " TRANSACTIONAL = DEFAULT" } else { "" };
     let mut statements = vec![ALLOW_ZERO_DATES_SQL.to_owned()];
     statements.extend(tables.iter().map(|table| {
         format!("ALTER TABLE {table} ENGINE = InnoDB ROW_FORMAT = DYNAMIC KEY_BLOCK_SIZE = 0{aria_options}")
     }));
-    // GRANT statements may follow in the session, and would create a missing user without NO_AUTO_CREATE_USER.
+    // GRANT statements may follow in the session, and would create a missing user without NO_AUTO_CREATE_USER. The
+    // script therefore restores the default mode.
     statements.push("SET sql_mode = DEFAULT".to_owned());
     Some(Problem {
         is_conversion: true,
@@ -212,13 +215,14 @@ fn invert_rules(
         let (databases, tables): (BTreeMap<_, _>, BTreeMap<_, _>) =
             own.partition(|(name, _)| name.table == NEW_TABLE);
         if databases.is_empty() && tables.is_empty() {
-            // An empty list would select all of the target's databases.
+            // An empty allow list would make the reverse task select all of the target's databases.
             return Ok(Inversion::Impossible(format!("the task migrates no table of source {key}")));
         }
         let databases: BTreeMap<String, String> =
             databases.into_iter().map(|(name, origin)| (name.schema, origin.schema)).collect();
 
-        // A statement on the target must not reach a table that only the source has under that name.
+        // A statement on the target must not reach a table that only the source has under that name. The source's table
+        // names are therefore added, so that the rules exclude those that are not migrated.
         let mut names = BTreeSet::from_iter(target.all_tables.iter().cloned());
         for (schema, origin) in &databases {
             let on_source = surveys
@@ -290,14 +294,14 @@ async fn pre_check(
         "target_role",
     ]);
     let mut problems = find_problems(&request).await;
-    // The other warnings repeat those of the task's own pre-check.
+    // Only two kinds of warnings are kept, because the others repeat those of the task's own pre-check.
     problems.retain(|problem| {
         problem.is_blocker()
             || (problem.impact == Impact::Warning
                 && ["target_columns", "binlog_enable"].contains(&problem.name.as_str()))
     });
     problems.retain(|problem| {
-        // A rejected query only repeats that a privilege is missing.
+        // A check whose query was rejected says nothing about the setting. It only repeats that a privilege is missing.
         let is_binlog_setting = problem.name.starts_with("binlog_") && problem.server_error.is_none();
         !resolved.contains(problem.name.as_str()) && (can_run || is_binlog_setting)
     });

@@ -35,7 +35,7 @@ pub(super) async fn install(
         work.run_when_free(gate).await?;
     }
 
-    // In the pause, the writers of these tables are turned away in any case.
+    // The recently written tables get their triggers in the pause, when their writers are turned away in any case.
     let written = work.take_written(gate).await?;
     work.run_if_free(gate).await?;
 
@@ -65,7 +65,8 @@ pub(super) async fn clear_written_tables(gate: &Gate, plan: &ServerPlan) {
     }
 }
 
-/// Closes the barrier. A transaction that has written to a migrated table may commit for a moment, and is killed then.
+/// Closes the barrier, and creates the `deferred` triggers. A transaction that has written to a migrated table gets a
+/// moment to commit, and is killed after that.
 pub(super) async fn close(
     gate: &Gate,
     plan: &ServerPlan,
@@ -81,7 +82,8 @@ pub(super) async fn close(
         survey.writers.disconnect(&gate.main).await?;
         deferred.run_if_free(gate).await?;
         for table in deferred.tables() {
-            // Without a trigger, only its row locks tell a writer of this table from a transaction of another application.
+            // This table has no trigger yet, so only row locks tell its writers from the transactions of another
+            // application. A locking read waits for those writers, which lets `evict_writers` find them.
             let probe =
                 [format!("SELECT 1 FROM {table} USE INDEX () LIMIT {MAX_PROBED_ROWS}, 1 LOCK IN SHARE MODE")];
             let probing =

@@ -24,7 +24,7 @@ use crate::{
     trigger_work::TriggerWork,
 };
 
-/// The counters that closing raises, also through a hook.
+/// The status counters that closing itself raises, directly or through a hook. Their changes do not fail the switch.
 const CLOSING_STATEMENTS: [&str; 2] = ["Com_alter_user", "Com_alter_event"];
 
 /// Keeps an application that fails over by itself away from the new side until that side is complete.
@@ -59,7 +59,8 @@ pub(super) async fn close_new_side(steps: &mut Steps) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs the privileged statements of the pause with the current values. Grants do not show all that a managed service refuses.
+/// Runs the privileged statements of the pause with the current values, so that they change nothing. Grants do not show
+/// all that a managed service refuses, so only this reveals a refusal before the writes are stopped.
 async fn rehearse(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
     let mut statements = Vec::new();
     if plan.read_only.is_some() {
@@ -168,7 +169,8 @@ async fn close_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Po
         unlock_tables(&gate.pool[0]).await?;
     }
 
-    // A prepared XA transaction outlives its connection, and MySQL commits it even under `super_read_only`.
+    // A prepared XA transaction outlives its connection, and MySQL commits it even under `super_read_only`. The server
+    // therefore counts as closed only if none remains.
     let may_have_xa = survey.info.can(Capability::ListXaTransactions)
         || StatementCounts::read(&gate.main).await?.has_prepared_xa();
     let undecided = if may_have_xa { undecided_xa(&gate.main).await? } else { Vec::new() };
@@ -196,9 +198,11 @@ pub(super) async fn lock_out_writers(
 
     let mut is_read_only = false;
     if survey.uses_xa && plan.barrier.is_none() {
-        // `read_only` or a kill could leave a transaction prepared. If the lock is not granted, the kills follow anyway.
+        // `read_only` or a kill could leave an XA transaction prepared, so table locks first let the open transactions
+        // complete. If the locks are not granted, the kills follow anyway.
         lock_tables(&gate.pool[0], &survey.tables).await?;
-        // From MySQL 8.0.29, a prepared transaction is detached from its session.
+        // From MySQL 8.0.29, a prepared transaction is detached from its session. This call only gives the prepared
+        // transactions a moment to complete, so its result is not needed.
         undecided_xa(&gate.main).await?;
     } else {
         is_read_only = set_read_only().await?;

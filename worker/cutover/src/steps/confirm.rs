@@ -65,14 +65,15 @@ async fn find_demotion(steps: &Steps, gate: &Gate, plan: &ServerPlan) -> Result<
             return Err(other.moved_failure(&server.endpoint, server.scope()).workaround(advice));
         }
         Ok(_) => {}
-        // A waiting application can use up the connections, which must not keep it waiting.
+        // A waiting application can use up the server's connections. Failing because of that would keep the application
+        // waiting, so a refused connection is only logged. So is any error once it is settled which side opens.
         Err(error) if error.server_error.is_some() || steps.is_decided => {
             warn!(%server, %error, "cannot check where the address leads")
         }
         Err(error) => return Err(error),
     }
 
-    // The operator or a hook may set `read_only` to stop the writes, or to protect the idle side.
+    // The operator or a hook may set `read_only` to stop the writes, or to protect the idle side. That is no demotion.
     let may_be_closed_by_hand =
         !steps.topology.options.stop_writes().is_enforced() || steps.topology.cutover.has_switched();
     let is_expected = server.side == Side::Old && may_be_closed_by_hand && !current.role().is_follower();

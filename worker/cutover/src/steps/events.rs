@@ -16,7 +16,8 @@ use crate::{
     topology::{Channel, Side},
 };
 
-/// A more frequent event runs again before anybody could act on a warning.
+/// A skipped execution is reported only for an event with at least this interval. A more frequent event runs again
+/// before anybody could act on a warning.
 const MIN_REPORTED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Disables the old side's events, and takes those that have had their only execution out of the plan.
@@ -31,7 +32,8 @@ pub(super) async fn stop_events(steps: &mut Steps) -> Result<(), Failure> {
         let gate = steps.gate(&server.key)?;
         let read_at = now_ms();
         let before = Schedule::read_all(&gate.main).await?;
-        // If an event falls due during its ALTER EVENT, MySQL's scheduler writes the previous status back.
+        // If an event falls due during its ALTER EVENT, MySQL's scheduler writes the previous status back, so the
+        // events are disabled twice.
         for _ in 0..2 {
             set_events(gate, &plan, false).await?;
         }
@@ -72,7 +74,7 @@ async fn retire_copies(
     let plan = steps.plan.servers.entry(channel.to.clone()).or_default();
     let copies = Vec::from_iter(plan.events.extract_if(.., |copy| names.contains(&copy.name)));
 
-    // Not every server logs that an event has dropped itself.
+    // Not every server logs that an event has dropped itself, so the copies are dropped here.
     if has_dropped_itself && channel.subtask.objects.contains(&ObjectGroup::Events) {
         for copy in copies {
             let drop = [
@@ -99,7 +101,7 @@ pub(super) async fn start_events(gate: &Gate, mut plan: ServerPlan) -> Result<()
 
 /// Enables or disables the plan's events. A failure for one event does not skip the others.
 pub(super) async fn set_events(gate: &Gate, plan: &ServerPlan, enabled: bool) -> Result<(), Failure> {
-    // An event can drop itself after its last execution.
+    // An event can drop itself after its last execution, so a missing event is no error.
     let tolerated = [&MISSING_TABLE[..], &[ER_EVENT_DOES_NOT_EXIST]].concat();
     let mut result = Ok(true);
     for event in &plan.events {

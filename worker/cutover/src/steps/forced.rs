@@ -39,7 +39,7 @@ pub(super) fn abandon_target(steps: &Steps) -> CutoverStep {
 pub(super) async fn recover_source(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<String, Failure> {
     let fences = steps.seals(gate).into_iter().flat_map(|seal| seal.begin);
     let statements = Vec::from_iter(plan.admit_replication_sql().into_iter().chain(fences));
-    // The target may have died before the reverse task had created its tables.
+    // The target may have died before the reverse task had created its tables, so missing meta tables are no error.
     gate.main.execute_tolerating("fence the reverse task", &statements, &MISSING_TABLE).await?;
 
     let mut note =

@@ -68,7 +68,8 @@ pub(super) async fn unbarred_tables(
         return Ok(None);
     }
     let Some(mut barrier) = plan.barrier.clone() else { return Ok(None) };
-    // A promoted replica has the counters. Any other server at this address has nothing to do with the switch.
+    // A promoted replica has the barrier's counters. A server without them has nothing to do with the switch, so it
+    // gets no triggers.
     if !barrier.has_counters(link).await? {
         return Ok(None);
     }
@@ -87,7 +88,8 @@ pub(super) async fn bar_new_tables(steps: &Steps) -> StepResult {
             Some((barrier, mut work)) if idle.barrier.as_ref() == Some(&barrier) => {
                 work.run_waiting(gate).await?
             }
-            // A new database is stored first, so that its triggers are found again.
+            // The barrier covers a new database. The plan must store that database before it gets triggers, so that
+            // they can be found again. A later call creates them.
             Some((barrier, _)) => idle.barrier = Some(barrier),
             None => {}
         }
@@ -97,7 +99,8 @@ pub(super) async fn bar_new_tables(steps: &Steps) -> StepResult {
 
 pub(super) async fn clean_up(steps: &Steps) -> StepResult {
     let topology = &steps.topology;
-    // Without a reverse task, nothing was created on the sources, and they may be shut down already.
+    // Without a reverse task, nothing was created on the sources, and they may be shut down already, so they are
+    // skipped.
     let tasks = |server: &Server| {
         if server.key == TARGET {
             std::slice::from_ref(&topology.cutover.task)
@@ -123,7 +126,8 @@ pub(super) async fn clean_up(steps: &Steps) -> StepResult {
         let plan = idle.cloned().unwrap_or_default().on(&gate.info);
         let is_in_charge = server.key == TARGET && topology.cutover.target_in_charge();
 
-        // Without its meta tables, a subtask that is still running cannot write, and so cannot fire the triggers.
+        // The meta tables are dropped before the triggers are restored. Without them, a subtask that is still running
+        // cannot write, and so cannot fire the triggers.
         let statements =
             [plan.admit_replication_sql(), drop_meta_tables_sql(topology, tasks(server), is_in_charge)]
                 .concat();

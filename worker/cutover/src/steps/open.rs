@@ -42,7 +42,8 @@ pub(super) async fn open_new_side(steps: &mut Steps) -> StepResult {
     });
     admitted.await?;
 
-    // The application must wait neither for the events nor for a commit. `repoint` retries a failed hook.
+    // The hook runs at once, because the application must wait neither for the events nor for a commit. If the hook
+    // fails, the coordinator's own call of `repoint` retries it.
     let pause_ms = match repoint(steps).await {
         Ok(step) => step.pause_ms,
         Err(error) => {
@@ -52,7 +53,8 @@ pub(super) async fn open_new_side(steps: &mut Steps) -> StepResult {
     };
     steps.on_each(Side::New, |gate, plan| Box::pin(start_events(gate, plan))).await?;
 
-    // A failover in the meantime may have left these statements on the demoted server.
+    // After a failover in the meantime, these statements may have reached only the demoted server, so the roles are
+    // checked again.
     ensure_primaries(steps, Side::New, ReadOnlyBySwitch::Possible).await?;
 
     steps.plan.new_side_is_open = true;
@@ -69,7 +71,7 @@ pub(super) async fn open_new_side(steps: &mut Steps) -> StepResult {
 }
 
 pub(super) async fn repoint(steps: &mut Steps) -> StepResult {
-    // The pause ends when the hook has succeeded.
+    // The pause ends when the hook has succeeded. If its length is known, the hook need not run again.
     if steps.plan.uses_hook && steps.pause_ms.or(steps.topology.cutover.pause_ms).is_none() {
         let shared = &*steps;
         shared.on_each(Side::New, |gate, _| Box::pin(shared.run_hook(gate, HookEvent::Switched))).await?;
@@ -89,7 +91,7 @@ pub(super) async fn repoint(steps: &mut Steps) -> StepResult {
 pub(super) async fn admit_application(gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
     let action = "admit the application";
     let link = &gate.main;
-    // A replica that was promoted meanwhile may never have received the barrier.
+    // A replica that was promoted meanwhile may never have received the barrier, so a missing table is no error.
     let Err(error) = link.execute_tolerating(action, &plan.durably(plan.open_sql()), &MISSING_TABLE).await
     else {
         return Ok(());

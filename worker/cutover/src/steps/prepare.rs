@@ -51,7 +51,7 @@ pub(super) async fn prepare(steps: &mut Steps) -> StepResult {
 
     let note = copy_objects(steps).await?;
     for server in topology.servers_of(Side::New) {
-        // The accounts and events to open may exist only now.
+        // `copy_objects` may have created accounts and events that must be opened, so the opening is planned again.
         let mut plan = steps.plan.server(&server.key);
         plan_opening(
             &steps.gate(&server.key)?.main,
@@ -88,7 +88,8 @@ async fn copy_objects(steps: &mut Steps) -> Result<String, Failure> {
     let mut replaced = BTreeSet::new();
     let topology = Arc::clone(&steps.topology);
     for channel in topology.channels() {
-        // The objects are copied on other connections, which a successor does not kill.
+        // The objects are copied on other connections, which a successor does not kill. The gate must therefore show
+        // first that this coordinator has not been deposed.
         steps.gate(&channel.to)?.verify().await?;
 
         let mut saved = Vec::new();
@@ -111,7 +112,8 @@ async fn copy_objects(steps: &mut Steps) -> Result<String, Failure> {
         replaced.extend(prepared.replaced);
 
         if topology.options.back && !channel.subtask.definers.is_empty() {
-            // Several definers can have the same substitute, so the inverted mapping is not enough.
+            // Several definers can have the same substitute, so the inverted mapping cannot tell the original definer.
+            // It is taken from the saved trigger instead.
             for trigger in &mut prepared.triggers {
                 if let Some(original) =
                     saved.iter().find(|other| qualified_name(other) == qualified_name(trigger))
@@ -139,7 +141,7 @@ fn merge_triggers(all: &mut Vec<Trigger>, triggers: Vec<Trigger>) -> Result<(), 
     for trigger in triggers {
         match all.iter().find(|known| qualified_name(known) == qualified_name(&trigger)) {
             None => all.push(trigger),
-            // The shards of a merged table have the same triggers.
+            // The shards of a merged table have the same triggers, so an identical trigger is added only once.
             Some(known) if serde_json::json!(known) == serde_json::json!(trigger) => {}
             Some(_) => {
                 let message =

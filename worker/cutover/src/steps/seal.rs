@@ -16,7 +16,8 @@ use crate::{
 };
 
 pub(super) async fn seal(steps: &mut Steps) -> StepResult {
-    // A cancelled query would close its connection, which the undo needs.
+    // Both checks run to their end even if one fails. A cancelled query would close its connection, which the undo
+    // needs.
     let (is_primary, is_complete) = tokio::join!(
         ensure_primaries(steps, Side::New, ReadOnlyBySwitch::Possible),
         Box::pin(ensure_complete(steps))
@@ -35,7 +36,7 @@ pub(super) async fn seal(steps: &mut Steps) -> StepResult {
         ensure_primaries(shared, Side::Old, ReadOnlyBySwitch::Possible),
         ensure_primaries(shared, Side::New, ReadOnlyBySwitch::Possible)
     );
-    // A failover explains any other error.
+    // A failover would explain any error of `ensure_still_closed`, so it is reported first.
     let idle = old.and(new).and(idle)?;
 
     for (key, end) in ends {
@@ -56,7 +57,8 @@ pub(super) async fn seal(steps: &mut Steps) -> StepResult {
 
 /// Creates the triggers and writes the seals. Returns the position from which the application's writes will follow.
 async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Option<Position>, Failure> {
-    // A worker that received the source during the drain may be running the subtask again.
+    // A worker that received the source during the drain may be running the subtask again. The subtask is therefore
+    // fenced before the triggers exist.
     let fences: Vec<String> = steps.seals(gate).into_iter().flat_map(|seal| seal.begin).collect();
     gate.main.execute("fence the task", &fences).await?;
 
@@ -76,7 +78,8 @@ async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Opt
 
 /// Fails if a migrated table has changed since the server was closed. Otherwise returns `plan`.
 async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<ServerPlan, Failure> {
-    // A session that was running a routine may have been mistaken for its definer's.
+    // A writer's session that was running a routine may have been mistaken for its definer's, and spared. The writers
+    // are therefore disconnected once more.
     let survey = steps.survey(gate.key())?;
     survey.writers.disconnect(&gate.main).await?;
 

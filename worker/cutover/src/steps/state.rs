@@ -53,8 +53,9 @@ pub(crate) struct Steps {
     /// The barriers' triggers for the tables that were busy before the pause.
     pub(super) deferred_triggers: BTreeMap<String, TriggerWork>,
     pub(super) definitions_stored_at: BTreeMap<String, StatementCounts>,
-    /// This coordinator has run the switch from its start, and knows that it has not come this far.
+    /// This coordinator has run the switch from its start, and has not begun to close the old side.
     pub(super) old_side_is_untouched: bool,
+    /// This coordinator has run the switch from its start, and has not begun to seal the new side.
     pub(super) new_side_is_unsealed: bool,
     /// It is settled which side opens.
     pub(super) is_decided: bool,
@@ -65,7 +66,7 @@ pub(crate) struct Steps {
     pub(super) pause_ms: Option<u64>,
     /// The result of reopening the old side, which can precede the commit that allows recording it.
     pub(super) reopened: Option<CutoverStep>,
-    /// A hook may edit a file that all sources share.
+    /// Lets only one hook run at a time, because a hook may edit a file that all sources share.
     pub(super) hook_turn: tokio::sync::Mutex<()>,
     pub(super) watches: parking_lot::Mutex<BTreeMap<String, Watch>>,
     pub(super) has_open_idle_tables: AtomicBool,

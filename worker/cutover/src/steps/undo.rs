@@ -49,8 +49,9 @@ pub(super) async fn reopen_old_side(steps: &mut Steps) -> StepResult {
     Ok(steps.reopened.insert(step).clone())
 }
 
+/// Reopens one server. Returns a note for the timeline if the server was demoted, and was therefore left as it is.
 async fn reopen_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Option<String>, Failure> {
-    // An interrupted closing may have left table locks or a transaction.
+    // An interrupted closing may have left table locks or a transaction on this connection. Closing it releases them.
     gate.pool[0].close().await;
     let skipped = reason_to_skip_undo(steps, gate, &plan, &plan.manual_open_sql()).await?;
 
@@ -63,7 +64,8 @@ async fn reopen_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<O
     }
     if skipped.is_none() {
         result = result.and(start_events(gate, plan.clone()).await);
-        // A failover in the meantime may have left these statements on the demoted server.
+        // After a failover in the meantime, these statements may have reached only the demoted server, so its role is
+        // checked again.
         result = result.and(ensure_primary(steps, gate, plan).await);
     }
     result.map(|()| skipped)
@@ -87,9 +89,12 @@ pub(super) async fn restore_new_side(steps: &Steps) -> StepResult {
     Ok(CutoverStep { event, changes, ..CutoverStep::default() })
 }
 
+/// Undoes the sealing and closing of one server. Returns a note for the timeline if the server was demoted, and was
+/// therefore left as it is.
 async fn restore_server(steps: &Steps, key: &str) -> Result<Option<String>, Failure> {
     let plan = steps.plan.server(key);
-    // Otherwise the task is still running, and its guards would take DROP TRIGGER for a sign of a hidden trigger.
+    // Triggers and seals are removed only if sealing may have begun. Before that, the task is still running, and its
+    // guards would take DROP TRIGGER for a sign of a hidden trigger.
     let began_sealing = !steps.new_side_is_unsealed
         && steps.topology.cutover.timeline.iter().any(|event| event.stage() == CutoverStage::CutoverSealing);
 
@@ -117,7 +122,8 @@ async fn restore_server(steps: &Steps, key: &str) -> Result<Option<String>, Fail
         return Ok(Some(note));
     }
 
-    // The seal keeps the task from running while the triggers exist.
+    // The seal keeps the task from running while the triggers exist, so it is deleted only after they have been
+    // dropped.
     let mut unsealed = drop_triggers(&gate.main, triggers).await;
     if unsealed.is_ok() && began_sealing {
         unsealed = gate

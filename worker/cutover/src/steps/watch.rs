@@ -53,7 +53,7 @@ pub(super) async fn watch(steps: &Steps) -> Result<Option<CutoverStep>, Failure>
 
 /// Reads the rest of the idle servers' binlogs, because nobody does so after `--finish`.
 pub(super) async fn check_once_more(steps: &Steps) -> CutoverStep {
-    // The idle side may have been shut down already.
+    // The idle side may have been shut down already, so a failure is only logged.
     let mut step = match check_servers(steps, Extent::ToTheEnd).await {
         Ok(step) => step.unwrap_or_default(),
         Err(error) => {
@@ -77,7 +77,7 @@ async fn wait_for_return(steps: &Steps) {
     tokio::time::sleep(RETURN_POLL_INTERVAL).await;
     for server in steps.topology.servers_of(Side::Old) {
         match ServerInfo::at(&server.endpoint, server.scope()).await {
-            // A read-only server is closed for now, and may be another server's replica.
+            // A read-only server is closed for the moment, and may be another server's replica, so it is left alone.
             Ok(info) => steps.has_open_idle_tables.store(!info.is_read_only(), Ordering::Relaxed),
             Err(error) => debug!(%error, "the abandoned server has not returned"),
         }
@@ -127,7 +127,8 @@ pub(super) fn report_write(
     }
 }
 
-/// Returns the position to store, and the period's first foreign write with the tables of all of them.
+/// Returns the position to store, and the period's first foreign write with the tables of all of them. A write without
+/// tables means that a purge or a failover has left a part of the binlog unchecked.
 async fn check_server(
     steps: &Steps,
     server: &Server,
@@ -161,7 +162,8 @@ async fn check_server(
             let current_end = binlog_end(&link, &info).await?;
             let mut opened = Box::pin(open_detector(steps, &link, &info, &resume_at)).await?;
             if opened.is_none() && resume_at != stored {
-                // A demotion is not visible on a server that the switch has made read-only.
+                // A demotion is not visible on a server that the switch has made read-only. `resume_at` may thus
+                // include GTIDs that the new primary lacks, so the older, stored position is tried too.
                 opened = Box::pin(open_detector(steps, &link, &info, &stored)).await?;
             }
             let Some(detector) = opened else {
@@ -255,11 +257,13 @@ async fn keep_watching(
         watch.located_at = Instant::now();
         let identity = watch.info.server();
         let located = ServerInfo::locate(&server.endpoint, server.scope(), &identity).await?;
-        // The binlog of any node has the writes of its whole cluster.
+        // The binlog of any node has the writes of its whole cluster, so the stream is kept if the address leads to a
+        // peer.
         if !located.is(&identity) && !located.is_peer_of(&watch.info) {
             return Ok(());
         }
-        // A privileged task writes to a demoted server for a moment, and the new primary never has those GTIDs.
+        // A privileged task writes to a demoted server for a moment, and the new primary never has those GTIDs. The
+        // position to resume from therefore does not advance on a demoted server.
         let is_demoted = steps.plan.idle.get(&server.key).is_some_and(|idle| idle.is_demoted(&located));
         if !is_demoted && !detector.expects_ddl && !detector.checked.file.is_empty() {
             watch.resume_at = detector.position();
@@ -288,7 +292,8 @@ async fn open_detector(
         return Ok(None);
     }
 
-    // The server rejects the GTIDs in place of its first event, which is never a write.
+    // If the server rejects the GTIDs, it sends the error in place of its first event, so that event is read here. It
+    // is never a write, so it can be discarded.
     let first_event = async {
         let mut detector = opening.await?;
         detector.check_next_event().await.map(|_| detector)

@@ -20,10 +20,11 @@ use super::{
 use crate::{definers::advise_mapping, kind::ObjectKind, need::MigratedObject};
 
 const NAME: &str = "accounts";
-/// Without one of these, ordinary requests fail.
+/// The privileges without which ordinary requests fail. If one is missing on the target, the switch is blocked.
 const REQUEST_PRIVILEGES: [&str; 7] =
     ["SELECT", "INSERT", "UPDATE", "DELETE", "EXECUTE", "LOCK TABLES", "CREATE TEMPORARY TABLES"];
-/// An operator may have withheld these on purpose.
+/// The privileges for DDL. An operator may have withheld them on purpose, so a client that lacks one gets only a
+/// warning.
 const SCHEMA_PRIVILEGES: [&str; 11] = [
     "CREATE",
     "ALTER",
@@ -105,7 +106,8 @@ impl AccessCheck<'_> {
             let account = client.account;
             let is_active = self.switch.active_users.contains(&account.user);
             let uses_root = account.user == "root" && !account.is_local() && (is_active || !has_own_account);
-            // The target's own administrators and monitors have no business on the source.
+            // On the way back, an account with only global privileges is an administrator or a monitor of the server
+            // that is being closed. The other server does not need it, so it is skipped.
             if (is_exempt(account) && !uses_root) || (self.switch.is_back && !client.has_named_grant) {
                 continue;
             }
@@ -162,7 +164,8 @@ impl AccessCheck<'_> {
                 match level {
                     Level::Global | Level::Database(_) => {}
                     Level::Routine(..) if target.server.is_tidb() => {}
-                    // The line `objects` reports what the target lacks, and a GRANT on it would fail.
+                    // A GRANT on an object that the target lacks would fail, so the privilege is not required. The line
+                    // `objects` reports the missing object.
                     Level::Table(object) | Level::Column(object, _) | Level::Routine(object, _)
                         if !self.may_exist(object) => {}
                     Level::Column(table, _) if !target.enforces_column_privileges() => {
@@ -186,7 +189,8 @@ impl AccessCheck<'_> {
             || self.switch.objects.iter().any(|object| fold_name(&object.wanted.key.name) == name)
     }
 
-    /// Checks an account that the task copies. The copy's own report covers all but these cases.
+    /// Checks an account that the task copies. The report of the copy covers everything except one case, which is
+    /// checked here: a target that ignores column privileges needs a privilege on the whole table instead.
     fn check_copy(&self, client: &Client<'_>, plan: &AccountPlan) -> Vec<Problem> {
         let AccountSnapshot { target, wanted, .. } = self.snapshot;
         let is_granted = |right: &Right| wanted.values().any(|copy| copy.rights.contains(right));
@@ -256,7 +260,8 @@ impl AccessCheck<'_> {
         let target = &self.snapshot.target;
         let users =
             target.accounts.iter().filter(|(other, user)| other.user == account.user && !user.is_role);
-        // A local client of the source reaches the target from an address that only the operator knows.
+        // A local client of the source reaches the target from an address that only the operator knows, so any host
+        // matches a local account.
         let matching = users
             .map(|(other, _)| other)
             .filter(|other| *other == account || other.host_includes(account) || account.is_local());
@@ -340,7 +345,8 @@ impl AccessCheck<'_> {
 
         let rights = target.rights(account);
         let revoked = Vec::from_iter(rights.iter().filter(|right| {
-            // Each server has its own monitors, which have only global privileges.
+            // Each server has its own monitors, which have only global privileges. Global privileges are therefore
+            // compared only for an account that the switch unlocks.
             right.concerns_data()
                 && (is_reopened || right.global_name().is_none())
                 && router.affects_migrated_database(right, rights)
@@ -431,7 +437,8 @@ impl AccessCheck<'_> {
     }
 }
 
-/// The grant tables can spell a name in another case than the catalog.
+/// Returns a name in lower case for comparisons, because the grant tables can spell it in another case than the
+/// catalog.
 pub(super) fn fold_name(name: &TableName) -> String {
     name.quoted().to_lowercase()
 }
@@ -444,7 +451,8 @@ fn database_level(server: &AccountCatalog, database: &str) -> Level {
     Level::Database(if server.names.literal_names { database.to_owned() } else { escape_pattern(database) })
 }
 
-/// Also counts the grants to the same user at a wider host, which servers match by the client's address.
+/// Returns whether an account has `right`. The grants to the same user at a wider host count too, because servers match
+/// them by the client's address.
 fn has_effective_right(server: &AccountCatalog, account: &Account, right: &Right) -> bool {
     let wider =
         server.namesakes(account).filter(|other| other.user == account.user && other.host_includes(account));

@@ -32,7 +32,7 @@ pub(super) type Refusals = BTreeMap<(Account, Step), ServerError>;
 /// Changes the held accounts until only rejected steps remain, and updates `snapshot` with the result.
 pub(super) async fn converge(conn: &mut Conn, snapshot: &mut AccountSnapshot) -> Result<Refusals, Failure> {
     if snapshot.target.is_mariadb || !snapshot.target.has_roles {
-        // Otherwise a GRANT to a user that was just dropped would create it, unlocked and without a password.
+        // Without this mode, a GRANT to a user that was just dropped would create it, unlocked and without a password.
         let sql = "SET SESSION sql_mode = 'NO_AUTO_CREATE_USER'";
         TARGET_TIMEOUT.query("cannot set `sql_mode` on the target", conn.query_drop(sql)).await?;
     }
@@ -109,6 +109,8 @@ impl StepRunner<'_> {
         Ok(changed)
     }
 
+    /// Runs one step, and returns whether it has succeeded. A step that the target rejects is recorded in `refusals`,
+    /// and is not tried again.
     async fn run_step(
         &mut self,
         snapshot: &AccountSnapshot,
@@ -145,7 +147,8 @@ impl StepRunner<'_> {
         Ok(false)
     }
 
-    /// Runs `secret` if it is given, or else `statement`, and returns the error if the target rejects it for good.
+    /// Runs `secret` if it is given, or else `statement`. `secret` is the same statement with a password hash, so only
+    /// `statement` is logged. Returns the error if the target rejects it permanently.
     async fn execute(
         &mut self,
         account: &Account,

@@ -19,7 +19,7 @@ use super::{
     settings::{Settings, read_settings},
 };
 
-/// No server has all of these tables.
+/// The grant tables of all supported servers. No server has all of them, so a missing table is no error.
 const GRANT_TABLES: [&str; 11] = [
     "user",
     "global_priv",
@@ -333,7 +333,8 @@ impl AccountCatalog {
             (Right::Privilege { level: Level::Database(_), name }, Right::Privilege { level, .. }) => {
                 !database_privileges(self.rights(grantee), &level.object().schema, self.names).contains(name)
             }
-            // A role's partial revoke does not limit the account's own privilege.
+            // A partial revoke grants nothing, and a role's partial revoke does not limit the account's own privilege,
+            // so it is ignored.
             _ => matches!(held, Right::PartialRevoke { .. }),
         };
 
@@ -364,7 +365,7 @@ impl AccountCatalog {
         account.is_system(&self.server)
     }
 
-    /// Before 8.5.6, TiDB stores column privileges and ignores them.
+    /// Returns false for TiDB before 8.5.6, which stores column privileges but ignores them.
     pub(super) fn enforces_column_privileges(&self) -> bool {
         let release = self.server.version.rsplit("TiDB-v").next().unwrap_or_default();
         !self.server.is_tidb()
@@ -377,7 +378,8 @@ impl AccountCatalog {
             Right::Privilege { level: Level::Column(table, name), .. } => Some((table.clone(), name.clone())),
             _ => None,
         };
-        // Only SELECT on the whole table shows all of its columns.
+        // Only SELECT on the whole table shows all of its columns. Without it, a hidden column would look dropped, so
+        // those tables are skipped.
         let mut dropped = BTreeSet::from_iter(self.rights.values().flatten().filter_map(column_of));
         dropped.retain(|(table, _)| self.server.grants.has_on_table(table, &["SELECT"]));
         if dropped.is_empty() {

@@ -136,7 +136,8 @@ impl Connections {
         let plans = plan_accounts(snapshot);
 
         let mut writers = BTreeSet::new();
-        // Listing the source's stored programs is the slowest part, and only decides how severe a difference is.
+        // Finding the writers needs the source's stored programs, which are slow to list. The writers only decide how
+        // severe a difference is, so they are found only if there is a difference.
         let has_difference = |plan: &AccountPlan| {
             !plan.steps.is_empty() || plan.shadows.is_some() || plan.password.needs_operator()
         };

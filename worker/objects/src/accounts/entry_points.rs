@@ -77,7 +77,7 @@ impl EntryPoints {
             }
         };
 
-        // A pattern also stands for the matching databases that are not listed.
+        // A pattern also stands for matching databases that are not listed, so the pattern itself is checked too.
         let named = level.object();
         let listed = self
             .databases

@@ -104,7 +104,7 @@ pub(super) fn plan_accounts(snapshot: &AccountSnapshot) -> Vec<AccountPlan> {
     accounts.extend(snapshot.wanted.keys().cloned());
 
     let target = &snapshot.target;
-    // MariaDB grants every role to its creator, which does not put the role into use.
+    // MariaDB grants every role to its creator. That does not put the role into use, so the task's account is left out.
     let unlocked = target
         .accounts
         .iter()
@@ -170,7 +170,8 @@ impl<'a> Planner<'a> {
             (None, Some(_)) => self.revoke_copied_rights(&BTreeSet::new()),
         }
 
-        // Other sources still have the account, and the next of them now provides its password.
+        // This source has dropped the account, and nothing remains to be revoked, so its claim is removed. The next of
+        // the other sources that have the account then provides the password.
         if let Some(record) = &mut self.plan.record
             && wanted.is_none()
             && self.plan.steps.is_empty()
@@ -269,6 +270,7 @@ impl<'a> Planner<'a> {
         let active = self.snapshot.target.login_roles(self.account);
         let lacks_role = definition.default_roles.iter().any(|role| !active.contains(role));
         // A default role that was not copied is the operator's, or stands for privileges that the source has directly.
+        // Only a copied role therefore counts as a difference.
         let has_other_role = self.actual.is_some_and(|actual| {
             actual
                 .default_roles
@@ -291,11 +293,13 @@ impl<'a> Planner<'a> {
         let follows = self.plan.is_held && is_first_source;
 
         match self.actual.map(|actual| &actual.credential) {
-            // The operator's CREATE USER includes the password.
+            // The operator has to create this account, and that CREATE USER includes the password, so no step is
+            // needed.
             None if !self.plan.is_held => {}
             Some(actual) if *actual == wanted.credential => {}
             _ if is_portable && follows => self.add(true, Step::Password),
-            // Nobody logs in with an account that is locked on the source, such as a definer.
+            // Nobody logs in with an account that is locked on the source, such as a definer, so its password does not
+            // matter.
             _ if wanted.locked => {}
             Some(actual) if !actual.is_placeholder() => match actual.has_same_password(&wanted.credential) {
                 Some(true) => {}
@@ -308,7 +312,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns whether the source's password has changed since the target's password last did.
+    /// Returns whether the source's password has changed since the target's password last did. If the target's password
+    /// has changed, this also updates both times in the plan's record.
     fn track_password_change(&mut self, wanted: &Definition) -> bool {
         let actual = self.actual.filter(|actual| !actual.credential.is_placeholder());
         let (Some(record), Some(actual)) = (&mut self.plan.record, actual) else { return false };

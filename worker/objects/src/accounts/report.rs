@@ -59,7 +59,7 @@ impl Reporter<'_> {
     /// Returns whether an application may depend on the account: it can write, or a grant names a migrated database.
     fn is_needed(&self, account: &Account) -> bool {
         let Some(wanted) = self.snapshot.wanted.get(account) else { return false };
-        // The host of a role differs between MySQL and MariaDB.
+        // The host of a role differs between MySQL and MariaDB, so only the role's name is compared.
         let is_writing_role =
             wanted.definition.is_role && self.writers.iter().any(|writer| writer.user == account.user);
         let is_named = |right: &Right| {
@@ -175,11 +175,13 @@ impl Reporter<'_> {
             return Some(Problem { waits_for_copy: true, ..line });
         }
 
-        // Creating the account now saves a run after the copy.
+        // If the operator creates the account before the copy, no further script is needed after it. The script
+        // therefore has the steps that create the account, not only its password.
         let steps = plan.steps.iter().filter(|step| is_essential(step) || !self.lacks_privilege(step));
         let script =
             steps.map(|step| step.sql(account, target) + if step.is_create() { " ACCOUNT LOCK" } else { "" });
-        // MySQL 8.4 has only disabled this plugin. Any other plugin that a server lacks cannot be added.
+        // MySQL 8.4 has only disabled this plugin, so the operator can enable it. Any other plugin that a server lacks
+        // cannot be added.
         let can_enable = plugins == "mysql_native_password" && !target.server.is_mysql_since([9]);
         let alternative = if can_enable { ", or enable mysql_native_password on the target" } else { "" };
         let flag_advice = format!("Create the account yourself{alternative}. {FILL_IN_PASSWORD}");
@@ -239,7 +241,8 @@ impl Reporter<'_> {
     fn manual_line(&self, plan: &AccountPlan) -> Option<Problem> {
         let account = &plan.account;
         let mut steps: Vec<&Step> = plan.manual_steps.iter().collect();
-        // The check of the access reports these, with their consequence.
+        // After a switch, `access.rs` reports the privileges to revoke, together with their consequence, so they are
+        // omitted here.
         steps.retain(|step| {
             !(self.snapshot.is_after_switch && matches!(step, Step::Revoke(right) if right.concerns_data()))
         });
@@ -315,7 +318,8 @@ fn restricts_access(step: &Step) -> bool {
     matches!(step, Step::Setting(TLS, _) | Step::Revoke(_) | Step::Grant(Right::PartialRevoke { .. }))
 }
 
-/// Returns whether a switch needs this step. Managed services let nobody grant some administrative privileges.
+/// Returns whether a switch needs this step. Administrative privileges do not count, because managed services let
+/// nobody grant some of them.
 fn is_essential(step: &Step) -> bool {
     match step {
         _ if restricts_access(step) => true,

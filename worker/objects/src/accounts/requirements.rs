@@ -41,7 +41,8 @@ fn rights_to_grant(right: &Right, target: &AccountCatalog) -> Vec<Right> {
         Right::Role { role, .. } => {
             let admin = Right::Role { role: role.clone(), grantable: true };
             if target.is_mariadb {
-                // The creator of a role becomes its administrator.
+                // The creator of a role becomes its administrator, so a role that the task has yet to create needs no
+                // right.
                 if target.accounts.contains_key(role) { vec![admin] } else { Vec::new() }
             } else if has(&admin) || has(&Right::privilege(Level::Global, "SUPER")) {
                 Vec::new()

@@ -206,7 +206,8 @@ impl GrantRouter {
             return Ok(Some(level.clone()));
         }
 
-        // Privileges outlive a dropped table. Only CREATE makes them useful, and allows granting them again.
+        // Privileges outlive a dropped table. Only CREATE makes them useful, and allows granting them again, so without
+        // CREATE they are not copied.
         let is_stale = || {
             let is_same = |table: &TableName| level.overlaps(table, names);
             let exists =
@@ -220,7 +221,8 @@ impl GrantRouter {
                 let matches_unrenamed = self.databases.iter().any(|(source, target)| {
                     self.fold(source) == *target && names.specificity(pattern, source).is_some()
                 });
-                // The pattern can also be meant for databases that do not exist yet.
+                // The pattern can also be meant for databases that do not exist yet, so it is also kept if the task
+                // would migrate a database of that name without renaming it.
                 let applies = matches_unrenamed
                     || self.route_database(&object.schema)? == Some(self.fold(&object.schema));
                 let keeps_meaning = names.literal_names == self.target_names.literal_names

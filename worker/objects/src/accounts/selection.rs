@@ -49,8 +49,8 @@ impl<'a> AccountSelector<'a> {
     }
 
     /// Returns the accounts to copy, by their names on the target. An account in `copied` stays selected for as long
-    /// as the source has it. After a switch, global privileges select no account: it would be the server's own, and the
-    /// next switch would give it all databases of the other server.
+    /// as the source has it. After a switch, global privileges alone select no account. An account with only those
+    /// belongs to the server itself, and the next switch would give it all databases of the other server.
     pub(super) fn select(
         &self,
         definers: &BTreeSet<Account>,
@@ -74,7 +74,8 @@ impl<'a> AccountSelector<'a> {
         });
         let roots = Vec::from_iter(roots);
 
-        // An account with a narrower host may exist only to keep that host from logging in as the wider account.
+        // An account with a narrower host may exist only to keep that host from logging in as the wider account, so it
+        // is copied together with the wider account.
         let narrower = self.source.accounts.keys().filter(|account| {
             let narrows = |root: &&Account| {
                 root.user == account.user && !self.source.is_mariadb_role(root) && root.host_includes(account)
@@ -113,7 +114,8 @@ impl<'a> AccountSelector<'a> {
         self.routed.get(account).into_iter().flatten().collect()
     }
 
-    /// Returns whether an account has any privilege on a migrated database.
+    /// Returns whether an account has any privilege on a migrated database. With `by_name_only`, global privileges do
+    /// not count.
     fn has_access(&self, account: &Account, by_name_only: bool) -> bool {
         let proxied = self.source.rights(account).iter().filter_map(|right| match right {
             Right::Proxy { account, .. } => Some(account),
@@ -126,12 +128,14 @@ impl<'a> AccountSelector<'a> {
         own.chain(shared.filter(|right| right.global_name().is_none())).any(Right::concerns_data)
     }
 
+    /// Returns the name of an account on the target, or `None` if the account cannot be copied under any name.
     fn target_name(&self, account: &Account) -> Option<Account> {
         if self.source.accounts.get(account)?.is_role {
             return self.role_name(account);
         }
 
-        // An empty host matches every client, but on MariaDB it would name a role.
+        // An empty host matches every client, but on MariaDB it would name a role. It becomes `%`, unless the source
+        // has that account too.
         if self.target.is_mariadb && account.host.is_empty() {
             let name = Account::new(&account.user, "%");
             return if self.source.accounts.contains_key(&name) { None } else { Some(name) };
@@ -227,7 +231,7 @@ impl<'a> AccountSelector<'a> {
                 self.source.rights(account).contains(&Right::Role { role: role.clone(), grantable: true });
             wanted.rights.insert(Right::Role { role: name.clone(), grantable });
             if login_roles.contains(role) && !wanted.definition.is_role {
-                // MariaDB has only one default role.
+                // MariaDB has only one default role, so the privileges of further ones are granted directly.
                 if self.target.is_mariadb && !wanted.definition.default_roles.is_empty() {
                     inlined.push(role);
                 } else {
@@ -243,7 +247,8 @@ impl<'a> AccountSelector<'a> {
             Some(right) => {
                 wanted.rights.insert(right);
             }
-            // MariaDB's ALL includes this privilege, and other servers have no tables that need it.
+            // MariaDB's ALL includes this privilege, and other servers have no tables that need it, so its loss is not
+            // reported.
             None if matches!(right, Right::Privilege { name, .. } if name == "DELETE HISTORY") => {}
             None => {
                 wanted.unsupported.insert(right.label());
@@ -281,7 +286,8 @@ pub(super) fn supported_right(right: &Right, server: &AccountCatalog) -> Option<
         Right::Privilege { level: Level::Column(..), .. } if !server.enforces_column_privileges() => {
             return None;
         }
-        // MySQL 8.0 has removed this table. Drivers for older servers read it to find the parameters of routines.
+        // Drivers for older servers read `mysql.proc` to find the parameters of routines, so accounts can have a grant
+        // on it. MySQL 8.0 has removed the table, so that grant is not supported there.
         Right::Privilege { level: Level::Table(table), .. }
             if table.schema == "mysql" && table.table == "proc" && server.has_roles && !server.is_mariadb =>
         {

@@ -24,7 +24,8 @@ pub struct Login {
     pub locked: bool,
     /// The user may be able to change one of the tables, directly or through another account's privileges.
     pub can_write: bool,
-    /// That is so through privileges on databases or their objects, and not only through a privilege such as SUPER.
+    /// The user can write through privileges on databases or their objects, and not only through a privilege such as
+    /// SUPER.
     pub has_write_grant: bool,
     /// The user has any privilege on one of the databases or on its objects.
     pub has_access: bool,
@@ -32,7 +33,8 @@ pub struct Login {
     pub writes_globally: bool,
     /// The databases and tables that stay on the server, and on which the user has privileges too.
     pub other_uses: BTreeSet<TableName>,
-    /// The user has any privilege on what stays, be it only through its grant on a migrated database.
+    /// The user has any privilege on data that stays on the server, even if only through its grant on a migrated
+    /// database.
     pub reaches_staying: bool,
     /// The text after REQUIRE, if the user needs TLS.
     pub tls: Option<String>,
@@ -118,7 +120,8 @@ impl<'c> WriteAnalysis<'c> {
     }
 
     /// Returns those of `staying` on which an account has privileges, and the databases in its grants that may exist
-    /// without being visible. A privilege that every user has says nothing about this account.
+    /// without being visible. Mandatory roles are skipped, because a privilege that every user has says nothing about
+    /// this account.
     fn other_uses(&self, account: &Account, staying: &[TableName]) -> BTreeSet<TableName> {
         let catalog = self.catalog;
         let grantees = catalog
@@ -136,7 +139,8 @@ impl<'c> WriteAnalysis<'c> {
         for level in BTreeSet::from_iter(levels) {
             let named = level.object();
             let overlaps = |object: &TableName| level.overlaps(object, catalog.names);
-            // The application's grant on its database includes the tables that were left out.
+            // The application's grant on its own database also covers the excluded tables. That is no sign of another
+            // use, so an excluded table counts only if a grant names it.
             uses.extend(
                 staying
                     .iter()
@@ -177,7 +181,8 @@ impl<'c> WriteAnalysis<'c> {
             }
         }
 
-        // An unknown account is a hidden definer, or a PROXY grant that applies to every user.
+        // An unknown account is a hidden definer, or a PROXY grant that applies to every user. Its privileges cannot be
+        // checked, so it counts as a writer.
         pending.extend(
             usable_by
                 .keys()

@@ -85,7 +85,8 @@ pub(super) async fn read_names(sides: &Sides<'_>, trial: &Trial) -> Result<BTree
         .collect())
 }
 
-/// Warns about the `names` that need quotes only on the new side. A digest does not show whether they had any.
+/// Warns about the `names` that need quotes only on the new side. A digest quotes every name, so it does not show
+/// whether the application has quoted it.
 pub(super) async fn find_reserved_words(
     trial: &Trial,
     mut names: BTreeSet<String>,
@@ -158,7 +159,8 @@ async fn read_migrated_columns(
     Ok(columns)
 }
 
-/// MariaDB's JSON is a LONGTEXT with a constraint, which only the definition shows to an account with SELECT.
+/// Returns the migrated JSON columns of a MariaDB server. There, JSON is a LONGTEXT with a `json_valid` constraint. An
+/// account with SELECT sees that constraint only in the table's definition, so the definitions are searched.
 async fn read_mariadb_json_columns(
     sides: &Sides<'_>,
     trial: &Trial,
@@ -185,7 +187,8 @@ async fn read_mariadb_json_columns(
     reading.await
 }
 
-/// Names those of the old side's `columns` whose counterparts meet `condition`, or those whose counterparts do not.
+/// Selects from the old side's `columns`, and returns their names on the new side. If `meets` is true, a column is
+/// selected if its counterpart meets the SQL `condition`. If it is false, all other columns are selected.
 async fn select_by_new_side(
     sides: &Sides<'_>,
     trial: &Trial,

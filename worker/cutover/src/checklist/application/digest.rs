@@ -1,6 +1,7 @@
 //! Turns the digest text of `performance_schema` back into a statement that a server can prepare.
 //!
-//! A digest has lost the number and the types of its literals, so the result can be wrong. The source then rejects it too.
+//! A digest has lost the number and the types of its literals, so the restored statement can be invalid. The old side
+//! then rejects it too, so it is not reported.
 use dm_schema::{
     SqlMode,
     lex::{Token, TokenKind, tokenize},
@@ -24,7 +25,7 @@ const SIZED_WORDS: [&str; 12] = [
     "FLOAT",
 ];
 
-/// Returns `None` if the text is cut within a name.
+/// Returns a statement for a digest's text, or `None` if the server has truncated the text within a quoted name.
 pub(super) fn restore_statement(digest: &str) -> Option<String> {
     let text = digest.replace("(_charset) ", "").replace("@?", "@v").replace("?, ...", "? , ?");
     let text =
@@ -49,7 +50,8 @@ fn count_columns(text: &str) -> usize {
     text.split("VALUES (...)").next().unwrap_or_default().matches(" , ").count() + 1
 }
 
-/// Returns a literal if the grammar allows no placeholder after these tokens.
+/// Returns the text for a `?` that follows the tokens `before`: a literal if the grammar allows no placeholder there,
+/// and otherwise `?`.
 fn placeholder(before: &[Token<'_>]) -> &'static str {
     let list_start = before.iter().rposition(|token| !is_any(token, &["?", ","])).map_or(0, |at| at + 1);
     match &before[..list_start] {

@@ -46,7 +46,7 @@ pub(super) async fn check_application(
     request: Option<&QueryCheck>,
     subtasks: u32,
 ) -> Result<Vec<Problem>, Failure> {
-    // A switch needs only the blockers, because its dry run has shown the rest.
+    // The dry run has shown the warnings, so a switch needs only the blockers. Only triggers can cause those.
     let is_switch = occasion == Occasion::Switch;
     let mut workload = Workload::default();
     for object in objects {
@@ -102,7 +102,7 @@ async fn add_application_statements(
 ) -> Result<Vec<Problem>, Failure> {
     let mut lines = Vec::new();
     match request.filter(|request| !request.statements.is_empty()) {
-        // The digests count the same executions as the log.
+        // The digests would count the log's executions a second time, so they are not read.
         Some(log) => {
             workload.executions = log.omitted_executions;
             for logged in &log.statements {
@@ -113,7 +113,7 @@ async fn add_application_statements(
     }
     lines.extend(Box::pin(differences::find_differences(sides, trial)).await?);
 
-    // The application has worked on the source, whatever its reserved words.
+    // The way back leads to a source on which the application has already worked, so reserved words are no concern.
     let is_way_back = sides.channel.from == TARGET && request.is_none();
     if trial.old.info.product_name() != trial.new.info.product_name() && !is_way_back {
         let names = &differences::read_names(sides, trial).await? | &workload.names;

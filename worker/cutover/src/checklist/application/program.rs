@@ -65,7 +65,8 @@ impl Extractor {
             "CASE" => return take_condition("WHEN"),
             "UNTIL" => return take_condition("END"),
             "WHILE" => return (take_condition("DO") + 1).min(tokens.len()),
-            // The statement of a cursor or a handler follows.
+            // Only `DECLARE name CURSOR` or `DECLARE action HANDLER` is skipped, so that the statement of the cursor or
+            // the handler is extracted next.
             "DECLARE" if rest.get(1).is_some_and(|kind| is_any(kind, &["CURSOR", "HANDLER"])) => return 3,
             "DECLARE" => self.declare(rest),
             "RETURN" | "DO" => self.add("SELECT ", rest),
@@ -96,7 +97,8 @@ impl Extractor {
     }
 
     fn add(&mut self, prefix: &str, tokens: &[Token<'_>]) {
-        // An expression without a call or a subquery has no name that the creation of the program has not resolved.
+        // Creating the program has resolved all names of an expression without a call or a subquery, so there is
+        // nothing left to try.
         if !prefix.is_empty() && !tokens.iter().any(|token| is_any(token, &["(", "@"])) {
             return;
         }
@@ -114,7 +116,8 @@ impl Extractor {
         let replace = |at: usize| {
             let previous = at.checked_sub(1);
             let next = Some(at + 1);
-            // A variable hides a column only in an expression.
+            // A variable hides a column only in an expression. In other places, such as the column list of an INSERT,
+            // the same word names something else, and must not become a placeholder.
             let is_other_name = Some(at) < values_start
                 || is(previous, &[".", "@", "AS", "FROM", "JOIN", "CALL"])
                 || is(next, &[".", "("])

@@ -46,7 +46,8 @@ impl Report {
             if line.grants.is_empty() && !self.failed_programs.insert(name.clone()) {
                 return;
             }
-            // A failing trigger makes the application's own statement fail, unless it cannot even be created.
+            // A failing trigger would make the application's own statement fail, so it blocks the switch. The exception
+            // is a trigger that the new side cannot even create, if the operator accepts a switch without it.
             let is_omitted =
                 sides.omits_rejected_objects && matches!(verdict, Verdict::Fails(ER_PARSE_ERROR, _));
             if matches!(statement.origin, Origin::Trigger(_)) && !is_omitted {
@@ -105,6 +106,7 @@ impl Report {
     }
 }
 
+/// Returns the warning about a verdict, or `None` if there is nothing to report.
 fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) -> Option<Problem> {
     let old = &sides.old.server;
     let new = &sides.new.server;

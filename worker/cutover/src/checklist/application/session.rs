@@ -90,7 +90,7 @@ impl TrialSession {
         Ok(errors)
     }
 
-    /// Returns the error of reading a table.
+    /// Prepares a SELECT from `table`. Returns the server's error number, or `None` if the table is readable.
     pub(super) async fn probe_table(&self, table: &TableName) -> Result<Option<u16>, Failure> {
         let probe = SessionStatement::plain(format!("SELECT 1 FROM {}", table.quoted()));
         Ok(self.prepare(&probe).await?.map(|error| error.code))
@@ -130,6 +130,8 @@ impl TrialSession {
         self.execute(query, hash_row).await
     }
 
+    /// Executes a query, and converts its rows. Returns `None` if the server rejects the query, if the result reaches
+    /// `MAX_ROWS`, or after a timeout. A timeout also replaces this session with a new connection.
     async fn execute<T: Send + 'static>(
         &mut self,
         query: &SessionStatement,
@@ -153,7 +155,7 @@ impl TrialSession {
                     Ok(if rows.len() < MAX_ROWS { Some(rows) } else { None })
                 };
                 match collecting.await {
-                    // The message can quote a value.
+                    // The server's message can quote a value from the application's data, so it is discarded.
                     Err(Error::Server(_)) => Ok(None),
                     rows => rows,
                 }
@@ -161,7 +163,7 @@ impl TrialSession {
         });
 
         let Ok(rows) = tokio::time::timeout(EXECUTION_TIMEOUT, reading).await else {
-            // The server would continue the query of a closed connection.
+            // The timeout has closed the connection, but the server would continue the query. A new session kills it.
             let kill = format!("KILL {}", self.link.id);
             let previous = std::mem::replace(self, Box::pin(Self::open(&self.link.server)).await?);
             if !self.info.is_tidb() && self.info.is(&previous.info.server()) {
@@ -170,7 +172,7 @@ impl TrialSession {
             return Ok(None);
         };
 
-        // A server does not even prepare a write in read-only mode.
+        // A server does not even prepare a write in read-only mode, so the next trials need the normal mode again.
         self.set_access_mode("READ WRITE").await?;
         rows
     }

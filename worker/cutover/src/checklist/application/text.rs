@@ -37,7 +37,7 @@ pub(super) fn join(tokens: &[Token<'_>], replace: impl Fn(usize) -> Option<&'sta
 /// Returns the start of a statement without its literals and comments, which can hold secrets.
 pub(super) fn redact(tokens: &[Token<'_>]) -> String {
     use TokenKind::{Bit, Hex, Number, Str};
-    // The session of the statement may not have had ANSI_QUOTES.
+    // The statement's session may not have had ANSI_QUOTES, so text in double quotes counts as a literal too.
     let is_literal = |token: &Token<'_>| {
         matches!(token.kind, Str { .. } | Number | Hex | Bit) || token.text.starts_with('"')
     };
@@ -60,7 +60,7 @@ pub(super) enum DefinedResult {
 pub(super) fn defined_result(tokens: &[Token<'_>], sorts_groups: bool) -> DefinedResult {
     let has = |words: &[&str]| find_outside(tokens, words).is_some();
     if has(&["ORDER"]) {
-        // Rows with equal sort keys can come in any order.
+        // Rows with equal sort keys can come in any order, so even ORDER BY does not define the order completely.
         DefinedResult::Rows
     } else if sorts_groups && has(&["GROUP"]) && !has(&["UNION", "EXCEPT", "INTERSECT", "OVER"]) {
         DefinedResult::RowsAndOrder
@@ -116,7 +116,7 @@ pub(super) fn fill_placeholders(tokens: &[Token<'_>]) -> String {
 }
 
 /// Returns a SELECT that finds the statement's rows in the same way, with a value for each placeholder. EXPLAIN of an
-/// UPDATE or DELETE would need a session that can write.
+/// UPDATE or DELETE would need a session that can write. Returns `None` for other statements, such as an INSERT.
 pub(super) fn lookup_query(tokens: &[Token<'_>]) -> Option<String> {
     let fill = fill_placeholders;
     let verb = tokens.first()?;
@@ -140,7 +140,7 @@ fn is_query(tokens: &[Token<'_>]) -> bool {
         && !tokens.iter().any(|token| token.is_word("INTO"))
 }
 
-/// Returns whether a statement is a query that equal data gives the same result, and that does nothing else.
+/// Returns whether a statement is a query that has no side effect, and returns the same result for equal data.
 pub(super) fn is_repeatable_query(sql: &str, tokens: &[Token<'_>]) -> bool {
     let is_volatile = |token: &Token<'_>| {
         VOLATILE_WORDS.split(' ').any(|word| token.text.trim_matches('`').eq_ignore_ascii_case(word))
@@ -149,7 +149,8 @@ pub(super) fn is_repeatable_query(sql: &str, tokens: &[Token<'_>]) -> bool {
     let is_nullary = |run: &[Token<'_>]| {
         run[0].is_punct('(') && run[1].is_punct(')') && !run.get(2).is_some_and(|next| next.is_word("OVER"))
     };
-    // A read-only session does not prevent a file, and the target may end a string at another quote.
+    // A read-only session can still write a file. The target may disagree with the lexer about where a string ends, so
+    // the whole text is searched for these words, including its strings.
     let may_write_file = ["OUTFILE", "DUMPFILE"].iter().any(|word| sql.to_ascii_uppercase().contains(word));
 
     is_query(tokens)

@@ -43,7 +43,8 @@ const NAME_ERRORS: [u16; 11] = [
 ];
 const MIXED_COLLATIONS: [u16; 3] =
     [ER_CANT_AGGREGATE_2COLLATIONS, ER_CANT_AGGREGATE_3COLLATIONS, ER_CANT_AGGREGATE_NCOLLATIONS];
-/// The same holds for these errors about columns, indexes, grouping and arguments, but an obsolete statement can cause them.
+/// The errors about columns, indexes, grouping and arguments. Their messages quote only names too. An obsolete
+/// statement can cause them, so they count only if the old side has prepared the statement.
 const USAGE_ERRORS: [u16; 8] = [
     ER_NON_UNIQ_ERROR,
     ER_BAD_FIELD_ERROR,
@@ -63,7 +64,8 @@ const UNRELATED_ERRORS: [u16; 6] = [
     ER_MAX_PREPARED_STMT_COUNT_REACHED,
     ER_READ_ONLY_MODE,
 ];
-/// An optimizer may prefer a scan of a smaller table to a usable index.
+/// An optimizer may prefer a scan of a small table to a usable index, so that choice is reported only from this many
+/// rows on.
 const MIN_COSTLY_ROWS: u64 = 10_000;
 /// The waits for replication before each further comparison of two results.
 const RECHECK_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
@@ -71,6 +73,7 @@ const RECHECK_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::fro
 pub(super) enum Verdict {
     Works,
     HasEqualResult,
+    /// The trial proves nothing, for example because the old side rejects the statement too.
     Unknown,
     /// Only the new side rejects the statement, with this error number and description.
     Fails(u16, String),
@@ -150,7 +153,8 @@ impl Trial {
             return self.judge_tables(statement, |_| true).await;
         }
 
-        // A server converts a literal to a column's character set, but not always a placeholder.
+        // A server converts a literal to a column's character set, but not always a placeholder. The placeholders may
+        // therefore have caused this error, so the statement is tried again with literals.
         if MIXED_COLLATIONS.contains(&code)
             && let Ok(tokens) = tokenize(&statement.new.sql, statement.lexer_mode)
         {
@@ -168,7 +172,8 @@ impl Trial {
                     || USAGE_ERRORS.contains(&code)
                     || (statement.is_verbatim && !UNRELATED_ERRORS.contains(&code))
             }
-            // The task's account usually cannot write to the source, which has still checked the syntax.
+            // The task's account usually cannot write to the old side. That server checks the syntax before it denies
+            // access, so the statement counts as valid there, unless one of its tables is missing.
             Some(denial) if is_certain && ACCESS_DENIED.contains(&denial.code) => {
                 !self.lacks_table_on_old_side(statement).await?
             }
@@ -177,7 +182,8 @@ impl Trial {
         Ok(if fails { Verdict::Fails(code, describe_error(statement, error)) } else { Verdict::Unknown })
     }
 
-    /// A temporary table, or a table that was dropped since, is missing on both sides.
+    /// Returns whether the old side lacks one of the statement's tables. A temporary table, or a table that was dropped
+    /// after the statement ran, is missing on both sides, which is no fault of the new side.
     async fn lacks_table_on_old_side(&self, statement: &Statement) -> Result<bool, Failure> {
         for table in tables_of(statement, &statement.old) {
             if self.old.probe_table(&table).await?.is_some_and(is_missing_object_code) {
@@ -226,7 +232,7 @@ fn tables_of(statement: &Statement, side: &SessionStatement) -> Vec<TableName> {
 
 /// Returns a table that only the new side scans. Another join order scans another table, but not more tables.
 fn lost_index<'p>(old: &[TableAccess], new: &'p [TableAccess]) -> Option<&'p TableAccess> {
-    // The names of derived tables are in angle brackets.
+    // A name in angle brackets belongs to a derived table, whose scan does not count.
     let is_scan = |access: &&TableAccess| access.is_scan && !access.table.starts_with('<');
     if new.iter().filter(is_scan).count() <= old.iter().filter(is_scan).count() {
         return None;
@@ -244,7 +250,8 @@ fn lost_index<'p>(old: &[TableAccess], new: &'p [TableAccess]) -> Option<&'p Tab
 
 /// Describes an error without any literal of the statement.
 fn describe_error(statement: &Statement, ServerError { code, message, .. }: &ServerError) -> String {
-    // Under ANSI_QUOTES, the new side takes a string for a name.
+    // Under ANSI_QUOTES, the new side takes a string in double quotes for a name. Its message could then reveal that
+    // string, so the message is omitted.
     let may_quote_string = statement.tokens().iter().any(|token| token.text.starts_with('"'));
     match *code {
         ER_PARSE_ERROR => format!("error {code}: invalid syntax"),

@@ -45,7 +45,7 @@ pub(super) struct Statement {
 
 impl Statement {
     pub(super) fn tokens(&self) -> Vec<Token<'_>> {
-        // Only statements that can be tokenised are collected.
+        // Only statements that can be tokenised are collected, so the result is never empty.
         tokenize_or_empty(&self.old.sql, self.lexer_mode)
     }
 }
@@ -131,7 +131,8 @@ impl Workload {
             let is_verbatim = sample.is_some();
             let sql = sample.or_else(|| restore_statement(&digest)).unwrap_or_default();
 
-            // The load and the stream have set up their sessions for DDL in the migrated databases of the target.
+            // The target's digests include the SET statements with which the load and the stream have prepared their
+            // sessions for DDL. They are not the application's, so they are skipped.
             let is_session_setup = sides.channel.from == TARGET && digest.starts_with("SET ");
             if !is_own_statement(&digest)
                 && !is_session_setup
@@ -145,7 +146,8 @@ impl Workload {
 
     pub(super) fn add_logged(&mut self, sides: &Sides<'_>, logged: &LoggedStatement) -> Result<(), Failure> {
         let schemas = &sides.old.schemas;
-        // A log that starts within a session lacks its default database.
+        // A log that starts within a session lacks that session's default database. If only one database is migrated,
+        // that one is assumed.
         let only = if logged.database.is_empty() && schemas.len() == 1 { schemas.first() } else { None };
         let database = schemas.get(&logged.database).or(only).cloned();
         let is_relevant =
@@ -200,8 +202,8 @@ impl Workload {
     }
 }
 
-/// Recognises what an earlier check has sent along with its trials. An application's statements of this kind depend on
-/// their values, which a digest lacks.
+/// Recognises the statements that an earlier check has sent along with its trials, so that they are skipped. The
+/// application's statements of this kind are skipped too. They depend on their values, which a digest lacks.
 fn is_own_statement(text: &str) -> bool {
     [
         "SET @? =",
