@@ -72,20 +72,21 @@ fn replace_rejected_option(tokens: &[Token<'_>], converts: bool) -> Option<TextE
     let option = tokens.first().filter(|token| token.kind == TokenKind::Word)?;
 
     if option.is_word("ROW_FORMAT") {
-        // FIXED is a MyISAM format, and PAGE is an Aria format.
+        // FIXED is a MyISAM format, and PAGE is an Aria format, so InnoDB gets its default format instead.
         let value = option_value(tokens).filter(|value| value.is_word("FIXED") || value.is_word("PAGE"))?;
         Some(TextEdit::replace(value, "DEFAULT"))
     } else if option.is_word("KEY_BLOCK_SIZE") {
-        // The other engines count in bytes, while InnoDB counts in KiB.
+        // The other engines count in bytes, while InnoDB counts in KiB, so a value above 16 is reset to 0.
         let value = option_value(tokens).filter(|value| value.text.parse::<u64>().is_ok_and(|n| n > 16))?;
         Some(TextEdit::replace(value, "0"))
     } else if contains_ignoring_case(&NON_INNODB_OPTIONS, option.text) {
+        // The option is overwritten with `ENGINE=InnoDB` instead of being removed, so the list of options stays valid.
         Some(TextEdit::new(option.start..option_value(tokens)?.end, INNODB))
     } else if converts
         && (option.is_word("DATA") || option.is_word("INDEX"))
         && tokens.get(1)?.is_word("DIRECTORY")
     {
-        // The directory is a path on the source host.
+        // The directory is a path on the source host, so the option is overwritten in the same way.
         Some(TextEdit::new(option.start..option_value(&tokens[1..])?.end, INNODB))
     } else {
         None

@@ -63,7 +63,8 @@ impl Transcoder {
             Self::Gb18030 => {
                 let text =
                     encoding_rs::GB18030.decode_without_bom_handling_and_without_replacement(stored)?;
-                // The 2022 edition of GB 18030 moved these characters out of the Private Use Area.
+                // The 2022 edition of GB 18030 moved these characters out of the Private Use Area, and MySQL maps them
+                // differently, so text that contains one is rejected.
                 let has_moved =
                     text.contains(|c| matches!(c, '\u{9FB4}'..='\u{9FBB}' | '\u{FE10}'..='\u{FE19}'));
                 let is_reversible = encoding_rs::GB18030.encode(&text).0 == stored;

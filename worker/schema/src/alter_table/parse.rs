@@ -46,7 +46,8 @@ pub(super) fn clauses_from<'a>(statement: &Arc<[Token<'a>]>, start: usize) -> Ve
 fn parse_clause<'a>(statement: &Arc<[Token<'a>]>, c: &mut Cursor<'_, 'a>) -> AlterClause<'a> {
     let mut clause = start_clause(statement, c, eat_keywords);
     match clause.operation {
-        // No clause can follow these, and their commas separate names.
+        // No clause can follow a partition operation, and only a partitioning clause can follow ORDER BY. Their commas
+        // separate names, so they do not end the clause.
         Operation::Partition(_) => c.seek(statement.len()),
         Operation::OrderBy => {
             while !c.at_end() && !c.is_repartitioning() {

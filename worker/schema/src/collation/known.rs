@@ -105,8 +105,8 @@ impl KnownCollations {
         if let Some((charset, rules)) = name.split_once('_')
             && self.supported_charset(charset) == Some("utf8mb4")
         {
-            // Unicode collations equate letters that other collations distinguish, so a unique key could
-            // reject rows.
+            // Unicode collations equate letters that other collations distinguish, so a unique key could reject rows.
+            // A collation of a non-Unicode character set is therefore replaced by the binary one.
             let rules = if charset.starts_with("utf") || charset == "ucs2" { rules } else { "bin" };
             candidates.extend([format!("utf8mb4_{rules}"), "utf8mb4_bin".to_owned()]);
         }
@@ -167,7 +167,7 @@ fn replacement_candidates(name: &str) -> Vec<String> {
         return candidates;
     }
 
-    // MySQL has no collation that is case-sensitive but accent-insensitive.
+    // MySQL has no collation that is case-sensitive but accent-insensitive, so the stricter `as_cs` takes its place.
     let mysql_strength = if strength == "ai_cs" { "as_cs" } else { strength };
     for known in LANGUAGES.iter().filter(|known| known.mariadb == language) {
         candidates.push(format!("{charset}_{}_0900_{mysql_strength}", known.mysql));
@@ -180,7 +180,7 @@ fn replacement_candidates(name: &str) -> Vec<String> {
     let prefix = if language.is_empty() { String::new() } else { format!("{language}_") };
     candidates.extend(paddings.iter().map(|pad| format!("{charset}_uca1400_{prefix}{pad}{strength}")));
 
-    // The older collations ignore both accents and case.
+    // The older collations ignore both accents and case, so they can replace only an `ai_ci` collation.
     if strength == "ai_ci" {
         if LANGUAGES.iter().any(|known| known.mariadb == language) {
             candidates.push(format!("{charset}_{language}_ci"));

@@ -49,7 +49,7 @@ impl CharEncoding {
 
     /// Returns the bytes of the first `count` characters.
     pub fn char_prefix(self, bytes: &[u8], count: usize) -> Result<&[u8], InvalidText> {
-        // No character is shorter than a byte.
+        // No character is shorter than a byte, so a string of at most `count` bytes is its own prefix.
         if bytes.len() <= count {
             return Ok(bytes);
         }

@@ -158,7 +158,8 @@ fn summarise_clause<'c, 'a>(
     Ok(clause.start())
 }
 
-/// Parses a column name, and returns it in lower case. MySQL 5.7 and MariaDB accept a qualifier, as in `t.a` or `.a`.
+/// Parses a column name, and returns it in lower case. MySQL 5.7 and MariaDB accept a qualifier, as in `t.a` or `.a`,
+/// which is skipped.
 fn eat_column_name(c: &mut Cursor<'_, '_>) -> Option<String> {
     c.eat_punct('.');
     let mut name = c.eat_identifier()?;

@@ -225,7 +225,7 @@ fn delete_targets(source: &ParserInput<'_, '_>, c: &mut Cursor<'_, '_>) -> Optio
 }
 
 /// Returns the tables to which a qualifier (`alias`, `table` or `schema.table`) may refer. An empty qualifier
-/// matches all tables.
+/// matches all tables. Returns `None` if no table matches.
 fn resolve_qualifier(references: &[TableReference], path: &[String]) -> Option<Vec<TableName>> {
     let same = |a: &str, b: &str| a.to_lowercase() == b.to_lowercase();
     let hit = |r: &&TableReference| match path {

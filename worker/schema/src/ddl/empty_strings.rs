@@ -20,13 +20,14 @@ pub fn empty_strings_as_null(sql: &str, mode: SqlMode) -> Cow<'_, str> {
     let mut copied = 0;
     let mut depth = 0_u32;
     for (at, token) in tokens.iter().enumerate().skip(1) {
-        // MariaDB needs no parentheses around a function call in a default.
+        // MariaDB needs no parentheses around a function call in a default, so the call's own parenthesis starts the
+        // expression.
         let in_default_call = at > 1 && tokens[at - 2].is_word("DEFAULT") && token.is_punct('(');
         let in_expression = depth > 0 || starts_expression(at - 1) || in_default_call;
         match token.kind {
             TokenKind::Punct('(') if in_expression => depth += 1,
             TokenKind::Punct(')') => depth = depth.saturating_sub(1),
-            // Adjacent strings are one literal.
+            // Adjacent strings are one literal, so an empty string next to another string stays.
             TokenKind::Str { .. }
                 if in_expression && token.text.len() == 2 && !is_string(at - 1) && !is_string(at + 1) =>
             {

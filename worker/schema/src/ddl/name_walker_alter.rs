@@ -8,7 +8,8 @@ const NO_BINLOG_KEYWORDS: [&str; 2] = ["NO_WRITE_TO_BINLOG", "LOCAL"];
 impl NameWalker<'_, '_> {
     pub(super) fn walk_alter_table(&mut self, alter: &AlterTable<'_>) {
         for clause in &alter.clauses {
-            // The walk through a malformed clause can pass its end, and no name may be recorded twice.
+            // The walk through a malformed clause can pass its end, and no name may be recorded twice, so a clause
+            // that the cursor has already entered is skipped.
             if clause.range.start >= self.cursor.index() {
                 self.walk_alter_clause(clause);
             }

@@ -36,7 +36,7 @@ pub fn parse(sql: &str, mode: SqlMode, default_schema: &str) -> Result<Vec<DdlSt
     }
 
     let mut cursor = Cursor::new(&tokens);
-    // MariaDB logs SET STATEMENT .. FOR as written; the variables concern the source only.
+    // MariaDB logs SET STATEMENT .. FOR as written. The variables concern only the source, so the prefix is skipped.
     if cursor.eat_words(&["SET", "STATEMENT"]) {
         while !cursor.at_end() && !cursor.eat_word("FOR") {
             cursor.skip_token_or_group();

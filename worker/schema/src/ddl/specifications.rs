@@ -33,7 +33,8 @@ pub(super) fn rewrite_specifications(
             break;
         }
 
-        // These specifications come last, and their commas separate names.
+        // ORDER BY and partition operations come last, and their commas separate names, so they extend to the end of
+        // the statement.
         let is_last = clause.operation == Operation::OrderBy || clause.resembles_partition_operation();
         if is_last {
             span.end = tokens.last().map_or(span.end, |token| token.end);

@@ -189,7 +189,8 @@ fn adapt_constraint_clause<'n>(
     }
 
     let Some(own) = table.check_name(&name) else {
-        // The translation has left the constraint out.
+        // The target has no constraint of this name. Where the translation has left the constraint out, the clause is
+        // removed too. Any other clause stays as it is written.
         if !servers.target.supports(Syntax::Checks) || (servers.is_to_mariadb() && !enables) {
             edits.remove(range);
         }
@@ -235,7 +236,7 @@ fn adapt_alter_column(
         redefined.map_or_else(|| column.is_generated(&table.text), |new| new.is_generated(edits));
 
     if is_generated && !matches!(servers.target, ServerVersion::MariaDb(..)) {
-        // MariaDB and MySQL 5.7 ignore the clause, and MySQL 8 rejects it.
+        // MariaDB and MySQL 5.7 ignore the clause for a generated column, and MySQL 8 rejects it, so it is removed.
         edits.remove(range);
     } else if redefined.is_none()
         && let Some(definition) =
@@ -245,7 +246,7 @@ fn adapt_alter_column(
     } else if edits.is_words(verb, &["SET", "DEFAULT"]) && verb + 2 < range.end {
         defaults::adapt_set_default(edits, servers, class, verb + 2..range.end);
     } else if servers.implicit_timestamps && is_timestamp && column.is_not_null(&table.text) {
-        // Without a default, the target would add ON UPDATE CURRENT_TIMESTAMP.
+        // Without a default, the target would add ON UPDATE CURRENT_TIMESTAMP, so DROP DEFAULT sets the zero date.
         edits.replace(verb..range.end, format!("SET DEFAULT {ZERO_TIMESTAMP}"));
     } else if class == TypeClass::LargeObject
         && servers.target != ServerVersion::TiDb
@@ -270,14 +271,16 @@ fn rename_as_change(
     let start = column.name + 1;
     let end = column.clause.range.end;
 
-    // Servers print characters outside the Basic Multilingual Plane as `?`.
+    // Servers print characters outside the Basic Multilingual Plane as `?`, so repeating a string that contains `?`
+    // could change it. A COMMENT does not count.
     let is_lossy = (start..end).any(|at| {
         matches!(text.tokens[at].kind, TokenKind::Str { .. })
             && text.tokens[at].text.contains(['?', char::REPLACEMENT_CHARACTER])
             && !text.is_words(at - 1, &["COMMENT"])
     });
 
-    // The printed definition leaves out a character set that is the table's default.
+    // The printed definition leaves out a character set that is the table's default, so the column would take the new
+    // default if the statement changes it.
     let changes_charset = outline
         .options(edits)
         .into_iter()
@@ -348,7 +351,8 @@ pub(super) fn suspend_checks(
     may_have_run: bool,
 ) -> Vec<String> {
     if may_have_run && table.checks.iter().all(|check| !check.enforced) {
-        // The worker has restarted between the two statements.
+        // The worker has restarted between the two statements, so the constraints are suspended already and only have
+        // to be enforced.
         return table.check_names().map(str::to_owned).collect();
     }
 

@@ -57,7 +57,8 @@ impl CheckConstraint {
     /// Returns whether a MySQL table has this constraint in place of the one in the definition of a MariaDB column.
     pub(super) fn belongs_to(&self, edits: &Edits<'_, '_>, column: &str) -> bool {
         let Some(suffix) = self.name.as_deref().and_then(generated_name_suffix) else { return false };
-        // CREATE TABLE ... LIKE numbers the constraints, and so did earlier releases.
+        // CREATE TABLE ... LIKE numbers the constraints, and so did earlier releases, so the `json_valid` constraint of
+        // a column may have a number in place of the column's name.
         let is_json = self.json_column(edits).is_some_and(|json| same_name(&json, column));
         same_name(suffix, column) || (is_json && suffix.parse::<u32>().is_ok())
     }
@@ -228,7 +229,7 @@ fn regexp_as_operator(edits: &mut Edits<'_, '_>, expression: &Range<usize>) {
 
 /// Returns whether a name has the form `CONSTRAINT_<number>`, which MariaDB generates.
 pub(super) fn is_mariadb_generated_name(name: &str) -> bool {
-    // pt-online-schema-change prepends underscores.
+    // pt-online-schema-change prepends underscores to the name, so they are ignored.
     name.trim_start_matches('_')
         .strip_prefix("CONSTRAINT_")
         .is_some_and(|number| number.parse::<u32>().is_ok())

@@ -21,12 +21,13 @@ pub(super) fn adapt_column(edits: &mut Edits<'_, '_>, servers: &Servers, column:
                 let range = if edits.is_punct(at + 1, '=') { with_value } else { word };
                 edits.omit(range, "column compression");
             }
-            // MariaDB does not enforce it, and MySQL would enforce an SRID.
+            // MariaDB does not enforce REF_SYSTEM_ID, and MySQL would enforce an SRID, so the attribute is removed
+            // rather than translated.
             "REF_SYSTEM_ID" if servers.is_to_mysql() => edits.remove(with_value),
             "SRID" if !target.supports(Syntax::Srid) => {
                 edits.omit(with_value, "the SRID attribute of columns")
             }
-            // Only NDB Cluster uses these.
+            // Only NDB Cluster uses these attributes, so removing them loses nothing.
             "COLUMN_FORMAT" | "STORAGE" if servers.is_to_mariadb() => edits.remove(with_value),
             "SECONDARY" if !target.supports(Syntax::EngineAttributes) => edits.remove(at - 1..at + 1),
             "VISIBLE" if servers.is_to_mariadb() || !target.supports(Syntax::InvisibleColumns) => {
@@ -37,7 +38,7 @@ pub(super) fn adapt_column(edits: &mut Edits<'_, '_>, servers: &Servers, column:
         }
     }
 
-    // MariaDB's generated columns are always nullable, and its grammar has neither attribute for them.
+    // MariaDB's generated columns are always nullable, and its grammar has neither NULL nor NOT NULL for them.
     if servers.is_to_mariadb()
         && column.is_generated(edits)
         && let Some(words) = column.nullability(edits)
@@ -53,7 +54,7 @@ pub(super) fn adapt_column(edits: &mut Edits<'_, '_>, servers: &Servers, column:
 }
 
 fn can_be_invisible(edits: &Edits<'_, '_>, servers: &Servers, column: &ColumnClause) -> bool {
-    // MariaDB requires that an INSERT can leave the column out.
+    // MariaDB accepts an invisible column only if an INSERT can leave it out.
     let is_optional = !column.is_not_null(edits)
         || column.find_attribute(edits, &["DEFAULT", "AUTO_INCREMENT", "AS"]).is_some();
     servers.target.supports(Syntax::InvisibleColumns) && (is_optional || !servers.is_to_mariadb())
@@ -69,7 +70,8 @@ pub(super) fn rejection_reason(
         return None;
     }
 
-    // A source that prints no NULL here may have the same implicit NOT NULL as the target.
+    // A source that prints no NULL here may have the same implicit NOT NULL as the target, so a column without either
+    // attribute counts as nullable only on a source version that has expression defaults.
     let nullable_by_default = servers.source.supports(Syntax::ExpressionDefaults);
     let column = outline.columns.iter().find(|column| {
         let nullable = column.nullability(edits).map_or(nullable_by_default, |words| words.len() == 1);

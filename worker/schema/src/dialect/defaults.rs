@@ -77,7 +77,8 @@ pub(super) fn adapt_column_default(edits: &mut Edits<'_, '_>, servers: &Servers,
 
     if let Some(value) = default.clone() {
         match (class, current_timestamp_precision(edits, &value)) {
-            // MariaDB uses the column's precision if the default has none or a higher one.
+            // MariaDB uses the column's precision if the default has none or a higher one, so that precision is
+            // written explicitly for MySQL.
             (TypeClass::DateTime(own), Some(digits))
                 if servers.is_to_mysql() && (digits == 0 || digits >= own) =>
             {
@@ -106,7 +107,8 @@ pub(super) fn adapt_column_default(edits: &mut Edits<'_, '_>, servers: &Servers,
         }
     }
 
-    // Without a default, the target would add DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP.
+    // Without a default, the target would add DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP, so the column gets
+    // the zero date as its default.
     let is_nullable = column.nullability(edits).is_some() && !column.is_not_null(edits);
     let is_plain_timestamp = edits.is_words(column.name + 1, &["TIMESTAMP"]) && !column.is_generated(edits);
     if servers.implicit_timestamps && is_plain_timestamp && !is_nullable && default.is_none() {
@@ -124,7 +126,7 @@ pub(super) fn adapt_set_default(
 ) {
     let wraps = servers.is_to_mysql() && servers.target.supports(Syntax::ExpressionDefaults);
     if wraps && class == TypeClass::LargeObject && is_literal(edits, &value) && !is_null(edits, &value) {
-        // In this clause MySQL rejects a literal even in parentheses.
+        // In this clause MySQL rejects a literal even in parentheses, so CONCAT turns the literal into an expression.
         edits.insert_before(value.start, "(CONCAT(");
         edits.insert_after(value.end - 1, "))");
     } else {
@@ -167,7 +169,8 @@ pub(super) fn redefine_auto_updated_column(
         definition.remove(update - 1..attribute_value_range(table, column, update + 1).end);
     }
 
-    // The text includes the end of an executable comment, such as the one around INVISIBLE.
+    // The text must include the end of an executable comment, such as the one around INVISIBLE, so it extends to the
+    // token after the definition, which is itself removed.
     let end = column.clause.range.end;
     definition.remove(end..end + 1);
     Some(definition.text(column.name..end + 1))

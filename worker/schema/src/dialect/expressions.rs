@@ -41,7 +41,7 @@ pub(super) fn remove_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
 
         let bytes = match literal.string_value() {
             Some(text) if !text.bytes().any(needs_escape) => continue,
-            // The session's character set is utf8mb4.
+            // The session's character set is utf8mb4, so a UTF-8 literal needs no introducer.
             Some(_) if charset.starts_with("utf8") => {
                 edits.remove(at..at + 1);
                 continue;

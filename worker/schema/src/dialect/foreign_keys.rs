@@ -28,7 +28,8 @@ pub(super) fn rename_numbered_keys(edits: &mut Edits<'_, '_>, servers: &Servers,
             let name = format!("{prefix}{}", highest.saturating_add(number.into()));
             edits.replace(at + 1..at + 2, quote_identifier(&name));
         } else {
-            // Only the target knows which names the table already uses.
+            // Only the target knows which names the table already uses, so the name is removed and the target
+            // generates one.
             edits.remove(at..at + 2);
         }
     }

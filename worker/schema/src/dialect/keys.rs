@@ -70,7 +70,8 @@ pub(super) fn adapt_primary_key_column(
     name: &str,
     primary_key: &[String],
 ) {
-    // Without the attributes, such a target would add ON UPDATE CURRENT_TIMESTAMP.
+    // A target with `explicit_defaults_for_timestamp=OFF` would add ON UPDATE CURRENT_TIMESTAMP to a TIMESTAMP column
+    // without the attributes, so they stay there.
     let would_auto_update = servers.implicit_timestamps && edits.is_words(column.name + 1, &["TIMESTAMP"]);
     if !servers.is_to_mysql() || would_auto_update || !primary_key.iter().any(|part| same_name(part, name)) {
         return;
@@ -110,7 +111,8 @@ pub(super) fn adapt_index_statement(edits: &mut Edits<'_, '_>, servers: &Servers
         }
     }
 
-    // TiDB rejects this statement, but accepts and ignores the same index in an ALTER TABLE.
+    // TiDB rejects CREATE FULLTEXT INDEX, but accepts and ignores the same index in an ALTER TABLE, so the statement
+    // is rewritten as one.
     if servers.target == ServerVersion::TiDb
         && edits.is_words(0, &["CREATE", "FULLTEXT", "INDEX"])
         && let Some(on) = words.into_iter().find(|at| edits.is_words(*at, &["ON"]))
@@ -124,7 +126,8 @@ pub(super) fn adapt_index_statement(edits: &mut Edits<'_, '_>, servers: &Servers
 
 /// Translates DESC and the visibility of one index.
 fn adapt_index_definition(edits: &mut Edits<'_, '_>, servers: &Servers, range: Range<usize>) {
-    // A source without descending indexes ignored DESC and built an ascending index.
+    // A source without descending indexes ignored DESC and built an ascending index, so DESC is removed to give the
+    // target the same index.
     if !servers.source.supports(Syntax::DescendingIndexes) {
         for at in range.clone() {
             if edits.is_words(at, &["DESC"]) {

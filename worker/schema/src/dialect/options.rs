@@ -15,7 +15,7 @@ pub(super) fn adapt_table_options(edits: &mut Edits<'_, '_>, servers: &Servers, 
     let has_attributes = servers.target.supports(Syntax::EngineAttributes);
 
     for at in outline.options(edits) {
-        // MariaDB prints the options that InnoDB defines in backticks.
+        // MariaDB prints the options that InnoDB defines in backticks, so any token before `=` may name an option.
         if edits.tokens[at].kind != TokenKind::Word && !edits.is_punct(at + 1, '=') {
             continue;
         }
@@ -41,7 +41,7 @@ pub(super) fn adapt_table_options(edits: &mut Edits<'_, '_>, servers: &Servers, 
         }
     }
 
-    // Columns, indexes and partitions have these too.
+    // Columns, indexes and partitions can have engine attributes and tablespaces too, so all tokens are searched.
     for at in 1..edits.tokens.len() {
         if !has_attributes && edits.is_any_word(at, &["ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE"]) {
             edits.omit(at..edits.option_value_index(at) + 1, "engine attributes");
@@ -57,7 +57,7 @@ fn adapt_tablespace(edits: &mut Edits<'_, '_>, servers: &Servers, at: usize) {
     let option = at..edits.option_value_index(at) + 1;
     let name = edits.name(option.end - 1);
 
-    // MariaDB parses the option and ignores it.
+    // MariaDB parses the option and ignores it, so the source's table is not in that tablespace either.
     if matches!(servers.source, ServerVersion::MariaDb(_)) {
         return edits.remove(option);
     }

@@ -204,7 +204,7 @@ fn parse_column_clause(
     names: ColumnTokens,
 ) -> Option<ColumnClause> {
     let name = names.name;
-    // The elements of `ADD (...)` come before the clause that holds them.
+    // The elements of `ADD (...)` come before the clause that holds them, so the first match is the innermost.
     let clause = clauses.iter().find(|clause| clause.range.contains(&name))?.clone();
 
     let mut attributes = edits.top_level(name + 2..clause.range.end);

@@ -89,7 +89,8 @@ impl Dialect {
             expressions::remove_introducers(&mut edits, servers);
             expressions::add_introducers(&mut edits, servers);
 
-            // Where IGNORE has deleted or changed a row on the source, MySQL fails instead.
+            // MySQL gets the statement without IGNORE. Where IGNORE has deleted or changed a row on the source, the
+            // statement then fails instead.
             if servers.is_to_mysql()
                 && let Some(ignore) = outline.ignore
             {
@@ -103,7 +104,8 @@ impl Dialect {
             foreign_keys::rename_numbered_keys(&mut edits, servers, &outline);
             options::adapt_table_options(&mut edits, servers, &outline);
 
-            // The names of the constraints that an ALTER TABLE adds depend on the table.
+            // The names of the constraints that an ALTER TABLE adds depend on the table, so `adapt_to_table` translates
+            // those constraints.
             if checks::remove_unsupported(&mut edits, servers, &outline) && outline.is_create {
                 checks::adapt_between_families(&mut edits, servers, &outline, &[]);
             }
@@ -204,7 +206,7 @@ impl Dialect {
         let Servers { source, target, .. } = self.servers;
         let differ =
             self.servers.is_to_mysql() && source.supports(Syntax::Checks) && target.supports(Syntax::Checks);
-        // TiDB stores no CHECK constraints by default.
+        // TiDB stores no CHECK constraints by default, so their names cannot collide there.
         if !differ || target == ServerVersion::TiDb || !create.contains("CONSTRAINT") {
             return Vec::new();
         }
@@ -273,7 +275,8 @@ impl Dialect {
             changes.push(TextEdit::replace(token, to));
         }
 
-        // The operators take no introducer, which `adapt` has added for MySQL 5.7.
+        // `->` and `->>` are replaced for MariaDB. They are also replaced for MySQL 5.7, because they take no
+        // introducer, and `adapt` has added one to their paths.
         if self.is_to_mariadb() || !self.servers.target.supports(Syntax::StoredLiteralCharsets) {
             changes.extend(json_operator_edits(&tokens));
         }
@@ -289,7 +292,8 @@ impl Dialect {
         let name = charset_name(before.iter(), token)?;
         let own = self.collations.supported_charset(&name)?;
 
-        // Older servers know utf8mb3 only as utf8, and MariaDB's old_mode can make utf8 mean utf8mb4.
+        // Older servers know utf8mb3 only as utf8, and MariaDB's old_mode can make utf8 mean utf8mb4, so the target's
+        // own spelling is written.
         let is_ambiguous =
             self.servers.target.flavor() == Flavor::MariaDb && !token.text.to_ascii_lowercase().contains(own);
         (own != name || is_ambiguous).then_some(own)
@@ -334,7 +338,7 @@ impl Dialect {
             }
         }
 
-        // Nothing can be appended after a partitioning clause.
+        // Nothing can be appended after a partitioning clause, so a statement with PARTITION BY gets no ALGORITHM.
         let repartitions = alter.partition_operation() == Some(PartitionOperation::PartitionBy);
         if needs_copy
             && !has_algorithm

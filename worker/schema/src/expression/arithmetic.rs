@@ -39,7 +39,7 @@ pub(super) fn compute(
     match form {
         NumericType::Int { unsigned } => {
             match compute_integers(operator, scaled_integer(a, 0)?, scaled_integer(b, 0)?)? {
-                // MySQL 9.7 reports the minimum BIGINT as out of range when it results from DIV.
+                // MySQL 9.7 reports the minimum BIGINT as out of range when it results from DIV, so it fails here too.
                 Some(n) if operator == ArithmeticOp::Divide && n == i128::from(i64::MIN) => {
                     Err(BIGINT_OUT_OF_RANGE)
                 }

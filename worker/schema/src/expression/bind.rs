@@ -47,7 +47,7 @@ impl BoundExpression {
         }
 
         let root = binder.bind_condition(tree)?;
-        // Every `NOW()` node holds a reference to the clock.
+        // Every `NOW()` node holds a reference to the clock, so a second reference means that there is such a node.
         let uses_now = Arc::strong_count(&binder.clock) > 1;
         Ok(Self {
             root,
@@ -141,7 +141,8 @@ impl Binder<'_> {
                     format!("the number {text} is not supported; write it in plain decimal notation"),
                 ),
             },
-            // The value of a string literal depends on the type of the other operand.
+            // The value of a string literal depends on the type of the other operand, so the node is only a
+            // placeholder, and the type carries the text.
             SyntaxKind::Text(text) => Ok((Node::Literal(Scalar::Null), OperandType::Literal(text.clone()))),
             SyntaxKind::Binary(text) => {
                 Self::fail(tree, format!("`{text}` can only be compared with a column"))
@@ -219,7 +220,7 @@ impl Binder<'_> {
                 _ => return Self::fail(item, "IN and BETWEEN support only literals".to_owned()),
             };
 
-            // The servers parse IN with one value as `=`.
+            // The servers parse IN with one value as `=`, so the tolerance of `=` applies to it.
             let tolerance = if list.len() == 1 { self.tolerance(operand, item) } else { None };
             literals.push((tolerance.map_or(comparison, ComparisonType::Within), literal));
         }

@@ -34,7 +34,8 @@ impl Binder<'_> {
                     return Ok((Node::Literal(Scalar::Double(number)), OperandType::Double));
                 }
             }
-            // The zero date is the same in every time zone.
+            // A literal for a TIMESTAMP is recorded for conversion to UTC, except for the zero date, which is the same
+            // in every time zone.
             (SyntaxKind::Text(text), Some(column))
                 if column.ty.kind == TypeKind::Timestamp && !text.starts_with("0000") =>
             {
@@ -68,7 +69,8 @@ impl Binder<'_> {
     }
 
     /// Returns the distance below which a FLOAT(M,D) or DOUBLE(M,D) column equals a decimal literal: half a unit of the
-    /// last digit that either has. BETWEEN, and IN with several values, compare without it.
+    /// last digit that either has. BETWEEN, and IN with several values, compare without it. Returns `None` for other
+    /// columns and literals.
     pub(super) fn tolerance(&self, column: &SyntaxNode, literal: &SyntaxNode) -> Option<f64> {
         let decimals = self.column_of(column).filter(|column| column.ty.kind.is_float())?.ty.decimals?;
         let SyntaxKind::Number(text) = &literal.kind else { return None };
@@ -102,7 +104,8 @@ fn bind_binary_literal(tree: &SyntaxNode, text: &str, column: &Column) -> BindRe
         let bytes: Option<Vec<u8>> = digits.as_bytes().rchunks(2).rev().map(byte).collect();
         bytes.map(|bytes| (Node::Literal(Scalar::Bytes(bytes.into())), OperandType::Bytes(0)))
     } else if (kind.is_integer() || kind == TypeKind::Bit) && prefix != "x'" {
-        // MariaDB treats `X'1F'` as a string even here. Servers compare a larger number as a DOUBLE.
+        // MariaDB treats `X'1F'` as a string even here, so that form is rejected. So is a number of more than 32 bits,
+        // because servers compare a larger number as a DOUBLE.
         let number = u32::from_str_radix(digits, if is_hex { 16 } else { 2 }).ok().map(i128::from);
         number.map(|n| (Node::Literal(Scalar::Int(n)), OperandType::Number(ExactNumber::from_integer(n))))
     } else {

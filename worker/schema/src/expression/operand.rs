@@ -85,6 +85,7 @@ impl OperandType {
             }
             Bit | Decimal => OperandType::Exact,
             // The servers compare FLOAT(M,D) and DOUBLE(M,D) with a tolerance, which is known only for a literal.
+            // `bind_compared` handles that case, and every other use is rejected.
             Float | Double if column.ty.decimals.is_some() => return refuse(),
             Float | Double => OperandType::Double,
             Char | VarChar | TinyText | Text | MediumText | LongText => {

@@ -129,7 +129,8 @@ impl Collation {
             return Ok(true);
         }
         match self.rule {
-            // The weights that LIKE compares under a `_cs` collation are not known.
+            // The weights that LIKE compares under a `_cs` collation are not known, so two cases of one letter may or
+            // may not match.
             EqualityRule::Fold(_, CaseSensitivity::Sensitive) if a.eq_ignore_ascii_case(b) => {
                 Err(UNCERTAIN_EQUALITY)
             }
@@ -150,7 +151,8 @@ impl Collation {
             EqualityRule::Bytes if !is_byte_ordered() => Err(UNCERTAIN_ORDER),
             EqualityRule::Bytes if self.pad_space => Ok(compare_space_padded(a, b)),
             EqualityRule::Bytes => Ok(a.cmp(b)),
-            // Every supported collation sorts the space before digits, and digits before letters.
+            // Every supported collation sorts the space before digits, and digits before letters, as ASCII does, so
+            // the bytes in lower case give the order.
             EqualityRule::Fold(_, case) if is_alphanumeric_or_space(a) && is_alphanumeric_or_space(b) => {
                 let order = a.to_ascii_lowercase().cmp(&b.to_ascii_lowercase());
                 if order == Ordering::Equal && case == CaseSensitivity::Sensitive {

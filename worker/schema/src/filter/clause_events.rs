@@ -76,7 +76,8 @@ fn clause_events(part: &DdlStatement, models: Option<(&TableModel, &TableModel)>
 
     let classify = |clause: &Clause| {
         let mut event = common.clone();
-        // A partitioning clause follows the last clause without a comma.
+        // A partitioning clause follows the last clause without a comma, which gives that clause the kind `Other`, so
+        // its start is classified again.
         let kind = match &clause.kind {
             ClauseKind::Other => classify_clause(&clause.text).unwrap_or(ClauseKind::Other),
             kind => kind.clone(),
@@ -98,6 +99,8 @@ fn clause_events(part: &DdlStatement, models: Option<(&TableModel, &TableModel)>
     if clauses.is_empty() { vec![common] } else { clauses.iter().map(classify).collect() }
 }
 
+/// Returns whether the event types of a clause are incomplete without the table's definitions. That applies to MODIFY
+/// and CHANGE, and to dropping an index that may or may not be unique.
 fn needs_definitions(kind: &ClauseKind, text: &str) -> bool {
     match kind {
         ClauseKind::ChangeColumn(..) => {
@@ -222,7 +225,7 @@ impl Change<'_> {
                     event.add("modify columns order");
                 }
             }
-            // A new character set brings its own collation.
+            // A new character set brings its own collation, so the option may also be a `modify collation`.
             ClauseKind::TableOption
                 if event.covered_by("modify charset").is_some()
                     && !same_collation(
@@ -258,7 +261,8 @@ fn add_column_events(event: &mut EventTypes, old: &Column, new: &Column) {
         Float => column.ty.decimals.unwrap_or(f32::DIGITS),
         _ => 0,
     };
-    // The character set and the fractional digits have their own events.
+    // The character set and the fractional digits have their own events, so they are made equal before the ranges are
+    // compared.
     let range = |column: &Column| {
         let mut column = Column { charset: None, generated: crate::Generated::No, ..column.clone() };
         match column.ty.kind {
@@ -275,7 +279,7 @@ fn add_column_events(event: &mut EventTypes, old: &Column, new: &Column) {
     let has_charsets = old.ty.kind.has_charset() && new.ty.kind.has_charset();
     let has_default =
         |column: &Column| column.default.as_ref().is_some_and(|text| !text.eq_ignore_ascii_case("NULL"));
-    // A row stores the position of an ENUM or SET member, so a moved member is a lost one.
+    // A row stores the position of an ENUM or SET member, so a moved member (`ColumnFit::Members`) counts as lost.
     let keeps_range =
         matches!(ColumnFit::between(&range(old), &range(new)), Ok(ColumnFit::Same | ColumnFit::Wider));
     let events = [
@@ -336,7 +340,7 @@ fn converts_type(old: &Column, new: &Column) -> bool {
 }
 
 /// Compares two pairs of a character set and a collation. A definition may omit the default collation, which depends
-/// on the server.
+/// on the server, so an omitted collation equals the default of any server.
 fn same_collation([one, other]: [(&Option<String>, &Option<String>); 2]) -> bool {
     const LATER_DEFAULTS: [&str; 2] = ["utf8mb4_0900_ai_ci", "utf8mb4_uca1400_ai_ci"];
     one.0 == other.0
