@@ -172,8 +172,8 @@ impl ColumnReset {
         )
     }
 
-    /// Returns the condition for the rows after `key`. Servers do not use an index for a comparison of row constructors,
-    /// so the condition has the form `a > 1 OR a = 1 AND b > 2`.
+    /// Returns the condition for the rows after `key`. Servers do not use an index for a comparison of row
+    /// constructors, so the condition has the form `a > 1 OR a = 1 AND b > 2`.
     fn after_condition(&self, key: &str) -> String {
         // The literals are numbers or hexadecimal strings, so none has a comma.
         let literals = key.trim_matches(['(', ')']).split(',');

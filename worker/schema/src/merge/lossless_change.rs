@@ -40,8 +40,8 @@ pub(super) fn set_aside_clause(existing: &Column) -> String {
     format!("CHANGE COLUMN {} {}", quote_identifier(&existing.name), kept.definition())
 }
 
-/// Returns `existing` with a type that also holds the values of `wanted`, or `None` if no type does. The default is kept,
-/// because shards that lack the column rely on it.
+/// Returns `existing` with a type that also holds the values of `wanted`, or `None` if no type does. The default is
+/// kept, because shards that lack the column rely on it.
 pub(super) fn common_column(existing: &Column, wanted: &Column) -> Option<Column> {
     let common = interim_column(existing, wanted)?;
     Some(Column { default: existing.default.clone(), ..common })
