@@ -77,10 +77,10 @@ pub trait OnlineLoad: Sync {
     /// Returns whether [`Self::filter_rows`] needs the source for some table, so that events should be announced.
     fn compares_keys_on_source(&self) -> bool;
 
-    /// Announces a row event that will be filtered soon. Returns false if the load has enough of them.
+    /// Announces a row event that will be filtered soon. Returns false if the load has enough announced events.
     fn announce_rows(&self, rows: &RowsEvent<'_>) -> bool;
 
-    /// Compares the keys of all announced events at once. Returns whether that has needed the source.
+    /// Compares the keys of all announced events at once. Returns whether the comparison had to query the source.
     async fn compare_announced_keys(&self) -> Result<bool, Failure>;
 
     /// Announces the transaction whose events follow.

@@ -60,7 +60,8 @@ impl CreatedTables {
                 self.dropped.insert(name.clone());
             }
             _ => {
-                // After other DDL, the table's `CREATE_TIME` no longer shows when it was created.
+                // After other DDL, the table's `CREATE_TIME` does not show when it was created, so a possibly created
+                // table counts as one that existed before.
                 self.possibly_created.remove(name);
                 if let Some(new) = &part.new_name {
                     let complete = self.tables.contains(name) || is_migrated(name);

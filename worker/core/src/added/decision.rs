@@ -115,6 +115,7 @@ impl RuleChangeCheck<'_> {
             && self.previous.from_checkpoint
             && !self.subtask.ignore_checks.contains(ADDED_TABLES);
         let load = RuleChangeDecision::Load(format_table_list(added.tables.iter()));
+        // An interrupted load of added tables has the current rules, so it resumes without further checks.
         if can_load && self.previous.resumable_load_rules == Some(load_rules_text(self.subtask)) {
             return Ok(load);
         }
@@ -194,7 +195,8 @@ impl RuleChangeCheck<'_> {
     ) -> Result<Option<Obstacle>, Failure> {
         let until = read_binlog_status(source).await?.unwrap_or_default().location.position;
 
-        // Both have the tables that the binlog creates. `complete` also has the migrated tables that it renames.
+        // Both collections have the tables that the binlog creates. `complete` also has the migrated tables that the
+        // binlog renames, whose rows the target has under the previous name.
         let mut created = CreatedTables::default();
         let mut complete = CreatedTables::default();
         let mut removed = BTreeSet::new();
@@ -253,7 +255,8 @@ impl RuleChangeCheck<'_> {
             return Ok(Some(format!("CREATE DATABASE IF NOT EXISTS {schema}; RENAME TABLE {from} TO {to};")));
         }
 
-        // If other tables write to the old target table, its rows cannot be attributed.
+        // If other tables write to the old target table, its rows cannot be attributed to one source table, so no SQL
+        // can move them.
         let shared = names.iter().any(|name| {
             *name != table.source
                 && new_rules.target_of(name).is_ok_and(|to| to.is_some_and(|to| may_be_same_table(&to, from)))

@@ -154,7 +154,7 @@ impl<'a> LoadCandidates<'a> {
             let merged = routed.iter().any(|(_, routed)| may_be_same_table(routed, to))
                 || others.iter().any(|rules| rules.may_write_to(to));
             if !merged {
-                // An earlier copy has missed changes, so it must not be kept.
+                // An earlier copy of a previously migrated table has missed changes, so its rows must not be kept.
                 let is_kept = keeps_target_rows
                     && !previously_migrated.contains(name)
                     && has_identity_key(target, to).await?;

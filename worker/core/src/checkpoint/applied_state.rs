@@ -11,7 +11,7 @@ use crate::context::target_address;
 /// Returns what the connected server has applied, or `None` if it has no checkpoint of the subtask.
 pub async fn read_applied_state(target: &mut Conn, subtask: &SubtaskConfig) -> Result<Option<AppliedState>> {
     let SubtaskConfig { meta_schema, task, source_id, .. } = subtask;
-    // The queries depend only on the names.
+    // The queries depend only on the names, so the cluster, epoch, lane count and mode are placeholders.
     let spec =
         TargetSpec::new(target_address(subtask), meta_schema, task, source_id, "", 0, 1, TxnIdMode::Position);
 

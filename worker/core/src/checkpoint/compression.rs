@@ -13,7 +13,7 @@ const ZLIB_MAGIC: u8 = 0x78;
 /// Compresses `text` if it might not fit into the target's `max_allowed_packet`. Table definitions shrink to
 /// about a tenth. Shorter text is returned unchanged, so that users and earlier releases can read it.
 pub fn compress_if_large(text: Vec<u8>, max_packet: usize) -> Vec<u8> {
-    // Escaping can double the length.
+    // Escaping can double the length, so only half of the packet is available.
     if text.len() <= max_packet / 2 {
         return text;
     }

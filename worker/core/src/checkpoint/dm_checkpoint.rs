@@ -241,11 +241,13 @@ impl DmCheckpoint {
 
         let gtids = &self.global.gtids;
         match executed {
-            // The executed set may extend beyond `low`, which advances only at a checkpoint.
+            // The executed set may extend beyond `low`, which advances only at a checkpoint, so DM's position is
+            // compared with the whole set.
             ExecutedSet::Position(set) => {
                 let BinlogPosition { file, pos } = &self.global.position;
                 let before = BinlogPosition::new(file, pos.saturating_sub(1));
                 // After the source has renamed its binlog, the row has our own last position under the previous name.
+                // A position that cannot be compared therefore does not count as ahead.
                 set.low().is_some_and(|low| low.is_comparable_with(&before)) && !set.reaches_past(&before)
             }
             ExecutedSet::MySql(set) => {

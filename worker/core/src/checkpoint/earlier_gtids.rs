@@ -35,7 +35,8 @@ pub(super) fn lacks_only_earlier_gtids(
             ExecutedSet::MariaDb(applied),
             GtidSet::MariaDb(missing),
         ) => {
-            // A server that has a part of a domain is lagging in that domain.
+            // A server that has a part of a domain is lagging in that domain, so the server must have nothing of a
+            // missing domain, and must not write to it either.
             let is_unused = |domain: u32| {
                 end.last_in_domain(domain).is_none()
                     && replicated.last_in_domain(domain).is_none()
@@ -48,7 +49,9 @@ pub(super) fn lacks_only_earlier_gtids(
     }
 }
 
-/// Returns false for an unrelated server, for a replica that has not reached the task's start, and for a server
+/// Returns whether the server's `executed` GTIDs continue the `applied` history.
+///
+/// The result is false for an unrelated server, for a replica that has not reached the task's start, and for a server
 /// whose history begins later than the applied history ends. `has_later` is true if the server has an applied
 /// transaction from after the task's start.
 fn continues_history(executed: &MySqlGtidSet, applied: &MySqlGtidSet, has_later: bool) -> bool {

@@ -9,7 +9,7 @@ use tracing::info;
 use super::verify_source::read_from_relay_log;
 use crate::context::SubtaskContext;
 
-/// The checkpoint keeps this many identities. A stream has long passed the positions of older ones.
+/// The checkpoint keeps this many identities. A stream has long passed the positions of older identities.
 const MAX_PREVIOUS_IDS: usize = 100;
 
 /// Returns the identities under which the checkpoint has recorded positions of the current source server's binlog.
@@ -44,7 +44,8 @@ async fn has_applied_event(
         return Ok(true);
     }
 
-    // The source may have purged the file. The relay log has it only if this server continues its events.
+    // The source may have purged the file, so check the relay log. The relay log has the file only if this server
+    // continues its events.
     let Some(applied) = &fingerprint.applied else { return Ok(false) };
     let relayed = read_from_relay_log(context, &fingerprint.file, applied.begin).await;
     Ok(relayed.is_some_and(|found| fingerprint.matches(&found)))

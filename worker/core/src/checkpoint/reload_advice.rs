@@ -55,7 +55,7 @@ pub async fn complete_reload_advice(failure: Failure, context: &SubtaskContext, 
         return failure;
     }
     if context.switch_position().is_some() {
-        // The subtask cannot load, and its target may be the only intact copy.
+        // The subtask cannot load, and its target may be the only intact copy, so the advice to reload is replaced.
         return failure.workaround("The application is not affected, but the target no longer follows it. Do not empty any table. If the source \
              has failed over, make its address lead to the previous server and run `resume-task`. Otherwise finish the cutover.");
     }

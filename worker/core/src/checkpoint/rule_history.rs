@@ -48,7 +48,8 @@ impl StoredRules {
         })
     }
 
-    /// Returns the rules under which the stream has reached `executed`. A change since then has had no effect yet.
+    /// Returns the rules under which the stream has reached `executed`. If nothing has been applied since the last
+    /// change of rules, that change has had no effect yet, so the result is the earlier rules.
     fn into_effective_rules(self, executed: &str) -> String {
         match self.before {
             Some(before) if before.executed == executed => before.rules,

@@ -49,7 +49,7 @@ pub async fn check_source_continuity(
 
 /// Returns the finding for a task that replicates by position, if it has started by GTID.
 fn switched_to_positions_finding(context: &SubtaskContext, checkpoint: &CheckpointRow) -> Option<Failure> {
-    // A task that has started by position is still in its first generation.
+    // A task that has started by position is still in its first generation, so only later generations count.
     let has_switched =
         context.identity.flavor == Flavor::MariaDb && context.gtid_mode() && checkpoint.generation > 1;
     if !has_switched {
@@ -80,13 +80,14 @@ fn other_server_error(
         ),
     );
 
-    // An idle source may have logged no event since the load, or have purged its last one.
+    // An idle source may have logged no event since the load, or have purged its last one. It then cannot prove that it
+    // is the same server, so the advice below offers to continue at the checkpoint's position.
     let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
     let was_idle = fingerprint.is_none_or(|stored| stored.applied.is_none() || stored.reached.is_some());
     let ResumePoint::Position(Some(BinlogPosition { file, pos })) = executed.resume_point() else {
         return Ok(failure);
     };
-    // A start at the position would repeat the transactions that are applied after a gap.
+    // A start at the position would repeat the transactions that are applied after a gap, so the set must have no gap.
     if !was_idle || *executed != executed.without_explicit() {
         return Ok(failure);
     }
@@ -198,7 +199,7 @@ fn missing_gtids_error(
     }
 
     // A source that has the last applied transaction is not lagging. It may have been restored from a backup
-    // without the older GTIDs.
+    // without the older GTIDs, so the workaround explains how to mark them as executed.
     let applied = fingerprint.and_then(|fingerprint| fingerprint.applied.as_ref());
     let last = applied.and_then(|applied| Gtid::parse(context.identity.flavor, &applied.gtid).ok());
     if !last.is_some_and(|last| source.contains(&last)) {

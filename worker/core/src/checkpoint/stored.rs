@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::compression::decompress_if_needed;
 
-/// Earlier releases would skip a lookalike's rows. They fail to read this text, and quote it in their error.
+/// The text that a lookalike's record has in place of a list of statements. Earlier releases would skip a lookalike's
+/// rows. They fail to read this text instead, and quote it in their error.
 const LOOKALIKE_GUARD: &str = "written by a later version: run that one";
 
 /// A DDL of the source in canonical form (read without ANSI_QUOTES and NO_BACKSLASH_ESCAPES).
@@ -363,7 +364,7 @@ impl StoredTable {
     }
 
     /// Compares `known_server` with the current `server`. A stream that has switched to positions has passed the
-    /// locations of previous servers, and could not compare them with its own.
+    /// locations of previous servers and could not compare them with its own, so such a location is cleared.
     pub fn set_current_server(&mut self, server: &ServerInfo, by_position: bool) {
         self.is_from_current_server = server.has_binlog_of(&self.known_server);
         if by_position && !self.is_from_current_server {

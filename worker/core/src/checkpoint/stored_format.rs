@@ -33,7 +33,8 @@ pub async fn check_stored_format(
 
 /// Returns the query for the names of the checkpoint tables of all raft-dm tasks in a meta schema.
 pub fn checkpoint_tables_sql(meta_schema: &str) -> String {
-    // Only raft-dm's own checkpoint tables have this column. The name keeps the server from opening the other tables.
+    // Only raft-dm's own checkpoint tables have the column `position_proof`. The condition on the table name keeps the
+    // server from opening the other tables.
     format!(
         "SELECT TABLE_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME LIKE '{}' \
          AND COLUMN_NAME = 'position_proof'",

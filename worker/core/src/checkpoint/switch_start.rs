@@ -40,7 +40,7 @@ impl StartDefinitions {
         }
     }
 
-    /// Returns whether a source with these tables has the definitions, so that a switch has started the subtask.
+    /// Returns whether a source's `tables` include `<task>_start`, which shows that a switch has started the subtask.
     pub fn is_among(&self, tables: &[TableName]) -> bool {
         tables.iter().any(|table| table.quoted().eq_ignore_ascii_case(&self.table.quoted()))
     }
@@ -110,7 +110,8 @@ pub fn start_on_current_server(
     let current = context.identity.unique_id();
     let Some(position) = context.switch_position() else { return Ok(start.clone()) };
     if position.server == current {
-        // Unlike a GTID set, a file position also shows whether MariaDB logs GTIDs out of order.
+        // Unlike a GTID set, a file position also shows whether MariaDB logs GTIDs out of order. The GTID set is
+        // therefore kept only if the server enforces the order.
         let gtid = if context.identity.enforces_gtids() { start.gtid.clone() } else { None };
         return Ok(StartPosition { gtid, ..start.clone() });
     }
@@ -125,7 +126,8 @@ pub fn start_on_current_server(
     Err(Failure::new(Code::SourceIdentityChanged, message))
 }
 
-/// Reads the definitions from a target that was restored from a backup. The source may have altered its tables since.
+/// Reads the definitions from a target that was restored from a backup. The source's definitions cannot be used,
+/// because the source may have altered its tables since the backup.
 async fn restored_definitions(context: &SubtaskContext) -> Result<Vec<(TableName, String)>, Failure> {
     let rules = Rules::for_attempt(context)?;
     let mut names = BTreeSet::from_iter(SourceCatalog::new(Arc::clone(&context.source)).list_tables().await?);

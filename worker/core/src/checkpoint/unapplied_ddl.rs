@@ -41,7 +41,7 @@ pub async fn scan_unapplied_ddl(
             continue;
         }
         if matches!(event, Event::Format(_)) {
-            // The source resends this event when the stream starts in the middle of a file.
+            // The source resends this event when the stream starts in the middle of a file, so it must not move `at`.
             continue;
         }
 

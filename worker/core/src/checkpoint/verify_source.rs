@@ -23,7 +23,7 @@ use tracing::{info, warn};
 use super::{galera::other_node_failure, late_replica::wait_for_late_replica};
 use crate::{checkpoint::reload_advice::diverged_source_instructions, context::SubtaskContext};
 
-/// The server may have to skip a whole file until it finds a transaction.
+/// The timeout is long, because the server may have to skip a whole file until it finds a transaction.
 const SEARCH_TIMEOUT: QueryTimeout =
     QueryTimeout::source(Duration::from_secs(60)).with_code(Code::BinlogRead);
 const SEARCH_ERROR: &str = "cannot find the last applied transaction in the source's binlog";
@@ -87,7 +87,8 @@ pub async fn check_binlog_retained(
     }
 
     if since.at.gtids.is_empty() {
-        // Positions of another server are meaningless here. The load detects that case itself.
+        // Without GTIDs there is nothing to check, because the positions of another server are meaningless here. The
+        // load detects a change of server itself.
         return Ok(());
     }
 
@@ -124,7 +125,8 @@ async fn verify_on_same_server(
     expected: &SourceFingerprint,
     by_position: bool,
 ) -> Result<SourceVerification, Failure> {
-    // The replication protocol cannot request a position beyond 4 GiB.
+    // The replication protocol cannot request a position beyond 4 GiB. For an event beyond it, the stream starts at the
+    // file's first event (offset 4), and only the file's creation time is compared.
     let applied = expected.applied.as_ref().filter(|a| u32::try_from(a.begin).is_ok());
     let at = applied.map_or(4, |a| a.begin);
     let response = read_stream_start(
@@ -167,7 +169,7 @@ async fn verify_without_file(
     by_position: bool,
     error: ReplicationError,
 ) -> Result<(), Failure> {
-    // A later file that the stream has reached is as good a proof.
+    // A later file that the stream has reached proves the history just as well, so compare that file instead.
     if let Some(reached) = &expected.reached {
         let start = StartAt::beginning_of_file(&reached.file);
         if let Ok(found) = read_stream_start(&context.source, &context.identity, start, false).await? {

@@ -94,7 +94,8 @@ impl AuthorityStore {
     pub fn admit(&self, authority: Option<&Authority>) -> Result<(), AuthorityError> {
         let new = authority.filter(|a| !a.cluster_id.is_empty()).ok_or(AuthorityError::Missing)?;
 
-        // A later entry alone can wait for the periodic write. Otherwise every command would delay the next ping.
+        // Only a new cluster, term or revision is written at once. A later log entry alone can wait for the periodic
+        // write, because otherwise every command would delay the next ping.
         let is_new_assignment = self.state.lock().admit(new)?;
         if is_new_assignment {
             hold(Failpoint::BeforeAuthority);
@@ -207,7 +208,8 @@ impl State {
         }
 
         let AuthorityFile { term: seen_term, revision: seen_revision, last_entry, .. } = self.accepted;
-        // The operator has accepted this history, whose terms may be lower.
+        // A higher generation means that the operator has accepted this history. Its terms may be lower, so they are
+        // not compared.
         let seen_generation = last_entry.map_or(0, |seen| seen.generation);
         if new.history.as_ref().is_some_and(|history| history.generation > seen_generation) {
             return Ok(());

@@ -80,7 +80,8 @@ impl AuthorityFile {
         let spare = data_dir.join(SPARE_NAME);
         overwrite(&spare, &bytes)?.sync_all()?;
 
-        // The exchange fails for the first version, and on file systems such as NFS.
+        // The exchange fails for the first version, and on file systems such as NFS. A plain rename then consumes the
+        // spare file, so the spare is written again.
         if renameat_with(CWD, &spare, CWD, &path, RenameFlags::EXCHANGE).is_err() {
             fs::rename(&spare, &path)?;
             overwrite(&spare, &bytes)?;
@@ -123,7 +124,7 @@ fn ensure_private_directory(data_dir: &Path) -> io::Result<()> {
     if fs::metadata(data_dir)?.permissions().mode() & 0o077 != 0
         && let Err(error) = fs::set_permissions(data_dir, Permissions::from_mode(PRIVATE))
     {
-        // A mounted volume may belong to another user.
+        // A mounted volume may belong to another user, so the failure is only a warning.
         warn!(path = %data_dir.display(), %error, "cannot restrict the data-dir's permissions; other users can access it");
     }
     Ok(())

@@ -30,7 +30,8 @@ pub struct LastAssignments {
 #[derive(Default)]
 struct State {
     current: Option<LastAssignment>,
-    /// The assignment that `current.sources` does not reflect yet. Hashing its files would slow down every command.
+    /// The assignment that `current.sources` does not reflect yet. It is summarised only on demand, because hashing its
+    /// files would slow down every command.
     unsummarised: Option<Arc<Assignment>>,
     previous: Option<LastAssignment>,
     /// Whether `current` comes from a leader, and not from the file.
@@ -46,7 +47,8 @@ impl LastAssignments {
             None
         });
 
-        // The worker may have died between the return of its leader and the removal of the file.
+        // The worker may have died between the return of its leader and the removal of the file, so the file is ignored
+        // if the worker has accepted a later revision.
         let is_outdated = |last: &LastAssignment| {
             accepted
                 .is_none_or(|accepted| is_same_history(last, accepted) && accepted.revision > last.revision)
@@ -63,7 +65,7 @@ impl LastAssignments {
             state.previous = state.current.take();
         }
 
-        // A leader of an earlier version sends no counter.
+        // A leader of an earlier version sends no counter, so the epochs of the assignment count too.
         let epochs = assignment.sources.iter().map(|source| source.epoch);
         let known = state.current.as_ref().map_or(0, |last| last.epoch_counter);
         state.current = Some(LastAssignment {
@@ -101,7 +103,7 @@ impl LastAssignments {
                 state.summarise();
                 state.current.clone()
             } else {
-                // A restored cluster may still need this one.
+                // A restored cluster may still need the assignment of the previous history.
                 state.previous.clone()
             }
         };
@@ -152,7 +154,8 @@ fn read_file(path: &Path) -> io::Result<Option<LastAssignment>> {
     }
 }
 
-/// A crash during the write leaves a wrong checksum, and a worker without the file merely confirms nothing.
+/// Writes the file in place. The write need not be atomic: a crash leaves a wrong checksum, and a worker without a
+/// valid file merely confirms nothing.
 fn write_file(path: &Path, last: &LastAssignment) -> io::Result<()> {
     let message = last.encode_to_vec();
     let mut file = File::create(path)?;

@@ -59,7 +59,7 @@ impl LeaderContact {
         self.state.send_modify(|s| s.is_unusable = s.last < registered_at);
     }
 
-    /// Returns whether a leader has used this worker, and no leader is known that cannot.
+    /// Returns whether a leader has sent this worker a message, and no leader is known to be unable to use the worker.
     pub fn is_usable(&self) -> bool {
         let state = self.state.borrow();
         state.messages > 0 && !state.is_unusable
@@ -98,8 +98,8 @@ impl LeaderContact {
         }
     }
 
-    /// Returns whether the last message from a leader is older than `master-loss-grace`. Always false if that
-    /// period is 0.
+    /// Returns whether `master-loss-grace` has passed since the last message from a leader, or since the last
+    /// [`Self::extend_grace`]. Always false if that period is 0.
     pub fn is_lost(&self) -> bool {
         let state = *self.state.borrow();
         !state.grace.is_zero() && state.grace_start.elapsed() > state.grace

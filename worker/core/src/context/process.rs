@@ -171,7 +171,8 @@ impl Process {
     /// caller must close the leader's session.
     pub fn admit(&self, authority: Option<&Authority>) -> Result<(), AuthorityError> {
         self.authority.admit(authority).inspect_err(|error| {
-            // A deposed leader falls silent within its lease, so only a restored one keeps sending these.
+            // A deposed leader falls silent within its lease, so only a restored leader keeps causing these errors. The
+            // grace period restarts, so that replication continues until the operator has decided.
             if matches!(error, AuthorityError::LostEntry { .. } | AuthorityError::Stale { .. }) {
                 self.contact.extend_grace();
             }

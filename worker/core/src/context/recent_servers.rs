@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 /// A shared poll delays the detection of a failover by at most this time.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
-/// The servers that were described within [`MAX_AGE`]. Without it, a hundred tasks would open 25 connections per
-/// second to their target.
+/// The servers that were described within [`MAX_AGE`]. Without this cache, a hundred tasks would open 25 connections
+/// per second to their target.
 #[derive(Default)]
 pub(crate) struct RecentServers(Mutex<Vec<RecentServer>>);
 

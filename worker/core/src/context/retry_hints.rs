@@ -57,7 +57,8 @@ impl RetryHints {
     pub fn retries_unclassified_error(&self, stop: Option<&StopPoint>, now: Instant) -> bool {
         let mut errors = self.unclassified.lock();
 
-        // A statement that fails only after a long time must not be repeated for ever.
+        // A statement that fails only after a long time must not be repeated for ever, so an error at the same
+        // transaction continues the series, however long ago the last error was.
         let earlier = errors.take().filter(|earlier| {
             now - earlier.last_at < UNCLASSIFIED_RETRY_TIME
                 || (stop.is_some() && earlier.last_stop.as_ref() == stop)

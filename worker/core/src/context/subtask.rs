@@ -46,7 +46,7 @@ pub struct SubtaskContext {
     pub retry_hints: Arc<RetryHints>,
     /// Reads who else has written to the target tables. Only the load knows the format of its records.
     pub read_target_history: fn(&Self) -> BoxFuture<'_, Result<TargetHistory, Failure>>,
-    /// Reads whose copies of other source tables are in these target tables, or in any.
+    /// Finds which of the given target tables (all for `None`) hold rows that were copied from other source tables.
     pub read_other_origins: ReadOtherOrigins,
     pub apply_gate: Arc<super::ApplyGate>,
     /// The leader's desired state as it changes while the attempt runs.

@@ -249,7 +249,8 @@ impl RiskyChanges {
                 continue;
             }
 
-            // The target performs cascades into a migrated table itself, and filters do not apply to them.
+            // The target performs cascades into a migrated table itself, and filters do not apply to them. Only
+            // cascades into a table that is not migrated are therefore followed to their parents.
             for key in source_keys.iter().filter(|key| key.child == table && !rules.migrates(&table)) {
                 for (cause, action) in cascading_actions(key) {
                     let deletes = cause == ParentChange::Delete && action != ReferentialAction::SetNull;

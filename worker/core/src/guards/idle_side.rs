@@ -5,7 +5,7 @@ use dm_worker_db::{failure::Failure, server::ServerInfo, source::read_binlog_sta
 
 use crate::{context::SubtaskContext, target_server};
 
-/// The watch pauses while it closes new tables.
+/// How long to wait for the cutover's watch, which pauses while it closes new tables.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns false if a cutover has started the task, and its target may have had a foreign write before this call. That

@@ -127,7 +127,8 @@ impl<'a> LoopGuard<'a> {
             return Err(self_replication_failure(source));
         }
 
-        // The second case is a loop that native replication closes: the source is a replica of the target.
+        // The change is in a loop if the marker lists the table that it would be written to, or the table that it was
+        // read from. The second case is a loop that native replication closes: the source is a replica of the target.
         if !marker.origins.contains(&written) && !marker.origins.contains(&read) {
             return Ok(read);
         }

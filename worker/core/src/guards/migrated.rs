@@ -30,7 +30,8 @@ impl MigratedTables {
         Ok(Self::select(rows, rules))
     }
 
-    /// Like [`Self::read`], for a list of all the source's tables.
+    /// Like [`Self::read`], for a list of all the source's tables. Also sets the lookalikes of `rules` from that list,
+    /// if they are not known yet.
     pub fn select(listed: Vec<TableName>, rules: &Rules) -> Self {
         rules.lookalikes.set_if_unknown(rules.find_lookalikes(&listed));
         let mut tables = Vec::new();

@@ -53,7 +53,7 @@ pub async fn ensure_target_not_demoted(
         return Ok(());
     }
 
-    // The attempt reports an unreachable target itself.
+    // The attempt reports an unreachable target itself, so the error is ignored here.
     let Ok(target) = ServerInfo::at(&subtask.target, Scope::Downstream).await else { return Ok(()) };
     check_target(subtask, status, &target)
 }
@@ -83,7 +83,8 @@ fn check_source(context: &SubtaskContext, source: &ServerInfo) {
     let role = source.role();
     let first = *status.guards.first_roles.source.get_or_init(|| role);
 
-    // A switch makes the source read-only itself, and checks the role on its own connections.
+    // A switch makes the source read-only itself, and checks the role on its own connections, so nothing is reported
+    // during a switch.
     let is_switching = context.desired.borrow().as_ref().is_some_and(|desired| desired.drain.is_some());
     if is_switching || is_ignored(&context.subtask, SOURCE_ITEM) {
         status.sync.set_replica_lag(ReplicaLag::default());

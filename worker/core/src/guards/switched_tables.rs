@@ -31,7 +31,7 @@ pub struct SwitchedTables {
 impl SwitchedTables {
     /// Reads the records of all tasks in a meta schema.
     pub async fn read_all(target: &mut impl BatchQuery, meta_schema: &str) -> mysql_async::Result<Vec<Self>> {
-        // Only raft-dm's own checkpoint tables, and their copies, have this column.
+        // Only raft-dm's own checkpoint tables, and their copies, have the column `windows`.
         let listing = format!(
             "SELECT TABLE_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} \
              AND (TABLE_NAME LIKE '{}' OR TABLE_NAME LIKE '{}') AND COLUMN_NAME = 'windows'",
@@ -111,7 +111,7 @@ pub fn keep_seals(meta_schema: &str, task: &str) -> [String; 2] {
 
 /// Keeps the seal that `--remove-meta` is about to delete. The new run may migrate other tables under the same task name.
 pub async fn keep_removed_seal(context: &SubtaskContext) -> Result<(), Failure> {
-    // A task that a cutover has started writes to the side that is not in charge.
+    // A task that a cutover has started writes to the side that is not in charge, so a seal there is not kept.
     if context.switch_position().is_some() {
         return Ok(());
     }

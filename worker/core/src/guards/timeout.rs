@@ -4,7 +4,7 @@ use std::time::Duration;
 use dm_proto::error::Scope;
 use dm_worker_db::{connection::QueryTimeout, failure::Failure};
 
-/// MariaDB and MySQL 5.7 open every table to list triggers or foreign keys.
+/// The timeout is long, because MariaDB and MySQL 5.7 open every table to list triggers or foreign keys.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Awaits `queries` with a timeout that is long enough to list all triggers or foreign keys. An expired

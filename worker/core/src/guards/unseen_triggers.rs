@@ -88,7 +88,8 @@ impl UnseenTriggers {
             return Ok(None);
         }
 
-        // When the summary is full, the server counts all new statements in one row without a digest.
+        // When the summary is full, the server counts all new statements in one row without a digest. That row is
+        // selected too, and makes the tables unknown.
         let sql = format!(
             "SELECT SCHEMA_NAME, DIGEST_TEXT, COUNT_STAR FROM performance_schema.events_statements_summary_by_digest \
              WHERE (DIGEST_TEXT LIKE 'CREATE% TRIGGER %' OR DIGEST_TEXT IS NULL) AND LAST_SEEN >= NOW() - INTERVAL {} SECOND",
@@ -112,7 +113,8 @@ impl UnseenTriggers {
 
     /// Clears the suspicion of this period if none of its statements' `tables` is migrated.
     pub(super) fn record_tables(&mut self, tables: &[TableName], migrated: &MigratedTables) {
-        // A digest keeps the statement's spelling, and the target may ignore the letter case.
+        // A digest keeps the statement's spelling, and the target may ignore the letter case, so names are compared in
+        // lower case.
         let fold = |name: &TableName| name.quoted().to_lowercase();
         let tables: HashSet<String> = tables.iter().map(fold).collect();
         self.may_be_missed &= migrated.tables.iter().any(|table| tables.contains(&fold(&table.target)));
@@ -135,7 +137,7 @@ impl UnseenTriggers {
 /// Returns the table in the digest of a CREATE TRIGGER statement, or `None` if the digest does not determine it.
 fn table_of_trigger(default_schema: Option<&str>, digest: &str) -> Option<TableName> {
     let tokens = tokenize(digest, SqlMode::default()).ok()?;
-    // A digest may replace an unquoted name that is a keyword with a synonym.
+    // A digest may replace an unquoted name that is a keyword with a synonym, so only quoted names are trusted.
     let name = |token: &Token<'_>| match token.kind {
         TokenKind::QuotedIdent => token.identifier().map(String::from),
         _ => None,

@@ -91,7 +91,7 @@ pub fn hidden_tables(
 
     let mut hidden = BTreeSet::new();
     for schema in candidates.into_iter().filter(|schema| !grants.has_on_schema(schema, &["SELECT"])) {
-        // The task's own checkpoints may be on the same server.
+        // The task's own checkpoints may be on the same server, and the source account need not read them.
         if schema == subtask.meta_schema {
             continue;
         }
@@ -114,7 +114,8 @@ pub fn hidden_tables(
     }
 
     if hidden.is_empty() && grants.lacks_select() {
-        // Patterns name no database, and a diff of no tables must not count as equal.
+        // Patterns name no database, so nothing was found above although the account can read no table. A diff of no
+        // tables must not count as equal, so the patterns are reported instead.
         return hidden_databases(grants, subtask);
     }
 

@@ -32,9 +32,10 @@ use super::{
 use crate::{context::SubtaskContext, rules::Rules, status::DdlCounts};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// A counter rises when its statement starts, and the statement may then wait for a metadata lock.
+/// How long the lists are read on every poll after a counter has risen. A counter rises when its statement starts, and
+/// the statement may then wait for a metadata lock.
 const RESCAN_WINDOW: Duration = Duration::from_secs(60);
-/// Catches what no counter shows, such as a new grant or a renamed table.
+/// The age at which a list is read again, to catch what no counter shows, such as a new grant or a renamed table.
 const MAX_LIST_AGE: Duration = Duration::from_secs(300);
 const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A survey waits for this multiple of its predecessor's duration, which bounds the load on the servers.
@@ -184,7 +185,7 @@ impl<'a> GuardWatch<'a> {
         let status = &self.context.status;
         let began = Instant::now();
 
-        // The check vouches only for what was applied before it began.
+        // The check vouches only for what was applied before it began, so the stream's progress is read first.
         let reached_end = status.sync.reached_end();
         let idle_at_rows = status.sync.rows_read_if_idle();
         let guarded_end = if status.guards.objects.is_current() { reached_end } else { None };
@@ -298,7 +299,7 @@ impl<'a> GuardWatch<'a> {
         triggers.and(events)?;
         self.scan = Some(Scan { at: Instant::now(), ddl, found_objects: !automation.is_empty() });
 
-        // The tables of a load from files need not exist on the source.
+        // The tables of a load from files need not exist on the source, so the source's list cannot clear a suspicion.
         if !loads_files && let Some(tables) = self.unseen_triggers.read_tables(&mut self.target).await? {
             self.unseen_triggers
                 .record_tables(&tables, &MigratedTables::read(&mut source, &self.rules).await?);
@@ -369,7 +370,8 @@ impl<'a> GuardWatch<'a> {
         let mut keys = cascades::read_cascading_keys(&mut source).await?;
         keys.retain(|key| self.rules.migrates(&key.child));
 
-        // The stream stops at the change that would lose one of these cascades, so nothing is wrong yet.
+        // The stream stops at the change that would lose one of these cascades. Nothing is wrong yet, so they are only
+        // a finding.
         let filtered =
             cascades::describe_lost_cascades(&cascades::lost_to_filters(&keys, subtask, &self.rules));
         status.set_findings(FILTERED_CASCADES, Hazard::Cascades.failure(&filtered).as_slice());
@@ -380,7 +382,8 @@ impl<'a> GuardWatch<'a> {
             read_missing_cascades(self.context, &self.rules, &self.target, &keys).await?
         };
         if !missing.is_empty() {
-            // The statement that adds the key, or drops it again, may still be in the stream.
+            // The statement that adds the key, or drops it again, may still be in the stream. Wait until the stream has
+            // caught up, and then compare again.
             let end = read_binlog_status(&mut source).await?.unwrap_or_default().location.position;
             let deadline = Instant::now() + CATCH_UP_TIMEOUT;
             while !status.sync.has_applied(&end) {
@@ -482,7 +485,7 @@ async fn read_missing_cascades(
         listed.forget_keys();
     }
 
-    // Healing gives these tables their foreign keys and their rows.
+    // Healing gives a table its foreign keys and its rows, so the keys of tables that are being healed are skipped.
     let is_healing = |table: &TableName| match rules.target_of(table) {
         Ok(Some(to)) => context.status.verification.read(|ledger| ledger.is_healing(&to)),
         _ => false,

@@ -92,7 +92,7 @@ impl LoadMetrics {
         let left = || load.tables.iter().filter(|table| !table.finished);
         self.tables_left.with_label_values(&labels).set(left().count() as f64);
         for table in left().filter(|table| table.rows_done > 0) {
-            // The total is an estimate, and may be too low.
+            // The total is an estimate and may be too low, so the fraction is capped at 1.
             let part = table.rows_done as f64 / table.rows_total.max(table.rows_done) as f64;
             self.table_progress.with_label_values(&[task, source, &table.schema, &table.table]).set(part);
         }

@@ -95,7 +95,7 @@ impl ReportedMetrics {
             if let Some(error) = source.relay.as_ref().and_then(|relay| relay.errors.first()) {
                 self.relay_error.with_label_values(&[id, &error.code.to_string()]).set(1.0);
             }
-            // A subtask that has moved to another worker stays in the report for a while.
+            // A subtask that has moved to another worker stays in the report for a while, so stopped ones are skipped.
             for subtask in source.subtasks.iter().filter(|subtask| subtask.stage() != Stage::Stopped) {
                 self.set_subtask(id, subtask, &mut trends);
             }

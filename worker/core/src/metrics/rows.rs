@@ -44,7 +44,8 @@ impl TableSeries {
         Self { families, labels: labels.map(str::to_owned), by_source: Mutex::default() }
     }
 
-    /// Removes the series of each target table for none of whose source tables `exists` returns true.
+    /// Forgets the source tables for which `exists` returns false, and removes the series of each target table that has
+    /// no source table left.
     pub(super) fn retain(&self, exists: impl Fn(&TableName) -> bool) {
         let mut by_source = self.by_source.lock();
         let removed = by_source.extract_if(|source, _| !exists(source));
@@ -119,7 +120,8 @@ struct State {
     fresh: Vec<Arc<Count>>,
     /// The current transaction.
     last: Option<TxnId>,
-    /// Keeping one mark instead of one per transaction avoids allocations on the hot path.
+    /// The rows that wait to be counted as applied. Keeping one mark instead of one per transaction avoids allocations
+    /// on the hot path.
     mark: Option<Mark>,
 }
 

@@ -187,7 +187,8 @@ fn localise_times(text: &str, expression: &BoundExpression, zone: &str) -> Strin
     }
 
     for literal in expression.timestamp_literals() {
-        // MySQL 5.7 and MariaDB would ignore the offset in the original literal.
+        // MySQL 5.7 and MariaDB would ignore the offset in the original literal, so even a literal with an offset is
+        // replaced, by its UTC time.
         let time = quote_string(&literal.time);
         let utc = if literal.is_utc { time } else { format!(" CONVERT_TZ({time},{zone},'+00:00')") };
         edits.push((literal.range.clone(), utc));

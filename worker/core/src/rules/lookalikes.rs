@@ -29,7 +29,8 @@ impl Rules {
         Self { lookalikes: lookalikes.clone(), ..self }
     }
 
-    /// Returns whether a table is migrated if, and only if, it is a lookalike.
+    /// Returns whether the block-allow list selects a table whose name suggests an online schema change. Such a table
+    /// is migrated if, and only if, it is a lookalike.
     pub fn may_be_lookalike(&self, name: &TableName) -> bool {
         self.role_by_name(name) != OnlineDdlRole::Ordinary
             && self.allow.allows_table(&name.schema, &name.table)
@@ -70,7 +71,8 @@ impl Rules {
             .collect()
     }
 
-    /// Returns whether a load decides on this table. A load of added tables leaves the other tables as they are.
+    /// Returns whether the load decides if this table is a lookalike. A load of added tables keeps the decision for the
+    /// tables that the previous rules selected.
     pub fn is_new_to_task(&self, name: &TableName) -> bool {
         self.previous_rules
             .as_ref()

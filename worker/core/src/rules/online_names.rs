@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use dm_schema::{FilterError, OnlineNames};
 use parking_lot::Mutex;
 
-/// Most tasks have the default patterns.
+/// A small cache is enough, because most tasks have the default patterns.
 const MAX_CACHED: usize = 8;
 
 struct CompiledPatterns {

@@ -34,7 +34,7 @@ pub fn rules_text(subtask: &SubtaskConfig) -> String {
         json!(online),
     ];
 
-    // INSERT expression filters exclude rows from the load.
+    // INSERT expression filters exclude rows from the load, so they belong to these rules.
     let filters = subtask.expressions.iter().filter(|f| f.insert.is_some());
     let filters: Vec<_> = filters.map(|f| json!([f.schema, f.table, f.insert])).collect();
     if !filters.is_empty() {

@@ -53,7 +53,7 @@ impl DefinitionCall {
             format!("cannot access the table definition: task {task} is not paused"),
         )
         .workaround(format!("Run `dmctl pause-task {}` first.", shell_word(task)));
-        // The caller may have timed out.
+        // The caller may have timed out, so a failed send is ignored.
         let _ = self.reply.send(Err(failure));
     }
 
@@ -74,7 +74,7 @@ impl DefinitionCall {
             .workaround("Check that the source and the target respond, then retry the command.")),
         };
 
-        // The caller may have timed out.
+        // The caller may have timed out, so a failed send is ignored.
         let _ = self.reply.send(done);
     }
 }

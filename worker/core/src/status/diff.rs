@@ -27,7 +27,8 @@ impl DiffStatus {
         Self { state: Mutex::default(), changes }
     }
 
-    /// Sets what the diff is waiting for. Healing waits in the same way, possibly after the last diff has ended.
+    /// Sets what the running diff is waiting for. Does nothing if no diff is running, because healing waits in the same
+    /// way, possibly after the last diff has ended.
     pub fn set_waiting(&self, reason: &str) {
         self.update(|summary| {
             if summary.stage() == dm_proto::pb::DiffStage::DiffRunning {

@@ -7,7 +7,7 @@ use tokio::sync::{Mutex, Notify};
 #[derive(Default)]
 pub struct ObjectChanges {
     read: AtomicU64,
-    /// The number of changes that an update has followed, plus one. It is 0 before the first update.
+    /// The value of `read` when the last finished update began, plus one. It is 0 before the first update.
     applied: AtomicU64,
     changed: Notify,
     /// Held while objects are written, and while the stream applies DDL that needs one of their names.

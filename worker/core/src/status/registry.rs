@@ -50,7 +50,8 @@ impl SourceEntry {
             .values()
             .find_map(|subtask| subtask.status.source_unreachable())
             .or_else(|| self.relay.as_ref()?.source_unreachable());
-        // The step of a deposed coordinator must not pass for its successor's.
+        // The step of a deposed coordinator must not pass for its successor's, so only this epoch's cutovers are
+        // reported.
         let cutovers = self.cutovers.values().filter(|cutover| cutover.coordinator_epoch == self.epoch);
 
         SourceReport {

@@ -19,13 +19,14 @@ impl ReplicaLag {
         }
     }
 
-    /// Returns the lag. A stopped replica is known to be current only as of its last event.
+    /// Returns the lag in seconds. A stopped replica is known to be current only as of its last event, so its lag is
+    /// the age of that event.
     pub(super) fn seconds(self, last_event_age: u64) -> u64 {
         if self.is_stopped { last_event_age.max(1) } else { self.reported_seconds }
     }
 
-    /// Returns whether the end of the source's binlog is not the application's last write. A stopped replica that is
-    /// writable may have been promoted.
+    /// Returns whether the source's binlog may lack the application's last write. A stopped replica that is writable
+    /// may have been promoted, so being stopped counts only if it is read-only.
     pub(super) fn is_behind(self) -> bool {
         self.reported_seconds > 0 || (self.is_stopped && self.is_read_only)
     }

@@ -7,7 +7,8 @@ use dm_target::TableCost;
 const MEMORY: Duration = Duration::from_secs(60);
 const MAX_TABLES: usize = 3;
 const MIN_PERCENT: u128 = 5;
-/// Tables that are created and dropped all the time would otherwise stay until the times are halved.
+/// Beyond this number, the faster half of the tables is forgotten. Tables that are created and dropped all the time
+/// would otherwise stay until the times are halved.
 const MAX_TRACKED_TABLES: usize = 256;
 
 /// The time of the row statements, by table and by the reason for their cost.

@@ -162,8 +162,8 @@ impl SubtaskStatus {
     pub fn set_desired(&self, desired: &DesiredSubtask) {
         self.update_and_notify(|s| {
             if s.resume_serial != desired.resume_serial {
-                // The stop position belongs to the previous attempt, and would be mistaken for the current
-                // one's.
+                // The stop position belongs to the previous attempt and would be mistaken for the current attempt's, so
+                // it moves to `resumed_at`. One byte is added to get a position within the event.
                 let waited_at = s.shard_wait.take().and_then(|wait| wait.stop_point);
                 if let Some(stop) = s.stopped_at.take().or(waited_at) {
                     s.resumed_at = Some(BinlogPosition::new(stop.file, stop.pos + 1));

@@ -52,7 +52,8 @@ impl Unsynced {
         matches!(self, Self::Behind | Self::Healing | Self::Objects)
     }
 
-    /// Returns whether a cutover's drain waits for the reason to end. Its checklist has decided about the others.
+    /// Returns whether a cutover's drain waits for this reason to end. The cutover's checklist has already decided
+    /// about the other reasons.
     pub fn delays_drain(self) -> bool {
         matches!(self, Self::Behind | Self::Healing | Self::Unhealed)
     }
@@ -91,7 +92,7 @@ impl CatchUp {
         latest: EndPoll,
         reasons: impl Fn(&BinlogGoal<'_>) -> Vec<Unsynced>,
     ) -> u64 {
-        // A failover may have lost the last transactions of the previous server.
+        // A failover may have lost the last transactions of the previous server, so a goal on that server is dropped.
         let earlier = self.goal.take().filter(|earlier| earlier.end.server == latest.end.server);
 
         // If neither poll is reached, the earlier one remains the goal.

@@ -117,7 +117,8 @@ impl BinlogFeed {
             match log.open_reader(&server, &at).await {
                 Ok(Some(reader)) => {
                     info!(?at, "reading the binlog from the relay log");
-                    // The relay log omits nothing that was requested by GTID. It starts at the beginning of a file.
+                    // The relay log omits no transaction for a request by GTID, and starts at the beginning of a file.
+                    // The continuity check must therefore expect that start.
                     let start =
                         if matches!(at, StartAt::Gtid(_)) { StartAt::beginning_of_file("") } else { at };
                     let continuity = Self::continuity_check(context, &start);
@@ -281,7 +282,7 @@ impl RelaySwitch {
             unreached.subtract(&GtidSet::MariaDb(list.position()));
         }
 
-        // A heartbeat means that the source is at the end of its binlog.
+        // A heartbeat means that the source is at the end of its binlog, so it has passed all start GTIDs.
         if unreached.is_empty() || kind == type_code::HEARTBEAT {
             self.unreached_gtids = None;
         }
@@ -308,7 +309,8 @@ impl RelaySwitch {
                     self.last = None;
                 }
             }
-            // Some sources log no positions for the events inside a transaction.
+            // Some sources log no positions for the events inside a transaction. The feed cannot switch after such an
+            // event, and the previous switch point is outdated.
             None if !header.is_artificial() && kind != type_code::FORMAT_DESCRIPTION => self.last = None,
             None => {}
         }

@@ -45,12 +45,14 @@ impl OwnStatements {
         self.words.extend(tokens.iter().filter_map(|token| Some(token.identifier()?.to_lowercase())));
     }
 
-    /// Describes a change of the table `after` that the statements cannot have made. `before` has all of their tables.
+    /// Describes a change of the table `after` that the statements cannot have made, or returns `None` if there is
+    /// none. `before` has the earlier definitions of all tables of the statements.
     pub(super) fn concurrent_change(
         &self,
         before: &[ObservedTable],
         after: &ObservedTable,
     ) -> Option<String> {
+        // A table that the statements have created has no earlier definition to compare with.
         if self.has("CREATE") && self.has("TABLE") {
             return None;
         }

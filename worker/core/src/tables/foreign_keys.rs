@@ -117,7 +117,8 @@ impl ForeignKeys {
     }
 
     /// Reads the definitions of the tables that a deletion in `target` can change or has to check. Returns `None` if they
-    /// are too many or unreadable, which only costs speed. Call [`Self::group_token`] first.
+    /// are too many or unreadable, or if the keys reach a table twice. That only costs speed. Call
+    /// [`Self::group_token`] first.
     pub(super) async fn read_descendants(
         &self,
         target: &TableName,

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{checkpoint::StoredTables, context::SubtaskContext, verification};
 
-/// Has a task that heals compare the `loaded` tables whose generated columns the load could not check. Each item is a
-/// source table, its target table and its definition.
+/// Marks as suspect the `loaded` tables whose generated columns the load could not check, so that a task that heals
+/// compares them. Each item is a source table, its target table and its definition.
 pub async fn suspect_unchecked_tables(
     context: &SubtaskContext,
     loaded: &[(TableName, TableName, String)],

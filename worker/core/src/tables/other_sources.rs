@@ -159,6 +159,7 @@ impl OtherSources {
                 listed: self.read_record(conn, &id, RecordKind::Listed).await?,
                 load: self.read_record(conn, &id, RecordKind::Load).await?,
             };
+            // An empty manifest makes `combine_records` return the tables that it knows, instead of `None`.
             if self.accepts_partial_lists && records.load.is_none() {
                 records.load = Some(Arc::default());
             }

@@ -79,7 +79,7 @@ impl PersistedDefinitions {
         Self::from_records(&checkpoint.schemas, checkpoint.definitions.as_deref())
     }
 
-    /// Returns the same for the checkpoint that a new stream is about to write.
+    /// Works like [`Self::from_checkpoint`] for the checkpoint that a new stream is about to write.
     pub fn from_start_point(start: &StartPoint) -> Result<(StoredTables, Self), Failure> {
         Self::from_records(&start.schemas, Some(&[]))
     }
@@ -209,7 +209,8 @@ impl PersistedDefinitions {
             definitions.push(Definition { schema: String::new(), table: String::new(), text: Some(text) });
         }
 
-        // Leave room for escaping.
+        // The rows may use only a quarter of a packet, which leaves room for escaping. More changes are written as a
+        // new base record, which can be compressed.
         if self.needs_upgrade || bytes > max_packet / 4 {
             return self.full_rewrite(next.clone(), max_packet);
         }

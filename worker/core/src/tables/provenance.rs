@@ -18,7 +18,7 @@ pub async fn read_provenance(context: &SubtaskContext) -> Result<(), Failure> {
     read_history(context).await
 }
 
-/// Reads who else has written to the target tables. Another task may start at any time.
+/// Reads who else has written to the target tables. Another task may start at any time, so the result can become stale.
 pub async fn read_history(context: &SubtaskContext) -> Result<(), Failure> {
     let mut history = (context.read_target_history)(context).await?;
     history.is_idle_side = context.switch_position().is_some();
@@ -76,7 +76,7 @@ pub async fn read_facts_for_ddl(
 
 /// Returns what the task's sources have recorded about a target table.
 async fn read_records(context: &SubtaskContext, table: &TableName) -> Result<Vec<TableRecord>, Failure> {
-    // Only the sources of a merged table need each other's records.
+    // Only the sources of a merged table need each other's records, so a task with one source uses its own ledger.
     if !context.other_subtasks.is_empty() {
         return verification::stored_records(context, table).await;
     }

@@ -96,14 +96,15 @@ impl TableRegistry {
         match self.servers.source.list_tables().await {
             Ok(names) => {
                 let tracker = &mut self.tracker;
-                // The other sources must not take an empty list for the absence of tables.
+                // An account without SELECT gets an empty list. The list is then not published, because the other
+                // sources would conclude that this source has no tables.
                 if !tracker.others.is_empty() && !self.servers.lacks_select {
                     let listed = names.iter().filter(|name| tracker.may_be_shared(name)).cloned().collect();
                     tracker.listed.initialise(listed);
                 }
                 tracker.add_existing(names.into_iter());
             }
-            // Without the list, DROP DATABASE needs the operator's decision for more tables.
+            // The task can run without the list. DROP DATABASE then needs the operator's decision for more tables.
             Err(failure) => {
                 warn!(%failure, "cannot list the tables on the source");
             }
@@ -335,7 +336,7 @@ impl TableRegistry {
             writer.exclude_other_shards(target_model, &merge.left);
         }
 
-        // TiDB evaluates an expression for many rows at once.
+        // TiDB evaluates an expression for many rows at once, so scans are enabled only on other targets.
         if self.profile.ddl != DdlTracking::Jobs {
             writer.enable_scans(target_model, self.profile.warns_of_assignments);
             if ServerInfo::of_version(&self.profile.version).truncates_scans() {
@@ -392,7 +393,8 @@ impl TableRegistry {
 
     /// Forgets the target tables that a finished statement has dropped or renamed.
     pub fn forget_removed_targets(&mut self, events: &[TableEvent]) {
-        // The rows of a table that is renamed back and forth are still there.
+        // The rows of a table that is renamed back and forth are still there, so a name that the statement reuses is
+        // not forgotten.
         let is_reused = |name: &TableName| {
             events.iter().any(|event| matches!(event, TableEvent::Renamed { to, .. } if to == name))
         };
@@ -416,7 +418,7 @@ impl TableRegistry {
     /// Returns `targets` and all tables that foreign keys on the target connect to them, in lower case.
     pub async fn connected_tables(&mut self, targets: &[TableName]) -> Result<Vec<TableName>, Failure> {
         if !self.tracker.others.is_empty() {
-            // Another source may have added a key.
+            // Another source may have added a foreign key, so the cached keys are read again.
             self.foreign_keys.invalidate();
         }
         self.foreign_keys.connected_tables(targets, &mut self.servers.target).await

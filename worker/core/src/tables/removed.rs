@@ -6,7 +6,8 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 
-/// Two names show that a table has had several shards, even if one of them is created again.
+/// The number of a database's removed tables that are remembered for one target table. Two names are enough to show
+/// that the target table has had several shards, even if one of them is created again.
 const MAX_NAMES_PER_DATABASE: usize = 2;
 
 /// Returns the names that the parts of a statement drop or rename, and that no later part gives to another table. A

@@ -250,7 +250,8 @@ impl DefinitionResolver<'_> {
         let current_charset = |column: &Column| on_source.as_ref()?.column(&column.name)?.charset.clone();
         let database_charset = || self.tracker.charset(&name.schema).map(str::to_owned);
 
-        // With the character set `binary`, a VARCHAR becomes a VARBINARY.
+        // Each candidate is a separate model, because a character set can change a type: with `binary`, a VARCHAR
+        // becomes a VARBINARY.
         let mut as_current = model.clone();
         as_current.inherit_charsets(|column| current_charset(column).or_else(database_charset));
         let mut as_created = model.clone();

@@ -16,7 +16,7 @@ pub struct ReplicatedTable {
     /// Whether cascading foreign keys change rows of this table or of its children. Each row event says whether the
     /// source has logged those changes.
     pub cascades: bool,
-    /// The columns that such keys refer to, or `None` if no such key refers to this table.
+    /// The columns that cascading foreign keys refer to, or `None` if no cascading key refers to this table.
     pub referenced: Option<Vec<usize>>,
     /// Whether the target sessions always have `foreign_key_checks` on.
     pub foreign_key_checks: bool,

@@ -14,7 +14,8 @@ use crate::{checkpoint::StoredTable, context::SubtaskContext, target_server::Tar
 /// A target table, and its source's definition at the same position if that is known.
 pub(super) type TrackedTable<'a> = (TableName, Option<&'a StoredTable>);
 
-/// Parses a definition from the target. Whether that prints a default collation depends on the table's history.
+/// Parses a definition from the target, and makes its collations explicit. Whether the target prints a default
+/// collation depends on the table's history, so equal tables could otherwise look different.
 pub fn parse_printed(
     context: &SubtaskContext,
     create: &str,
@@ -43,7 +44,8 @@ pub fn printed_definition(context: &SubtaskContext, create: &str, name: &TableNa
     )
 }
 
-/// Compares the definition `create` of a table with the ledger's record. Returns false if it is unknown whose it is.
+/// Compares the definition `create` of a table with the ledger's record. Returns false if it is unknown whether the
+/// worker or another client has made that definition.
 pub fn compare_definition(
     context: &SubtaskContext,
     ledger: &mut Ledger,
@@ -89,7 +91,9 @@ impl Alteration {
             if heals { TargetCatalog::new(context).read_definitions(&names).await? } else { Vec::new() };
 
         let begin = |ledger: &mut Ledger| {
-            // Recording the result would adopt the parts of an unknown definition that may be the user's.
+            // Recording the result would adopt the parts of an unknown definition that may be the user's. The tables
+            // are therefore tracked only if all their definitions are known, and their records are invalidated
+            // otherwise.
             if heals && compare_all(context, ledger, tables, &found) {
                 for table in &names {
                     ledger.begin_alteration(table);

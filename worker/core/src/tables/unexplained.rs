@@ -91,7 +91,7 @@ pub(super) fn unmodelled_parts(sql: &str) -> Vec<UnmodelledPart> {
 
     for (at, token) in tokens.iter().enumerate() {
         let mut following = tokens[at + 1..].iter().take(2);
-        // MariaDB adds such a constraint to each JSON column.
+        // MariaDB adds a CHECK with `json_valid` to each JSON column, so that constraint does not count.
         if token.is_word("CHECK") && !following.clone().any(|next| next.is_word("json_valid")) {
             parts.push(UnmodelledPart { keyword: "CHECK", description: "a CHECK constraint".to_owned() });
         } else if token.is_word("COMMENT")
@@ -157,7 +157,8 @@ impl Comparison<'_> {
     }
 
     fn is_redefined(&self, old: &Column, new: &Column, attribute: ColumnAttribute) -> bool {
-        // Servers differ in the implicit attributes of these columns.
+        // Servers differ in the implicit attributes of TIMESTAMP and generated columns, so those attributes are
+        // ignored.
         let is_implicit = old.ty.kind == TypeKind::Timestamp || old.is_generated();
         match attribute {
             ColumnAttribute::Generated | ColumnAttribute::AutoIncrement => true,
@@ -170,7 +171,8 @@ impl Comparison<'_> {
         }
     }
 
-    /// Compares two pairs of a character set and a collation. The target replaces those that it lacks.
+    /// Returns whether the target's character set and collation (the second pair) differ from the source's (the first).
+    /// The target replaces those that it does not support, so such a difference does not count.
     fn has_other_collation(
         &self,
         (charset, collation): (&Option<String>, &Option<String>),
@@ -262,7 +264,7 @@ impl ColumnDefault {
 
 /// Returns whether two columns are known to have different defaults.
 fn has_other_default(old: &Column, new: &Column) -> bool {
-    // A target may not support the default of a TEXT column.
+    // A target may not support the default of a TEXT column, so only the defaults of simple types are compared.
     let is_comparable = old.ty.kind.is_integer()
         || matches!(old.ty.kind, TypeKind::Decimal | TypeKind::Char | TypeKind::VarChar);
     if !is_comparable {

@@ -22,9 +22,10 @@ use crate::{
 };
 
 const FINDING: &str = "unverified_generated_columns";
-/// A cutover may have to wait for a comparison while writes are paused.
+/// The largest table that is compared, because a cutover may have to wait for a comparison while writes are paused.
 const MAX_COMPARED_ROWS: u64 = 10_000;
-/// A table with more row events per [`EVENT_INTERVAL`] would keep the task from being `synced`.
+/// A table with more row events per [`EVENT_INTERVAL`] is not compared, because its comparisons would keep the task
+/// from being `synced`.
 const MAX_EVENTS: u32 = 100;
 const EVENT_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -34,7 +35,7 @@ struct EventCount {
     count: u32,
 }
 
-/// The target tables to which the stream has written such rows.
+/// The target tables to which the stream has written rows whose generated columns it could not compare.
 pub(super) struct UnverifiedTables {
     status: Arc<SubtaskStatus>,
     /// The row events of each compared table.
@@ -48,7 +49,7 @@ impl UnverifiedTables {
         Self { status, events: BTreeMap::new(), reported: BTreeSet::new() }
     }
 
-    /// Has a table compared after an event that writes `rows` rows, or adds the table to the finding.
+    /// Requests a comparison of a table after an event that writes `rows` rows, or adds the table to the finding.
     pub(super) async fn record_write(
         &mut self,
         tracker: &SchemaTracker,

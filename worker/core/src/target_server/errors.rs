@@ -46,7 +46,8 @@ pub fn classify_target_error(error: &TargetError) -> Failure {
         .cause(error.user_cause())
         .retry_policy(retry_policy(error));
     failure.is_unclassified = error.is_unclassified();
-    // Such an error of a row change rarely has to do with the row. TiDB also rejects some DDL statements with it.
+    // An unclassified error of a row change rarely has to do with the row, so the change must not be skipped. DDL may
+    // be skipped, because TiDB also rejects some DDL statements with such an error.
     failure.forbids_skip |= failure.is_unclassified && !error.is_ddl_error();
     if let TargetError::Foreign { found, .. } = error {
         failure.owner_cluster = Some(found.clone());
@@ -186,7 +187,8 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
         TargetError::NoTls { .. } => {
             "Check the `security` block of `target-database`, and that TLS is enabled on the target."
         }
-        // Group Replication and failover tools set this variable on the servers that must not be written.
+        // Group Replication and failover tools set `super_read_only` on the servers that must not be written, so the
+        // advice does not suggest clearing it.
         TargetError::Sql { code: ER_OPTION_PREVENTS_STATEMENT, message, .. }
             if message.contains("super-read-only") =>
         {

@@ -8,7 +8,8 @@ use dm_worker_db::failure::Failure;
 use super::TargetCatalog;
 use crate::context::SubtaskContext;
 
-/// Few index entries are longer. If the log overflows all the same, the caller repeats the build without writes.
+/// The assumed size of an index entry; few are longer. If the log overflows all the same, the caller repeats the build
+/// without writes.
 const ENTRY_BYTES: u64 = 256;
 
 /// The number of index entries that a build can still log. By default, it has room for none.

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use crate::context::SubtaskContext;
 
 pub(super) const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(10));
-/// MariaDB opens every table to list foreign keys.
+/// The timeout for lists, which is long because MariaDB opens every table to list foreign keys.
 const LIST_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
 /// How long a prefetched definition stays valid.
 const MAX_PREFETCH_AGE: Duration = Duration::from_secs(10);

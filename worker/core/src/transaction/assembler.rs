@@ -472,7 +472,8 @@ impl Assembler {
         transaction.end = self.position.clone();
         if transaction.is_noop {
             transaction.events.clear();
-            // No rollback brings back the rows of a MEMORY table.
+            // No rollback brings back the rows of a MEMORY table, so its TRUNCATE is kept. Any other statement is
+            // dropped.
             transaction.ddl.take_if(|ddl| !ddl.is_truncate());
         }
 

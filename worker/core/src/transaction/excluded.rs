@@ -30,7 +30,8 @@ impl ExcludedTables {
         }
 
         let name = TableName::new(map.schema_lossy(), map.table_lossy());
-        // The rows of CREATE TABLE ... SELECT arrive before the table is known to be a lookalike.
+        // The rows of CREATE TABLE ... SELECT arrive before the table is known to be a lookalike, so the rows of a
+        // possible lookalike are buffered.
         let excluded = matches!(self.rules.target_of(&name), Ok(None)) && !self.rules.may_be_lookalike(&name);
 
         if self.cache.len() >= MAX_CACHED_TABLE_MAPS {

@@ -62,6 +62,7 @@ impl GtidOrder {
                 if !may_precede_start {
                     return Err(previous);
                 }
+                // The event precedes the domain's start GTID, so the start is still ahead.
                 if seq < last {
                     self.before_start.insert(domain);
                 }

@@ -11,12 +11,12 @@ use dm_schema::{
 /// Returns the TRUNCATE TABLE that is equivalent to the server's own DELETE, or `None` for any other event. `sql` is the
 /// event's decoded text.
 pub(super) fn truncate_after_restart(query: &QueryEvent<'_>, sql: &str, is_mariadb: bool) -> Option<String> {
-    // A client can send the same text, and its DELETE fires triggers and cascades.
+    // A client can send the same text. Its DELETE fires triggers and cascades, so it must not become a TRUNCATE.
     if is_mariadb || query.vars.lists_updated_databases || !sql.starts_with("DELETE FROM ") {
         return None;
     }
 
-    // The server quotes the names as the session would.
+    // The server quotes the names as the session would, so the text is tokenized in the session's `sql_mode`.
     let tokens = tokenize(sql, SqlMode::from_bits(query.vars.sql_mode?)).ok()?;
     let mut c = Cursor::new(&tokens);
     c.eat_words(&["DELETE", "FROM"]);

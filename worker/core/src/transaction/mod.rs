@@ -69,7 +69,8 @@ pub struct Transaction {
     pub writes_checkpoint: bool,
     /// Whether any of `events` may belong to a migrated table.
     pub has_migrated_rows: bool,
-    /// The DDL statement. Rows follow it only in `CREATE TABLE ... SELECT`.
+    /// The DDL statement. Rows follow it only in `CREATE TABLE ... SELECT`, and after the TRUNCATE of a MEMORY table
+    /// that a restart has emptied.
     pub ddl: Option<Statement>,
     /// The step of an XA transaction that this event group performs.
     pub xa: Option<XaStep>,

@@ -15,10 +15,10 @@ use super::{
     xid::{XaStep, Xid},
 };
 
-/// Each prepared transaction is a gap in the executed set, whose text is sent with every request to the
-/// target.
+/// The number of prepared transactions is limited, because each is a gap in the executed set, whose text is sent with
+/// every request to the target.
 const MAX_PREPARED: usize = 1024;
-/// Each transaction that has spilled to disk keeps a file open.
+/// The number of transactions that have spilled to disk is limited, because each keeps a file open.
 const MAX_SPILLED: usize = 64;
 /// A larger transaction spills to disk, because it may wait for a long time. Smaller transactions spill when
 /// together they exceed the memory limit of one spool.

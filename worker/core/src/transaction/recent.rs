@@ -6,7 +6,7 @@ use dm_binlog::{BinlogPosition, Gtid};
 use dm_target::TxnId;
 use parking_lot::Mutex;
 
-/// This exceeds the number of transactions that are sent individually.
+/// The number of remembered transactions, which exceeds the number of transactions that are sent individually.
 const MAX_RECENT_TRANSACTIONS: usize = 16 << 10;
 
 /// A DDL statement that runs in the background while the stream continues.

@@ -1,7 +1,7 @@
 //! Accounts for the disk space of transactions that are too large for memory.
 //!
-//! Spool files are read and written synchronously, 256 KiB at a time. That only copies to or from the page
-//! cache, and each blocking thread would retain memory.
+//! Spool files are read and written synchronously, 256 KiB at a time. Such a call only copies to or from the page
+//! cache, so it needs no blocking thread, each of which would retain memory.
 use std::{
     fs::File,
     io,

@@ -83,8 +83,8 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// Returns whether the statement is a TRUNCATE. Within a transaction, only the server logs one, for the MEMORY
-    /// tables that a restart has emptied. The transaction's rows then belong to any table.
+    /// Returns whether the statement is a TRUNCATE. Within a transaction, only the server logs a TRUNCATE, for the
+    /// MEMORY tables that a restart has emptied. The rows of that transaction may belong to any table.
     pub fn is_truncate(&self) -> bool {
         self.statements.first().is_some_and(|part| part.kind == DdlKind::TruncateTable)
     }
@@ -139,14 +139,16 @@ pub(crate) fn parse_statement(
     let uses_temporary_table = header.flags & USES_TEMPORARY_TABLE != 0;
     let printed = printed_options(sql)
         .map(|options| PrintedDefinition::classify(options, sql_mode, uses_temporary_table));
-    // A client can send a statement that looks printed, and MySQL 5.7 logs CREATE TABLE ... SELECT without a BEGIN.
+    // A client can send a statement that looks printed, so the text alone proves nothing. Certainty needs a BEGIN or a
+    // temporary table. MySQL 5.7 logs CREATE TABLE ... SELECT without a BEGIN, so its statement stays uncertain.
     let is_certainly_printed = printed.is_some() && (in_transaction || uses_temporary_table);
     if is_certainly_printed {
         // A server prints with backslash escapes and explicit TIMESTAMP attributes, whatever the session says.
         sql_mode = SqlMode::from_bits(sql_mode.bits() & !SqlMode::NO_BACKSLASH_ESCAPES);
         explicit_timestamps = Some(true);
     } else if printed.is_some() && !syntax.mariadb && explicit_timestamps.is_none() {
-        // MySQL logs the variable with every TIMESTAMP column that a client has defined.
+        // MySQL logs the variable with every TIMESTAMP column that a client has defined. Without the variable, any such
+        // column was therefore printed by the server, with explicit attributes.
         explicit_timestamps = Some(true);
     }
 

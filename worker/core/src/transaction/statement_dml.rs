@@ -34,7 +34,7 @@ impl StatementDml {
     /// Records the tables that a statement changes and the functions that it calls, unless all its tables are
     /// in system schemas. `schema` is its default database.
     pub fn add(&mut self, tables: &[TableName], schema: &str, sql: &str, mode: SqlMode) {
-        // Servers allow no triggers on their own tables.
+        // Servers allow no triggers on their own tables, so a statement on system schemas needs no check.
         if !tables.iter().all(|t| is_system_schema(&t.schema)) {
             self.tables.extend(tables.iter().cloned());
             self.functions.extend(called_functions(sql, mode));
@@ -88,7 +88,7 @@ fn function_schemas(tables: &[TableName], default: &str, sql: &str, mode: SqlMod
             _ => default.to_owned(),
         };
 
-        // The column list of an INSERT follows the name of its table.
+        // The column list of an INSERT follows the name of its table, which must not be taken for a function call.
         let is_table = tables.iter().any(|table| table.schema == schema && table.table == name);
         if !is_table && !schema.is_empty() && !is_system_schema(&schema) {
             schemas.push(schema);
@@ -122,7 +122,7 @@ impl SideEffectChecker {
             }
         }
 
-        // The name that has a side effect was cached too, and must not pass the next check.
+        // The name that has a side effect was cached too. It must not pass the next check, so the cache is cleared.
         if found.is_some() || self.tables.len() + self.functions.len() > MAX_CACHED_NAMES {
             *self = Self::default();
         }

@@ -53,8 +53,9 @@ pub(crate) fn printed_options(sql: &str) -> Option<&str> {
     let (head, columns) = sql.split_once(" (\n  ")?;
     let (_, options) = columns.rsplit_once("\n)")?;
 
-    // A client can send the output of SHOW CREATE TABLE, which always has both options. The server logs only those that
-    // the statement had.
+    // A client can send the output of SHOW CREATE TABLE, which always has both ENGINE and DEFAULT CHARSET. The server
+    // logs only the options that the statement had. A text with both options therefore counts as the client's, unless
+    // it ends in START TRANSACTION.
     let may_be_dump = options.contains(" ENGINE=") && options.contains(" DEFAULT CHARSET=");
     let is_quoted = head.ends_with(['`', '"']) && columns.starts_with(['`', '"']);
     let is_printed = is_quoted && (!may_be_dump || options.ends_with(" START TRANSACTION"));

@@ -34,7 +34,8 @@ pub fn definition_dialect(source: Flavor, target: &Profile) -> Dialect {
     let flavor = if target.mariadb { Flavor::MariaDb } else { Flavor::MySql };
     let mut dialect = Dialect::between(source, flavor, KnownCollations::new(target.collations.clone()));
 
-    // All versions of MySQL and MariaDB have the same default collation for latin1.
+    // All versions of MySQL and MariaDB have the same default collation for latin1, so another one reveals a target
+    // with different defaults.
     dialect.different_default_collations = target
         .default_collations
         .get("latin1")

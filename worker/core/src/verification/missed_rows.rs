@@ -48,7 +48,7 @@ pub(crate) fn miss_observer(
     })
 }
 
-/// Has `table` verified if the task may heal it, and puts it at risk otherwise.
+/// Marks `table` as suspect, so that it is verified, if the task may heal it. Otherwise puts the table at risk.
 fn record_miss(ledger: &mut Ledger, table: &TableName, sql: &[u8], may_heal: bool) {
     if !may_heal || !ledger.facts(table).may_heal() {
         ledger.add_risk(table, REASON);
@@ -92,7 +92,7 @@ fn key_conditions(sql: &str, key_columns: &[String]) -> Option<String> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
     let where_at = tokens.iter().position(|token| token.is_word("WHERE"))?;
     let clause = &tokens[where_at + 1..];
-    // In a statement for many rows, the keys precede these functions.
+    // In a statement for many rows, the keys precede the functions ELT and CRC32, so the clause is cut there.
     let clause = clause.split(|token| token.is_word("ELT") || token.is_word("CRC32")).next()?;
     let clause = if clause.last()?.is_word("AND") { &clause[..clause.len() - 1] } else { clause };
 
@@ -101,7 +101,7 @@ fn key_conditions(sql: &str, key_columns: &[String]) -> Option<String> {
         column.and_then(Token::identifier).is_some_and(|name| key_columns.contains(&name.to_lowercase()))
     };
     let rows = clause.split(|token| token.is_word("OR")).map(|row| {
-        // A range of keys is the only condition of its statement.
+        // A range of keys is the only condition of its statement, so the AND of its BETWEEN separates no conditions.
         let is_range = row.get(1).is_some_and(|token| token.is_word("BETWEEN"));
         let conditions = row.split(|token| !is_range && token.is_word("AND")).filter(is_on_key);
         conditions.map(format_condition).collect::<Vec<_>>().join(" AND ")

@@ -91,7 +91,8 @@ pub async fn stored_records(
     Box::pin(LedgerStore::new(context).read_records(&context.target_connection, &sources, table)).await
 }
 
-/// Returns the event that has a table verified by a task that may heal it, and that names it as outdated otherwise.
+/// Returns the event for a table whose rows are in doubt. If the task may heal the table, the event marks it as
+/// suspect, so that it is verified. Otherwise the event puts the table at risk.
 pub fn doubt_event(facts: &TableFacts, reason: &str) -> TableEvent {
     let table = facts.table().clone();
     if facts.may_heal() {
@@ -104,7 +105,7 @@ pub fn doubt_event(facts: &TableFacts, reason: &str) -> TableEvent {
 /// Stores the results of a diff. An equal result clears only the risks up to its serial.
 pub async fn record_results(context: &SubtaskContext, results: &[TableResult]) -> Result<(), Failure> {
     if !context.status.is_starting_or_syncing() {
-        // No stream reports the tables that the source has created or dropped.
+        // No stream reports the tables that the source has created or dropped, so the list is read again.
         request_table_list(&context.status);
     }
 
@@ -169,7 +170,7 @@ pub fn update<T>(status: &SubtaskStatus, change: impl FnOnce(&mut Ledger) -> T) 
     result
 }
 
-/// Has the source's tables listed again if a statement may have created, dropped or renamed a migrated table.
+/// Requests a new list of the source's tables if a statement may have created, dropped or renamed a migrated table.
 pub fn refresh_table_list(status: &SubtaskStatus, rules: &Rules, statements: &[DdlStatement]) {
     let changes_list = |part: &DdlStatement| match part.kind {
         DdlKind::AlterTable => part.tables.len() > 1,
@@ -183,7 +184,7 @@ pub fn refresh_table_list(status: &SubtaskStatus, rules: &Rules, statements: &[D
     }
 }
 
-/// Has the migrated tables listed again in the background.
+/// Requests that the background task lists the migrated tables again.
 pub fn request_table_list(status: &SubtaskStatus) {
     status.verification.listing_requests.notify_one();
 }

@@ -56,7 +56,7 @@ pub fn start_reporting(context: &SubtaskContext) {
         ledger.set_task_rules(hash_task_rules(&context.subtask));
     });
 
-    // The nodes of a TiDB cluster restart independently, and store no rows.
+    // The nodes of a TiDB cluster restart independently and store no rows, so their uptime says nothing about the data.
     let has_target_uptime = context.profile.ddl != DdlTracking::Jobs;
     let run = run(
         LedgerStore::new(context),
@@ -158,7 +158,8 @@ async fn list_target_tables(
     let rules = Rules::new(subtask)?.with_lookalikes(lookalikes);
     let route = if subtask.task_mode.syncs() { Rules::target_of } else { Rules::load_target_of };
     if tables.is_empty() && source_lacks_select {
-        // The risks of such a task must be reported too.
+        // An account without SELECT sees no source tables. The risks of its task must be reported too, so the target's
+        // tables are listed instead.
         let mut target = SharedConnection::new(subtask.target.clone());
         let listing = catalog::list_user_tables(&mut target);
         let tables = LIST_TABLES_TIMEOUT.query("cannot list the target's tables", listing).await?;

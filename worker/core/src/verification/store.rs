@@ -149,7 +149,7 @@ impl LedgerStore {
         self.check_epoch(state.read(|ledger| ledger.loaded_epoch))?;
 
         if self.status.has_findings(DAMAGE_FINDING) && !state.read(Ledger::has_general_risk) {
-            // A release without the ledger has recorded the damage.
+            // A release without the ledger has recorded the damage, so the ledger lacks the matching risk.
             state.update(|ledger| ledger.add_risk(&ALL_TABLES, DAMAGE_REASON));
         }
         if state.read(Ledger::can_clear_general_risk) {
@@ -179,7 +179,7 @@ impl LedgerStore {
             self.write(target, vec![self.owner.clear_damage.clone()]).await?;
         }
 
-        // A guard may have found another hazard during the write.
+        // A guard may have found another hazard during the write, so the condition is checked again.
         let is_cleared = self.status.verification.update(|ledger| {
             let can_clear = ledger.can_clear_general_risk();
             if can_clear {

@@ -36,7 +36,8 @@ impl SubtaskStatus {
             stopped_at: s.stopped_at.clone(),
             retries_stop_point: s.stage != Stage::Paused
                 && s.resumed_at.as_ref().is_some_and(|at| !self.sync.has_applied(at)),
-            // The unit may report an operator again before it learns that the leader has deleted it.
+            // The unit may report an operator again before it learns that the leader has deleted it, so only the
+            // operators that the leader still has are listed.
             operators_done: s.operators_done.intersection(&s.operators).copied().collect(),
             shards: s.shard_report(),
             validation: s.validation.clone(),
@@ -45,7 +46,7 @@ impl SubtaskStatus {
         };
         s.add_shard_wait(&mut report);
 
-        // A lock on the target and a wait for other shards have their own reports.
+        // A lock on the target and a wait for other shards have their own reports, so they are not reported as a stall.
         if s.stage == Stage::Running
             && s.lock_wait.is_none()
             && s.shard_wait.is_none()
@@ -56,7 +57,8 @@ impl SubtaskStatus {
 
         if let Some(sync) = &mut report.sync {
             self.add_synced_state(&s, sync);
-            // After a failover of the source, the positions are not comparable.
+            // After a failover of the source, the positions are not comparable. Reaching the end of the binlog
+            // therefore also shows that the stop point is passed.
             report.retries_stop_point &= !sync.reached_end;
         }
         report
@@ -66,7 +68,8 @@ impl SubtaskStatus {
     fn add_synced_state(&self, s: &State, sync: &mut SyncProgress) {
         let reason = self.unsynced_reasons_in(s, None).into_iter().min();
         sync.reached_end = reason.is_none();
-        // Without a request, the polled end may be older than a transaction that the stream is stuck at.
+        // Unless a poll was requested, the polled end may be older than a transaction that the stream is stuck at, so
+        // `synced` also requires an idle stream.
         sync.synced = sync.reached_end && self.sync.is_idle();
         sync.unsynced_reason = reason.map(|reason| reason.to_string()).unwrap_or_default();
 

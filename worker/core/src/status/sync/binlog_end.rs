@@ -133,11 +133,13 @@ impl State {
         }
 
         match (&self.low, gtids) {
-            // A change of `gtid_mode` starts a new file, which can have transactions without a GTID.
+            // A change of `gtid_mode` starts a new file, which can have transactions without a GTID. On the same
+            // server, the GTIDs therefore count only if the stream is in the file of `position`.
             (Some(ExecutedSet::MySql(low)), _) => {
                 gtids.is_subset_of(low) && (server != self.server || position.file == self.source.file)
             }
-            // A new MariaDB transaction can have a lower sequence number, or repeat the last one.
+            // A new MariaDB transaction can have a lower sequence number, or repeat the last one. The GTIDs therefore
+            // decide only for another server, and must match exactly.
             (Some(ExecutedSet::MariaDb(low)), GtidSet::MariaDb(end)) => {
                 server != self.server && end.iter().all(|gtid| low.low().iter().any(|last| last == gtid))
             }

@@ -22,7 +22,8 @@ impl State {
             (lag, _) => lag,
         };
 
-        // Events keep the time of the primary, so the two lags overlap.
+        // Events keep the time of the primary, so the subtask's lag and the source's own lag overlap. The result is
+        // therefore the larger lag, not their sum.
         let last_event_age =
             if self.received_timestamp == 0 { 0 } else { seconds_since(self.received_timestamp) };
         own.max(self.replica_lag.seconds(last_event_age))

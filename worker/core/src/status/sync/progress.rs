@@ -32,12 +32,14 @@ impl SyncStats {
         let is_idle = s.is_idle() && (s.end.is_none() || reached_end);
         let applied_gtids = s.low.as_ref().map(format_gtids).unwrap_or_default();
         let source_gtids = match &s.end {
-            // In position mode, the applied GTIDs are unknown.
+            // An idle stream has all GTIDs of the source. In position mode the applied GTIDs are unknown, so the polled
+            // GTIDs are shown.
             _ if is_idle && !applied_gtids.is_empty() => applied_gtids.clone(),
             Some(end) => end.gtids.to_string(),
             None => String::new(),
         };
-        // Events that need no action may follow the last transaction.
+        // Events that need no action may follow the last transaction, so a stream that has reached the end reports that
+        // end as its applied position.
         let applied = match &s.end {
             Some(end) if reached_end && end.server == s.server && s.applied < end.position => &end.position,
             _ => &s.applied,

@@ -40,7 +40,7 @@ impl VerificationState {
     pub fn update<T>(&self, update: impl FnOnce(&mut Ledger) -> T) -> T {
         let SummarisedLedger { ledger, summary } = &mut *self.ledger.lock();
         *summary = None;
-        // A waiter cannot read the ledger before the lock is released.
+        // A waiter cannot read the ledger before the lock is released, so it can be notified before the update.
         self.changed.notify_waiters();
         update(ledger)
     }

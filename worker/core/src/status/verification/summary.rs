@@ -35,7 +35,7 @@ impl Summary {
         let mut outdated = Vec::new();
         let mut never = Vec::new();
         let mut times = Vec::new();
-        // The list of tables lags behind DDL.
+        // The list of tables lags behind DDL, so the tables that are being healed are taken from the ledger's records.
         let healing =
             Vec::from_iter(ledger.healing_tables().map(|(table, found)| (table, found.reason.clone())));
         for table in tables.iter().filter(|table| !ledger.is_healing(table)) {

@@ -27,7 +27,8 @@ impl Annotation {
     pub(super) fn resets_omitted(&mut self, rows: &RowsEvent<'_>) -> bool {
         let is_partial =
             rows.kind == RowsKind::Update && rows.columns_after.as_ref().is_some_and(|set| !set.is_full());
-        // A trigger of the replaced table can update other tables, with the same annotation.
+        // A trigger of the replaced table can update other tables under the same annotation, so the table's name must
+        // match too.
         let resets = is_partial
             && replaced_table(&self.0)
                 .is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(&rows.table.table));

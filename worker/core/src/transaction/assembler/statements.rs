@@ -83,8 +83,9 @@ impl Assembler {
         Err(self.nested_ddl_error(header, &text))
     }
 
-    /// Makes the TRUNCATE of a MEMORY table the open transaction's statement, which runs before its rows. The
-    /// transaction is the first to open that table since a restart, so none of its earlier rows is of that table.
+    /// Makes the TRUNCATE of a MEMORY table the open transaction's statement, which runs before the transaction's rows.
+    /// That order is safe: the transaction is the first to open the table since a restart, so none of its earlier rows
+    /// belongs to that table.
     fn add_emptied_memory_table(&mut self, header: &EventHeader, truncate: Statement) -> Result<(), Failure> {
         let is_excluded = self.excluded.as_ref().is_some_and(|excluded| {
             !truncate.garbled && truncate.statements.iter().all(|part| excluded.contains_all(&part.tables))
@@ -146,7 +147,8 @@ impl Assembler {
             }
             // The XA_PREPARE event that follows ends the transaction.
             (XaVerb::End, _) if begun => {
-                // Only the rows of a prepared transaction are kept until its commit, so a statement would be lost.
+                // Only the rows of a prepared transaction are kept until its commit. A statement would be lost, so it
+                // is an error.
                 return match self.open.as_ref().and_then(|open| open.ddl.as_ref()) {
                     Some(ddl) => Err(self.nested_ddl_error(header, &ddl.sql)),
                     None => Ok(None),
