@@ -63,7 +63,7 @@ impl CutoverClient {
     pub(super) async fn poll(&mut self, known_events: u32, wait_ms: u32) -> Result<Cutover, Failure> {
         let request = GetCutoverRequest { task: self.report.task.clone(), wait_ms, known_events };
         let options = CallOptions { timeout: Some(SHORT_REQUEST_TIMEOUT), ..Default::default() };
-        // If the request fails, the previous response must not pass for the side that is in charge now.
+        // Clear the previous response, so that after a failed request it is not taken for the current state.
         self.report.cutover = None;
         self.report.error = None;
         self.report.marks = None;
@@ -108,7 +108,7 @@ impl CutoverClient {
         Ok(plan)
     }
 
-    /// Has the application's SQL tried, and returns the resulting lines.
+    /// Asks the masters to try the application's SQL, and returns the resulting lines of the checklist.
     pub(crate) async fn check_queries(&mut self, queries: QueryCheck) -> Result<Vec<CutoverCheck>, Failure> {
         let request =
             OperateCutoverRequest { queries: Some(queries), ..self.request(CutoverOp::CheckQueries) };
@@ -132,7 +132,8 @@ impl CutoverClient {
             Err(RequestError::Unavailable(failure)) => failure,
         };
 
-        // A second request could stop writes again after the first switch was undone.
+        // Do not repeat the request, because a second one could stop writes again after the first switch was undone.
+        // Check instead whether the first request has started a switch.
         let current = self.fetch().await?;
         if current.id != previous.id && current.options == plan.options {
             return Ok(current.id);
@@ -203,7 +204,7 @@ impl CutoverClient {
             check.advice = self.wording.apply(&check.advice);
         }
 
-        // A start repeats only the masters' lines of the checklist.
+        // The response to a start repeats only the masters' lines of the checklist, so keep the other lines.
         self.report.checks.retain(|old| !response.checks.iter().any(|new| new.name == old.name));
         self.report.checks.splice(..0, response.checks.iter().cloned());
         if response.result { Ok(response) } else { Err(response_error(&response.msg)) }

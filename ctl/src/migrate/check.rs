@@ -18,7 +18,8 @@ impl Migration {
     /// Runs the pre-check.
     pub(super) async fn inspect(&mut self, is_new: bool) -> Result<InspectTaskResponse, Failure> {
         let switch = &self.plan.args.switch;
-        // A resumed task must keep replicating, whatever blocks its switch.
+        // A resumed task must keep replicating whatever blocks its switch, so the switch is checked only for a new task
+        // or in a dry run.
         let checks_switch = (switch.cutover || switch.reverse) && (is_new || self.plan.args.dry_run);
         let request = InspectTaskRequest {
             cutover: checks_switch.then(|| self.plan.switch_options()),
@@ -28,7 +29,7 @@ impl Migration {
             ..Default::default()
         };
 
-        // The cluster ends a check that makes no progress.
+        // The request needs no timeout, because the cluster ends a check that makes no progress.
         let options = CallOptions::default();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.inspect_task(r).await).await?;
@@ -118,15 +119,15 @@ fn find_problems(
             continue;
         }
 
-        // Without its database, every rule is reported as unused.
+        // If a database is missing, every rule for it is reported as unused, so such warnings are omitted.
         let is_due_to_missing_database = !sees_all
             && line.state() != CheckState::Failure
             && line.grants.is_empty()
             && line.script.is_empty();
-        // Without privileges, queries fail.
+        // Queries fail while the target's account lacks privileges, so only the missing privileges are reported.
         let is_due_to_missing_grants =
             lacks_grants && plan.args.ignore_checks.is_empty() && line.code == Code::DatabaseQuery.number();
-        // The checklist of the switch reports the same setting as a blocker.
+        // The checklist of the switch reports the same setting as a blocker, so this line would repeat it.
         let is_repeated =
             line.name == "source_locks" && (plan.args.switch.cutover || plan.args.switch.reverse);
         if !is_due_to_missing_database && !is_due_to_missing_grants && !is_repeated {

@@ -77,7 +77,7 @@ impl Migration {
                 && !line.grants.is_empty()
                 && ["dump_privilege", "target_privilege"].contains(&line.name.as_str())
         });
-        // Nearly every check fails for a new account, and all have the same remedy.
+        // Nearly every check fails for a new account, and all have the same remedy, so one blocker replaces them.
         let merges_grants = has_new_account
             && !args.switch.verbose
             && problems.iter().filter(|line| !line.grants.is_empty()).count() > 1;
@@ -125,7 +125,7 @@ impl Migration {
             blockers += 1;
         }
 
-        // A blocker is not printed if a warning with the same message precedes it.
+        // A blocker is not printed if a warning with the same message precedes it, but it must still count.
         if is_refused { blockers.max(1) } else { blockers }
     }
 
@@ -195,7 +195,8 @@ impl Migration {
         directory.save(RESTORE_SETTINGS, &Vec::from_iter(lines).join("\n")).map(drop)
     }
 
-    /// Returns the path of the file. An error must not hide the rest of the report, so it is only printed.
+    /// Saves a file for the user, and returns its path. An error must not hide the rest of the report, so it is only
+    /// printed, and the result is `None`.
     fn save_file(&self, name: &str, text: &str) -> Option<String> {
         match self.lasting_directory().and_then(|directory| directory.save(name, text)) {
             Ok(path) => Some(path.to_string_lossy().into_owned()),

@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 impl Migration {
     /// Writes the source and task files into `directory`, or prints them without their passwords.
     pub(super) async fn print_config(&mut self, directory: Option<&Path>) -> Result<(), Failure> {
-        // The files may be meant for workers in a network that this machine cannot reach.
+        // The files may be meant for workers in a network that this machine cannot reach, so a failed probe is only a
+        // warning.
         if let Err(failure) = self.probe_servers().await {
             self.console.entry(Tone::Warning, "Warning", &failure.text());
             self.console.detail(

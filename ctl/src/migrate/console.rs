@@ -13,7 +13,8 @@ const MAX_LINE_INTERVAL: Duration = Duration::from_secs(60);
 /// The output of one `dmctl migrate`. A closed output does not stop the migration.
 #[derive(Clone)]
 pub(super) struct Console {
-    /// Standard output is reserved for a JSON document or for configuration files.
+    /// Whether to print to standard error, because standard output is reserved for a JSON document or for configuration
+    /// files.
     uses_stderr: bool,
     phase: &'static str,
     progress: Progress,

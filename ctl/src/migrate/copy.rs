@@ -47,7 +47,7 @@ impl Migration {
             match self.fetch_sync_status().await {
                 Ok(Some(sync)) if sync.synced => return Ok(sync.syncer_binlog),
                 Ok(_) => {}
-                // The next poll waits for the masters, with a deadline.
+                // Only show the error. `next_status` below waits for the masters, and fails after its own deadline.
                 Err(failure) => self.console.update(None, &failure.text()),
             }
 
@@ -59,7 +59,8 @@ impl Migration {
                 self.console.update(None, &status.describe_replication());
             }
 
-            // A worker counts its polls from its own start.
+            // A worker counts its polls of the source from its own start, so a lower number means that it has
+            // restarted.
             let has_restarted = first_poll.is_some_and(|first| subtask.last_poll < first);
             if has_restarted || subtask.state() != SubtaskState::Replicating {
                 first_poll = None;
@@ -68,8 +69,8 @@ impl Migration {
                 first_poll = Some(subtask.last_poll);
             }
 
-            // On a busy source, the task is never `synced`. The poll after the first reported one may have begun before
-            // the wait.
+            // On a busy source, the task is never `synced`, so wait until it has caught up with a poll that began after
+            // this wait. Poll `first + 1` may have begun earlier, so only a later poll counts.
             let has_caught_up = first_poll.is_some_and(|first| subtask.caught_up_poll > first + 1);
             if has_caught_up || status.cutover.target_in_charge() {
                 return Ok(status.subtask.position);

@@ -41,13 +41,13 @@ impl Migration {
         let report_changes = async |m: &mut Self| m.report_changes(readiness, &mut shown_switch).await;
         let Err(failure) = self.phase("Following", report_changes).await;
 
-        // The poll fails when `cutover --finish` has removed the task.
+        // The poll also fails when `cutover --finish` has removed the task, which is the normal end and no error.
         let cutover = self.fetch_cutover().await?;
         if !is_ending(&cutover) {
             return Err(failure);
         }
 
-        // A script can switch and finish between two polls.
+        // A script can switch and finish between two polls, so print a switch that has not been shown yet.
         if cutover.id > shown_switch {
             self.console.entry(Tone::Strong, "Cutover", &describe_switch(&cutover));
         }
@@ -76,7 +76,7 @@ impl Migration {
                 self.console.entry(Tone::Strong, "Cutover", &summarise(&self.plan.task, cutover));
             }
 
-            // Each switch starts a task, which is no news.
+            // Each switch starts a task, so a starting task is expected and is not reported as "Not ready".
             if shown_verdict.is_none() && status.subtask.state() == SubtaskState::Starting {
                 continue;
             }
@@ -121,7 +121,7 @@ impl Migration {
             Ok(plan) => plan.checks,
             Err(failure) => vec![CutoverCheck::blocker("task", failure.text(), "")],
         };
-        // A switch from another terminal changes the servers under the checklist.
+        // A switch from another terminal changes the servers while the checklist runs, so discard the result then.
         if self.fetch_cutover().await?.id != last_switch {
             return Ok(previous);
         }
@@ -131,7 +131,7 @@ impl Migration {
                 || check.is_consequence
                 || check.state() != CutoverCheckState::CutoverCheckPassed
         });
-        // The messages contain numbers that keep changing, such as the lag.
+        // The messages contain numbers that keep changing, such as the lag, so they are compared without their digits.
         let blockers = Vec::from_iter(
             checks
                 .iter()
@@ -203,7 +203,7 @@ impl Readiness {
     fn record(&mut self, diff: &DiffProgress) {
         if diff.stage() == DiffStage::DiffFinished {
             self.has_compared_tables = diff.tables_not_compared == 0;
-            // A diff of selected tables compares no objects.
+            // A diff of selected tables compares no objects, so it leaves the previous result for the objects in place.
             if diff.objects > 0 {
                 let mut diff = diff.clone();
                 Omissions::default().accept(&mut diff, self.tolerates_objects);

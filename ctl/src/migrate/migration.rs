@@ -81,7 +81,8 @@ impl Migration {
         Ok(Some(response.cfg))
     }
 
-    /// Repeats what the advised commands need in this terminal, unless it has that already.
+    /// Repeats the `export DM_DATA_DIR` command that the advised commands need, unless this terminal has already set
+    /// the variable to the migration's directory.
     pub(super) fn print_access_after_exit(&self) {
         let exported = std::env::var_os("DM_DATA_DIR").and_then(|path| std::path::absolute(path).ok());
         if let Some(directory) = &self.data_dir

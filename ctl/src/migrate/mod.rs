@@ -81,7 +81,8 @@ async fn run_on_cluster(
     let mut plan = Plan::new(args)?;
     let choice = ClusterChoice::new(flags)?;
     check_switch_flags(&plan.args, &choice)?;
-    // A user of the mysql client may expect these flags to protect the connections to the databases.
+    // A user of the mysql client may expect these flags to protect the connections to the databases, so they are
+    // rejected instead of ignored when there are no masters for them to apply to.
     if !matches!(choice, ClusterChoice::Masters) && (flags.ssl_ca.is_some() || flags.ssl_cert.is_some()) {
         let error = Code::MigrateArguments
             .error("--ssl-ca and --ssl-cert apply to the masters, not to the databases");
@@ -167,7 +168,8 @@ fn check_switch_flags(args: &MigrateArgs, choice: &ClusterChoice) -> Result<(), 
 async fn start_private_cluster(plan: &Plan, choice: ClusterChoice) -> Result<Option<PrivateCluster>, Error> {
     let directory = match choice {
         ClusterChoice::Masters => return Ok(None),
-        // The migration's own directory may be in use, and starting its cluster would resume the task.
+        // A run that changes nothing gets a temporary directory. The migration's own directory may be in use, and
+        // starting its cluster would resume the task.
         _ if plan.args.dry_run || plan.args.print_config.is_some() => DataDir::temporary()?,
         ClusterChoice::Private(path) => DataDir::new(&path)?,
         ClusterChoice::Unspecified => DataDir::default_for(&plan.identity())?,

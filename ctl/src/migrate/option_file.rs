@@ -75,7 +75,8 @@ impl OptionFile {
             options.extend(values);
         }
 
-        // Templates leave such lines empty, and an empty value also cancels that of an earlier group.
+        // Drop the empty values: templates leave such lines empty, and an empty value also cancels that of an earlier
+        // group. Only the password may be empty.
         options.retain(|key, value| !value.is_empty() || *key == "password");
         options
     }
@@ -118,7 +119,7 @@ impl OptionFile {
 
 /// Returns the name and the value of the option on a line. `ssl` means `ssl=1`, and `skip-ssl` means `ssl=0`.
 fn parse_option(line: &str) -> Option<(String, String)> {
-    // Without a value, `password` requests the prompt.
+    // Without a value, `password` requests the prompt, so it sets no option.
     if line.is_empty() || line.starts_with(';') || line.eq_ignore_ascii_case("password") {
         return None;
     }

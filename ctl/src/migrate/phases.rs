@@ -116,7 +116,8 @@ impl Migration {
 
         let report = self.phase("Verifying", Self::verify).await;
         if !self.plan.ends_by_itself() {
-            // Replication has to continue, so that the user can repair the target and compare again.
+            // A failed verification does not end the command. Replication has to continue, so that the user can repair
+            // the target and compare again.
             if let Err(failure) = &report {
                 self.console.entry(Tone::Bad, "Error", &failure.text());
             }
@@ -131,9 +132,10 @@ impl Migration {
 
         let mut text = "Later changes on the source are not copied.".to_owned();
         if !self.plan.args.copy_only {
-            // The diff accepts changes that are still on their way to the target.
+            // The diff accepts changes that are still on their way to the target, so catch up once more.
             let position = self.phase("Following", Self::catch_up).await?;
-            // Healing may have left one of those changes to the user.
+            // Healing may have left one of those changes to the user, so verify again if a table is marked as
+            // different.
             if self.next_status().await?.subtask.verification.is_some_and(|tables| tables.different > 0) {
                 self.omissions = Omissions::default();
                 let report = self.phase("Verifying", Self::verify).await?;

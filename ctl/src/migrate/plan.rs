@@ -114,7 +114,8 @@ impl Plan {
                 requested.iter().any(|kind| kind == "all" || kind == group.as_str())
             }
             ObjectGroup::Views | ObjectGroup::Routines => true,
-            // Only a switch creates these. If none can follow, the pre-check must list them as not migrated.
+            // Only a switch creates triggers and events. If no switch can follow, they are not selected, so that the
+            // pre-check lists them as not migrated.
             ObjectGroup::Triggers | ObjectGroup::Events => self.args.switch.cutover || !self.ends_by_itself(),
             ObjectGroup::Accounts => false,
         };
@@ -157,8 +158,9 @@ impl Plan {
 
         if !self.args.copy_only {
             file["diff"] = json!({"auto-repair": !self.args.no_auto_repair});
-            // Replicating a tool's shadow table gives exactly its rows and definition. A selection of tables would
-            // include only one of the two names of a swap.
+            // Replicating the shadow table of an online schema change gives exactly its rows and definition, so
+            // `online-ddl` is usually off. A selection of tables needs the setting, because the selection would include
+            // only one of the two names of a swap.
             let selection = &self.args.selection;
             file["online-ddl"] = json!(!selection.tables.is_empty() || !selection.exclude.is_empty());
         }
@@ -168,7 +170,8 @@ impl Plan {
         if let Some(start) = self.backup_position() {
             file["task-mode"] = json!("incremental");
             file["mysql-instances"][0]["meta"] = start;
-            // After a wrong position, healing would copy the terabytes that the backup was meant to save.
+            // After a wrong position, healing would copy the terabytes that the backup was meant to save, so it is off
+            // unless the user requests it.
             file["diff"]["auto-repair"] = json!(self.args.large.auto_repair);
         }
         if let Some(threads) = self.args.large.threads {
@@ -232,7 +235,8 @@ pub(super) fn to_request(file: &Value) -> Result<String, Error> {
 fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
     let (source_text, target_text) = match args.target_url.clone() {
         Some(target) => (args.source_url.clone(), target),
-        // `--print-config` has taken the next URL for its optional value.
+        // `--print-config` has taken the next URL for its optional value. Take that URL back, and order the two URLs as
+        // they appear on the command line.
         None => {
             let first = args.print_config.as_mut().and_then(Option::take);
             let first = first.ok_or_else(|| invalid("the target URL is missing"))?;

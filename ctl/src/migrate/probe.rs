@@ -42,7 +42,8 @@ impl Migration {
         Ok(source)
     }
 
-    /// Offers a one-time copy if the source has no row binlog. Otherwise the check reports that, with all else.
+    /// Offers a one-time copy if the source has no row binlog. If the user declines or cannot be asked, the pre-check
+    /// reports the missing binlog together with all other problems.
     pub(super) async fn offer_copy(&mut self) -> Result<(), Failure> {
         let args = &self.plan.args;
         if self.plan.source_facts.row_binlog || args.copy_only {
@@ -99,7 +100,8 @@ async fn probe(
             return Ok(response);
         }
         cause.clone_from(if line.cause.is_empty() { &line.message } else { &line.cause });
-        // The server's own error is not a lack of TLS, and a second failed login could lock the account.
+        // Do not try again without TLS if the server itself has returned the error. The cause is then not a lack of
+        // TLS, and a second failed login could lock the account.
         if line.server_error != 0 {
             break;
         }

@@ -88,7 +88,7 @@ impl Server {
         let user = url.user.clone().or_else(|| option("user").map(str::to_owned));
         let user = user.ok_or_else(|| side.invalid_url("it has no user, as in mysql://USER@HOST"))?;
         let variable = |name| std::env::var(name).ok().map(Secret::new);
-        // The file's password belongs to the file's user.
+        // The option file's password belongs to that file's user, so it is not used for another user.
         let is_own_password = option(PASSWORD_OWNER).is_none_or(|owner| owner == user);
         let stored = if is_own_password { option("password") } else { None };
         let password = url

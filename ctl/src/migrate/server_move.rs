@@ -19,7 +19,7 @@ impl Migration {
     pub(super) async fn adopt_source(&mut self, stored: &str) -> Result<Option<String>, Failure> {
         let task = parse_tree(stored)?;
         let id = task["mysql-instances"][0]["source-id"].as_str().unwrap_or_default();
-        // A source that `migrate` has not created may serve other tasks.
+        // Adopt only a source whose ID has the form that `migrate` gives it. Any other source may serve other tasks.
         if id.rsplit_once('-').is_none_or(|(name, _)| name != self.plan.task) {
             return Ok(None);
         }

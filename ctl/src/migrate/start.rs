@@ -169,7 +169,8 @@ impl Migration {
             self.console.entry(Tone::Strong, "Task", &notice.msg);
         }
         self.explain_failed_check(response.result, [&response.msg, &response.check_result]).await?;
-        // An error of the started task is reported as a finding, together with its remedies.
+        // The results of the sources are not checked, because an error of the started task is reported as a finding,
+        // together with its remedies.
         require_success(response.result, &response.msg, &[])
     }
 

@@ -118,10 +118,10 @@ impl Migration {
         if cutover.target_in_charge()
             && let Some(reverse) = cutover.reverse_tasks.first()
         {
-            // The switch names the reverse task before it creates it.
+            // The switch names the reverse task before it creates that task, so the request may not find it yet.
             let mut reverse = self.fetch_overview(reverse).await?;
             if reverse.result {
-                // The findings about the idle side belong to the cutover's own task.
+                // The findings about the idle side belong to the original task, so carry them over to the reverse task.
                 overview.findings.retain(|finding| {
                     matches!(finding.kind(), Some(FindingKind::ForeignWrite | FindingKind::CutoverStalled))
                         && !reverse.findings.contains(finding)

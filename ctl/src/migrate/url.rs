@@ -38,7 +38,8 @@ impl ServerUrl {
         };
 
         let (account, location) = rest.rsplit_once('@').unwrap_or(("", rest));
-        // A guess at which `@` ends the account could send the password to the wrong host.
+        // Reject an ambiguous URL, because a guess at which `@` ends the account could send the password to the wrong
+        // host.
         if account.contains(['/', '?']) {
             return Err(format!("its host is ambiguous; {ENCODING_HINT}"));
         }

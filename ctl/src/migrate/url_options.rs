@@ -29,7 +29,8 @@ const IGNORED: &str = "allowmultiqueries allownativepasswords allowpublickeyretr
     tcpkeepalive timeout timezone tinyint1isbit usecompression usecursorfetch usejdbccomplianttimezoneshift \
     uselegacydatetimecode useserverprepstmts useunicode writetimeout zerodatetimebehavior";
 
-/// Returns the name of an option in an option file, or `None` if the option has no meaning for a migration.
+/// Returns the name of an option in an option file, or `None` if the option has no meaning for a migration. For an
+/// unknown option, the error is a suggestion of a similar name, which may be empty.
 pub(super) fn canonical_name(key: &str) -> Result<Option<&'static str>, String> {
     let fold = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
     let folded = fold(key);

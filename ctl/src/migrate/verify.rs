@@ -54,7 +54,8 @@ impl Migration {
             }
         } else {
             self.console.print_rendered(&format!("\n{}\n", render_diff(&report, "", &self.console.screen())));
-            // A repair creates no table, and the checkpoint outlasts a DROP DATABASE on the target.
+            // A repair creates no table, and the checkpoint outlasts a DROP DATABASE on the target. If a table cannot
+            // be repaired, explain how to start over.
             if report.different_tables() > report.repairable_tables().count() {
                 self.console.entry(Tone::Strong, "Note", &self.start_over_advice());
             }
@@ -78,7 +79,8 @@ impl Migration {
             let status = self.next_status().await?;
             let age = Duration::from_millis(status.now_ms.saturating_sub(last.started_at_ms));
             let is_usable = match last.stage() {
-                // A restarted worker reports even a finished diff as running, until it has read the results.
+                // A restarted worker reports even a finished diff as running until it has read the results, so a
+                // running diff is accepted too.
                 DiffStage::DiffRunning | DiffStage::DiffFinished if age <= max_age => {
                     self.wait_for_diff(last.id).await?;
                     self.is_still_equal(client.wait(scope, last.id).await?).await?
@@ -96,7 +98,8 @@ impl Migration {
         }
 
         let mut started = client.start(scope, DiffMode::DiffCompare).await?;
-        // An exit code or a switch must not rest on rows that an interrupted run has compared days ago.
+        // An exit code or a switch must not rest on rows that an interrupted run has compared days ago, so replace a
+        // diff that was already running with a new one.
         if started.attached && (self.plan.ends_by_itself() || max_age.is_some()) {
             client.stop(scope).await?;
             started = client.start(scope, DiffMode::DiffCompare).await?;

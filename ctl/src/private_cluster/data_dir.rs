@@ -64,7 +64,7 @@ impl DataDir {
 
     /// Creates a directory that is deleted when the value is dropped.
     pub(crate) fn temporary() -> Result<Self, Error> {
-        // A container may have no writable /tmp.
+        // A container may have no writable /tmp, so fall back to the user's state directory.
         let directory = TempDir::with_prefix("raft-dm-")
             .or_else(|error| TempDir::new_in(state_home().ok_or(error)?))
             .map_err(|error| {
@@ -82,7 +82,7 @@ impl DataDir {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&path);
         let metadata = created.and_then(|()| path.metadata()).map_err(|error| io_error(&path, &error))?;
 
-        // The directory's owner could read the passwords, and choose the hook that runs.
+        // Reject a directory of another user, who could read the passwords and choose the hook that runs.
         if metadata.uid() != rustix::process::geteuid().as_raw() {
             return Err(io_error(&path, &std::io::Error::other("it belongs to another user")));
         }

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// How long to wait for the servers of a killed run to exit, and for other clients to receive their last response.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Another program can take a port before the server has bound it.
+/// The start is retried, because another program can take a port before the server has bound it.
 const START_ATTEMPTS: usize = 3;
 /// A second crash within this time ends the command.
 const MIN_CRASH_INTERVAL: Duration = Duration::from_secs(60);
@@ -59,7 +59,8 @@ impl PrivateCluster {
         })?;
 
         let mut settings = directory.settings()?.unwrap_or_default();
-        // After a failover, either address can change. The checkpoint then shows whether it is the same migration.
+        // Compare only the task names, because either address can change after a failover. The checkpoint then shows
+        // whether it is the same migration.
         let task_of = |identity: &str| identity.rsplit_once('-').map(|(task, _)| task.to_owned());
         if !settings.migration.is_empty() && task_of(&settings.migration) != task_of(migration) {
             let message = format!("{path} belongs to a migration with another name");
@@ -103,7 +104,8 @@ impl PrivateCluster {
         if let Some(worker) = &mut self.worker {
             worker.stop().await;
         }
-        // A `dmctl cutover` in another terminal may not have read its outcome yet.
+        // A `dmctl cutover` in another terminal may not have read its outcome yet, so wait briefly for other clients to
+        // disconnect before stopping the master.
         if let Err(error) = self.directory.lock(CLIENT_LOCK, LOCK_TIMEOUT).await {
             write_stderr(&format!("Warning: {error}\n"));
         }

@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 
 /// Exceeds the servers' own limit for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(25);
-/// A cutover hook must not inherit these.
+/// The variables that are removed from the servers' environment, because a cutover hook must not inherit them.
 const PASSWORD_VARIABLES: [&str; 2] = ["DM_SOURCE_PASSWORD", "DM_TARGET_PASSWORD"];
 
 /// A running `dm-master` or `dm-worker`. The kernel kills it when dmctl exits for any reason.
@@ -53,7 +53,8 @@ impl ServerProcess {
         let failed = |error| io_error(&path, &error);
         command.stdin(lock.try_clone().map_err(failed)?).stdout(Stdio::null());
         command.stderr(File::create(path.with_extension("err")).map_err(failed)?);
-        // Ctrl-C must reach only dmctl, which may need the servers to undo a switch.
+        // The server gets its own process group, because Ctrl-C must reach only dmctl, which may need the servers to
+        // undo a switch.
         command.process_group(0).kill_on_drop(true).env(PARENT_PID_VARIABLE, std::process::id().to_string());
 
         let child = spawn(program, &mut command)?;

@@ -17,7 +17,7 @@ use super::{
     snapshots::{Pair, PairHistory, Unsettled},
 };
 
-/// Each inspection keeps rows in memory.
+/// The number of concurrent inspections is limited, because each inspection keeps rows in memory.
 const MAX_CONCURRENT_INSPECTIONS: usize = 2;
 
 /// The state of the target at a script's first difference. The statements are safe only while it is unchanged.
@@ -44,7 +44,8 @@ pub(crate) struct DiffContext {
     /// Set once this diff has read who else has written to the target tables.
     pub history_read: OnceCell<()>,
     pub method: MethodChooser,
-    /// The seed of all hashes. It is random, so that no difference cancels out in every diff.
+    /// The seed of all hashes. It is random, so that differences whose hashes cancel out in one diff are found by the
+    /// next diff.
     pub seed: u64,
     pub inspections: Arc<Semaphore>,
     /// Has one permit for each connection that may read rows on a server.

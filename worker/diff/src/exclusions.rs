@@ -111,7 +111,7 @@ pub(crate) async fn exclude_harmful_read(diff: &DiffContext, plan: &TablePlan) -
 }
 
 async fn is_large(diff: &DiffContext, plan: &TablePlan) -> TableResult<bool> {
-    // The estimated number of rows can be a day old, so the limit is probed on the target.
+    // The estimated number of rows can be a day old, so also probe whether the target has more than `max_rows` rows.
     let max_rows = MAX_UNCHUNKED_ROWS.min(MAX_UNCHUNKED_BYTES / plan.row_bytes());
     let probe = format!("{} LIMIT {max_rows}, 1", plan.select(Side::Target, "1", &[]));
     let found = diff.servers.target.session().await?.query(&[probe]).await?;

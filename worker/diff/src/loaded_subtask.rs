@@ -11,8 +11,8 @@ pub struct LoadedSubtask {
 }
 
 impl LoadedSubtask {
-    /// Returns whether the context still applies. The source's configuration may have changed, because a paused subtask
-    /// starts no new attempt for that.
+    /// Returns whether the context still applies. A change of the source's configuration is ignored, because a paused
+    /// subtask starts no new attempt for such a change.
     pub(crate) fn is_valid_for(&self, desired: &DesiredSubtask) -> bool {
         self.desired.allows_same_attempt(&DesiredSubtask {
             source_config: Arc::clone(&self.desired.source_config),

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 /// Measures the work, and follows it with a proportional pause. All time between two pauses counts as work, including
 /// the time in which a query waits.
 pub(crate) struct Pacer {
-    /// The share of a subtask that has its servers to itself, in thousandths.
+    /// The fraction of time that the verification may use, in thousandths. Subtasks on the same servers divide it.
     per_mille: u32,
     state: Mutex<State>,
 }
@@ -40,7 +40,7 @@ impl Pacer {
         self.state.lock().working_since = Some(Instant::now());
     }
 
-    /// Ends the current work, if any, and returns when its pause ends.
+    /// Ends the current work, if any, and returns the instant at which the pause for that work ends.
     pub(crate) fn stop_working(&self) -> Instant {
         let mut state = self.state.lock();
         if let Some(since) = state.working_since.take() {

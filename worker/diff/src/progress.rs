@@ -28,7 +28,8 @@ use super::{
 /// The size of the differing rows that are kept for one table and for all tables.
 const MAX_TABLE_SAMPLE_BYTES: usize = 64 << 10;
 const MAX_SAMPLE_BYTES: usize = 2 << 20;
-/// The name of the record that marks a diff as finished. The names of tables begin with a backtick.
+/// The name of the record that marks a diff as finished. It cannot collide with the record of a table, whose name
+/// begins with a backtick.
 const END_ITEM: &str = "end";
 
 /// The progress or the result of one target table. It is stored in `<task>_diff`, so its tags must never change.
@@ -106,7 +107,7 @@ impl TableRecord {
     /// Returns the table's result, or `None` if its comparison has not ended.
     pub(crate) fn outcome(&self) -> Option<Outcome> {
         let DiffTable { missing, extra, different, not_compared, reason, .. } = &self.report;
-        // A table that the target lacks has had no walk.
+        // `walks_hash` is 0 for a table that the target lacks, whose rows must not count as equal.
         let has_equal_rows =
             self.walks_hash != 0 && missing + extra + different + not_compared == 0 && reason.is_empty();
 

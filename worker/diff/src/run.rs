@@ -51,7 +51,7 @@ pub(crate) async fn run_diff(
 ) -> Result<Option<u64>, Failure> {
     let servers = Servers::new(context, source_files)?;
 
-    // The time distinguishes the diffs of two clusters that have run the same task.
+    // The start time is mixed in, because two clusters that have run the same task can give their diffs the same ID.
     let run = desired.id.rotate_left(32) ^ desired.started_at_ms;
     let claiming = async {
         DiffWriter::claim(target_spec(context), run).await.map_err(|error| classify_target_error(&error))
@@ -127,7 +127,7 @@ async fn compare_and_save(diff: &Arc<DiffContext>, groups: Vec<TableGroup>) -> R
 /// Stores the changed records, and marks the diff as finished if `finished_at_ms` is set.
 async fn save_progress(diff: &DiffContext, finished_at_ms: Option<u64>) -> Result<(), Failure> {
     let changes = diff.progress.take_changes(finished_at_ms);
-    // A table that is stored as finished is not compared again, so its verification is recorded first.
+    // A table that is stored as finished is not compared again, so record its verification before storing its progress.
     if !changes.results.is_empty() {
         verification::record_results(&diff.servers.context, &changes.results).await?;
     }
@@ -240,7 +240,7 @@ pub(crate) async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup
     let mut surveyed = match Box::pin(plan_and_survey(&diff, &groups)).await {
         Ok(surveyed) => surveyed,
         Err(Interruption::Failed(failure)) => return Err(failure),
-        // Each table is tried alone, which attributes the error to the right one.
+        // Compare each table alone, which attributes the error to the table that has caused it.
         Err(_) => BTreeMap::new(),
     };
 
@@ -255,7 +255,8 @@ pub(crate) async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup
                 table.finish_as_equal(&plan, serial, began_at_ms, rows)
             }
             found => {
-                // A plan that waits for its turn could miss columns that are added meanwhile.
+                // A plan that waits for its turn could miss columns that are added meanwhile, so only the tables that
+                // start at once keep their plans.
                 let plan = match found {
                     Some(found) if runs.len() < diff.connections() => Some(found.plan),
                     _ => None,

@@ -301,7 +301,7 @@ impl Drop for Session<'_> {
     fn drop(&mut self) {
         let Some(conn) = self.conn.take() else { return };
         if self.is_busy || self.in_snapshot {
-            // The driver would read the rest of the result in the background, unless a disconnect has begun.
+            // Begin a disconnect, because the driver would otherwise read the rest of the result in the background.
             drop(conn.disconnect().now_or_never());
         } else {
             self.server.idle.lock().push(conn);

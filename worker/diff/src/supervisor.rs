@@ -101,7 +101,7 @@ impl Supervisor {
             let outcome = tokio::select! {
                 outcome = Box::pin(run_diff(&context, diff, &desired.other_sources)) => outcome,
                 () = outdated => continue,
-                // The task has started to load added tables.
+                // The task has started to load added tables, so wait for that load before resuming the diff.
                 () = async { drop(self.loaded.wait_for(Option::is_none).await) } => continue,
             };
 
@@ -123,7 +123,8 @@ impl Supervisor {
                 failing_since = None;
             }
 
-            // An attempt clears the previous error once it has reached the servers.
+            // An attempt clears the previous error once it has reached the servers, so no error means that it has
+            // connected.
             let has_connected = self.status.diff.progress().is_some_and(|progress| progress.error.is_none());
             if has_connected {
                 failing_since = None;
@@ -161,7 +162,8 @@ impl Supervisor {
                 return Ok((SubtaskContext { source, ..loaded.context.with_own_connection() }, desired));
             }
 
-            // The stage may still be that of the previous assignment, so it must be seen twice.
+            // The stage may still be that of the previous assignment, so the diff fails only if two polls in a row find
+            // the task paused.
             let is_paused = self.status.stage() == Stage::Paused
                 && !self.status.report().waits_for_server
                 && !diff.stopped;

@@ -91,7 +91,8 @@ impl TableRun {
             }
 
             tokio::time::sleep(REPLAN_DELAY_STEP * (interruptions + rejections)).await;
-            // The keys belong to the previous plan, so another pass must find the collisions again.
+            // The keys of the collisions belong to the previous plan and are discarded. Setting `has_repaired` forces
+            // another pass, which finds the collisions again.
             if !self.collisions.is_empty() {
                 self.has_repaired = true;
             }
@@ -120,7 +121,8 @@ impl TableRun {
             self.confirm_definitions(&plan.definitions).await?;
         }
 
-        // The script may already have statements for the chunks after the cursor.
+        // Start again if the cursor belongs to other walks. A script always starts the table again, because it may
+        // already have statements for the chunks after the cursor.
         if self.record.walks_hash != plan.walks_hash() || self.action() == Action::WriteScript {
             self.restart().await?;
             self.record.walks_hash = plan.walks_hash();
@@ -288,7 +290,7 @@ impl TableRun {
             Box::pin(repair_together(comparison, std::mem::take(&mut self.collisions), &mut findings)).await;
 
         self.count_repairs(&findings);
-        // After an interruption, another pass finds the collisions again.
+        // After an interruption, force another pass, which finds the collisions again.
         self.has_repaired |= outcome.is_err();
         outcome
     }

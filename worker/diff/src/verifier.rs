@@ -112,7 +112,8 @@ impl TableVerifier {
         };
         let groups: Vec<TableGroup> = targets.iter().map(group_of).collect();
 
-        // DDL on a parent changes a table's foreign keys without naming the table. Two equal readings exclude that.
+        // DDL on a parent changes a table's foreign keys without naming the table. To rule out such DDL, read the
+        // definitions before and after the wait for the stream, and require them to be equal.
         let before = Definitions::read(servers, &groups).await?;
         let unsettled = self.diff.unsettled_changes(&[servers.own]).await?;
         let after = Definitions::read(servers, &groups).await?;

@@ -102,8 +102,8 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Returns false if this attempt creates all tables, and without foreign keys. To list the keys, the target may
-    /// have to open every table.
+    /// Returns false if this attempt creates all tables, and none of them has a foreign key. The caller can then skip
+    /// listing the foreign keys, for which the target may have to open every table.
     pub(crate) fn may_have_foreign_keys(&self) -> bool {
         let state = self.ledger.lock();
         let may_have_key =
@@ -144,7 +144,8 @@ impl<'a> Load<'a> {
             .collect()
     }
 
-    /// Runs the steps that follow the last row. No later attempt would repeat them for a finished load.
+    /// Runs the steps that follow the last row. Call this before marking the load as finished, because no later attempt
+    /// repeats these steps for a finished load.
     pub(crate) async fn complete_target(&self) -> Result<(), Failure> {
         let tables = self.ledger.lock().tables.keys().cloned().collect();
         refresh_statistics(self.context, &Rules::for_attempt(self.context)?.loading_only(tables)).await;

@@ -4,7 +4,7 @@ use dm_schema::{Key, TableModel, quote_identifier};
 /// Returns whether an index can be added later, because its absence only slows down reads.
 fn is_deferrable(key: &Key, model: &TableModel) -> bool {
     let first = key.parts.first().and_then(|part| part.column.as_ref());
-    // The server requires an index on an AUTO_INCREMENT column.
+    // The server requires an index on an AUTO_INCREMENT column, so an index that starts with that column must stay.
     let is_auto_increment =
         first.and_then(|name| model.column(name)).is_some_and(|column| column.auto_increment);
     !key.unique && !key.special && !is_auto_increment

@@ -38,7 +38,7 @@ const MIN_ROWS_TO_DEFER: u64 = 2000;
 /// that, the index build takes longer than the round trips.
 const MAX_BATCH_ROWS: u64 = 500_000;
 const MAX_BATCH_TABLES: usize = 20;
-/// MySQL 8 sorts each index with four threads.
+/// MySQL 8 sorts each index with four threads, so one concurrent build is allowed for every four readers.
 const READERS_PER_BUILD: usize = 4;
 
 /// Marks in the manifest the tables whose secondary indexes are deferred. Such a table is not small, is
@@ -67,7 +67,8 @@ pub(crate) async fn choose_deferred_indexes(
         }
     }
 
-    // The target may already have a child table that references a table which does not exist yet.
+    // The target may already have a child table that references a table which does not exist yet, so the parents in the
+    // target's foreign keys keep their indexes too.
     let target_keys = TargetCatalog::new(context).foreign_keys().await?;
     let target_parents: BTreeSet<TableName> = target_keys.into_iter().map(|key| key.parent).collect();
     for entry in entries {
@@ -92,14 +93,15 @@ pub(crate) struct RunningBuild {
     /// Identifies the build's connection.
     slot: usize,
     target: TableName,
-    /// It is `None` until the statement is about to be sent.
+    /// The space for concurrent changes in the build's online log. It is `None` until the statement is about to be
+    /// sent.
     log: Option<OnlineLog>,
 }
 
 #[derive(PartialEq, Eq)]
 enum BuildOutcome {
     Built,
-    /// A build has failed, and its table now has another method.
+    /// A build has failed, and must be repeated with the method that has been selected for its table instead.
     Repeat,
 }
 
@@ -137,7 +139,7 @@ impl IndexBuilder<'_> {
 
     /// Waits for the build of a source table, unless the build can log the event's rows.
     pub(crate) async fn admit_rows(&self, table: &TableName, rows: &RowsEvent<'_>) -> Result<(), Failure> {
-        // The closure returns false, because the waiters need not hear of a change of the log.
+        // The closure returns false so that it wakes no waiter: the waiters only care about which builds are running.
         let mut fits = true;
         self.running.send_if_modified(|running| {
             if let Some(log) = running.get_mut(table).and_then(|build| build.log.as_mut()) {
@@ -179,7 +181,7 @@ impl IndexBuilder<'_> {
                 running.insert(entry.source(), RunningBuild { slot, target: entry.target(), log: None });
             }
         });
-        // Another builder may take the tables that this batch has left.
+        // Wake another builder, which can take the tables that this batch has left.
         self.ledger.table_completed.notify_one();
 
         let numbers: Vec<u64> = tables.iter().map(|entry| table_number(&entry.target())).collect();
@@ -195,7 +197,7 @@ impl IndexBuilder<'_> {
             self.ledger.progress.mark_indexes_built(table.progress_index);
         }
         self.change_running(|running| running.retain(|_, build| build.slot != slot));
-        // Another builder may have found no free slot.
+        // Wake another builder, which may have gone to sleep because no slot was free.
         self.ledger.table_completed.notify_one();
         Ok(true)
     }
@@ -217,7 +219,8 @@ impl IndexBuilder<'_> {
 
     /// Marks the changes that others have made to the tables since the load created them.
     async fn begin_alteration(&self, tables: &[ManifestTable]) -> Result<Alteration, Failure> {
-        // Without a record, the missing indexes would look like the user's work.
+        // Track only the tables whose definition is recorded. Any other table would be compared with the source's
+        // definition, and its missing indexes would look like a change by the user.
         let is_recorded = |entry: &&ManifestTable| {
             self.context.status.verification.read(|ledger| ledger.has_definition(&entry.target()))
         };
@@ -232,7 +235,7 @@ impl IndexBuilder<'_> {
     /// Returns `selected` tables of one database that lack indexes, as many as one request should have. A request
     /// builds one table after the other, so it leaves a share of the tables to each of the `free_slots`.
     fn next_batch(&self, selected: impl Fn(&TableState) -> bool, free_slots: usize) -> Vec<ManifestTable> {
-        // A TiDB DDL job can be found again only if its statement has its own record.
+        // A TiDB DDL job can be found again only if its statement has its own record, so TiDB gets one table per batch.
         let max_tables = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_TABLES };
         let state = self.ledger.lock();
         let waiting = state
@@ -272,7 +275,7 @@ impl IndexBuilder<'_> {
         let mut names = Vec::new();
         let mut statements = Vec::new();
         for (entry, target) in tables.iter().zip(&targets) {
-            // A table that was dropped on the target is reported by the first statement that needs it.
+            // Skip a table that was dropped on the target. The first statement that needs the table reports it.
             let Some(existing) = definitions.read_model(target).await? else { continue };
             let mut changes = missing_index_clauses(entry, &existing.keys, self.rules, dialect)?;
             if changes.is_empty() {
@@ -299,7 +302,8 @@ impl IndexBuilder<'_> {
             }
         });
 
-        // The changes that were submitted until now are not counted, so they must precede the statement.
+        // The online log's budget does not count the row changes that are already submitted, so wait until they are
+        // applied before the ALTER TABLE starts.
         let numbers = Vec::from_iter(targets.iter().map(table_number));
         self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
 
@@ -313,12 +317,14 @@ impl IndexBuilder<'_> {
         Ok(BuildOutcome::Built)
     }
 
-    /// Selects another method for a table whose build has failed. Fails if there is none, or if it needs a new attempt.
+    /// Selects another method for a table whose build has failed. Fails if no method is left. Also fails, with a
+    /// retryable error, if the attachment has failed, because only a new attempt can then use the new method.
     fn switch_method(&self, table: &TableName, error: &TargetError) -> Result<(), Failure> {
         let message = format!("cannot add the secondary indexes of table {table} on the target");
         let failure = ddl_error(self.context, error, message).scope(Scope::Downstream);
         let hints = &self.context.retry_hints;
-        // A lock or a KILL says nothing about the method, whereas the target's `tmpdir` may be too small for sorting.
+        // A lock timeout or a KILL says nothing about the method, so it does not lead to ALGORITHM=COPY. Other DDL
+        // errors do, because the target's `tmpdir` may be too small for sorting.
         let may_copy = error.is_ddl_error()
             && !error.is_interruption()
             && !self.context.profile.lacks.contains(&Feature::AlterAlgorithms);

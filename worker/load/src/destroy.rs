@@ -26,7 +26,7 @@ async fn current_facts(
     context: &SubtaskContext,
     entries: &[ManifestTable],
 ) -> Result<Vec<TableFacts>, Failure> {
-    // Another task may have begun to write to a table since the load found it empty.
+    // Another task may have begun to write to a table since the load found it empty, so read the history again.
     read_history(context).await?;
     let targets = Vec::from_iter(entries.iter().map(ManifestTable::target));
     let found = target_occupancies(context, &Vec::from_iter(&targets)).await?;

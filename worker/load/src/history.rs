@@ -29,7 +29,7 @@ struct OtherRun {
     id: String,
     /// The folded target tables.
     tables: BTreeSet<TableName>,
-    /// Those of the tables that it has copied from another source table than this subtask does.
+    /// The subset of `tables` that the other task has copied from a different source table than this subtask does.
     foreign_tables: BTreeSet<TableName>,
 }
 
@@ -104,7 +104,8 @@ pub fn read_other_origins<'a>(
     })
 }
 
-/// Returns the manifest of the subtask's load, if it has had one. That of a load from dump files is empty.
+/// Returns the manifest of the subtask's load, or `None` if the subtask has had no load. A load from dump files has a
+/// manifest of another format, which is returned as an empty manifest.
 async fn read_manifest(context: &SubtaskContext) -> Result<Option<LoadManifest>, Failure> {
     let sql = format!(
         "SELECT bounds FROM {} WHERE source_id = {} AND chunk < 0",
@@ -116,7 +117,8 @@ async fn read_manifest(context: &SubtaskContext) -> Result<Option<LoadManifest>,
     Ok(stored.first().map(|text| LoadManifest::parse(text).unwrap_or_default()))
 }
 
-/// Notes which other tasks have written so far. Call it before checking which tables are empty.
+/// The writes of other tasks so far. Read them before checking which tables are empty, so that a write in between is
+/// not taken for one whose rows are gone.
 pub(crate) struct EarlierWrites(Vec<OtherRun>);
 
 impl EarlierWrites {
@@ -198,13 +200,14 @@ async fn read_other_runs(
         for (source_id, rules) in sources {
             let Some(rules) = StoredRules::parse(&rules)? else { continue };
             let rules = parse_rules_text(&rules.rules)?;
-            // Reading a run's tables takes a new connection and a dozen requests.
+            // Reading a run's tables takes a new connection and a dozen requests, so skip a run that cannot write to
+            // any of `targets`.
             if targets.is_some_and(|targets| !targets.iter().any(|target| rules.may_write_to(target))) {
                 continue;
             }
 
             let reading = conn.query_rows::<String>(progress_sql(schema, task, &source_id));
-            // The task's tables may have been removed meanwhile.
+            // The other task's meta tables may have been removed meanwhile. Its run is then skipped.
             let Some(progress) = TARGET_SCAN_TIMEOUT.query(READ_ERROR, reading).await?.pop() else {
                 continue;
             };

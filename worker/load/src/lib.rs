@@ -82,7 +82,8 @@ pub mod protocol {
 }
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// A report lists every table, so at a fixed interval the reports' total cost would grow quadratically.
+/// A report lists every table, so at a fixed interval the reports' total cost would grow quadratically. The interval
+/// therefore grows by `PROGRESS_INTERVAL` for each this many tables.
 const TABLES_PER_PROGRESS_INTERVAL: usize = 1000;
 
 /// The unit that does the work of both DM's dump unit and its load unit.
@@ -127,7 +128,7 @@ impl Unit for LoadUnit {
                 info!(%failure, "the load was interrupted");
                 Ok(UnitEnd::Drained)
             }
-            // The stream's own errors have their advice.
+            // The stream's own errors already have their advice, so only the errors of the copy get advice here.
             Err(failure) if failure.stop_point.is_none() && attachment.rejected_transactions().is_empty() => {
                 let failure = with_duplicate_advice(context, failure, attachment.failure().as_ref());
                 Err(load.retry_with_fallback(failure))
@@ -147,7 +148,8 @@ impl Load<'_> {
     /// Runs the load to its end, and closes the attachment.
     async fn run(&self, resume: &mut ResumeState, run_stream: StreamRunner) -> Result<UnitEnd, Failure> {
         let Self { context, attachment, .. } = *self;
-        // The guards must not take the position of an earlier attempt as proof that the new tables exist.
+        // Reset the replication status, so that the guards do not take the position of an earlier attempt as proof that
+        // the new tables exist.
         context.status.sync.restart(context.identity.unique_id());
 
         let end = tokio::select! {
@@ -182,7 +184,8 @@ impl Load<'_> {
         }
 
         if let Some(record) = resume.unfinished_ddl.take_if(|record| record.txn.is_none()) {
-            // The statement is the load's own, and the load checks again which tables and indexes are missing.
+            // DDL without a transaction is the load's own. It need not be recovered, because the load checks again
+            // which tables and indexes are missing.
             attachment.forget_ddl(&record).await.map_err(|e| target_error(context, &e))?;
         }
 
@@ -233,7 +236,8 @@ impl Load<'_> {
             start_stream(context, attachment, &manifest, resume).await?;
         }
 
-        // The stream may begin by repeating a statement that the rows of a reloaded table have made fail.
+        // Empty the reloaded tables before the stream starts. Its first statement may be one that has failed because
+        // of their old rows.
         ledger.empty_tables().await?;
         self.report_keeping_tables().await?;
         Ok(Next::Rounds)

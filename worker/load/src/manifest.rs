@@ -66,7 +66,8 @@ pub(crate) struct LoadManifest {
     pub pending: Option<PendingMoves>,
 }
 
-/// Maps the progress of another task to its quoted and folded target tables that a load has found empty at that progress.
+/// The runs of other tasks whose rows are gone. The key identifies a run and its progress. The value has the quoted and
+/// folded target tables that a load has found empty while the run was at that progress.
 pub(crate) type EndedRuns = BTreeMap<String, BTreeSet<String>>;
 
 /// The effect of a DDL statement on the names of the tables. It is valid only if the transaction is in the executed set.

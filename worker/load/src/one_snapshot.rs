@@ -66,7 +66,8 @@ async fn can_follow_binlog(load: &Load<'_>, conn: &mut Conn) -> Result<bool, Fai
     let keys = QUERY_TIMEOUT.query(message, catalog::list_foreign_keys(conn)).await?;
 
     let state = load.ledger.lock();
-    // The target repeats a cascade only if it has the source's key.
+    // The binlog lacks cascades, and the target repeats a cascade only if it has the source's foreign key. That needs a
+    // child table that the load has created, and a parent table that is part of the load.
     let is_repeated = |child: &TableName, parent: &TableName| {
         state.tables.get(child).is_some_and(|table| table.entry.created_by_load)
             && state.tables.contains_key(parent)
@@ -102,7 +103,8 @@ pub(crate) async fn copy_from_one_snapshot(load: &Load<'_>) -> Result<bool, Fail
 
     let mut locked = BTreeSet::new();
     for (name, _) in nontransactional {
-        // A table with a key is read while it changes, because a lock would stop the application.
+        // A lock would stop the application, so a table with a key is usually read while it changes. Only the tables
+        // that cannot be read in ranges are locked.
         let model = parse_definition(&show_create(&mut conn, "TABLE", &name.quoted()).await?, &name)?;
         if TableShape::new(&model, model.identity_key().is_none()).method == ReadMethod::Locked {
             locked.insert(name);
@@ -110,7 +112,8 @@ pub(crate) async fn copy_from_one_snapshot(load: &Load<'_>) -> Result<bool, Fail
     }
     let lock = ReadLock::new(locked);
 
-    // Only a snapshot that was refused or had to be closed leaves the rounds as a second way.
+    // If the snapshot is refused or has to be closed, `failure` has the reason, and the copy may continue in rounds.
+    // Any other error ends the attempt.
     load.throttle.wait().await;
     let failure = match Snapshot::open(context, context.subtask.mydumper.threads, wanted, &lock).await {
         Ok((snapshot, guard)) => {
@@ -167,7 +170,7 @@ async fn copy_tables(
     let copied = CancellationToken::new();
 
     let copy = async {
-        // The lock must be released with the snapshot, although indexes may still be building.
+        // Move the lock into this future, so that it is released with the snapshot and not after the index builds.
         let lock = lock;
         let copier = Copier { created_tables, ..load.copier(&lock, &ending) };
         let idle = tokio::select! {
@@ -250,7 +253,8 @@ async fn discard_copy(load: &Load<'_>) -> Result<(), Failure> {
     let created =
         Vec::from_iter(entries.iter().filter(|entry| entry.created_by_load && entry.may_empty).cloned());
     if !created.is_empty() {
-        // The tables are empty, so this is quick. A table that is kept would otherwise lack these indexes for good.
+        // Add the deferred indexes first, because a table that may not be dropped would otherwise lack them for good.
+        // The tables are empty, so this is quick.
         load.indexes.build(|_| true).await?;
         let source_of =
             |entry: &ManifestTable| Some(StoredTable::from_create(&entry.source(), entry.create.clone()));

@@ -22,8 +22,9 @@ use tracing::warn;
 use crate::attempt::Load;
 
 impl Load<'_> {
-    /// Returns the failure that has healing rebuild those source `tables` that it may. Healing marks a table that it
-    /// refuses, so no table is requested twice.
+    /// Returns the failure that makes healing rebuild the source `tables` that it is permitted to drop. Returns `None`
+    /// if `auto_repair` is off or no table is permitted. Healing marks a table that it refuses, so no table is
+    /// requested twice.
     pub(crate) async fn request_rebuild(
         &self,
         tables: &[TableName],

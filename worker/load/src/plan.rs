@@ -133,7 +133,8 @@ async fn read_tables(
     let fingerprints = &std::mem::take(&mut snapshot.fingerprints);
     let readers = snapshot.conns.len();
     let threads = snapshot.threads;
-    // Tables are created in plan order. Among many connections, only consecutive tables can fill a group.
+    // Tables are created in plan order. Among many connections, only consecutive tables can fill a `TableGroup`, so
+    // each connection then gets runs of consecutive tables.
     let run = if readers > threads { GROUP_TABLES } else { 1 };
 
     let reading = snapshot.conns.iter_mut().enumerate().map(async |(reader, conn)| {
@@ -246,7 +247,8 @@ impl LoadTable {
         size: &TableSize,
         target: TableName,
     ) -> Result<Self, Failure> {
-        // Among thousands of tables, a later query for a split point would have to open the table again.
+        // Probe the size of a seemingly small table here. Among thousands of tables, a later query for a split point
+        // would have to open the table again.
         let is_small =
             size.rows <= MIN_CHUNK_ROWS && !lock_and_probe_size(conn, &size.name, MIN_CHUNK_ROWS).await?;
         let definition = if is_small {
@@ -293,7 +295,7 @@ impl LoadTable {
     }
 
     /// Returns whether the table is one of many, and has so few rows that it may share a request with other tables.
-    /// An index build could overtake such a request.
+    /// A table with deferred indexes never qualifies, because its index build could overtake the shared request.
     pub(crate) fn is_tiny(&self) -> bool {
         self.reader.is_some()
             && self.is_small
@@ -304,16 +306,17 @@ impl LoadTable {
     /// Returns whether the rows are so long that `INSERT` is faster than `LOAD DATA`, which servers parse
     /// byte by byte.
     pub(crate) fn has_long_rows(&self) -> bool {
-        // The statistics of a small table count its empty pages, too.
+        // The statistics of a small table count its empty pages too, so the row length is trusted only from the size of
+        // one chunk.
         self.row_bytes >= LONG_ROW_BYTES && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
     }
 
-    /// Returns the permit to write the table's rows with REPLACE, if they are to be written so.
+    /// Returns the permit to write the table's rows with REPLACE, or `None` if they are written without REPLACE.
     pub(crate) fn replacing(&self, setting: OnDuplicate) -> Option<Permit<Replace>> {
         if self.replace_permit.is_some() {
             return self.replace_permit.clone();
         }
-        // A table with deferred indexes is new, so the faster statements do.
+        // A table with deferred indexes is new and has no rows to replace, so it keeps the faster statements.
         if setting == OnDuplicate::Replace && !self.defers_indexes {
             return TableFacts::new(&self.target).permit(Consent::OnDuplicateReplace).ok();
         }

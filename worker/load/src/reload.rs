@@ -36,7 +36,7 @@ use crate::{
     target_queries::target_occupancies,
 };
 
-/// No user has asked for a rebuild, so it locks only tables up to this size.
+/// A rebuild is automatic, and no user has agreed to blocked writes, so it locks only tables up to this size.
 const MAX_LOCKED_BYTES: u64 = 8 << 20;
 
 /// The tables to copy again.
@@ -78,6 +78,7 @@ impl Reload {
                     facts.extend(records.iter().filter_map(TableRecord::row_obstacle));
 
                     // The user who names a table has decided about its extra rows, but may not think of its children.
+                    // Extra rows therefore protect only a table that the user has not named.
                     let table = ManifestTable::new(&source, &target);
                     let is_named = entries.iter().any(|entry| selects(entry, &table));
                     facts.add_if(
@@ -231,7 +232,7 @@ impl Reload {
                 }
                 info!(table = %table.source(), "reloading a table");
 
-                // An unfinished load still owes the table its deferred indexes.
+                // An unfinished load may still have to add the table's deferred indexes, so keep its existing entry.
                 let known = ledger.lock().tables.get(&table.source()).map(|known| known.entry.clone());
                 let entry = match known {
                     Some(known) if !table.is_detached => known,

@@ -14,7 +14,8 @@ use crate::{
     plan::{LoadPlan, LoadTable, TableQueue},
 };
 
-/// A table with this many unfinished chunks, or this size of their bounds, gets no more. One request stores them all.
+/// A table with this many unfinished chunks, or this size of their bounds, is not split further, because one request
+/// must store all its chunk records.
 const MAX_CHUNKS: usize = 200;
 const MAX_STORED_BYTES: usize = 128 << 10;
 
@@ -50,7 +51,8 @@ impl LoadPlan {
         }
 
         self.assign_chunks(ledger)?;
-        // The statistics may have underestimated a table.
+        // The statistics may have underestimated a table, so share every table that has turned out to have several
+        // chunks.
         self.share_tables(snapshot, |table| table.chunks.len() > 1).await
     }
 
@@ -129,10 +131,11 @@ impl Splitter<'_> {
     }
 
     /// Makes the range above the highest key a chunk of its own, if the table needs several rounds. Once that chunk is
-    /// copied, the stream applies all appended rows. A table could otherwise grow faster than its load.
+    /// copied, the stream applies all appended rows. A table could otherwise grow faster than its load. Returns whether
+    /// the last chunk is that empty range.
     async fn split_off_end(&self, conn: &mut Conn, table: &LoadTable) -> Result<bool, Failure> {
         let mut ranges = self.ranges(table)?;
-        // An earlier release may have stored more chunks than one request can replace.
+        // An earlier release may have stored more chunks than one request can replace. Such a table is left as it is.
         if !ranges.has_open_end() || ranges.stored_bytes() > 3 * MAX_STORED_BYTES {
             return Ok(false);
         }

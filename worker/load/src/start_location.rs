@@ -21,7 +21,8 @@ pub(crate) fn report_start_location(context: &SubtaskContext, manifest: &LoadMan
         start.gtids.clone_from(&first.unused_gtids);
     }
 
-    // A snapshot without a lock has two GTID sets as its bounds, and only the position of the upper bound.
+    // A snapshot without a lock has two GTID sets as its bounds, and only the position of the upper bound. Starting at
+    // that position would lose changes, so only the GTIDs are reported.
     let is_upper_bound = later
         .first()
         .is_some_and(|next| next.point.at.position == start.position && next.point != first.point);
@@ -34,7 +35,8 @@ pub(crate) fn report_start_location(context: &SubtaskContext, manifest: &LoadMan
     };
     let mut newer = manifest.tables.iter().filter(is_newer);
     let message = if let Some(table) = newer.clone().find(|table| !has_key(table)) {
-        // Not even safe mode could prevent duplicate rows, and no error would reveal them.
+        // Not even safe mode could prevent duplicate rows in a table without a key, and no error would reveal them, so
+        // no location is reported.
         start = BinlogLocation::default();
         Some(format!(
             "`metaBinlog` is empty, because a new incremental task could duplicate rows: table {} has no key, and \

@@ -71,7 +71,8 @@ pub struct ChunkWindow {
 }
 
 impl ChunkWindow {
-    /// Removes the rows up to the key `last`, or all rows. Each must commit with the batch that marks its key as copied.
+    /// Removes the rows up to the key `last`, or all rows if `last` is `None`, and returns their inserts. Each insert
+    /// must commit with the batch that marks its key as copied.
     pub async fn take_up_to(
         &self,
         comparer: &KeyComparer,

@@ -18,15 +18,17 @@ pub const CHUNK_BYTES: u64 = 8 << 20;
 pub const MIN_CHUNK_ROWS: u64 = 1_000;
 const MAX_CHUNK_ROWS: u64 = 50_000;
 
-/// The bounds of one call are stored in one request.
+/// The limits of the bounds that one split returns, which must fit into the single request that stores them.
 const MAX_BOUNDS: usize = 256;
 const MAX_BOUND_BYTES: usize = 64 << 10;
-/// The margin to [`MAX_BOUNDS`] is for statistics that underestimate a table.
+/// The number of chunks for which a split of an entire table aims. The margin to [`MAX_BOUNDS`] is for statistics that
+/// underestimate a table.
 const CHUNKS_PER_SPLIT: u64 = 200;
 /// Where a later round splits again, the bounds cover half of the rest. The chunks then shrink towards the end of the
 /// table, so that all readers finish together.
 const CHUNKS_IN_ROUNDS: u64 = 2 * MAX_BOUNDS as u64;
-/// The chunks of one split then outlast a round of 64 readers.
+/// In a load with rounds, a chunk has at most this many times the usual size. The chunks of one split then outlast a
+/// round of 64 readers.
 const MAX_GROWTH_IN_ROUNDS: u64 = 16;
 const USUAL_READERS: u64 = 4;
 /// A search that needs more steps for one bound is not converging.
@@ -97,7 +99,8 @@ impl ChunkPlan {
         if computed.is_none() && size.rows > size.scanned_rows {
             candidates.extend(keys.read_last_key(&remaining).await?);
         }
-        // Without a deadline, no later call splits the rest.
+        // Without a deadline, no later call splits the rest, so a scanned chunk must have the full size too. That takes
+        // several scans for each bound.
         let scans = if deadline.is_none() { size.rows.div_ceil(size.scanned_rows) } else { 1 };
 
         let mut plan = Self::default();
@@ -133,8 +136,9 @@ impl ChunkPlan {
     }
 }
 
-/// Returns whether about a third of the keys in `span` are in use. With more gaps, computed chunks would be small.
-/// InnoDB's estimate misses one row per page, which is half of very long rows.
+/// Returns whether at least about a third of the keys in `span` are in use. With more gaps, computed chunks would be
+/// small. The threshold leaves room for InnoDB's estimate, which misses one row per page: half of all rows if they are
+/// very long.
 fn is_dense(span: &RangeInclusive<i128>, estimated_rows: u64) -> bool {
     span.end() - span.start() <= i128::from(estimated_rows) * 3
 }
@@ -188,7 +192,7 @@ impl KeyReader<'_> {
                 continue;
             }
 
-            // InnoDB doubles the estimate of a large range.
+            // InnoDB doubles the estimate of a large range, so an estimate of up to three times `rows` is accepted.
             if estimate <= 3 * rows {
                 return Ok(Some(last));
             }
@@ -219,7 +223,7 @@ impl KeyReader<'_> {
 
     async fn estimate_rows(&mut self, range: &KeyRange) -> Result<Option<u64>, Failure> {
         let table = self.quoted_table;
-        // With FORCE INDEX, MySQL 8 skips the index dives and reports one row.
+        // With FORCE INDEX, MySQL 8 skips the index dives and reports one row, so the estimate uses USE INDEX.
         let hint = range.key().index_hint().replace("FORCE", "USE");
         let sql = format!("EXPLAIN FORMAT=TRADITIONAL SELECT 1 FROM {table}{hint}{}", range.where_clause());
         let message = format!("cannot estimate the rows of source table {table}");

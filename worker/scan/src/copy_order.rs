@@ -1,4 +1,5 @@
-//! Decides which tables a load must copy before others, and which it must copy from a single snapshot.
+//! Decides which tables a load must copy from a single snapshot, and provides the graph of foreign keys by which the
+//! load orders its tables.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::{TableModel, TableName};

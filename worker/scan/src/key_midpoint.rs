@@ -53,7 +53,8 @@ fn prefix_between<T: Copy + PartialEq>(low: &[T], high: &[T], between: impl Fn(T
     Some([&high[..common], &[middle]].concat())
 }
 
-/// Only digits and English letters have the same order in most collations.
+/// Returns a character between `low` and `high`, or else `high`. Only digits and English letters are averaged, because
+/// only they have the same order in most collations.
 fn character_between(low: char, high: char) -> char {
     let digits = low.to_digit(36).zip(high.to_digit(36)).filter(|(low, high)| low < high);
     let middle =
@@ -63,7 +64,7 @@ fn character_between(low: char, high: char) -> char {
 
 /// Averages the first field in which two dates differ, and sets the later fields to their lowest values.
 fn date_between(low: &str, high: &str) -> Option<String> {
-    // A TIME has the same kind of literal, but other fields.
+    // A TIME has the same kind of literal as a date, but other fields, so it gets no guess.
     if high.get(5..6)? != "-" {
         return None;
     }

@@ -93,7 +93,7 @@ impl KeyRange {
     }
 
     /// Returns conditions that divide the range in key order, each of which selects one interval of the index or nothing.
-    /// Returns none if [`Self::condition`] is a single interval itself.
+    /// Returns an empty list if [`Self::condition`] is a single interval itself.
     pub fn intervals(&self) -> Vec<String> {
         if self.key.columns.len() == 1 {
             return Vec::new();
@@ -109,7 +109,8 @@ impl KeyRange {
         if lower.is_empty() || upper.is_empty() {
             return [lower, upper].concat();
         }
-        // Only the server can tell which values of the two bounds are equal in their collation.
+        // Only the server can tell which values of the two bounds are equal in their collation, so every case of the
+        // lower bound is combined with every case of the upper bound.
         lower.iter().flat_map(|lower| upper.iter().map(move |upper| format!("{lower} AND {upper}"))).collect()
     }
 
@@ -356,7 +357,8 @@ impl SplitKey {
         for (column, value) in &pairs {
             let operator = if cases.len() + 1 == pairs.len() { last_operator } else { operator };
             cases.push(format!("{equal_prefix}{} {operator} {value}", column.quoted));
-            // With `=`, the optimiser could compare two bounds as constants, without the column's collation.
+            // Write equality as `>=` and `<=`. With `=`, the optimiser could compare two bounds as constants, without
+            // the column's collation.
             equal_prefix += &format!("{0} >= {value} AND {0} <= {value} AND ", column.quoted);
         }
         cases
@@ -369,7 +371,7 @@ impl KeyColumn {
         let hex = || hex::encode(value);
         match &self.literal {
             LiteralKind::Integer | LiteralKind::Number => {
-                // The binlog lacks the leading zeros of ZEROFILL.
+                // The binlog lacks the leading zeros of ZEROFILL, so remove them to get the same literal for both.
                 let zeros = value.windows(2).take_while(|pair| pair[0] == b'0' && pair[1] != b'.').count();
                 String::from_utf8_lossy(&value[zeros..]).into_owned()
             }

@@ -57,7 +57,8 @@ pub(crate) struct OverloadProbe<'a> {
     source: SharedConnection,
     /// The discovered replicas that accept the target's account.
     replicas: Vec<Endpoint>,
-    /// The addresses that have failed. A repeated failed login could lock the account or block the host.
+    /// The addresses that have failed. They are not tried again, because a repeated failed login could lock the account
+    /// or block the host.
     rejected: BTreeSet<(String, u16)>,
     /// When to discover the replicas again. It is `None` if the target has refused to list them.
     next_discovery: Option<Instant>,
@@ -94,7 +95,7 @@ impl<'a> OverloadProbe<'a> {
 
         if limits.max_source_threads_running > 0 {
             let running = self.read_counter("SHOW GLOBAL STATUS LIKE 'Threads_running'").await?;
-            // The task's readers and this probe must not throttle the task.
+            // Subtract the task's readers and this probe, because they must not throttle the task.
             if running.saturating_sub(readers + 1) > limits.max_source_threads_running {
                 return Ok(Some(Overload::SourceThreads));
             }
@@ -191,9 +192,10 @@ impl<'a> OverloadProbe<'a> {
             let is_known = known.iter().any(|known| known.host == replica.host && known.port == replica.port);
             match read_lag(&replica).await {
                 Ok(status) if status.server_id == server_id => self.replicas.push(replica),
-                // The address is a guess, and leads to another server.
+                // The address was a guess, and the server ID shows that it leads to another server.
                 Ok(_) => {}
-                // A replica that the load has overloaded may be slow to respond, and needs the throttle most.
+                // Keep a known replica that does not respond. The load may have overloaded it, and it then needs the
+                // throttle most.
                 Err(failure) if is_known && failure.retry_policy == RetryPolicy::Unreachable => {
                     self.replicas.push(replica)
                 }
@@ -226,7 +228,7 @@ async fn list_replicas(subtask: &SubtaskConfig) -> Result<BTreeSet<(u32, (String
         for row in rows {
             let fields =
                 (row.get_opt::<u32, _>(0), row.get_opt::<String, _>("Host"), row.get_opt::<u16, _>("Port"));
-            // Binlog clients that are not servers report no port.
+            // Skip the binlog clients that report no port, because they are not servers.
             let (Some(Ok(server_id)), Some(Ok(reported)), Some(Ok(port @ 1..))) = fields else { continue };
             let hosts = match reported.as_str() {
                 "" if clients.is_empty() => vec!["localhost"],

@@ -153,7 +153,7 @@ impl Progress {
         let began = inner.tables.iter().find_map(|t| t.started_at);
         let elapsed = began.map(|at| at.elapsed()).unwrap_or_default();
 
-        // A finished table keeps its rows, although an earlier table may be read after it.
+        // The rows of a finished table stay attributed to that table, even if an earlier table is read after it.
         let settled_rows = |table: &TableCounters| if table.duration.is_some() { table.read_rows } else { 0 };
         let settled: u64 = inner.tables.iter().map(settled_rows).sum();
         let mut unattributed = committed.saturating_sub(inner.discarded_rows + settled);

@@ -18,7 +18,7 @@ use super::{
 
 /// If no row arrives for this long, the source hangs or the connection is half-open.
 const ROW_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(300));
-/// MySQL's `ER_BAD_FIELD_ERROR` and `ER_PARSE_ERROR`.
+/// The errors that an invalid filter condition causes.
 const INVALID_FILTER_ERRORS: [u16; 2] = [ER_BAD_FIELD_ERROR, ER_PARSE_ERROR];
 const INVALID_FILTER_WORKAROUND: &str = "Check `where` in the task's `mydumpers`, which applies to every table, and \
      the table's `insert-value-expr`, in which column names may need backticks. Then start the task again.";

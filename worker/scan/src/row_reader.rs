@@ -126,7 +126,8 @@ impl<'a> RowReader<'a> {
         let mut bytes = 0;
         while risk.affects(self.held_rows.len() as u64) {
             if bytes >= MAX_UNCONFIRMED_BYTES && risk == TruncationRisk::AllResults {
-                // The caller keeps no progress within an unordered result, so a failure at its end loses no row.
+                // The result is too large to hold back, so pass its rows on and confirm it after the last row. The
+                // caller keeps no progress within an unordered result, so a failure at its end loses no row.
                 self.unconfirmed =
                     Some(UnconfirmedResult { key_conditions: key_conditions.to_vec(), rows: 0 });
                 break;
@@ -165,7 +166,8 @@ impl<'a> RowReader<'a> {
 
         let rows = self.held_rows.len() as u64;
         if bytes >= MAX_UNCONFIRMED_BYTES {
-            // The next statements should not send rows that are discarded.
+            // Lower the limit to the rows that have fitted, so that the next statements do not send rows that are
+            // discarded.
             self.max_held_rows = rows;
         }
 
@@ -196,7 +198,7 @@ impl<'a> RowReader<'a> {
     }
 
     async fn receive_row(&mut self) -> Result<Option<Row>, Failure> {
-        // The driver keeps the state of a result in the connection.
+        // The driver keeps the state of a result in the connection, so a new handle continues the current result.
         let mut result = QueryResult::<TextProtocol>::new(&mut *self.conn);
         let row = self.query.receive(pin!(result.next())).await?;
         self.is_streaming = row.is_some();

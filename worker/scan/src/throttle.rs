@@ -111,8 +111,8 @@ impl Throttle {
             || self.context.subtask.loader.max_target_latency.is_some()
     }
 
-    /// Waits until the target's latency and the rate limit allow another batch, then counts the batch against
-    /// the limit.
+    /// Waits until no server is overloaded and the rate limit allows another batch, then counts the batch against the
+    /// limit.
     pub async fn acquire(&self, rows: u64, bytes: u64) {
         self.wait().await;
         self.count(rows, bytes);
@@ -182,7 +182,8 @@ impl Throttle {
             let readers = self.readers.lock().get();
             let overload = match probe.find_overload(readers as u64).await {
                 Ok(overload) => overload,
-                // The readers' own connections decide whether a server is still reachable.
+                // Treat an unreachable server as not overloaded. The readers' own connections decide whether it is
+                // still reachable.
                 Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => {
                     warn!(%failure, "cannot check whether a server is overloaded");
                     None
@@ -208,9 +209,10 @@ impl Throttle {
         self
     }
 
-    /// Runs `pause` before a batch of `bytes` that needs an open snapshot, unless the history list is too long. Only closing
-    /// the snapshot can shorten that list, so the reader then hurries. `overdraft` sums such batches. Returns false once
-    /// they exceed a short snapshot.
+    /// Runs `pause` before a batch of `bytes` that needs an open snapshot. The pause is skipped while the history list
+    /// is too long, because only closing the snapshot can shorten that list. `overdraft` sums the bytes of the batches
+    /// that have skipped their pause. Returns false once that sum exceeds `SHORT_SNAPSHOT_BYTES`, and the caller must
+    /// then close the snapshot.
     pub async fn pause_in_snapshot(
         &self,
         pause: impl Future<Output = ()>,

@@ -33,7 +33,7 @@ impl TruncationRisk {
 
     /// Returns the risk for a table on a server that is known to truncate scans.
     pub fn of_definition(create: &str) -> Self {
-        // A comment that looks like partitioning only costs further queries.
+        // A table comment can contain these words too. That is harmless, because it only costs further queries.
         if create.contains("PARTITION BY") { Self::AllResults } else { Self::ShortResults }
     }
 

@@ -13,7 +13,8 @@ const FAILURES_BEFORE_FINDING: u32 = 3;
 /// The name of the finding.
 const KEEPS_FAILING: &str = "background_verification";
 
-/// Counts the failures since the last progress. A pass can take days, so its end would come too late to reset the count.
+/// Counts the failures since the last progress. Any progress resets the count, because a pass can take days and its end
+/// would come too late.
 pub(super) struct FailureCount {
     status: Arc<SubtaskStatus>,
     in_a_row: AtomicU32,

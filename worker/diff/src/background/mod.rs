@@ -38,7 +38,7 @@ use crate::{
 const REST_BETWEEN_PASSES: Duration = Duration::from_secs(600);
 /// Leaves a starting stream time to catch up, and a user's first diff time to begin. It is also the delay after an error.
 const START_DELAY: Duration = Duration::from_secs(60);
-/// A stream with a higher lag needs the servers more.
+/// The verification pauses while replication lags by more than this, because the stream then needs the servers more.
 const MAX_LAG_SECONDS: u64 = 5;
 const GIVE_WAY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -173,7 +173,8 @@ impl BackgroundVerifier {
 
     async fn until_must_give_way(&self) {
         while self.reason_to_give_way().is_none() {
-            // A new leader assigns the shares a moment later. The previous share holds until then.
+            // A new leader assigns the shares a moment after its election, so a missing share is ignored here. The
+            // previous share holds until then.
             self.apply_share(&self.context.process.verification_shares.borrow());
             sleep(GIVE_WAY_POLL_INTERVAL).await;
         }

@@ -27,9 +27,10 @@ use crate::{
     servers::Servers,
 };
 
-/// Each save is a write on the target, and a failover repeats only the work since the last one.
+/// How often the progress is stored. Each save is a write on the target, and a failover repeats the work since the last
+/// save.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
-/// A pass can take days, in which tables are created and become outdated.
+/// How often the tables are listed again. A pass can take days, in which tables are created and become outdated.
 const LISTING_INTERVAL: Duration = Duration::from_secs(600);
 /// Small tables are read in one request, up to these limits.
 const MAX_BATCH_TABLES: usize = 20;
@@ -67,7 +68,7 @@ impl Pass {
             failure = Box::pin(diff.servers.throttle.pause_while_overloaded(|_| {})) => return Err(failure),
         }
 
-        // The rest begins after the pause for the last read.
+        // Wait out the pause for the last read first, so that it does not count as a part of the rest between passes.
         self.pacer.pause(async {}).await;
         let elapsed_ms = self.take_elapsed_ms();
         verification::update_and_save(self.context(), |ledger| {
@@ -194,7 +195,7 @@ impl Pass {
             || cursor != context.status.verification.read(|ledger| ledger.passes().cursor);
 
         verification::update_and_save(context, |ledger| {
-            // An earlier save may have stored some of the results.
+            // An earlier save may have stored some of the results, so add only those of the tables that are still due.
             for result in results {
                 if ledger.is_due(&result.table) {
                     add_and_log(ledger, &result, Ledger::add_result);
@@ -214,7 +215,8 @@ impl Pass {
         Ok(())
     }
 
-    /// Returns a table's result so far, or `None` if its extra rows have got another owner since the comparison began.
+    /// Returns a table's result so far. Returns `None` if the table has extra rows, and another writer that may own
+    /// them has appeared since the comparison began.
     async fn to_result(
         &self,
         group: &TableGroup,
@@ -248,7 +250,7 @@ fn add_and_log(ledger: &mut Ledger, result: &TableResult, add: fn(&mut Ledger, &
 
 /// Returns the progress within the unfinished table, unless its rows may have been repaired or replaced since.
 fn stored_cursor(ledger: &Ledger) -> Option<TableRecord> {
-    // An unreadable cursor only makes its table start again.
+    // An unreadable cursor is no error, because it only makes its table start again.
     let bytes = hex::decode(ledger.passes().cursor?).ok()?;
     let record = TableRecord::decode(bytes.as_slice()).ok()?;
     if ledger.is_superseded(&record.name(), record.serial) { None } else { Some(record) }

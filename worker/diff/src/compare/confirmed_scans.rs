@@ -38,7 +38,8 @@ pub(super) async fn stream_confirmed(
     mut on_row: impl FnMut(usize, &Values) + Send,
 ) -> TableResult<Option<u64>> {
     if scans.iter().any(|scan| scan.risk == TruncationRisk::AllResults) {
-        // In a busy table, a row that is inserted after the scan would always look like a missed row.
+        // Run the scan and its confirmation in one snapshot. In a busy table, a row that is inserted after the scan
+        // would otherwise always look like a missed row.
         session.ensure_snapshot().await?;
     }
 

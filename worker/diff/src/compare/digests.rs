@@ -6,7 +6,8 @@ use super::{Difference, DifferenceKind};
 use crate::{findings::RowDigests, session::Values};
 
 impl RowDigests {
-    /// Adds the key of a differing row and its wrong values. The application may keep changing its other columns.
+    /// Adds the key of a differing row and its wrong values. The row's other columns are not hashed, because the
+    /// application may keep changing them.
     pub(crate) fn add(&mut self, comparison: &TableComparison, difference: &Difference<'_>) {
         let mut columns = comparison.key_columns().to_vec();
         if columns.is_empty() {

@@ -167,6 +167,7 @@ impl<'a> Inspection<'a> {
         let mut pair = Box::pin(Pair::open(&diff.servers, &diff.pairs, &mut sessions)).await?;
 
         // A row that changes all the time can be repaired only if nothing is applied between the read and the write.
+        // The sync unit therefore stays held while a repair reads undecided rows again, if that read is short.
         let stays_held = action == Action::Repair
             && matches!(selection, Selection::Identities(_))
             && self.read_time < MAX_HELD_READ_TIME;
@@ -252,7 +253,7 @@ impl<'a> Inspection<'a> {
         }
 
         let is_open_ended = !plan.is_transactional || (action == Action::Repair && !stays_held);
-        // The plan is checked first. DDL after this check is in the windows.
+        // Check the plan before reading the windows, so that no DDL is missed: DDL after the check is in the windows.
         self.verify_plan(rows).await?;
         let mut verdicts = self.judge(&pair.unsettled(Some(plan), is_open_ended).await?, rows, false)?;
 
@@ -388,7 +389,7 @@ impl<'a> Inspection<'a> {
 
     /// Counts rows as not compared, and records the first reason.
     fn give_up(&mut self, doubt: Doubt, rows: u64) {
-        // Without a key, even an equal number of rows can be in doubt.
+        // Without a key, even an equal number of rows can be in doubt. `rows` is then 0, so count at least one row.
         let rows = rows.max(1);
         match doubt {
             Doubt::Filtered => self.findings.filtered_rows += rows,

@@ -50,7 +50,8 @@ impl Comparison<'_> {
         let surveyed = survey(self, chunk).await?;
         let (side, rows) = surveyed.largest_side;
         match chunk {
-            // The bounds came from a table that lacks most rows. An inspection would read the range many times.
+            // The bounds came from a table that lacks most rows, so an inspection would read the range many times.
+            // Split the range again by the table that has the most rows.
             Chunk::Range { range, side: bounding }
                 if surveyed.suspects.is_some()
                     && side != *bounding

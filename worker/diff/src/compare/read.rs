@@ -165,7 +165,7 @@ impl ChunkReader<'_> {
 
         let lookups = self.lookups(first, &Vec::from_iter(keys.iter().map(Vec::as_slice)));
         let looked_up = self.read(sessions, lookups, |side, hash, values| {
-            // A collation can match further rows, which belong to other chunks.
+            // A collation can match further rows, which belong to other chunks, so accept only the requested keys.
             if identities.contains(&hash.identity) && sink.wants(hash.identity) {
                 sink.add(side, hash, values);
             }
@@ -239,7 +239,7 @@ impl ChunkReader<'_> {
             });
         }
 
-        // The sum is `None` if any result is.
+        // The sum is `None` if the result of any server is `None`.
         Ok(try_join_all(reading).await?.into_iter().sum())
     }
 
@@ -254,7 +254,7 @@ impl ChunkReader<'_> {
 
         let range = self.chunk.range_on(side).filter(|range| range.condition().as_ref() == condition);
         let Some(range) = range else {
-            // Each key of a list is a scan.
+            // The condition is a list of keys. Each key is a scan of its own, so a result of any size may lack rows.
             return vec![self.scan(side, condition, TruncationRisk::AllResults)];
         };
 
@@ -265,7 +265,8 @@ impl ChunkReader<'_> {
         let mut scans =
             Vec::from_iter(intervals.iter().map(|interval| self.scan(side, Some(interval), risk)));
         if risk == TruncationRisk::AllResults {
-            // An ordered read of partitions does not prefetch rows, without which one cannot truncate the next.
+            // Read the partitions in key order. An ordered read does not prefetch rows, so the scan of one partition
+            // cannot truncate that of the next.
             for scan in &mut scans {
                 scan.from += &format!(" ORDER BY {}", range.key().column_list());
             }

@@ -31,7 +31,8 @@ pub(super) fn chunk_rows(comparison: Comparison<'_>, chunk: &Chunk) -> u64 {
         rows = rows.min(MAX_BACKGROUND_ROWS).min(MAX_BACKGROUND_BYTES / plan.row_bytes());
     }
 
-    // Readers wait between chunks, so that they hold no locks meanwhile. Together they read one second's allowance.
+    // Readers wait for the rate limit between chunks, so that they hold no locks meanwhile. A chunk is therefore so
+    // small that one chunk on each connection adds up to one second's allowance.
     let (limit, _) = diff.servers.throttle.limit_and_delay();
     for per_second in [limit.rows_per_second, limit.bytes_per_second.div_ceil(plan.row_bytes())] {
         if per_second > 0 {

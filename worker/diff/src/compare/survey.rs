@@ -161,7 +161,8 @@ fn may_truncate_checksum(comparison: Comparison<'_>, chunk: &Chunk) -> bool {
     })
 }
 
-/// Opens a pair of snapshots, and returns its windows unless they leave the table unchanged.
+/// Opens a pair of snapshots, and tries again a few times while its windows change the table. Returns the windows of
+/// the last pair, or `None` if they leave the table unchanged.
 async fn open_quiet_pair(
     comparison: Comparison<'_>,
     sessions: &mut Sessions<'_>,
@@ -230,7 +231,8 @@ fn checksum_items(diff: &DiffContext, plan: &TablePlan, side: Side) -> Option<St
     let seed = diff.seed;
     let row = format!("CONCAT_WS(',',_binary'{seed:x}',{})", plan.comparison.checksum_fields(side)?);
 
-    // TiDB computes SHA1 on its storage nodes, but not SHA2. MySQL 9.6 has removed SHA1.
+    // TiDB computes SHA1 on its storage nodes, but not SHA2, so SHA1 is preferred for a TiDB target. The source must
+    // have the function too, and MySQL 9.6 has removed SHA1.
     let has_sha1 = context.identity.flavor == Flavor::MariaDb || !context.identity.version_at_least([9, 0]);
     let uses_sha1 = context.profile.ddl == DdlTracking::Jobs && has_sha1 && context.other_subtasks.is_empty();
     let hash = if uses_sha1 { format!("SHA1({row})") } else { format!("SHA2({row},256)") };
@@ -242,7 +244,8 @@ fn checksum_items(diff: &DiffContext, plan: &TablePlan, side: Side) -> Option<St
     ))
 }
 
-/// Runs the checksum queries, and returns the numbers of rows if the chunk is equal.
+/// Runs the checksum queries, and returns the numbers of rows if the chunk is equal. Returns `None` if the chunk
+/// differs, or if a result is unreadable or may be truncated.
 async fn compare_checksums(
     comparison: Comparison<'_>,
     sessions: &mut Sessions<'_>,
@@ -277,8 +280,8 @@ async fn compare_checksums(
     Ok(is_equal.then_some(counts))
 }
 
-/// Surveys those tables that are small and simple with one round trip to each server. Returns the number of rows of
-/// each table that is thereby shown to be equal.
+/// Surveys those tables that are small and simple with one round trip to each server. Returns an entry for each plan:
+/// the number of rows if the table is shown to be equal, and `None` if it needs the usual comparison.
 pub(crate) async fn survey_small_tables(
     diff: &DiffContext,
     plans: &[&TablePlan],

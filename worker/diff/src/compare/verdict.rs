@@ -89,7 +89,7 @@ pub(super) fn find_differences<'a>(
         }
     }
 
-    // The workers of all sources must pair the rows in the same way.
+    // Sort the rows, because the workers of all sources must pair them in the same way.
     sources.sort_by_key(|source| (source.row.flags & filters::EXCLUDED, source.shard));
     targets.sort_by_key(|target| &target.row.values);
 
@@ -157,7 +157,7 @@ pub(super) fn confirm(
         return Err(changed);
     }
 
-    // Without a key, a skipped UPDATE leaves one missing and one extra row.
+    // Without a key, a skipped UPDATE leaves one missing and one extra row, so it can explain both kinds of difference.
     let as_update = if plan.comparison.key_columns().is_empty() { filters::UPDATE_SKIPPED } else { 0 };
     for difference in differences {
         difference.is_active = changes.columns != 0;
@@ -210,7 +210,7 @@ fn blocking_columns(comparison: Comparison<'_>, evidence: &Evidence<'_>, shard: 
 
     let mut mask = ROW_EXISTENCE_BIT;
     for part in comparison.plan.shards[shard].model.unique_keys().flat_map(|key| &key.parts) {
-        // An expression, or a column that is not compared, may depend on any change.
+        // An expression, or a column that is not compared, may depend on any column, so every change blocks the row.
         mask |= part.column.as_ref().and_then(column_bit).unwrap_or(!0);
     }
     mask

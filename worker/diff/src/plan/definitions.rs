@@ -142,7 +142,8 @@ pub(crate) fn compare_with_target(
         report.differences.extend(found.differences);
         report.notes.extend(found.notes);
 
-        // A backup has the source's definitions. A stricter one shows that the start position has skipped DDL.
+        // A backup has the source's definitions, so a stricter definition on a restored target shows that the start
+        // position has skipped DDL. It is therefore reported as a difference.
         if context.subtask.is_restored {
             let same_product = context.identity.is_mariadb() == context.profile.mariadb && !actual.utf8_only;
             report.differences.extend(find_restrictions(&pair, same_product));

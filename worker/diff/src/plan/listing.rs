@@ -142,6 +142,7 @@ pub(crate) async fn list_groups(servers: &Servers, with_sizes: bool) -> Result<V
 
     for (index, source) in servers.sources.iter().enumerate() {
         // The rows of a shard that the account cannot see would look like extra rows, and a repair would delete them.
+        // If a source has hidden tables, mark every group into which such a table may be merged.
         let may_merge = |group: &TableGroup| {
             if index == servers.own {
                 source.rules.routes_to(&group.target)
@@ -153,7 +154,7 @@ pub(crate) async fn list_groups(servers: &Servers, with_sizes: bool) -> Result<V
             continue;
         }
 
-        // If the privileges cannot be read, tables may be hidden too.
+        // If the privileges cannot be read, tables may be hidden too, so an error counts like a finding.
         if let Ok(Some(hidden)) | Err(hidden) = hidden_tables(source).await {
             for group in groups.values_mut().filter(|group| may_merge(group)) {
                 group.unreadable_source = Some(hidden.message_with_cause());

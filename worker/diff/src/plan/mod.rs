@@ -64,7 +64,8 @@ impl TablePlan {
         let create = printed.target.as_ref().ok_or(Interruption::Ddl)?;
         let target = definitions::parse_on_target(servers, create, &group.target)?;
 
-        // DDL that the target has not applied yet can make the definitions incomparable for a while.
+        // DDL that the target has not applied yet can make the definitions incomparable for a while. The error is
+        // therefore `Rejected`, after which the table is planned again.
         let comparison = Arc::new(
             TableComparison::new(&shards, &target)
                 .map_err(|error| Interruption::Rejected(error.to_string()))?,

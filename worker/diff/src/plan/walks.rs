@@ -113,7 +113,8 @@ pub(super) fn plan_walks(
         walks.collect::<Option<Vec<_>>>()
     };
 
-    // Ranges include the rows of all sources, which only the search for extra rows needs.
+    // A range reads the rows of all sources, which only the search for extra rows needs. Without that search, lookups
+    // of this subtask's own rows are preferred.
     let walks = if finds_extra_rows { by_range().or_else(by_lookup) } else { by_lookup().or_else(by_range) };
     walks.unwrap_or_else(|| vec![Chunk::WholeTable])
 }
@@ -128,7 +129,8 @@ fn common_split_key(
     let names = comparison.column_names();
     let key = comparison.key_columns();
 
-    // A difference in any other column would move the two versions of a row into different chunks.
+    // Only the columns of the comparison's key may split the table. A difference in any other column would move the two
+    // versions of a row into different chunks.
     let identifies_rows =
         |column: &str| key.is_empty() || key.iter().any(|index| names[*index].eq_ignore_ascii_case(column));
 

@@ -31,7 +31,8 @@ pub(crate) struct TableChanges {
 }
 
 impl TableChanges {
-    /// Returns the mask of the changed columns of the row with this fingerprint. `None` means any row.
+    /// Returns the mask of the changed columns of the row with this fingerprint. All bits are set if the fingerprint is
+    /// `None`, which stands for any row, or if unknown rows have changed.
     pub(crate) fn changed_columns(&self, fingerprint: Option<u64>) -> u64 {
         match fingerprint {
             Some(fingerprint) if !self.has_unknown_rows => self.rows.get(&fingerprint).copied().unwrap_or(0),

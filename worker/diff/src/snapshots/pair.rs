@@ -170,7 +170,8 @@ impl<'a> Pair<'a> {
         self.hold = None;
     }
 
-    /// Stops a running sync unit wherever it is, unless it is still held. The fence covers a unit that does not stop.
+    /// Stops a running sync unit wherever it is, unless it is still held. It is safe if the unit does not stop in time,
+    /// because the fence rejects a repair once the unit has applied more.
     pub(crate) async fn hold_again(&mut self) {
         let (context, alignment) = (&self.servers.context, &self.history.alignment);
         if self.hold.is_none() && alignment.is_applying(context) {
@@ -212,7 +213,7 @@ impl<'a> Pair<'a> {
                 read
             };
             let ReadWindow { window, is_stalled } = match read {
-                // The binlog has been purged, or the account may not read it.
+                // The binlog has been purged, or the account may not read it, so any row may have changed.
                 Err(Interruption::Failed(failure)) if failure.retry_policy == RetryPolicy::Manual => {
                     let window = Arc::new(Window::unknown(failure.message_with_cause()));
                     ReadWindow { window, is_stalled: true }

@@ -115,8 +115,9 @@ impl PairBounds {
     }
 }
 
-/// Returns the earlier of the target's position and that of the source's snapshot. If their binlog names differ, the
-/// target has not reached the new name yet, although its file may have the higher number.
+/// Returns the earlier of the target's position and that of the source's snapshot. If their binlog names differ,
+/// returns the target's position: the target has not reached the new name yet, although its file may have the higher
+/// number.
 fn window_start(target: &BinlogPosition, snapshot: &BinlogPosition) -> BinlogPosition {
     if target.is_comparable_with(snapshot) { target.min(snapshot).clone() } else { target.clone() }
 }
@@ -192,7 +193,8 @@ impl Window {
                 self.read_to = end;
             }
 
-            // A definition that was read meanwhile may be the result of DDL after `end`.
+            // A definition that was read meanwhile may be the result of DDL after `end`, so read up to the new end of
+            // the binlog until a pass needs no further definition.
             if self.keys.len() == known_tables {
                 break;
             }
@@ -215,7 +217,8 @@ impl Window {
         let has_relevant_rows = self.is_open_ended || is_applied || transaction.end <= bounds.upper;
 
         match &transaction.xa {
-            // The rows become visible with a later transaction.
+            // The rows of a prepared XA transaction become visible only with its later XA COMMIT, so they are recorded
+            // even if both snapshots contain the prepare.
             Some(XaStep::Prepare(xid)) => _ = self.prepared.insert(xid.clone()),
             Some(XaStep::Rollback(xid)) => _ = self.prepared.remove(xid),
             Some(XaStep::Commit(xid)) => {

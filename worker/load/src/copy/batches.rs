@@ -14,7 +14,8 @@ use crate::plan::{Chunk, LoadTable, table_write_error};
 
 /// Larger statements run more slowly on the server, and smaller statements cost more parsing.
 const MAX_STATEMENT_ROWS: usize = 500;
-/// The check of stored generated columns compares each row with the keys of all rows of its statement.
+/// The check of stored generated columns compares each row with the keys of all rows of its statement. Its cost grows
+/// quadratically, so a statement with such a check has fewer rows.
 const MAX_CHECKED_ROWS: usize = 100;
 const MAX_STATEMENT_BYTES: usize = 256 << 10;
 /// The SQL size of one batch. It is below half of the smallest `max_allowed_packet` in common use, and each
@@ -94,7 +95,8 @@ impl<'a> BatchBuilder<'a> {
         let replacing = if table.keeps_rows { None } else { writers.replacing.as_ref() };
         let replace = replacing.is_some();
 
-        // The check of generated columns for an entire LOAD DATA would not fit into a request.
+        // The check of generated columns for an entire LOAD DATA would not fit into a request, so a table that needs
+        // this check is written with INSERT.
         let may_use_load_data = !replace && !writers.inserting.checks_generated_columns();
         let load_data = if may_use_load_data { writers.load_data.as_ref() } else { None };
 
@@ -125,7 +127,7 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
-    /// Continues a chunk of which `batches` are already submitted.
+    /// Continues a chunk of which `batches` batches are already submitted. The next batch gets the following number.
     pub(super) fn continue_after(&mut self, batches: u32) {
         self.batch_number = batches;
     }
@@ -156,7 +158,7 @@ impl<'a> BatchBuilder<'a> {
 
         let mut full = None;
         if self.load_data.is_some_and(|lines| offset != 0 || !lines.supports_row(&values)) {
-            // The rest of the chunk is written with INSERT.
+            // LOAD DATA cannot write this row, so finish its batch and write the rest of the chunk with INSERT.
             if self.rows > 0 {
                 full = Some(self.finish_batch(false));
             }
@@ -167,6 +169,7 @@ impl<'a> BatchBuilder<'a> {
             return self.push_line(lines, &values);
         }
 
+        // All rows of a statement share one time zone, so a row with another offset starts a new statement.
         if offset != self.offset {
             self.finish_statement();
             self.offset = offset;
@@ -235,7 +238,8 @@ impl<'a> BatchBuilder<'a> {
 
         let before = self.statement.len();
         lines.push_row(&mut self.statement, values).map_err(|e| self.row_error(values, &e))?;
-        // LOAD DATA would accept an oversized row, but a later change of that row could not be replicated.
+        // LOAD DATA would accept an oversized row, but a later change of that row could not be replicated, so the row
+        // is rejected here.
         let line = self.statement.len() - before;
         if line.saturating_add(REQUEST_OVERHEAD_BYTES) > self.max_packet {
             return Err(self.row_too_large_error(line));

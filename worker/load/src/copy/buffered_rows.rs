@@ -33,7 +33,7 @@ impl BufferedRows {
             }
         }
 
-        // A result that has reached the limit may have further rows.
+        // If the result has reached the limit, the chunk may have further rows, so it does not count as complete.
         buffered.is_complete &= (buffered.rows.len() as u64) < limit;
         Ok(buffered)
     }

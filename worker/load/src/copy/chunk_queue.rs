@@ -60,7 +60,8 @@ impl<'a> ChunkQueue<'a> {
         is_ending: bool,
     ) -> Result<ReaderJob, Failure> {
         if is_ending {
-            // A started table without ordered ranges would lose its progress.
+            // The round is ending, so keep only the work that cannot wait for the next round. That includes a started
+            // table without ordered ranges, which would lose its progress.
             self.assigned.retain(|_, (copy, _)| copy.table().must_finish || copy.table().order().is_none());
             self.unstarted.retain(|plan_index| self.plan.tables[*plan_index].must_finish);
         }

@@ -159,7 +159,8 @@ impl ChunkReader {
             }
 
             if let Some(batch) = full {
-                // The builder may have kept this row for the next batch.
+                // The builder may have kept this row for the next batch. The full batch then ends with the previous
+                // row.
                 let last_of_batch = if builder.pending_rows() == 0 { Some(&row) } else { last_row.as_ref() };
                 self.send(batch, last_of_batch).await?;
             }

@@ -126,7 +126,8 @@ impl Copier<'_> {
 
             let (table, chunk) = match job {
                 ReaderJob::Done => {
-                    // One reader would copy the rest alone, whereas the next round splits it.
+                    // Another reader would copy the unsplit rest of a table alone, so end the round. The next round
+                    // splits that rest among all readers.
                     if has_unsplit_rest {
                         self.ending.cancel();
                     }
@@ -189,7 +190,7 @@ impl Copier<'_> {
 
         while let Some((rest, earlier_batches)) = self.rest_of_chunk(table, chunk)? {
             self.throttle.wait().await;
-            // The operator may have lifted the limit.
+            // The operator may have changed or lifted the rate limit, so compute the size of each page again.
             let rows = admitted_rows(self.throttle, table, PAGES_PER_SECOND);
             let reservation = Reservation::new(self.throttle, table, rows.unwrap_or(0));
 
@@ -204,7 +205,8 @@ impl Copier<'_> {
         Ok(conn)
     }
 
-    /// Returns the range of the uncopied rows of a chunk and the number of its batches, unless it is finished.
+    /// Returns the range of the uncopied rows of a chunk, and the number of its submitted batches. Returns `None` if
+    /// the chunk is finished.
     fn rest_of_chunk(&self, table: &LoadTable, chunk: usize) -> Result<Option<(KeyRange, u32)>, Failure> {
         let mut state = self.ledger.lock();
         let ranges = &state.table_mut(&table.source)?.ranges;
@@ -296,15 +298,19 @@ impl Copier<'_> {
             if table.order().is_some() || table.must_finish {
                 self.throttle.wait().await;
             } else if is_last {
-                // The pause for a last batch can follow the round, when neither the snapshot nor the stream has to wait.
+                // The pause for a last batch can follow the round, when neither the snapshot nor the stream has to
+                // wait, so the end of the round cuts this wait short.
                 self.ending.run_until_cancelled(self.throttle.wait_for_rate()).await;
             } else {
-                // The round cannot end before this small table, so a pause would only keep the snapshot open.
+                // The round cannot end before this small table is complete. A pause for an overloaded server would only
+                // keep the snapshot open, so wait for the rate limit alone.
                 self.throttle.wait_for_rate().await;
             }
         };
 
         if let Some(reservation) = reservation {
+            // The page has already waited for the throttle. Refund its estimate, because its real size is counted
+            // below.
             drop(reservation);
         } else if table.order().is_some() && !table.must_finish {
             pause.await;
@@ -344,7 +350,8 @@ impl Copier<'_> {
     /// Queues a batch for the target, and records its progress. Waits while too many bytes are in flight.
     async fn submit(&self, mut batch: Batch, copied: Vec<CopiedBatch>) -> Result<(), Failure> {
         if foreign_key_checks(&self.context.subtask) {
-            // A row may precede its parent in the same round, or the source may lack the parent.
+            // A row may precede its parent in the same round, or the source may lack the parent, so the copied rows are
+            // written without foreign key checks.
             batch.suspend_foreign_key_checks();
         }
         batch.is_provisional = self.is_provisional;

@@ -6,11 +6,11 @@ use dm_worker_scan::{CHUNK_BYTES, Throttle};
 
 use crate::plan::LoadTable;
 
-/// The rows of this size usually fit into one batch.
+/// The smallest page. A page of this size usually fits into one batch.
 const MIN_PAGE_BYTES: u64 = 192 << 10;
 /// Under a high limit, smaller pages would spend their time on round trips.
 pub(crate) const PAGES_PER_SECOND: u64 = 16;
-/// The statistics of a new table may have no row length.
+/// The row length that is assumed at least, because the statistics of a new table may have no row length.
 const MIN_ROW_BYTES: u64 = 32;
 
 /// The estimated size of a page, which counts against the limit until its real size is known.
@@ -34,7 +34,8 @@ impl Drop for Reservation<'_> {
     }
 }
 
-/// Returns the rows for each of `queries_per_second`, or `None` if the rate has no limit.
+/// Returns how many rows one query may read if `queries_per_second` queries share the rate limit. Returns `None` if the
+/// rate has no limit.
 pub(crate) fn admitted_rows(throttle: &Throttle, table: &LoadTable, queries_per_second: u64) -> Option<u64> {
     let (limit, _) = throttle.limit_and_delay();
     let row_bytes = table.row_bytes.max(MIN_ROW_BYTES);

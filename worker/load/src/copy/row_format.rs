@@ -49,11 +49,12 @@ impl RowFormat {
             writer = writer.keeping_existing_rows();
         }
 
-        // Concurrent LOAD DATA statements would be serialised by the table's AUTO-INC lock.
+        // Concurrent LOAD DATA statements would be serialised by the table's AUTO-INC lock, so such a table uses
+        // INSERT.
         let contends = context.profile.load_data_locks
             && has_concurrent_writers
             && target.columns.iter().any(|column| column.auto_increment);
-        // LOAD DATA costs the target less than INSERT.
+        // LOAD DATA costs the target less than INSERT, so it is preferred unless an earlier attempt has ruled it out.
         let use_load_data =
             context.profile.load_data == Some(true) && !context.retry_hints.loads_with_inserts();
 

@@ -30,7 +30,7 @@ const MAX_BATCH_STATEMENTS: usize = 100;
 const MAX_BATCH_BYTES: usize = 128 << 10;
 /// For fewer tables, extra connections cost more than they save.
 pub(crate) const MIN_POOLED_TABLES: usize = 100;
-/// These errors say nothing about a definition.
+/// These errors report a missing privilege and not a bad definition, so they get no advice to create the table by hand.
 const ACCESS_DENIED: [u16; 2] = [ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR];
 
 /// Creates the databases, sequences and tables that the target lacks, without their deferred indexes.
@@ -78,7 +78,7 @@ pub(crate) async fn create_tables(
 
     let mut is_first_table = true;
     for (plan_index, table) in plan.tables.iter().enumerate() {
-        // The user creates a table with extracted columns.
+        // The user has to create a table with extracted columns, so the load skips it.
         if !table.extracted.is_empty() {
             continue;
         }
@@ -97,7 +97,7 @@ pub(crate) async fn create_tables(
     }
 
     hold_task(Failpoint::LoadCreation).await;
-    // The sequences are left if the plan has no table to create.
+    // If the plan has no table to create, the loop has not created the sequences.
     batcher.execute_steps(sequences).await?;
     batcher.flush().await?;
     on_created(plan.tables.len());
@@ -114,7 +114,8 @@ async fn existing_objects(
     // Even with IF NOT EXISTS, the target rejects a definition that it cannot parse, so a table that the user has
     // created in its place gets no statement.
     let tables = existing_target_tables(context, plan);
-    // Even with IF NOT EXISTS, MySQL lets CREATE DATABASE wait for open transactions in that database.
+    // Even with IF NOT EXISTS, MySQL lets CREATE DATABASE wait for open transactions in that database, so an existing
+    // database gets no statement either.
     let databases =
         async { if context.profile.mariadb { Ok(Vec::new()) } else { attachment.databases().await } };
     let (tables, databases) = tokio::join!(tables, databases);
@@ -159,7 +160,7 @@ fn accepted_definition(
 
 /// Returns the statements that prepare a session for DDL on a table or a database.
 pub(crate) fn definition_session(object: &TableName) -> Vec<String> {
-    // A replica with `replicate-do-db` filters DDL on tables by the default database.
+    // A replica with `replicate-do-db` filters DDL on tables by the default database, so select the table's database.
     let default_database = (!object.is_schema()).then(|| format!("USE {}", quote_identifier(&object.schema)));
     DEFINITION_SESSION.map(str::to_owned).into_iter().chain(default_database).collect()
 }
@@ -209,10 +210,13 @@ impl DdlBatcher<'_> {
 
     /// Queues the statement that creates `name`. If the batch is full, executes the batch first.
     async fn add(&mut self, name: TableName, sql: String) -> Result<(), Failure> {
-        // A TiDB DDL job can be found again only if its statement has its own record.
+        // A TiDB DDL job can be found again only if its statement has its own record, so TiDB gets one statement per
+        // batch.
         let max_statements =
             if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_STATEMENTS };
         let bytes: usize = self.queued.iter().map(|(_, sql)| sql.len()).sum();
+        // All statements of a batch share the default database of its first statement, so a table of another database
+        // starts a new batch.
         let changes_database = self
             .queued
             .last()
@@ -267,7 +271,8 @@ impl DdlBatcher<'_> {
         let step = DdlStep { ordinal: self.ordinal, ..step };
         self.ordinal += 1;
 
-        // A server validates a foreign key against the related table only if that table exists already.
+        // A server validates a foreign key against the related table only if that table exists already, so a batch with
+        // a foreign key runs its statements in order instead of concurrently.
         let has_foreign_key = |sql: &str| sql.to_ascii_uppercase().contains("REFERENCES ");
         let in_order = has_foreign_key(&String::from_utf8_lossy(&step.sql))
             || more.iter().any(|sql| has_foreign_key(sql));

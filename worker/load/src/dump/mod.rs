@@ -116,7 +116,7 @@ async fn write_dump(
         .iter()
         .map(|t| progress.add_table(&t.source.schema, &t.source.table, t.rows_estimate))
         .collect();
-    // The first connection has the metadata locks of all tables, so the others read the same definitions.
+    // The first connection holds the metadata locks of all tables, so the other connections see the same definitions.
     let queue = Mutex::new(plan.tables.iter().zip(progress_indexes));
     let overdraft = AtomicU64::new(0);
     let write_tables = async |conn: &mut Conn| {

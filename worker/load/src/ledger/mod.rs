@@ -121,7 +121,8 @@ impl<'a> Ledger<'a> {
             state.tables.insert(entry.source(), TableState::new(entry, ranges, self.progress));
         }
 
-        // A crash can leave the chunks of a manifest that was never stored.
+        // A crash can leave the chunk records of a manifest that was never stored. Delete those records with the next
+        // `store`, and do not reuse their IDs.
         let highest = highest_copy_id(chunks);
         if highest > manifest.last_copy_id {
             state.removed.push(ChunkId::range_of_copies(manifest.last_copy_id + 1..=highest));
@@ -179,8 +180,8 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// Forgets the progress of a table. Its rows stay on the target until [`Self::empty_tables`] runs. Fails if they
-    /// can neither be deleted nor be written again.
+    /// Forgets the progress of a table. Its rows stay on the target until [`Self::empty_tables`] runs. Fails if the
+    /// table has copied rows that the load may neither delete nor write again.
     pub(crate) fn reset(&self, name: &TableName, reason: &str) -> Result<(), Failure> {
         let (mut entry, is_started) =
             self.lock().table_mut(name).map(|table| (table.entry.clone(), table.ranges.is_started))?;
@@ -277,7 +278,8 @@ impl<'a> Ledger<'a> {
             return Ok(());
         }
 
-        // The earlier risks of a table end with its rows, and no diff has compared the new rows.
+        // Truncating a table clears the risks that were recorded for its rows. The table also becomes unverified,
+        // because no diff has compared the rows that the load writes next.
         let events = permits.iter().map(Permit::table).flat_map(|to| {
             [TableEvent::Truncated(to.clone()), TableEvent::RowsReceived { from: None, to: to.clone() }]
         });

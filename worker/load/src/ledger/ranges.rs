@@ -6,7 +6,8 @@ use dm_target::{ChunkMark, ChunkState, LoadChunk};
 use dm_worker_scan::{KeyBound, KeyRange, SplitKey};
 use serde::{Deserialize, Serialize};
 
-/// The key by which a table is divided. Another value invalidates the ranges, but an equal one does not prove them valid.
+/// The key by which a table is divided. If this value changes, the table's ranges are invalid. An unchanged value does
+/// not prove that they are valid, because DDL may have given a key column's name to another column.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeKey {
     pub key: SplitKey,
@@ -49,7 +50,8 @@ pub struct UncopiedChunk {
 /// The progress of one table. Every key outside of `chunks` is copied.
 #[derive(Debug, Clone, Default)]
 pub struct Ranges {
-    /// The key of the bounds. Unless it is ordered, the rows of an interrupted chunk are unknown.
+    /// The key of the bounds. If it is missing or not ordered, nothing shows which rows of an interrupted chunk are
+    /// copied.
     pub key: Option<Arc<RangeKey>>,
     /// The unfinished chunks, in key order.
     pub chunks: Vec<UncopiedChunk>,
@@ -91,7 +93,7 @@ impl Ranges {
 
             let StoredRange { key, lower, upper } = serde_json::from_slice(&record.chunk.bounds).ok()?;
             reaches_end = upper.is_none();
-            // DDL that keeps the ranges updates the key only in the unfinished chunks.
+            // DDL that keeps the ranges updates the key only in the unfinished chunks, so their key takes precedence.
             if !record.done || ranges.chunks.is_empty() {
                 ranges.key = key.map(|key| Arc::new(key.into_owned()));
             }
@@ -117,7 +119,7 @@ impl Ranges {
         self.chunks.is_empty()
     }
 
-    /// Returns whether the ranges depend on their key.
+    /// Returns whether the table is partly copied or split into chunks. Its ranges then depend on their key.
     pub fn is_divided(&self) -> bool {
         self.is_started || self.chunks.len() > 1
     }
@@ -177,9 +179,9 @@ impl Ranges {
         self.chunks.iter().map(|chunk| self.encode(chunk.lower.clone(), chunk.upper.clone()).len()).sum()
     }
 
-    /// Renumbers the chunks, and returns the records that replace all of the table's. One record covers all finished
-    /// chunks. The IDs are consecutive and the last record has no upper bound, which is how every release detects a
-    /// missing record.
+    /// Renumbers the chunks, and returns the records that replace all stored records of the table. One record covers
+    /// all finished chunks. The IDs are consecutive and the last record has no upper bound, which is how every release
+    /// detects a missing record.
     pub fn compact(&mut self, table: &TableName, first_id: u64) -> Vec<ChunkState> {
         let ends_unfinished = self.chunks.last().is_some_and(|chunk| chunk.upper.is_none());
         let has_finished = self.finished_records > 0 || !ends_unfinished;
@@ -228,7 +230,7 @@ impl Ranges {
     pub fn coverage(&self) -> Coverage {
         let mut edges: Vec<&KeyBound> = Vec::new();
         for edge in self.chunks.iter().flat_map(|chunk| [&chunk.lower, &chunk.upper]).flatten() {
-            // Two equal edges enclose nothing.
+            // Adjacent chunks share a bound with no copied key in between, so two equal edges cancel each other.
             if edges.pop_if(|last| *last == edge).is_none() {
                 edges.push(edge);
             }

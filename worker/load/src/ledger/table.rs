@@ -10,7 +10,7 @@ use crate::manifest::ManifestTable;
 
 /// A table that row changes have reset this often is copied from a single snapshot, so that its load ends.
 pub(crate) const MAX_RESETS: u32 = 2;
-/// These engines have no keys, or show a row before it is in the binlog.
+/// These engines have no keys, or show a row before it is in the binlog, so their tables are always read under a lock.
 const ALWAYS_LOCKED_ENGINES: [&str; 2] = ["ARCHIVE", "CSV"];
 
 /// The way in which a round gets a consistent view of a table.
@@ -122,7 +122,7 @@ impl TableState {
         self.entry.keeps_rows || !rules.keeps_all_rows(&self.entry.source())
     }
 
-    /// Returns why the recorded ranges do not describe the target's rows, if they do not.
+    /// Returns the reason why the recorded ranges do not describe the target's rows, or `None` if they are valid.
     pub(crate) fn invalid_ranges_reason(&self) -> Option<&'static str> {
         if self.ranges.is_complete() {
             None

@@ -53,14 +53,16 @@ pub(crate) async fn read_definitions(
         known.extend(read.into_iter().flatten().map(|table| (table.source.clone(), table)));
 
         let end = read_binlog_end(&mut conns[0]).await?;
-        // DDL is in the binlog before its result can be seen.
+        // DDL is in the binlog before its result can be seen, so the binlog up to `end` has every statement that can
+        // have affected the definitions above. Forget the definitions of the tables that those statements name.
         let since = scanned_to.replace(end.clone()).unwrap_or_else(|| start.position.clone());
         let earlier = NamedObjects::between(context, &since, &start.position).await?;
         let named = NamedObjects::between(context, &start.position, &end).await?;
         known.retain(|name, _| !earlier.contains(name) && !named.contains(name));
 
         let unread = copied.iter().map(|(size, _)| &size.name).find(|name| !known.contains_key(name));
-        // A table that was dropped before the list was read still existed at the start.
+        // A table that was dropped before the list was read still existed at `start`, so DDL on any selected table
+        // needs another pass, even if the list lacks that table.
         if let Some(name) = unread.or_else(|| named.iter().find(|name| rules.selects_for_load(name))) {
             changed = name.clone();
             continue;

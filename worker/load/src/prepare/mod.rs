@@ -73,7 +73,8 @@ pub(crate) async fn open_ledger(
         ledger.lock().header.is_live = true;
     }
 
-    // A statement that is partly executed may have renamed or dropped target tables.
+    // A partly executed statement may have renamed or dropped target tables, which would look as if the operator had
+    // dropped them. The check for emptied tables is therefore skipped while such a statement is pending.
     if ledger.lock().header.pending.is_none() {
         let missing = detect_emptied_tables(ledger).await?;
         ledger.store().await?;

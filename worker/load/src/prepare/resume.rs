@@ -53,7 +53,8 @@ pub(super) async fn protect_shared_tables(
     let has_unknown_writer =
         list_removed_sources(context).await?.iter().any(|source| !manifest.removed_sources.contains(source));
 
-    // The operator may have changed the setting after a duplicate key stopped the load.
+    // The operator may have changed `on-duplicate-logical` after a duplicate key stopped the load, so `replaces` and
+    // `keeps_rows` are derived again from the current setting.
     let setting = context.subtask.loader.on_duplicate;
     for entry in &mut manifest.tables {
         let mut facts = writers.facts(&entry.source(), &entry.target());
@@ -137,7 +138,8 @@ fn check_snapshot_order(
         return Err(server_changed());
     }
     let is_same_server = context.identity.has_binlog_of(&old.server);
-    // Without `gtid_strict_mode`, a later snapshot of MariaDB can have lower GTIDs.
+    // Compare file positions if there are no GTIDs, or if their order proves nothing: without `gtid_strict_mode`, a
+    // later snapshot of MariaDB can have lower GTIDs.
     if new.at.gtids.is_empty() || (is_same_server && !context.identity.enforces_gtids()) {
         let later = new.at.position >= old.at.position;
         return if is_same_server && later { Ok(()) } else { Err(server_changed()) };

@@ -28,10 +28,11 @@ pub(crate) async fn first_checkpoint(
     let (Some(first), Some(last)) = (manifest.snapshots.first(), manifest.snapshots.last()) else {
         return Err(invalid_manifest_error("it contains no snapshot position"));
     };
-    // The source's binlog may have been reset since.
+    // The source's binlog may have been reset since the first snapshot, so check that it still has that position.
     check_binlog_retained(context, &first.point, &manifest.source_fingerprint).await?;
 
-    // With GTIDs, the first position may belong to another server.
+    // With GTIDs, the first position may belong to another server. Its file and offset are then meaningless here, so
+    // they are taken from the last snapshot. The GTIDs are always those of the first snapshot.
     let is_on_current_server = context.identity.has_binlog_of(&first.point.server);
     let with_file = if is_on_current_server { first } else { last };
     let begin =
@@ -96,7 +97,7 @@ async fn added_tables(
         online.extend(lookalike_entries(context).into_iter().filter(is_new));
     }
 
-    // An earlier diff of these target tables has not compared the loaded rows.
+    // An earlier diff of these target tables has not compared the loaded rows, so record that they receive new rows.
     let loaded =
         manifest.tables.iter().map(|table| TableEvent::RowsReceived { from: None, to: table.target() });
     verification::begin_events(context, &loaded.collect::<Vec<_>>()).await?;

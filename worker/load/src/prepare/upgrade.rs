@@ -85,7 +85,8 @@ pub(super) async fn upgrade(
                         old.iter().map(|chunk| ChunkProgress { is_done: chunk.done, rows: chunk.rows });
                     with_progress(ranges, &source, bounds, &Vec::from_iter(progress))
                 }
-                // A started chunk without a key resets its table.
+                // The table cannot continue. Record one started chunk without a key, which makes the load reset the
+                // table.
                 None => {
                     with_progress(ranges, &source, Vec::new(), &[ChunkProgress { is_done: false, rows: 0 }])
                 }
@@ -135,7 +136,7 @@ fn parse_bounds(key: &SplitKey, chunks: &[ChunkState]) -> Option<Vec<KeyBound>> 
         let literal = |name: &str| {
             let (_, rest) = condition.rsplit_once(&format!("{} <", quote_identifier(name)))?;
             let literal = rest.trim_start_matches(['=', ' ']).split(" OR ").next()?.trim_end_matches(')');
-            // Earlier releases kept the leading zeros of ZEROFILL.
+            // Earlier releases kept the leading zeros of ZEROFILL in a bound. Such a bound is not reused.
             let has_leading_zero = matches!(literal.as_bytes(), [b'0', b'0'..=b'9', ..]);
             if has_leading_zero { None } else { Some(literal.to_owned()) }
         };

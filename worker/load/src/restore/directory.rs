@@ -172,7 +172,7 @@ impl DumpDirectory {
                 .workaround("Dump the table with its definition, or exclude it with block-allow-list."));
         };
 
-        // The load adds IF NOT EXISTS itself.
+        // Remove IF NOT EXISTS, because the load adds it to every statement.
         let create = find_statement(path, "CREATE TABLE").await?;
         Ok(create.replacen("CREATE TABLE IF NOT EXISTS ", "CREATE TABLE ", 1))
     }
@@ -189,7 +189,7 @@ impl DumpDirectory {
             return Ok(format!("CREATE DATABASE {}", dm_schema::quote_identifier(schema)));
         };
 
-        // The load adds IF NOT EXISTS itself.
+        // Remove IF NOT EXISTS, because the load adds it to every statement.
         let create = find_statement(path, "CREATE DATABASE").await?;
         Ok(create.replacen("/*!32312 IF NOT EXISTS*/ ", "", 1).replacen("IF NOT EXISTS ", "", 1))
     }

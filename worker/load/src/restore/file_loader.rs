@@ -157,7 +157,8 @@ impl FileLoader<'_> {
 fn writer_for_matching_columns(table: &LoadTable, target: &TableModel) -> Result<LoadWriter, Failure> {
     check_replicable(table.model(), target)?;
     let written = |model: &TableModel| {
-        // A server may add an invisible primary key, for which the rows need no value.
+        // A server may add an invisible primary key, for which the rows need no value, so the comparison ignores
+        // invisible columns that the dump lacks.
         let own = |c: &Column| c.invisible && table.model().column(&c.name).is_none();
         model.columns.iter().filter(|c| !c.is_generated() && !own(c)).cloned().collect::<Vec<_>>()
     };

@@ -218,8 +218,8 @@ pub(super) async fn resume_plan(
     }
     apply_chunk_records(plan, state)?;
 
-    // Since the last attempt, the task may have enabled replication or switched between GTIDs and file
-    // positions.
+    // Since the last attempt, the task may have enabled replication or switched between GTIDs and file positions. The
+    // stored start position is then unusable, so resolve it again.
     let by_gtid = !manifest.start.at.gtids.is_empty();
     if context.subtask.task_mode.syncs()
         && (manifest.start.server != context.identity.unique_id() || by_gtid != context.gtid_mode())
@@ -287,7 +287,8 @@ async fn resolve_start_position(
         return Ok((ServerLocation { server, at }, source_fingerprint));
     }
 
-    // The dump may come from a replica, which has different binlog files.
+    // The dump may come from a replica, which has different binlog files. The GTIDs therefore define the start, and the
+    // file position is kept only if the source has a file of that name.
     if !gtids.is_empty() {
         let at = BinlogLocation { gtids, ..BinlogLocation::default() };
         let mut start = ServerLocation { server, at };

@@ -1,7 +1,7 @@
 //! Compares the keys of many upcoming row events in one search, if only the source knows their order.
 //!
-//! A search for each event would limit the stream to a few events per round trip. This one only fills the comparer's
-//! cache, so it cannot change a result.
+//! A search for each event would limit the stream to a few events per round trip. The combined search only fills the
+//! comparer's cache, so it cannot change a result.
 use std::sync::Arc;
 
 use dm_binlog::RowsEvent;
@@ -23,7 +23,7 @@ impl Rounds<'_> {
         };
 
         let mut announced = self.announced.lock();
-        // A corrupt event is reported when the stream reaches it.
+        // Ignore a corrupt event here. It is reported when the stream reaches it.
         if let Some(upcoming) = announced.get_mut(&name)
             && let Some(key) = &shape.key
             && let Ok(Some(changes)) = changed_keys(rows, &upcoming.table, &key.key, &shape.key_columns)

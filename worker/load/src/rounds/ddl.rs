@@ -27,7 +27,8 @@ impl Rounds<'_> {
     /// While tables are missing, any statement may need one of them.
     pub(super) fn concerns(&self, statement: &Statement) -> bool {
         let named = NamedObjects::of(&statement.statements);
-        // Dropping a shadow table can abandon a swap whose original table is already gone.
+        // Dropping a shadow table can abandon a swap whose original table is already gone, so that statement can remove
+        // a table of the load without naming it.
         let names_shadow = named
             .iter()
             .any(|name| matches!(self.load.rules.online_ddl_role(name), OnlineDdlRole::Shadow(_)));
@@ -48,7 +49,7 @@ impl Rounds<'_> {
     }
 
     fn may_change_foreign_keys(&self, statement: &Statement) -> bool {
-        // The rename that ends an online schema change executes its recorded statements.
+        // The rename that ends an online schema change executes its recorded statements, so any rename may add a key.
         let may_add_key =
             statement.statements.iter().any(|part| part.new_name.is_some() || part.tables.len() > 1)
                 || statement.sql.to_ascii_uppercase().contains("REFERENCES");
@@ -80,7 +81,8 @@ impl Rounds<'_> {
         let named = NamedObjects::of(&Vec::from_iter(
             statement.statements.iter().filter(|part| !keeps_indexes(part)).cloned(),
         ));
-        // The statement may refer to a deferred index, or change the columns by which the manifest defines it.
+        // The statement may refer to a deferred index, or change the columns by which the manifest defines that index,
+        // so the deferred indexes of its tables are built first.
         self.load.indexes.build(|table| named.contains(&table.entry.source())).await?;
 
         for part in statement.statements.iter().filter(|part| needs_all_rows(part)) {
@@ -238,7 +240,8 @@ fn moved_tables<'t>(
     for table in tables {
         let after = parts.iter().try_fold(table, |name, part| name_after(name, part, rules, online));
 
-        // Such a statement can only be skipped. The load then owes the target the table that has taken the name.
+        // A statement that renames a table to an excluded name and gives its old name to another table can only be
+        // skipped. The ledger then keeps the old name, because the load must copy the table that has taken that name.
         let is_replaced = after.is_some_and(|after| !rules.migrates(after))
             && parts.iter().any(|part| part.new_name.as_ref().is_some_and(|new| new.name == *table));
         if after != Some(table) && !is_replaced {
@@ -270,7 +273,8 @@ fn name_after<'n>(
     }
 
     match &part.new_name {
-        // An online schema change replaces the source's table, but only alters the target's.
+        // An online schema change replaces the source's table, but only alters the target's table. A rename to one of
+        // the tool's names therefore does not move the table.
         Some(new) if rules.online_ddl_role(&new.name) == OnlineDdlRole::Ordinary => Some(&new.name),
         _ => Some(name),
     }

@@ -21,7 +21,8 @@ use super::{
 use crate::plan::{LoadPlan, LoadTable};
 
 impl Rounds<'_> {
-    /// Returns whether users rely on the stream, and any interruption would reset all tables of the plan.
+    /// Returns whether the stream should buffer the changes of the plan's tables instead of waiting for the round. That
+    /// is the case if users rely on the stream, and an interruption would reset every table of the plan.
     pub(super) fn can_defer(&self, plan: &LoadPlan) -> bool {
         let order = self.order.lock();
         let state = self.load.ledger.lock();
@@ -41,7 +42,7 @@ impl Rounds<'_> {
         stream: &mut dyn LoadStream,
         tables: BTreeSet<TableName>,
     ) -> Result<(), LoadHalt> {
-        // The changes of an interrupted table are discarded once it is reset.
+        // Reset the interrupted tables first, so that the stream discards their buffered changes.
         self.settle(&stream.tables().tracker).await?;
         hold_task(Failpoint::LoadDeferred).await;
 
@@ -63,7 +64,8 @@ impl Rounds<'_> {
             return Ok(false);
         }
 
-        // An XA COMMIT has no rows of its own, and an operator's statements may change anything.
+        // An XA COMMIT has no rows of its own, and an operator's statements may change anything. The affected tables
+        // are unknown in both cases, so the transaction waits.
         if transaction.xa.is_some()
             || transaction.operator.is_some()
             || transaction.ddl.as_ref().is_some_and(|ddl| self.concerns(ddl))
@@ -78,7 +80,8 @@ impl Rounds<'_> {
             let waits = match self.conflict(&name)? {
                 Conflict::None => false,
                 Conflict::Always => true,
-                // An error is reported with its position when the transaction is applied.
+                // If the cascades are unknown, the transaction waits. An error is reported with its position when the
+                // transaction is applied.
                 Conflict::IfCascading => {
                     Box::pin(may_cascade(&rows, transaction, registry)).await.unwrap_or(true)
                 }
@@ -103,7 +106,8 @@ impl Rounds<'_> {
             return Ok(Conflict::None);
         }
 
-        // A foreign key check must not see one table before its deferred changes and another table after them.
+        // A foreign key check must not see one table before its deferred changes and another table after them. That
+        // cannot happen if every related table is empty or deferred.
         let empty_or_deferred =
             self.targets_where(|table| !table.ranges.is_started || tables.contains(&table.entry.source()));
         if related.is_subset(&empty_or_deferred) {

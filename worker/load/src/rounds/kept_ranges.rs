@@ -21,8 +21,9 @@ use super::state::Rounds;
 use crate::{attempt::Load, ledger::ranges::RangeKey};
 
 impl Rounds<'_> {
-    /// Resets the tables whose keys a statement may change, and has the other partly copied tables verified. Both are
-    /// stored before the statement runs, because nothing shows afterwards what it did.
+    /// Resets the partly copied tables whose keys a statement may change, and marks the other partly copied tables that
+    /// it alters for verification. The resets and the marks are stored before the statement runs, because nothing shows
+    /// afterwards what it did.
     pub(super) async fn carry_ranges(
         &self,
         statement: &Statement,
@@ -145,11 +146,12 @@ fn key_after(key: &RangeKey, before: &TableModel, alterations: &[&str]) -> Optio
         .map(|old| Some(successor(old)?.name.as_str()))
         .eq(next.key.column_names().map(Some));
 
-    // The values of a generated column follow from the other columns.
+    // The values of a generated key column follow from other columns, so all columns must then keep their values.
     let keeps_inputs =
         !old_columns.iter().any(|old| old.is_generated()) || before.columns.iter().all(is_kept);
 
-    // Each server numbers only the rows that it has.
+    // A new AUTO_INCREMENT column gets different values on the target, because each server numbers only the rows that
+    // it has.
     let numbers_rows = after.columns.iter().any(|new| {
         new.auto_increment
             && !before.columns.iter().any(|old| old.auto_increment && successor(old) == Some(new))
@@ -164,7 +166,8 @@ fn key_after(key: &RangeKey, before: &TableModel, alterations: &[&str]) -> Optio
 }
 
 fn keeps_values_and_order(old: &Column, new: &Column) -> bool {
-    // The bounds of a range are literals, whose digits must be those of the binlog's values.
+    // The bounds of a range are literals, whose digits must be those of the binlog's values. Only integer and string
+    // columns may therefore change their type.
     let has_same_literals = old.ty.kind.is_integer()
         || matches!(old.ty.kind, TypeKind::Char | TypeKind::VarChar | TypeKind::VarBinary)
         || old.ty == new.ty;

@@ -34,7 +34,7 @@ impl Rounds<'_> {
             return Ok(());
         }
         let manifest = self.load.ledger.lock().manifest();
-        // The manifest lists the tables in the order of their names.
+        // The manifest lists the tables in the order of their names, so the created tables are the first in the set.
         let on_created = |count| {
             self.uncreated.send_modify(|uncreated| {
                 while uncreated.len() + count > manifest.tables.len() {
@@ -45,7 +45,8 @@ impl Rounds<'_> {
         create_planned_tables(self.load, self.load.rules, &manifest, on_created).await
     }
 
-    /// Waits until a table exists. The databases and the sequences, which the stream may change, are created before it.
+    /// Waits until the first table exists. The databases and the sequences, which the stream may change, then exist
+    /// too, because they are created before any table.
     pub(super) async fn wait_for_first_table(&self) -> Result<(), Failure> {
         let tables = self.load.ledger.lock().tables.len();
         self.wait_for_creation(tables.saturating_sub(1)).await

@@ -77,7 +77,8 @@ impl<'a> Rounds<'a> {
 
         self.wait_for_first_table().await?;
         self.load.stall.set_obstacle(BEHIND);
-        // Even complete tables of an earlier release are consistent only after their last snapshot.
+        // Even complete tables of an earlier release are consistent only after their last snapshot, so the stream
+        // catches up although no table may be left to copy.
         let mut position = self.catch_up(stream, &mut conn).await?;
 
         loop {
@@ -95,6 +96,7 @@ impl<'a> Rounds<'a> {
                 };
                 self.follow_during(stream, Box::pin(completing)).await?;
                 // The sync unit opens the binlog again, and the source may have purged what this stream has buffered.
+                // Apply the binlog up to its end, so that the sync unit starts at a recent position.
                 stream.apply(Until::Position(&read_binlog_end(&mut conn).await?)).await?;
                 return Ok(());
             }
@@ -185,7 +187,8 @@ impl OnlineLoad for Rounds<'_> {
     async fn run(&self, stream: &mut dyn LoadStream) -> Result<(), LoadHalt> {
         self.recover(&stream.tables().tracker).await?;
         let background_ddl = async {
-            // Both steps use the same extra connections.
+            // Creating tables and building indexes use the same extra connections, so the steps run one after the
+            // other.
             Box::pin(self.create_remaining_tables()).await?;
             self.load.indexes.run(&CancellationToken::new()).await?;
             std::future::pending::<Result<Infallible, Failure>>().await

@@ -89,7 +89,8 @@ impl Rounds<'_> {
         let RoundRequest { kind, readers, .. } = request;
         let tables: Vec<&Candidate> = request.groups.iter().flat_map(|group| &group.tables).collect();
 
-        // The source closes the snapshots of a frozen worker, unless a table may need them for longer.
+        // Short timeouts make the source close the snapshots of a frozen worker. They are not set if the round has a
+        // table that cannot be interrupted, which may need its snapshot for longer.
         let is_brief = request.groups.iter().all(Group::is_divisible);
         let settings = if is_brief { "wait_timeout = 30, net_write_timeout = 30" } else { "autocommit = 1" };
         let connecting = try_join_all((0..readers).map(|_| connect_to_same_server(context, settings)));
@@ -117,7 +118,8 @@ impl Rounds<'_> {
             .map(|conn| SourceSnapshot::begin_between_commits(conn, &context.identity, deadline));
         let mut bounds = try_join_all(opening).await?;
         for bounds in &mut bounds {
-            // MariaDB's own lower bound can be that of an older snapshot of another session.
+            // MariaDB's own lower bound can be that of an older snapshot of another session, so raise the bound to the
+            // position that is known to be visible.
             bounds.lower = bounds.lower.take().max(Some(visible.clone()));
         }
         if request.is_narrow && context.identity.flavor == Flavor::MariaDb {
@@ -153,7 +155,8 @@ impl Rounds<'_> {
             return Ok(Opening::Disturbed);
         };
 
-        // From now on, the metadata locks prevent DDL. A snapshot would silently read a table that was swapped before.
+        // From here on, the metadata locks prevent DDL. The snapshot would silently read a table that was swapped
+        // earlier, so remove the tables that DDL has named since the stream's position.
         let altered = NamedObjects::between(context, request.position, &read_binlog_end(conn).await?).await?;
         plan.tables.retain(|table| !altered.contains(&table.source));
         self.adopt_definitions(&mut plan, registry)?;
@@ -239,7 +242,8 @@ impl Rounds<'_> {
             let method = copy.shape.method;
             copy.set_definition(table.model(), self.load.rules);
 
-            // A reload also repairs a tracked definition. A merged table's definition is compared with other shards.
+            // Replace a tracked definition that differs from the source's, so that a reload also repairs the tracker.
+            // A merged table keeps its tracked definition, which is compared with those of the other shards.
             let is_current = |stored: &StoredTable| {
                 registry.tracker.is_merged(&table.target)
                     || (stored.altered.is_empty()

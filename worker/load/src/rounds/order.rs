@@ -10,7 +10,8 @@ use dm_worker_scan::{CHUNK_BYTES, SHORT_SNAPSHOT_BYTES, TableGraph};
 
 use crate::ledger::table::ReadMethod;
 
-/// For each statement, the server searches all metadata locks of the session.
+/// The maximum number of groups in a round. More would slow down the readers, because for each statement the server
+/// searches all metadata locks of the session.
 pub(crate) const MAX_TABLES: usize = 500;
 /// A round locks no more tables than it can hope to copy.
 const MAX_BYTES: u64 = 4 << 30;
@@ -29,7 +30,8 @@ pub(crate) struct ForeignKeyOrder {
 }
 
 impl ForeignKeyOrder {
-    /// Builds the graphs from `(child, parent, cascades)` triples. All keys of a child count if it `is_checked`.
+    /// Builds the graphs from the target's foreign keys. A parent is a prerequisite of its child if the binlog lacks
+    /// the cascades of their key, or if the child `is_checked`.
     pub(crate) fn new(
         keys: &[ForeignKeyEdge],
         logs_cascades: bool,
@@ -74,7 +76,8 @@ pub(crate) enum RoundKind {
     Short,
     Buffered,
     Locked,
-    /// The round copies large tables that need a single snapshot. It locks no other table, whose DDL would interrupt it.
+    /// The round copies large tables that need a single snapshot. It locks no other table, because DDL on that table
+    /// would interrupt the round.
     Long,
 }
 
@@ -116,7 +119,8 @@ impl Group {
     }
 }
 
-/// Returns the groups whose parents are complete.
+/// Returns the groups whose parents are complete. The tables of a cycle form one group, which is ready when all its
+/// incomplete parents belong to the cycle.
 pub fn ready_groups(incomplete: &[Candidate], prerequisites: &TableGraph) -> Vec<Group> {
     let targets: BTreeSet<&TableName> = incomplete.iter().map(|table| &table.target).collect();
     let mut groups = Vec::new();
@@ -147,7 +151,8 @@ pub(crate) fn choose_round(mut ready: Vec<Group>, readers: usize) -> Option<(Rou
     // because DDL on a complete table interrupts nothing.
     ready.sort_by_key(|group| (group.is_divisible(), group.lost_copies(), group.bytes() > CHUNK_BYTES));
     if kind == RoundKind::Long {
-        // DDL on a neighbour may have interrupted a group, and would do so again.
+        // DDL on another table of the round may have interrupted a group, and would do so again. A group that has lost
+        // a copy therefore gets a round of its own, after the other groups.
         ready.truncate(ready.partition_point(|group| group.lost_copies() == 0).max(1));
     }
 

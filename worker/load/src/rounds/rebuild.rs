@@ -101,9 +101,10 @@ impl Rounds<'_> {
         for entry in entries {
             let planned = plan.tables.iter().find(|table| table.source == entry.source());
             let create = planned.map(|table| strip_auto_increment(&table.definition.create));
-            // The target may have rejected this definition, and the user has then created the table.
+            // `entry.create` equals this definition if an earlier attempt has already dropped the table. Do not drop it
+            // again: the target may have rejected the definition, and the user may have created the table by hand.
             if create.as_ref() != Some(&entry.create) {
-                // The user may have altered the table since its rebuild was planned.
+                // The user may have altered the table since its rebuild was planned, so request a new permit.
                 for permit in Box::pin(dropping_permits(context, std::slice::from_ref(entry), &[])).await? {
                     let permit =
                         permit.map_err(|obstacle| protected_table_error(entry, "DROP", &obstacle))?;

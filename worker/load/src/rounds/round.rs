@@ -92,7 +92,8 @@ impl Rounds<'_> {
             return Ok(disturbed);
         };
         if ledger.lock().header.is_live && !groups[0].is_divisible() && kind == RoundKind::Short {
-            // The stream can defer changes only if no table of the round keeps its ranges.
+            // The stream can defer changes only if no table of the round keeps its ranges, so the divisible groups wait
+            // for a later round.
             groups.retain(|group| !group.is_divisible());
         }
         let first = groups[0].tables[0].source.clone();
@@ -177,7 +178,8 @@ impl Rounds<'_> {
         drop(state);
 
         let mut groups = ready_groups(&incomplete, &self.order.lock().prerequisites);
-        // The target already has the column names that this shard gets from a later statement.
+        // Skip a shard that has yet to rename its columns: the target already has the names that this shard gets from a
+        // later statement.
         let awaits_rename = |table: &Candidate| {
             definitions.get(&table.source).is_some_and(|stored| !stored.merge.renamed.is_empty())
         };
@@ -200,7 +202,8 @@ impl Rounds<'_> {
             stream.apply(Until::Position(&upper)).await?;
             Ok::<_, LoadHalt>(stream.commit().await?)
         };
-        // The stream cannot be interrupted, and may run a long ALTER TABLE.
+        // The stream cannot be interrupted, and may run a long ALTER TABLE. After half of the round's time, close the
+        // snapshots and release the read lock, so that the source does not hold them for that long.
         let expiry = async {
             sleep(ROUND_TIME / 2).await;
             round.guard.revoke();
@@ -221,7 +224,7 @@ impl Rounds<'_> {
             windows.clear();
         }
 
-        // A change in the window may have reset a parent.
+        // A change in the window may have reset a parent, so determine the ready groups again.
         let mut groups = self.ready_groups(&stream.tables().tracker);
         groups.retain(|group| group.tables.iter().all(|table| windows.contains_key(&table.source)));
         let is_cyclic: BTreeMap<&TableName, bool> = groups
@@ -258,6 +261,7 @@ impl Rounds<'_> {
                 chunk.window = window;
             }
             if table.closes_end {
+                // Copy the empty range above the highest key first, so that the stream applies all appended rows.
                 table.chunks.rotate_right(1);
             }
             if round.kind == RoundKind::Buffered {
@@ -296,7 +300,8 @@ impl Rounds<'_> {
             let read_lock = read_lock;
             let plan = Arc::new(plan);
             let copier = Copier { is_provisional: defers, ..self.load.copier(&read_lock, &ending) };
-            // A blocked stream does not notice that its connection was killed.
+            // A blocked stream does not notice that its connection was killed, so a separate connection keeps the
+            // source from purging the binlog.
             let since = ServerLocation { server: context.identity.unique_id(), at: snapshot.location };
             let mut binlog_hold = BinlogHold::default();
             let earlier_batches = self.load.ledger.lock().batches;
@@ -327,7 +332,8 @@ impl Rounds<'_> {
             return Err(LoadHalt::Stopped);
         }
 
-        // The stream's changes are not ordered against the batches of the copy.
+        // The stream's changes are not ordered against the batches of the copy, so wait until the batches are applied
+        // before the stream may change their tables again.
         attachment.drain().await.map_err(|e| target_error(context, &e))?;
         *self.phase.lock() = Phase::Between;
         if has_all_readers && copy_started.elapsed() >= TRIAL_TIME {

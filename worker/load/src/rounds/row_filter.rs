@@ -82,7 +82,8 @@ impl Rounds<'_> {
 
         let method = table.shape.method;
         if method == ReadMethod::BufferedRanges {
-            // A concurrent insert is visible only after it is logged.
+            // A concurrent insert is visible only after it is logged, so record the time. The next snapshot waits
+            // briefly for the row.
             *self.last_late_change.lock() = Some(Instant::now());
         }
 
@@ -126,7 +127,7 @@ impl Rounds<'_> {
                     let reason = "its copy was interrupted, and it has changed since";
                     return Err(shared_table_error(self.load.context, &copy.entry, reason));
                 }
-                // The next copy would keep an outdated row, and would not remove a deleted one.
+                // The next copy would keep an outdated row, and would not remove a deleted row, so apply every change.
                 if !copy.shape.method.uses_ranges() {
                     return Ok(replay_all(rows));
                 }
@@ -203,10 +204,11 @@ impl Rounds<'_> {
         already_reset: &[TableName],
     ) -> Result<Vec<TableName>, Failure> {
         let mut broken = self.follow_cascades(rows, table)?;
-        // A table that does not belong to the task keeps its rows.
+        // A table that does not belong to the task keeps its rows after a reset, so do not request its reset again.
         broken.retain(|target| !already_reset.contains(target));
 
-        // The target runs the update for a table that the load may not empty, and rejects it if a parent is missing.
+        // A table that the load may not empty is recorded in `lacking_parents` instead of being reset. The target runs
+        // the update for that table, and rejects the update if a parent row is missing.
         let state = self.load.ledger.lock();
         let is_listed =
             |target: &TableName| state.tables.values().any(|table| table.entry.target().folded() == *target);
@@ -216,8 +218,8 @@ impl Rounds<'_> {
         Ok(broken)
     }
 
-    /// Returns whether the window needs the current change of a table. If it does, and the change is not `is_usable`,
-    /// the table leaves the round.
+    /// Returns whether the window needs the current change of a table. If the window needs a change that is not
+    /// `is_usable`, spoils the table's window, so that the table leaves the round, and returns false.
     fn watch(&self, name: &TableName, method: ReadMethod, is_usable: bool) -> bool {
         let Phase::Window(window) = &mut *self.phase.lock() else { return false };
         if window.watches(name, method) && !is_usable {
@@ -298,7 +300,7 @@ pub(super) fn triggers_cascade(rows: &RowsEvent<'_>, table: &ReplicatedTable) ->
 }
 
 fn has_full_after_images(rows: &RowsEvent<'_>, table: &ReplicatedTable) -> Result<bool, Failure> {
-    // All rows of an event have the same columns.
+    // All rows of an event have the same columns, so checking the first row is enough.
     let mut cursor = rows.cursor(&table.hints);
     let first =
         cursor.advance().map_err(|e| corrupt_event_failure(format!("rows of {}", table.source), e))?;

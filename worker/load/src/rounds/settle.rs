@@ -67,7 +67,8 @@ impl Rounds<'_> {
         }
 
         self.load.indexes.build(|table| excluded.contains(&table.entry.source())).await?;
-        // Without the previous rules, including these tables again counts as adding them, even if no change was missed.
+        // Replace the stored rules with the current rules. Including these tables again then counts as adding them,
+        // even if no change was missed.
         let update = CheckpointUpdate {
             rules: Some(StoredRules::from_config(&context.subtask).encode()),
             ..CheckpointUpdate::default()
@@ -167,7 +168,8 @@ impl Rounds<'_> {
         *self.exposed.lock() = children.filter(|child| !empty.contains(child)).cloned().collect();
     }
 
-    /// Has the tables verified in which the target may not repeat the cascades of a change of the source table `parent`.
+    /// Marks for verification the tables in which the target may not repeat the cascades of a change of the source
+    /// table `parent`. Each table is marked once, because it is removed from `exposed`.
     pub(super) async fn doubt_exposed_tables(
         &self,
         parent: &TableName,
@@ -250,10 +252,12 @@ impl Rounds<'_> {
                 }
             };
             ledger.insert(ManifestTable { may_empty: true, ..ManifestTable::new(name, permit.table()) });
+            // The table is complete, so it counts as started. Otherwise the reset below would not empty it.
             ledger.lock().table_mut(name)?.ranges.is_started = true;
         }
 
-        // Another shard may have been created since the manifest was stored.
+        // Another shard may have been created since the manifest was stored, so check again that the table has one
+        // writer.
         let is_sole_writer = !definitions.others_write_to(&target)
             && self.sources_of(&target.folded(), definitions).iter().all(|source| source == name);
         ledger.lock().table_mut(name)?.entry.may_empty &= is_sole_writer;
@@ -277,7 +281,8 @@ impl Rounds<'_> {
         read_provenance(context).await?;
         let mut facts = definitions.table_facts(&context.status, name, target)?;
         facts.add_if(ledger.lock().header.is_live, Obstacle::InUse);
-        // A copy would add the rows that the filters have kept from the table.
+        // A table that the filters restrict never counts as empty, because a copy would add the rows that the filters
+        // have kept out of it.
         facts.is_empty = rules.selects_for_load(name)
             && rules.keeps_all_rows(name)
             && target_occupancies(context, &[target]).await? != [Occupancy::HasRows];

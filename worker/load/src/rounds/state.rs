@@ -30,7 +30,8 @@ pub(crate) struct Rounds<'a> {
     /// The lock order is `phase`, `order`, then the ledger.
     pub(super) phase: Mutex<Phase>,
     pub(super) order: Mutex<ForeignKeyOrder>,
-    /// The folded target tables that would miss the cascades of an incomplete table, and are not known to have.
+    /// The folded target tables that would miss the cascades of an incomplete table, and are not yet marked for
+    /// verification because of such a cascade.
     pub(super) exposed: Mutex<BTreeSet<TableName>>,
     /// When the stream last passed a change that may have been logged before it was visible.
     pub(super) last_late_change: Mutex<Option<Instant>>,
@@ -62,8 +63,8 @@ impl OpenWindow {
         Self { snapshots, was_locked, is_uncertain: false, bytes: 0, tables }
     }
 
-    /// Returns whether the window needs the current transaction's changes of a table. After its first change, it needs
-    /// all of them, because a recorded image must not become outdated.
+    /// Returns whether the window needs the current transaction's changes of a table. Once the window has recorded a
+    /// row of the table, it needs all later changes of that table, because a recorded image must not become outdated.
     pub(super) fn watches(&self, table: &TableName, method: ReadMethod) -> bool {
         let is_uncertain = self.is_uncertain || (method == ReadMethod::BufferedRanges && !self.was_locked);
         !ignores_windows()
@@ -84,7 +85,8 @@ impl OpenWindow {
         for row in rows {
             self.bytes += window.record(row);
         }
-        // All rows of a table may have to join one batch.
+        // All window rows of a table may have to join one batch, so they must fit into a request. A table whose window
+        // is too large leaves the round.
         if self.bytes > MAX_WINDOW_BYTES || window.sql_bytes > max_packet / 4 {
             window.spoil();
         }

@@ -36,7 +36,8 @@ impl SourceSnapshot {
     /// Returns the queries to send before and after START TRANSACTION, in the same request.
     pub fn queries(identity: &ServerInfo) -> (Vec<String>, Vec<String>) {
         if identity.flavor == Flavor::MariaDb {
-            // The account of a one-time copy may lack the privilege, and could not read a window either.
+            // The account of a one-time copy may lack the privilege to read the end of the binlog. It then reads the
+            // snapshot position instead, which is enough because that account could not read a window either.
             let can_read_end = identity.can(Capability::ReadBinlogPosition);
             let upper = if can_read_end { binlog_status_sql(identity) } else { mariadb::POSITION_SQL };
             // `mariadb::visible_position` explains the second reading.
@@ -72,7 +73,8 @@ impl SourceSnapshot {
         Some(Self { bounds, logged_gtids: executed })
     }
 
-    /// Opens a snapshot on `conn`, and returns its bounds. Until the `deadline`, opens it again while they differ.
+    /// Opens a snapshot on `conn`, and returns its bounds. Until the `deadline`, opens the snapshot again while its
+    /// lower and upper bounds differ.
     pub async fn begin_between_commits(
         conn: &mut Conn,
         identity: &ServerInfo,
@@ -182,7 +184,8 @@ async fn wait_for_mariadb_commits<F: Future<Output = Result<BinlogRange, Failure
             return Ok(end);
         }
 
-        // The position does not always advance over the events that follow a rotation.
+        // The visible position does not always advance over the events that follow a rotation. If it has not moved,
+        // check in the binlog whether any transaction follows it.
         if previous.as_ref() == Some(&visible) {
             let mut rest = open_range(StartAt::at_or_before(visible.clone()), end.clone()).await?;
             if rest.next_transaction().await?.is_none() {

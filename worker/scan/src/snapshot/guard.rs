@@ -112,7 +112,9 @@ impl GuardConnections {
         Ok(false)
     }
 
-    /// Runs one probe. Its timeout alone would miss DDL that has a short timeout of its own, and keeps retrying.
+    /// Runs one probe, and returns whether it has to wait for a metadata lock or a flush. The probe's state is polled
+    /// in the process list, because its timeout alone would miss DDL that has a short timeout of its own and keeps
+    /// retrying.
     async fn is_blocked(&mut self, sql: &str) -> mysql_async::Result<bool> {
         let state_sql =
             format!("SELECT STATE FROM information_schema.PROCESSLIST WHERE ID = {}", self.probe.id());
@@ -134,7 +136,8 @@ impl GuardConnections {
             if state.ends_with("metadata lock") || state.ends_with("table flush") {
                 return Ok(true);
             }
-            // Writers of a MyISAM table block its readers without any DDL.
+            // Writers of a MyISAM table block its readers without any DDL, so a timeout after such a wait does not
+            // count.
             waits_for_rows |= state.ends_with("table level lock");
         }
     }

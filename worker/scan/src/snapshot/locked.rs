@@ -27,7 +27,8 @@ pub(super) async fn open(
     snapshot: &mut Snapshot,
     read_lock: &ReadLock,
 ) -> Result<(), Failure> {
-    // A global flush also waits for statements on tables that the account cannot see.
+    // A global flush also waits for statements on tables that the account cannot see, so the global lock is tried first
+    // only if the account can see all tables.
     let methods = if context.identity.grants.has_global(&["SELECT"]) {
         [LockMethod::Global, LockMethod::FlushTables, LockMethod::Tables]
     } else {
@@ -52,7 +53,7 @@ pub(super) async fn open(
     snapshot.method = format!("{} while the snapshot was opened", lock.method.name());
 
     let held = async {
-        // A flush would wait for this lock, so this one is acquired second.
+        // A flush would wait for `read_lock`, so `read_lock` is acquired after the write lock.
         read_lock.acquire(&context.source).await?;
         let before = read_position(context, &mut lock.conn).await?;
         try_join_all(snapshot.conns.iter_mut().map(begin_snapshot)).await?;

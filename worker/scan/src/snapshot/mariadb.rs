@@ -101,9 +101,10 @@ pub(crate) async fn open_without_binlog(snapshot: &mut Snapshot) -> Result<(), F
 /// Returns the position of the snapshot on `conn`, if it lies strictly between two positions that were visible `before`
 /// and `after` the snapshot was opened.
 ///
-/// By now, a session outside a snapshot can only supply `after` or a later position, and an older snapshot only `before`
-/// or an earlier one. What remains is a snapshot from the same moment, whose session would have to replace every reading.
-/// The worker's own readers cannot, because they are asked one at a time.
+/// When this function runs, a session outside a snapshot can only supply `after` or a later position, and an older
+/// snapshot only `before` or an earlier one. A wrong value can therefore come only from a snapshot of the same moment,
+/// whose session would have to replace every reading. The worker's own readers cannot do that, because they are queried
+/// one at a time.
 pub(crate) async fn position_between(
     conn: &mut Conn,
     before: &BinlogPosition,
@@ -125,7 +126,8 @@ pub(crate) async fn position_between(
 /// Returns a position before which every transaction is visible. It is the latest one, unless another session has
 /// replaced it. `conn` must have no open snapshot.
 pub(crate) async fn visible_position(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
-    // During a rotation, the file and the offset of one reading can come from different sessions.
+    // During a rotation, the file and the offset of one reading can come from different sessions, so take the lower of
+    // two readings.
     let first = read_position(conn).await?;
     let second = read_position(conn).await?;
     Ok(first.min(second))

@@ -118,7 +118,8 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
     let message = "cannot read the current binlog position from the source";
     let end = match context.identity.flavor {
         Flavor::MariaDb => {
-            // The account of a one-time copy may lack the privilege for SHOW MASTER STATUS.
+            // The account of a one-time copy may lack the privilege for SHOW MASTER STATUS. It then uses the latest
+            // visible position instead.
             let position = if context.subtask.task_mode.syncs()
                 || context.identity.can(Capability::ReadBinlogPosition)
             {

@@ -35,8 +35,8 @@ pub(super) async fn open(context: &SubtaskContext, snapshot: &mut Snapshot) -> R
         let mut between =
             BinlogRange::of_subtask(context, StartAt::Gtid(set), after.position.clone()).await?;
         if between.next_transaction().await?.is_none_or(|next| next.end > after.position) {
-            // A transaction may commit between reading a position and reading its GTIDs. The later position is
-            // after all of these GTIDs.
+            // A transaction may commit between reading a position and reading its GTIDs, so combine the earlier GTIDs
+            // with the later position, which is after all of them.
             snapshot.location = BinlogLocation { gtids: before.gtids, ..after };
             snapshot.method = "no lock, no concurrent commits".to_owned();
             return Ok(true);

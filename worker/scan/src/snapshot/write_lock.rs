@@ -31,7 +31,8 @@ use tracing::{info, warn};
 use super::{connections::connect_to_same_server, guard::kill_connection};
 use crate::{QUERY_TIMEOUT, table_queries::CONCURRENT_DDL_WORKAROUND};
 
-/// `lock_wait_timeout` applies to each table separately, so the worker enforces this limit itself.
+/// The longest wait for a lock. `lock_wait_timeout` applies to each table separately, so the worker enforces this limit
+/// itself.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 /// The application works off its queue for this long after a failed request.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
@@ -49,11 +50,11 @@ const PRIVILEGE_ERRORS: [u16; 4] = [
 /// A statement that blocks writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LockMethod {
-    /// Managed services reject the global read lock.
+    /// `FLUSH TABLES WITH READ LOCK`, the global read lock. Managed services reject it.
     Global,
-    /// This method needs both RELOAD and LOCK TABLES.
+    /// `FLUSH TABLES ... WITH READ LOCK` on the listed tables. It needs both RELOAD and LOCK TABLES.
     FlushTables,
-    /// Later writers overtake this request, so overlapping transactions can starve it.
+    /// `LOCK TABLES ... READ`. Later writers overtake this request, so overlapping transactions can starve it.
     Tables,
 }
 
@@ -231,12 +232,12 @@ async fn has_long_statement(
     let sees_all_tables = flushed.is_some() || source.can(Capability::ReadRows);
     let sees_sessions = source.can(Capability::ListSessions);
     let is_busy = if sees_sessions && !sees_all_tables {
-        // A statement that has only just begun may be a long one too.
+        // A statement that has only just begun may be a long one too, so watch all statements instead of their age.
         let sql = "SELECT ID, CRC32(INFO) FROM information_schema.PROCESSLIST \
                    WHERE INFO IS NOT NULL AND ID <> CONNECTION_ID()";
         has_lasting_row(conn, sql, |statement: (u64, u64)| Some(statement)).await?
     } else {
-        // The list contains only tables on which the account has a privilege.
+        // SHOW OPEN TABLES lists only the tables on which the account has a privilege.
         let flushed_table = |(schema, table, ..): (String, String, u64, u64)| {
             let table = TableName::new(schema, table);
             flushed.is_none_or(|flushed| flushed.contains(&table)).then_some(table)
@@ -247,7 +248,8 @@ async fn has_long_statement(
         return Ok(is_busy);
     }
 
-    // Overlapping or repeated short statements look the same. Only their age shows the difference.
+    // Overlapping or repeated short statements look like one long statement above. Only their age shows the difference,
+    // so confirm that some statement has run for at least a second.
     let sql = "SELECT 1 FROM information_schema.PROCESSLIST WHERE INFO IS NOT NULL AND TIME >= 1 LIMIT 1";
     Ok(conn.query_first::<u8, _>(sql).await?.is_some())
 }

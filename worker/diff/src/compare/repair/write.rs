@@ -68,7 +68,8 @@ pub(crate) async fn apply(
     reinserts: bool,
     repaired: &mut u64,
 ) -> Result<Vec<RepairOutcome>, Failure> {
-    // The differences have been read, so a write that has caused one is in the binlog by now.
+    // Check for foreign writes only at this point. The differences have been read, so a write that has caused one of
+    // them is already in the binlog.
     if comparison.diff.is_healing && !has_no_foreign_write(&comparison.diff.servers.context).await? {
         return Err(Failure::new(
             Code::DiffFailed,
@@ -111,7 +112,8 @@ pub(crate) async fn apply(
                 ensure_not_sealed(&mut writer, &comparison.diff.servers.context.task).await?;
                 break;
             }
-            // A replicated UPDATE writes all columns of its image, so it may have repaired the row already.
+            // A replicated UPDATE writes all columns of its image, so it may have repaired the row already. The row is
+            // then read again instead of being reported as rejected.
             Err(TargetError::RowsMissed { .. }) if request.iter().any(|fix| fix.is_active) => {
                 RepairOutcome::Postponed
             }
@@ -190,7 +192,8 @@ fn statement_weight(comparison: Comparison<'_>, step: &Step) -> u64 {
     }
 }
 
-/// Divides the fixes into requests. Rows that are inserted again depend on each other, so only their size divides them.
+/// Divides the fixes into requests. With `reinserts`, the rows depend on each other, so a request is limited only by
+/// its size and not by its number of statements.
 fn split_into_requests<'a>(
     comparison: Comparison<'_>,
     fixes: &'a [Fix],
@@ -263,7 +266,7 @@ fn rejection(error: &TargetError) -> Option<RepairOutcome> {
             "a row on the target no longer has the values that were compared".into()
         }
         TargetError::Warned { .. } => "the target would store another value than the source has".into(),
-        // The server's message would reveal the value to users who may not see rows.
+        // The server's message would reveal the value to users who may not see rows, so it is replaced by a fixed text.
         TargetError::Sql { code: ER_DUP_ENTRY, .. } => {
             "another row on the target has the same value in a unique key".into()
         }
