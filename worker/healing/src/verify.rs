@@ -324,8 +324,8 @@ impl Healer<'_> {
                     let deviation = expected.deviation(context, actual)?;
                     return Ok(deviation.map_or(DefinitionState::Equal, DefinitionState::Differs));
                 }
-                // The table is marked as changed by the user. The mark is removed if the definition is the expected one:
-                // the user has undone their change, or has only applied a statement of the source in advance.
+                // The table is marked as changed by the user. The mark is removed if the definition is the expected
+                // one: the user has undone their change, or has only applied a statement of the source in advance.
                 (Ok(expected), Some(actual)) => {
                     let actual = printed_definition(context, actual, target);
                     verification::update(&context.status, |ledger| {

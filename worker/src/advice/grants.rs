@@ -16,7 +16,7 @@ use dm_worker_db::{
 
 use super::routed_tables;
 
-/// If more statements are needed, the next failure lists them.
+/// The most GRANT statements in one piece of advice. If more are needed, the next failure lists the rest.
 const MAX_STATEMENTS: usize = 20;
 
 /// Returns the advice for the account on the server that `scope` names, or `None` if it has the usual privileges.

@@ -190,7 +190,7 @@ impl<'a> FailedTable<'a> {
     fn translate(&self, create: &str, names: (&TableName, &TableName)) -> Result<String, Failure> {
         let dialect = definition_dialect(self.context.identity.flavor, &self.context.profile);
         let sql = preview_target_definition(create, names, &self.rules, &dialect, |_| {})?;
-        // The server prints a line break within a string as an escape sequence.
+        // The server prints a line break within a string as an escape sequence, so joining the lines changes no value.
         Ok(sql.lines().map(str::trim).collect::<Vec<_>>().join(" "))
     }
 
@@ -203,7 +203,7 @@ impl<'a> FailedTable<'a> {
 
         let mut sql = self.translate(&self.create, (&self.source.name, &self.target))? + ";";
         if !self.source.foreign_keys.is_empty() {
-            // The parent table may be missing too.
+            // The parent table may be missing too, so the table is created without foreign key checks.
             sql = format!("SET foreign_key_checks = 0; {sql} SET foreign_key_checks = 1;");
         }
         Ok(Some(match self.create_database_statement().await? {
@@ -234,7 +234,8 @@ impl<'a> FailedTable<'a> {
         let mut create = self.translate(&self.create, names)?;
         let wanted = StoredTable::from_create(&self.target, create.clone()).model()?;
         if text_defaults(&wanted) != text_defaults(existing) {
-            // The server's text omits a character set that a column inherits from its table.
+            // The server's text omits a character set that a column inherits from its table. The target table has other
+            // defaults, so the column definitions come from the model instead.
             create = self.translate(&self.source.to_create(), names)?;
         }
 

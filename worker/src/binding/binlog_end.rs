@@ -82,14 +82,14 @@ async fn poll_forever(
             let started = Instant::now();
             let result = read_end(&mut reader, config).await.map_err(|failure| failure.message_with_cause());
 
-            // The master bases its wait on the duration of the last response, so that duration includes the
-            // guards.
+            // The master bases its wait on the duration of the last response, so the reported duration includes the
+            // time that the guards need.
             let guard_time = subtasks.iter().map(|s| s.guards.check_duration()).max().unwrap_or_default();
             let guard_time = guard_time.min(MAX_GUARD_TIME);
             let interval = if result.is_ok() { POLL_INTERVAL } else { RETRY_INTERVAL };
             publish_poll_result(requests, &subtasks, result, started.elapsed() + guard_time);
             for subtask in &subtasks {
-                // A paused task has no running unit to update these gauges.
+                // A paused task has no running unit to update these gauges, so the poller does.
                 process.metrics.sync.for_subtask(subtask.task(), source_id).set_positions(&subtask.sync);
             }
 

@@ -41,7 +41,7 @@ impl SourceManager {
             self.reconcile();
         }
 
-        // The actors see the shutdown themselves.
+        // The actors see the shutdown themselves, so the manager only waits for them.
         for (source_id, bound) in self.bound.into_iter().chain(self.leaving) {
             bound.join().await;
             info!(source = %source_id, "source released");

@@ -222,7 +222,7 @@ impl SourceActors {
         let binlog_end = self.binlog_end.map(|(actor, _)| actor.join);
         let cutovers = self.cutovers.into_values().map(|actor| actor.join);
         for join in cutovers.chain(subtasks).chain(relay).chain(binlog_end) {
-            // A panic is already logged, and leaves nothing to release.
+            // A panic is already logged, and leaves nothing to release, so the result is ignored.
             let _ = join.await;
         }
     }

@@ -112,7 +112,8 @@ pub(super) async fn metadata_lock_holders(
     if object.is_empty() || locks.iter().any(excludes_writers) {
         locks.retain(excludes_writers);
     } else {
-        // A DDL statement waits for every user of the table, and all other statements queue behind it.
+        // No lock excludes writers, so a DDL statement is waiting for every user of the table, and all other statements
+        // queue behind it. The sessions to report are the users that are not waiting themselves.
         locks.retain(|lock| sessions.get(&lock.session).is_none_or(|session| session.named_lock().is_none()));
     }
     Ok(locks.iter().map(|lock| lock.session).collect())

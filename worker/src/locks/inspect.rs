@@ -107,7 +107,7 @@ impl Inspection {
     /// Returns the lock and its table, or `None` if the connection is working or is between two retries.
     fn awaited_lock(&self, waiter: &Waiter) -> Option<LockWait> {
         let session = self.sessions.get(&waiter.connection.id)?;
-        // A DDL statement that has obtained its lock after a timeout is only slow.
+        // A DDL statement that has obtained its lock after a timeout is only slow, so only a row change counts here.
         let waits_for_row = waiter.request.lock_timed_out && session.writes_rows() && session.seconds > 0;
         let lock = match session.named_lock() {
             Some(named) => named,
@@ -173,13 +173,14 @@ impl Inspection {
 
     /// Returns the sessions that can have held the lock for `waited` seconds, the most likely one first.
     fn candidates(&self, waiter: &Session, waited: u64) -> Vec<&Session> {
-        // The server truncates its times to seconds.
+        // The server truncates its times to seconds, so one second is added.
         let predates_wait = |seconds: u64| seconds + 1 >= waited;
         let old_transaction =
             |s: &Session| s.transaction.filter(|transaction| predates_wait(transaction.seconds));
         let is_possible = |s: &&Session| {
             let is_client = ["Sleep", "Query", "Execute"].contains(&s.command.as_str());
             // The task's other connections, such as those of a diff, have the waiter's account and hold no row locks.
+            // So a session of that account counts only if it has row locks.
             let needs_row_locks = waiter.named_lock().is_none() || s.account == waiter.account;
             let has_row_locks = old_transaction(s).is_some_and(|transaction| transaction.has_locks);
             is_client && !self.own.contains(&s.id) && !s.is_waiting() && (has_row_locks || !needs_row_locks)

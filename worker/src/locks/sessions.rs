@@ -8,7 +8,7 @@ use tracing::debug;
 
 const SESSIONS_SQL: &str = "SELECT ID, USER, HOST, COMMAND, GREATEST(TIME, 0), IFNULL(STATE, ''), \
      IFNULL(LEFT(INFO, 400), '') FROM information_schema.PROCESSLIST";
-/// InnoDB prints `trx_started` in the server's system time zone.
+/// InnoDB prints `trx_started` in the server's system time zone, so the current time is converted to that zone.
 const TRANSACTIONS_SQL: &str = "SELECT trx_mysql_thread_id, \
      GREATEST(TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(NOW(), '+00:00', 'SYSTEM')), 0), \
      trx_lock_structs > 0, trx_state = 'LOCK WAIT' FROM information_schema.INNODB_TRX";

@@ -128,7 +128,7 @@ impl RelayActor {
         let stop_readers =
             || self.status.log().inspect(|log| log.set_availability(RelayAvailability::Inactive));
 
-        // Readers need not wait for a slow disk.
+        // Readers are stopped before the writer is closed, so that they need not wait for a slow disk.
         stop_readers();
 
         if let Some(writer) = self.writer.take()
@@ -137,8 +137,8 @@ impl RelayActor {
             warn!(error = %interruption.failure, "cannot update relay.meta");
         }
 
-        // A write that was in progress has marked the log as growing again, and readers would wait for more
-        // events forever.
+        // A write that was in progress may have marked the log as growing again. Readers would then wait for more
+        // events forever, so they are stopped once more.
         stop_readers();
         self.status.set_stage(stage, resume_serial, failure);
     }

@@ -39,7 +39,7 @@ pub(super) async fn choose_start_position(
 
     let mut catalog = SourceCatalog::new(Arc::clone(source));
     for file in files {
-        // A task that needs a purged file must not block the relay log for the others.
+        // A task that needs a purged file must not block the relay log for the others, so that file is skipped.
         if catalog.binlog_file_size(&file).await?.is_some() {
             return Ok(StartAt::beginning_of_file(&file));
         }
@@ -63,10 +63,11 @@ async fn files_that_subtasks_need(
             {
                 files.push(at.file)
             }
-            // GTIDs are valid on every server.
+            // GTIDs are valid on every server, so the subtask's server need not be the current one.
             NeededBinlog::From { server: needed_server, at: at @ StartAt::Gtid(_) } => {
                 match find_start_file(source, identity, at).await {
-                    // The task will first read the previous server's relay log, and then needs what follows it here.
+                    // The task will first read the previous server's relay log, and then needs the transactions that
+                    // follow it on this server. So the log starts with the oldest file.
                     None if needed_server != server => files.extend(oldest_file(source).await?),
                     found => files.extend(found),
                 }

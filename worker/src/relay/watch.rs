@@ -38,7 +38,8 @@ pub(super) async fn watch_source(
             let is_behind = !written.has_reached(&end);
             stalled_polls = if is_behind && written == previous && idle { stalled_polls + 1 } else { 0 };
 
-            // The source's end was read after `written`, so under the same name it can be lower only after a reset.
+            // The source's end was read after `written`, so under the same binlog name it can be lower only after a
+            // reset.
             if written.is_after(&end) || stalled_polls >= MAX_STALLED_POLLS {
                 let message = format!(
                     "the relay log has stalled or the source's binlog was reset: the binlog ends at {}, \

@@ -133,7 +133,7 @@ async fn flush_authority(process: &Arc<Process>) -> tokio::task::JoinError {
     loop {
         tokio::time::sleep(AUTHORITY_FLUSH_INTERVAL).await;
         let process = Arc::clone(process);
-        // A simulation has only one thread.
+        // A simulation has only one thread, so it cannot use `spawn_blocking`.
         if dm_net::is_simulated() {
             process.flush_files();
         } else if let Err(error) = tokio::task::spawn_blocking(move || process.flush_files()).await {

@@ -4,7 +4,7 @@ use std::{env, io, os::unix::process::CommandExt, process::Command};
 /// The driver pools 128 packet buffers, each of which keeps up to 4 MiB. This environment variable, read
 /// once, is the only way to lower that size.
 const BUFFER_CAP_VARIABLE: &str = "MYSQL_ASYNC_BUFFER_SIZE_CAP";
-/// The driver shrinks a used buffer in place. With any other size, each pooled buffer would keep the start of its
+/// The driver shrinks a used buffer in place. With any size but 0, each pooled buffer would keep the start of its
 /// allocation, the rest would be too small for the next request, and the heap would grow by up to 128 requests.
 const BUFFER_CAP_BYTES: &str = "0";
 

@@ -1,7 +1,8 @@
 //! Confirms that the masters have released the sources of a worker that is stopping.
 //!
-//! A leader that stops at the same time may never commit the worker's final report. The address of a deleted pod refuses
-//! no connection, so the next leader would wait for the complete lease.
+//! A leader that stops at the same time may never commit the worker's final report. Connections to a deleted pod are
+//! not refused either, so the next leader would not notice that the worker has exited, and would wait for the complete
+//! lease.
 use std::time::Duration;
 
 use dm_net::MasterSurvey;

@@ -117,7 +117,7 @@ fn choose_masters<'a>(process: &Process, survey: &'a MasterSurvey, own: &str) ->
     let has_lost_leader = process.contact.is_silent()
         && !survey.masters.iter().any(|master| leads_cluster(&master.status, own));
     let mut masters: Vec<_> = survey.masters.iter().collect();
-    // The masters of an unrelated cluster stay, because their rejection explains the problem.
+    // The masters of an unrelated cluster stay in the list, because their rejection explains the problem.
     masters.retain(|master| {
         has_lost_leader || !master.status.former_clusters.iter().any(|former| former == own)
     });

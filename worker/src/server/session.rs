@@ -71,10 +71,10 @@ impl WorkerSession for SessionService {
             let ended = run_session(&process, request.into_inner(), &out).await;
             process.sessions.send_modify(|n| *n -= 1);
             match ended {
-                // The leader probes an offline worker with empty sessions.
+                // The leader probes an offline worker with empty sessions, so a normal end is logged only at DEBUG.
                 Ok(()) => debug!(?peer, "session ended"),
                 Err(status) => {
-                    // A rejected leader retries twice per second.
+                    // A rejected leader retries twice per second, so the warning is rate-limited.
                     if dm_net::should_log(status.message(), "session") {
                         warn!(?peer, reason = status.message(), "session closed with an error");
                     }

@@ -387,7 +387,8 @@ impl SubtaskActor {
 
         let Some(desired) = self.desired.borrow().clone() else { return call.reject_not_paused() };
         if self.status.has_shard_conflict() {
-            // The status says Paused, but the unit still owns the checkpoint. The next attempt decides the statement again.
+            // The status says Paused, but the unit still owns the checkpoint, so it is stopped first. The next attempt
+            // decides the statement again.
             self.stop_attempt(Some(&desired)).await;
         } else if self.status.stage() != Stage::Paused || matches!(self.state, State::Attempting(_)) {
             return call.reject_not_paused();

@@ -330,7 +330,7 @@ impl Attempt {
         let (attachment, resume) = self.take_over_main_stream(context).await?;
         let recorded = reload.record(context, &attachment, &resume).await;
         if recorded.is_ok() {
-            // A paused subtask must not look synced either.
+            // The tables await a load, so even a paused subtask must not look synced.
             self.status.set_unit(Some(UnitKind::Load));
             self.set_loaded(context, false);
         }
@@ -371,7 +371,8 @@ impl Attempt {
             }
         };
 
-        // In the other order, a report could show a running task with the previous error, which fails `resume-task`.
+        // Clear the failure before setting the stage. In the other order, a report could show a running task with the
+        // previous error, which fails `resume-task`.
         self.status.set_failure(None);
         self.status.set_stage(Stage::Running);
         if kind == UnitKind::Sync && resume.checkpoint.is_none() {
@@ -399,7 +400,8 @@ impl Attempt {
 
     /// Tells the subtask's diffs whether its tables are completely loaded.
     fn set_loaded(&self, context: &SubtaskContext, is_loaded: bool) {
-        // The copy outlives the attempt, and a paused or finished subtask must hold no connection.
+        // This copy of the context outlives the attempt, and a paused or finished subtask must hold no connection. So
+        // the copy does not share the attempt's connection.
         let context = context.with_own_connection();
         let loaded = if is_loaded {
             Some(Arc::new(LoadedSubtask { desired: self.desired.clone(), context }))

@@ -11,7 +11,7 @@ use dm_target::SealSql;
 use dm_worker_core::status::{BinlogGoal, SubtaskStatus, Unsynced};
 use dm_worker_db::failure::Failure;
 
-/// The application is waiting, so the sync unit's own progress reports are too rare.
+/// The application is waiting for the switch, so the progress is requested more often than the sync unit reports it.
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// Returns `request` when the running attempt has applied its position. Never returns without a request.
@@ -28,12 +28,13 @@ pub(super) async fn wait_until_applied(
     }
 
     let position = BinlogPosition::new(&end.file, end.pos);
-    // The two flavors' GTID sets have no non-empty text in common.
+    // The two flavors' GTID sets have no non-empty text in common, so the flavor that parses the text is the right one.
     let gtids = [Flavor::MySql, Flavor::MariaDb]
         .into_iter()
         .find_map(|flavor| GtidSet::parse(flavor, &end.gtid).ok());
 
-    // DDL can arrive after the checklist. The switch must neither stop the writes nor open a side during healing.
+    // DDL can arrive after the checklist, and start healing. The switch must neither stop the writes nor open a side
+    // during healing, so the wait covers more than the position.
     let goal = BinlogGoal { server: &end.server, position: &position, gtids: gtids.as_ref() };
     while status.stage() != Stage::Running
         || status.unsynced_reasons(&goal).into_iter().any(Unsynced::delays_drain)

@@ -65,7 +65,8 @@ impl FailureHistory {
             *self = Self::default();
         }
 
-        // An unreachable server yields different messages, depending on which connection notices first.
+        // An unreachable server yields different messages, depending on which connection notices first. So all such
+        // failures count as identical.
         let is_unreachable = |f: &Failure| f.retry_policy == RetryPolicy::Unreachable;
         let is_repeat =
             |last: &Failure| last.is_same_error(failure) || (is_unreachable(last) && is_unreachable(failure));

@@ -76,7 +76,7 @@ pub(super) async fn run_with_guards(
         }
     };
     let end = tokio::select! {
-        // The objects must count as outdated before the first check of the guards.
+        // The objects must count as outdated before the first check of the guards, so their future is polled first.
         biased;
         never = objects => match never {},
         hazard = Box::pin(hazard) => {
@@ -90,7 +90,8 @@ pub(super) async fn run_with_guards(
     };
 
     if end.as_ref().is_err_and(|failure| failure.retry_policy == RetryPolicy::Manual) {
-        // A connection that the unit opened after a failover has found a server that it did not expect.
+        // A connection that the unit opened after a failover may have found a server that it did not expect. If the
+        // servers' roles show a failover, that is reported instead of the unit's error.
         RoleWatch::new(context).poll().await?;
     }
 

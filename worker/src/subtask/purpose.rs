@@ -18,7 +18,8 @@ impl Purpose {
     pub(super) fn required_for(desired: &DesiredSubtask, taken_over: u64, unsettled: bool) -> Option<Self> {
         let runs_diff = desired.diff.as_ref().is_some_and(|diff| !diff.stopped);
         match desired.stage {
-            // The subtask's last writer has drained, and its source may be shut down. A diff needs the takeover.
+            // After a switch, the subtask's last writer has drained, and its source may be shut down, so nothing runs.
+            // Only a diff still needs the takeover.
             _ if desired.switched && !runs_diff => None,
             Stage::Running => Some(Self::Units),
             Stage::Paused | Stage::Stopped if unsettled => Some(Self::Fence),

@@ -40,7 +40,8 @@ pub(crate) struct ApplyState<'a> {
     table_events: Option<RunningTableEvents>,
     /// The target tables whose definitions are recorded after the running DDL statement.
     alteration: Alteration,
-    /// Whether a load is running. A load writes without regard to the stream, so the stream confirms no pause during it.
+    /// Whether a load is running. A load writes without regard to the stream, so the stream confirms no pause during
+    /// it.
     pub is_loading: bool,
     /// The changes that the tables of the concurrent DDL statement may still receive.
     pub online_log: OnlineLog,
@@ -155,8 +156,8 @@ impl<'a> ApplyState<'a> {
 
     /// Marks the changes that others have made to the tables of `steps`, before the steps hide them.
     pub(crate) async fn begin_alteration(&mut self, steps: &[DdlStep]) -> Result<(), Failure> {
-        // The result of an operator's statement is the user's work. It is not recorded as the worker's, so that the next
-        // comparison marks it.
+        // The result of an operator's statement is the user's work. It is not recorded as the worker's, so that the
+        // next comparison marks it.
         if steps.iter().any(|step| is_operator_step(step.ordinal)) {
             return Ok(());
         }
@@ -260,7 +261,8 @@ fn find_source_of<'c>(catalog: &'c SchemaTracker, target: &TableName) -> Option<
     let is_routed_here =
         |name: &&TableName| matches!(catalog.rules.target_of(name), Ok(Some(to)) if to == *target);
 
-    // Searching the routes of all tables is slow, so the table of the same name, which is usually right, is tried first.
+    // Searching the routes of all tables is slow, so the table of the same name, which is usually right, is tried
+    // first.
     let name = [target].into_iter().chain(catalog.names()).find(is_routed_here)?;
     catalog.get(name)
 }

@@ -62,7 +62,7 @@ impl<'a> HoldPoint<'a> {
     }
 
     /// Confirms a hold while no event is ready, if the stream has reached the requested snapshot. `position` is the
-    /// stream's position, unless it is within a transaction.
+    /// stream's position, or `None` if the stream is within a transaction.
     pub(crate) async fn confirm_while_idle(
         &mut self,
         state: &mut ApplyState<'_>,
@@ -144,7 +144,8 @@ impl<'a> HoldPoint<'a> {
 
         let recent = self.recent_xa.iter().filter(|period| period.began.elapsed() < 2 * XA_VISIBILITY_DELAY);
         let applied = recent.map(|period| &period.earliest_prepare).fold(position, Ord::min);
-        // A relay log may still hold the events of a previous server, whose positions mean nothing on this one.
+        // A relay log may still hold the events of a previous server, whose positions mean nothing on the current
+        // server. So a relayed stream reports no position.
         let is_known = !applied.file.is_empty() && !self.context.status.sync.is_relayed();
 
         let held = HeldAt {
@@ -152,7 +153,7 @@ impl<'a> HoldPoint<'a> {
             applied: if is_known { Some(applied.clone()) } else { None },
             altering: state.tables_mut().running_ddl_targets().to_vec(),
         };
-        // The diff needs only the first reply, and may have stopped waiting.
+        // The diff needs only the first reply, and may have stopped waiting, so a failed send is ignored.
         let _ = request.reply.try_send(held);
         Ok(())
     }

@@ -84,7 +84,7 @@ impl<'a> PendingOperators<'a> {
     /// Consumes the binlog operators at file positions before `end`, which match no event and would stay
     /// pending forever.
     ///
-    /// Two kinds are kept: the one that has just `matched`, and those at the positions of `unfinished`
+    /// Two kinds of operator are kept: the one that has just `matched`, and those at the positions of `unfinished`
     /// transactions, which the next attempt would read again.
     pub(crate) fn consume_passed<'p>(
         &self,

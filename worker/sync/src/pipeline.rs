@@ -231,12 +231,12 @@ impl<'a> Pipeline<'a> {
         }
 
         if self.surviving_gtids.is_some() {
-            // The end of the log is no reason to abort a running DDL statement.
+            // The end of a previous server's relay log is no reason to abort a running DDL statement, so wait for it.
             let ended = self.context.drain.run_until_cancelled(self.state.wait_for_concurrent_ddl()).await;
             ended.unwrap_or(Ok(()))?;
         }
         if self.state.catalog().merges_shards {
-            // Other shards are blocked until a running DDL statement has released its turn.
+            // Other shards are blocked until a running DDL statement has released its turn, so it gets time to finish.
             let ended =
                 tokio::time::timeout(SHARD_DDL_STOP_TIMEOUT, self.state.wait_for_concurrent_ddl()).await;
             ended.unwrap_or(Ok(()))?;
@@ -263,7 +263,8 @@ impl<'a> Pipeline<'a> {
 
         let mut desired = self.context.desired.clone();
         loop {
-            // Checkpoints and progress reports run in this task too. While events are always ready, nothing else here yields.
+            // Checkpoints and progress reports run in this async task too. While events are always ready, nothing else
+            // in this loop yields, so they would never run.
             tokio::task::consume_budget().await;
 
             if until.is_some_and(|until| self.has_reached(until)) {
@@ -335,7 +336,7 @@ impl<'a> Pipeline<'a> {
             self.context.status.sync.set_relayed(reader.is_relayed());
             self.handle_event(&event).await?;
 
-            // A stop can interrupt a transaction, such as DDL that waits for other shards. Another round would
+            // A stop can interrupt a transaction, such as DDL that waits for other shards. Another iteration would
             // report the stream as drained, and so that transaction as applied.
             if self.must_stop() {
                 return self.state.flush().await;
@@ -434,7 +435,8 @@ impl<'a> Pipeline<'a> {
         self.context.status.sync.begin_transaction(transaction.timestamp);
         self.hold.wait_before(&transaction, &mut self.state, &self.prepared_xa).await?;
         if self.gtid_order.is_some() && transaction.gtid.is_none() && transaction.start == self.begin {
-            // The start position is after this transaction's GTID event, so the start GTIDs include it.
+            // The start position is after this transaction's GTID event, so the start GTIDs include the transaction,
+            // and it is skipped.
             self.context.status.sync.end_transaction();
             return Ok(());
         }

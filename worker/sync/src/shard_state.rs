@@ -6,7 +6,7 @@ use dm_worker_db::failure::Failure;
 /// Returns the merge state that is stored with a shard's definition, or an empty state.
 pub(crate) fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
     let merge = stored.map(|stored| stored.merge.clone()).unwrap_or_default();
-    // An unknown time counts as the most recent one.
+    // A column whose time of removal is unknown counts as the most recently dropped.
     let when = |column: &String| merge.left_when.get(column).copied().unwrap_or(u64::MAX);
     let dropped_columns = merge.left.iter().map(|column| (column.clone(), when(column))).collect();
     ShardMergeState {

@@ -225,7 +225,8 @@ fn locate_rejected_transaction(
     attachment: &Attachment,
     recent: &RecentTransactions,
 ) -> Failure {
-    // An XA PREPARE shares the batch of its XA COMMIT, and only the commit can be rejected.
+    // An XA PREPARE shares the batch of its XA COMMIT, and only the commit can be rejected. `recent` has only the
+    // commit, so the transactions that it does not know are ignored, unless it may have evicted them.
     let rejected: Vec<_> = attachment.rejected_transactions();
     let known: Vec<_> = rejected.iter().filter(|txn| recent.start_of(txn).is_some()).cloned().collect();
     let rejected = if known.is_empty() || recent.may_have_evicted(&rejected) { rejected } else { known };
@@ -377,7 +378,7 @@ async fn replicate<'a>(
     checkpoint.validation.set_origin(origin);
 
     if slot.load.is_some() {
-        // DM would take its checkpoint as proof of a finished load.
+        // DM would take its checkpoint row as proof of a finished load, so the row is not written during a load.
     } else if start.dm_table {
         // On the first start, nothing after the start position has been applied.
         let until = if start.fresh {

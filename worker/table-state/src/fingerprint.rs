@@ -92,7 +92,8 @@ fn shape_parts(model: &TableModel, create: &str) -> Vec<ShapePart> {
     for key in &model.keys {
         add(key_text(key), format!("only the target has index {}", quote_identifier(&key.name)));
     }
-    // DDL on another table can rename a key's parent, and RENAME TABLE renames the key itself, so neither name is hashed.
+    // DDL on another table can rename a key's parent, and RENAME TABLE renames the key itself, so neither name is
+    // hashed.
     for key in &model.foreign_keys {
         let text = format!("foreign key {} {}", key.columns.join(","), key.cascades);
         add(text, "the target has a foreign key of its own".to_owned());

@@ -127,7 +127,8 @@ pub enum Obstacle {
     OtherOrigin(String),
     /// The table may have rows that the task has not written, for this reason.
     ForeignRows(String),
-    /// The last comparison has found rows that the source lacks. A reload for which the user names the table ignores them.
+    /// The last comparison has found rows that the source lacks. A reload for which the user names the table ignores
+    /// them.
     ExtraRows,
     /// An earlier load has completed the table, and the running reload does not list it, so its rows must stay.
     InUse,

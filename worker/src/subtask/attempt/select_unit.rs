@@ -110,7 +110,7 @@ impl Attempt {
         };
 
         if context.profile.ddl == DdlTracking::Jobs {
-            // The takeover needs this server's row size limit.
+            // On TiDB, the takeover needs the server's row size limit, so the profile is completed first.
             context.profile = self.complete_profile(context).await?;
         }
 
@@ -118,7 +118,7 @@ impl Attempt {
             if !is_first || DmTables::read(context, true).await?.checkpoint.is_some() {
                 return Ok(None);
             }
-            // On a first start, the main stream has no progress to read.
+            // On a first start, the main stream has no progress to read, so the load takes over the target directly.
             self.take_over_for_load(context, false).await.map(Some)
         };
         let (profile, first_load) =
@@ -183,7 +183,7 @@ impl Attempt {
             return Ok(Some((SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume)));
         }
 
-        // The load needs other lanes.
+        // The load needs other lanes than the main stream, so it takes over the target again.
         if let Err(error) = attachment.close().await {
             warn!(%error, "cannot close the target connections before the load");
         }

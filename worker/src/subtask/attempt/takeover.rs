@@ -16,7 +16,7 @@ use tracing::warn;
 
 use super::Attempt;
 
-/// A lane idles unless its next batch is queued while it writes one.
+/// The queue space for each reader of a load. A lane idles unless its next batch is queued while it writes one.
 const QUEUE_BYTES_PER_READER: usize = 2 << 20;
 
 impl Attempt {
@@ -30,7 +30,7 @@ impl Attempt {
             return Ok(UnitEnd::Drained);
         };
 
-        // This attachment has sent nothing that could arrive late.
+        // This attachment has sent nothing that could arrive late, so no further fencing is needed.
         self.takeovers.settle();
         if let Err(error) = attachment.close().await {
             warn!(%error, "cannot close the target connections after a takeover");
@@ -68,7 +68,7 @@ impl Attempt {
 
         if context.subtask.task_mode.reads_files() && !has_stream {
             spec.stream = LOAD_STREAM;
-            // Tables are loaded in any order, and the dump is already consistent.
+            // Tables are loaded in any order, and the dump is already consistent, so foreign keys are not checked.
             spec.foreign_key_checks = false;
         }
         self.take_over(spec).await
@@ -93,7 +93,8 @@ impl Attempt {
     /// Takes over the target and records the takeover. If the target has a record that rows may be wrong,
     /// reports it and keeps `synced` false.
     async fn take_over(&self, spec: TargetSpec) -> Result<(Attachment, ResumeState), Failure> {
-        // The permission applies once, so it is not part of the `spec` that is kept for later takeovers.
+        // The permission to take the target back from another cluster applies once, so it is not part of the `spec`
+        // that is kept for later takeovers.
         let mut allowed = spec.clone();
         allowed.former_clusters.extend(self.reclaimable_cluster());
         allowed.address.activity = self.status.target_activity.clone();

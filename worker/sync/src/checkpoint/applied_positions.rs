@@ -10,7 +10,8 @@ use dm_worker_db::source::SourceFingerprint;
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
-/// Beyond this many entries, transaction ends are merged. This bounds memory, and lets the written position lag slightly.
+/// Beyond this many entries, transaction ends are merged. This bounds memory, and lets the written position lag
+/// slightly.
 const MAX_TRACKED_ENDS: usize = 8192;
 /// This and the next two limits are the column sizes of DM's checkpoint table.
 const MAX_SOURCE_ID_BYTES: usize = 32;

@@ -148,7 +148,8 @@ impl<'a> Facts<'a> {
         Ok(self.unapplied_ddl(name)?.map(|parts| parts.get(1..).unwrap_or_default()))
     }
 
-    /// Returns the statements that change `name`, from the current one on, or `None` if the backlog is too long to read.
+    /// Returns the statements that change `name`, from the current one on, or `None` if the backlog is too long to
+    /// read.
     pub(crate) fn unapplied_ddl(&self, name: &TableName) -> Result<Option<&'a [DdlStatement]>, RuleError> {
         let known = self.cache.later_ddl.get(name);
         known.map(Option::as_deref).ok_or_else(|| RuleError::MissingFact(FactRequest::LaterDdl(name.clone())))

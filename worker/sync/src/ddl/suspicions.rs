@@ -35,7 +35,8 @@ pub(super) fn can_heal(
     Ok(!tables.is_empty())
 }
 
-/// Returns the events that keep renamed tables protected. The task's history knows only their old names.
+/// Returns the events that copy the obstacles of renamed tables into the ledger, whose records follow a rename. The
+/// task's history knows only the old names, so the tables would otherwise lose their protection.
 pub(super) fn inherited_exclusions(
     status: &SubtaskStatus,
     catalog: &SchemaTracker,
@@ -69,7 +70,8 @@ pub(super) fn suspect_tables(
     {
         for source in changed_tables(rules, std::slice::from_ref(part)) {
             let Some(target) = rules.target_of(&source)? else { continue };
-            // MySQL logs this statement even for an existing table, and applications run it whenever they start.
+            // MySQL logs CREATE TABLE IF NOT EXISTS even for an existing table, and applications run it whenever they
+            // start. So a table that the target already has is not suspected.
             let may_be_void =
                 part.if_not_exists && matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike);
             if may_be_void && facts.target_create_table(&target, None)?.is_some() {
@@ -101,8 +103,9 @@ pub(super) fn suspect_tables(
     Ok(events)
 }
 
-/// Returns the events for MEMORY tables whose emptying by a restart the source has logged in a transaction with rows.
-/// The source logs that at the commit, but new rows of such a table at once, so the TRUNCATE may come after them.
+/// Returns the events for the MEMORY tables that a plan truncates because a restart has emptied them on the source.
+/// The source logs that TRUNCATE at the commit of a transaction, but new rows of a MEMORY table at once. The TRUNCATE
+/// may therefore follow new rows in the binlog, and remove them on the target.
 pub(super) fn late_truncate_risks(plan: &Plan, heals: bool) -> Vec<TableEvent> {
     let reason = "the source may have logged new rows of the MEMORY table before its emptying by a restart";
     let event = |table| {

@@ -49,7 +49,8 @@ pub(super) fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEv
         }
     }
 
-    // The tool has copied the rows at another time and in another session, and may have omitted some.
+    // The tool has copied the rows at another time and in another session, and may have omitted some. So every swapped
+    // table is at risk, whatever its statements do.
     if let Some(table) = plan.swapped.clone() {
         events.push(TableEvent::Risk(
             table,
@@ -59,7 +60,8 @@ pub(super) fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEv
     Ok(events)
 }
 
-/// Returns `None` for an unsupported definition. Every redefined column then counts as converted.
+/// Parses a target table's definition. Returns `None` if it is unsupported; every redefined column then counts as
+/// converted.
 pub(super) fn parse_definition(create: &str) -> Option<TableModel> {
     TableModel::parse_create(create, SqlMode::default(), "", &TableDefaults::default()).ok()
 }
@@ -147,12 +149,14 @@ fn value_change(sql: &str, model: &mut Option<TableModel>) -> Option<String> {
 
 /// Returns whether the existing rows get computed values in a new column.
 fn is_computed(column: &Column) -> bool {
-    // MySQL requires parentheses around the constant default of a TEXT column.
+    // MySQL requires parentheses around the constant default of a TEXT column, so a string in parentheses is no
+    // expression.
     let is_expression =
         |default: &str| default.contains('(') && !default.trim_start_matches('(').starts_with(['\'', '_']);
-    // Servers can convert such a literal differently, and their definitions do not show the result exactly.
     let kind = column.ty.kind;
 
+    // Servers can convert a literal with escapes or non-ASCII characters differently, and their definitions do not show
+    // the result exactly. Such a default therefore counts as computed.
     let is_converted = |default: &str| {
         let is_plain =
             default.is_ascii() && !default.contains('\\') && !default.to_lowercase().contains("x'");

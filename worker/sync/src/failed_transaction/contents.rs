@@ -53,8 +53,8 @@ pub(super) fn set_ddl_statement(transaction: &Transaction, failed: &mut FailedTr
     failed.statement_schema = schema;
 }
 
-/// Returns the DDL statement and its default database. Viewers can read the statement, so it is omitted if it has
-/// row values or a password.
+/// Returns the DDL statement and its default database. Users with the viewer role can read the statement, so the result
+/// is `None` if the statement has row values or a password.
 fn ddl_statement(transaction: &Transaction) -> Option<(String, String)> {
     let is_unparseable =
         transaction.deferred_failure.as_ref().is_some_and(|f| f.error.is(Code::DdlUnparseable));

@@ -47,7 +47,7 @@ pub(super) async fn add_duplicates(
     transaction: &Transaction,
     failed: &mut FailedTransaction,
 ) -> Result<(), Failure> {
-    // The pipeline may have been cancelled in the middle of a query.
+    // The pipeline may have been cancelled in the middle of a query, so its connections are not reused.
     tables.servers = LiveCatalogs::new(context);
     let mut search = DuplicateSearch {
         tables,
@@ -147,7 +147,7 @@ impl DuplicateSearch<'_> {
                 let Some((removable, values)) = result.as_deref().and_then(<[_]>::split_first) else {
                     continue;
                 };
-                // One target row can conflict in several indexes.
+                // One target row can conflict in several indexes, but is reported only once.
                 if found.insert(values.to_vec()) {
                     self.failed.can_overwrite &= removable.as_deref() == Some(b"1".as_slice())
                         && self.overwritable.contains(&row.table, &self.tables.tracker);
@@ -191,8 +191,8 @@ struct ProbedRow {
 struct Probes {
     sql: Vec<u8>,
     rows: Vec<ProbedRow>,
-    /// The hashes of the key values that earlier changes have used. The target's row with such a value is already
-    /// reported, or the transaction itself deletes or updates it first.
+    /// The hashes of the key values that earlier changes have used. These values are not probed again: the target's row
+    /// with one of them is already reported, or the transaction itself deletes or updates that row first.
     seen: HashSet<u64>,
 }
 
@@ -246,7 +246,8 @@ impl Probes {
         if !indexes.is_empty()
             && let Some(after) = after
         {
-            // The after image of an UPDATE may omit the columns that it does not change.
+            // The after image of an UPDATE may omit the columns that it does not change, so the before image supplies
+            // them.
             let image: Vec<_> =
                 after.iter().enumerate().map(|(i, value)| value.or_else(|| before?[i])).collect();
             let values = table.writer.display_source_row(&image, target)?;

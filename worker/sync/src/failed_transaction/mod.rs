@@ -97,7 +97,8 @@ fn faulty_tables(
     (TableFault::Rows, Vec::from_iter(BTreeSet::from_iter(tables.filter(is_written))))
 }
 
-/// Works like [`describe_failed_transaction`] for a DDL transaction that is still in memory.
+/// Adds a DDL transaction that is still in memory to a failure that has a stop point. Unlike
+/// [`describe_failed_transaction`], it does not read the binlog again.
 pub(crate) fn describe_blocked_ddl(
     context: &SubtaskContext,
     transaction: &Transaction,

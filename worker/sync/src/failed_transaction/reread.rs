@@ -35,7 +35,8 @@ pub(super) async fn read_transaction(
     let search = Search { context, position, gtid: &stop.gtid, deadline: Instant::now() + READ_TIMEOUT };
     let transaction = match search.read_from(direct, None).await {
         Ok(transaction) => transaction,
-        // With GTIDs, the position may be that of another server, or too low by a multiple of 4 GiB.
+        // With GTIDs, the position may be that of another server, or too low by a multiple of 4 GiB. So the search is
+        // repeated from the first unapplied transaction.
         Err(error) if matches!(unapplied, StartAt::Gtid(_)) => {
             debug!(%error, "cannot read the failed transaction at its position; searching for its GTID");
             search.read_from(unapplied.clone(), None).await?

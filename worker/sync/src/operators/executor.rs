@@ -95,7 +95,8 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         verification::finish_events(&self.context.status, risks);
 
         if self.context.drain.is_cancelled() && !self.state.target().executed().contains(txn) {
-            // The subtask has stopped while it waited for other shards. Its next attempt needs the binlog operator.
+            // The subtask has stopped while it waited for other shards. Its next attempt needs the binlog operator, so
+            // the operator is not consumed.
             return Ok(());
         }
 

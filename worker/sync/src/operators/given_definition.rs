@@ -19,7 +19,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
 
-/// The limit leaves time for the rest of the request.
+/// Limits the search for unapplied DDL, so that time remains for the rest of the request.
 const BINLOG_SCAN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Whether the source has logged DDL for the table since the task's position.
@@ -41,7 +41,7 @@ impl GivenDefinition<'_> {
     /// Returns the definition to store. If it would misread rows, the target's definition is corrected, and a file is
     /// rejected.
     pub(super) async fn check(self) -> Result<StoredTable, Failure> {
-        // A tracked definition that cannot be parsed is a reason to run the command.
+        // A tracked definition that cannot be parsed is a reason to run the command, so it is ignored and no error.
         let tracked = self.tracked.and_then(|table| match table.replaced {
             Some(_) => table.replaced_model().ok()?,
             None => table.model().ok(),
@@ -127,7 +127,8 @@ impl GivenDefinition<'_> {
             }
         }
 
-        // A tracked definition that was read from the source may be newer than the task's position.
+        // A tracked definition that was read from the source may be newer than the task's position, so only a
+        // definition from the binlog can contradict the result.
         let is_from_binlog =
             self.tracked.is_some_and(|t| t.known_gtids.is_empty() && t.known_file.is_empty());
         if is_from_binlog

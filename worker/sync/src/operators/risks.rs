@@ -34,14 +34,16 @@ pub(super) async fn operator_risks(
     };
 
     if kind == OperatorKind::OperatorOverwrite {
-        // A conflict shows that something else has written to the target, possibly to other rows too.
+        // A conflict shows that something else has written to the target, possibly to other rows too. So every table of
+        // the transaction is at risk.
         for map in transaction.events.table_maps() {
             let source = TableName::new(map.schema_lossy(), map.table_lossy());
             targets.extend(tables.tracker.rules.target_of(&source)?);
         }
     }
     if !transaction.skipped_tables.is_empty() {
-        // The binlog lacks the rows that foreign key actions have changed.
+        // The binlog lacks the rows that foreign key actions have changed, so all tables that a cascade can reach are
+        // at risk too.
         let keys = tables.servers.target.foreign_keys().await?;
         let mut parents: Vec<TableName> = targets.iter().map(TableName::folded).collect();
         while let Some(table) = parents.pop() {

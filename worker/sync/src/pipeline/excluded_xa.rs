@@ -10,11 +10,13 @@ use tracing::info;
 use super::Pipeline;
 
 impl Pipeline<'_> {
-    /// Handles the first event of a binlog file.
+    /// Releases the prepared XA transactions that change no migrated table: records them in the checkpoint, and adds
+    /// them to the executed set. It runs at the first event of a binlog file.
     pub(super) async fn release_excluded_xa(&mut self) -> Result<(), Failure> {
         let mut released = Vec::new();
         for (xid, transaction) in self.prepared_xa.without_migrated_rows() {
-            // A cascade into a migrated table must stop the task at the commit, which needs the events.
+            // A cascade into a migrated table must stop the task at the commit. That check needs the transaction's
+            // events, so the transaction is not released.
             if self.side_effects.check_side_effects(self.state.tables_mut(), transaction).await.is_err() {
                 continue;
             }
@@ -55,7 +57,7 @@ impl Pipeline<'_> {
 
     /// Removes the record of a released transaction, whose commit or rollback has just been submitted.
     pub(super) async fn forget_excluded_xa(&mut self, xid: &Xid) -> Result<(), Failure> {
-        // No checkpoint may lack both the record and the commit.
+        // No checkpoint may lack both the record and the commit, so the commit is applied before the record is removed.
         self.state.flush().await?;
         self.target.drain_rows().await?;
 

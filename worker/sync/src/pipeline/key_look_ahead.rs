@@ -12,7 +12,8 @@ use dm_worker_db::failure::Failure;
 /// The look-ahead stops at a larger compressed transaction, which would be decompressed twice.
 const MAX_PAYLOAD_BYTES: u64 = 1 << 20;
 
-/// Returns whether the keys of a transaction have needed the source, so that those of the next will need it too.
+/// Announces the rows of a transaction to the load, and has the load compare their keys. Returns whether the comparison
+/// has needed the source. The next transactions probably need it too, so the caller then looks ahead.
 pub(super) async fn compare_own_keys(
     load: &dyn OnlineLoad,
     transaction: &Transaction,
@@ -62,7 +63,8 @@ fn announce_payload(load: &dyn OnlineLoad, header: &EventHeader, payload: &Paylo
 fn announce_event(load: &dyn OnlineLoad, event: &Event<'_>) -> bool {
     match event {
         Event::Rows(rows) => load.announce_rows(rows),
-        // After DDL, other bytes could be taken for a key, and would then reach the source as a literal.
+        // After DDL, other bytes could be taken for a key, and would then reach the source as a literal. So the
+        // look-ahead ends at any statement that does not control a transaction.
         Event::Query(query) => {
             ["BEGIN", "COMMIT", "SAVEPOINT"].iter().any(|word| query.query.starts_with(word.as_bytes()))
         }

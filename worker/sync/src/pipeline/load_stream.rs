@@ -110,10 +110,12 @@ impl Pipeline<'_> {
     ) -> Result<bool, Failure> {
         let (Some(load), Some(statement)) = (self.rows.load, &transaction.ddl) else { return Ok(false) };
 
-        // The executor reports a statement whose result the load has only in part, unless an operator skips it.
+        // The executor reports a statement whose result the load has only in part, unless an operator skips it. So that
+        // error is not returned here.
         let is_included =
             self.rows.safe_mode().load_includes_ddl(statement, transaction, &self.state.catalog().rules);
-        // The executor skips or rejects a statement on a detached table, so no target table changes its name.
+        // The executor skips or rejects a statement on a detached table. No target table changes its name then, so the
+        // load needs no preparation.
         let tables = changed_tables(&self.state.catalog().rules, &statement.statements);
         if is_included != Ok(false)
             || tables.iter().any(|table| load.is_detached(table))

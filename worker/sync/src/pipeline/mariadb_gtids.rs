@@ -45,12 +45,13 @@ impl Pipeline<'_> {
     pub(super) fn offer_idle_location(&mut self, position: &BinlogPosition) {
         let Some(order) = &mut self.gtid_order else { return };
 
-        // An idle relay log may be behind the source.
+        // An idle relay log may be behind the source, so only a heartbeat of the source itself marks the binlog's end.
         if !self.context.status.sync.is_relayed() {
             order.record_binlog_end();
         }
         if !self.context.identity.enforces_gtids() {
-            // The location is stored in the fingerprint, and the first transaction may already be out of order.
+            // The location is stored in the fingerprint, which normally comes from an applied transaction. Even the
+            // first transaction may be out of order, so the file's fingerprint is used until then.
             self.checkpoint
                 .fingerprint
                 .set_if_missing(self.fingerprint_candidates.file_fingerprint(&position.file));
@@ -85,10 +86,11 @@ impl Pipeline<'_> {
         };
         drained?;
         self.state.wait_for_concurrent_ddl().await?;
-        // A stored pending DDL statement is identified by its GTID, which the new set does not contain.
+        // A stored pending DDL statement is identified by its GTID, which the new set does not contain. So the
+        // definitions after the statement must be stored before the switch.
         self.state.stage_changed_definitions().await;
 
-        // The target assigns the real generation.
+        // The generation 0 is a placeholder, because the target assigns the real generation.
         let mut executed = ExecutedSet::up_to_position(0, start.clone());
         for prepared in self.prepared_xa.transactions() {
             let txn = TxnId::Position { generation: 0, end: prepared.end.clone() };

@@ -34,7 +34,8 @@ impl Pipeline<'_> {
                 .reload_workaround(Code::LoadNotRestartable.entry().workaround));
         }
         if has_prepared_xa {
-            // A new stream would start before the XA PREPARE, and so arrive here again. GTIDs need no order of files.
+            // A new stream would start before the XA PREPARE, and so arrive here again. A task with GTIDs does not
+            // depend on the order of files, so this stream continues.
             return Ok(());
         }
 
@@ -48,13 +49,14 @@ impl Pipeline<'_> {
 
         warn!(previous = %previous.file, next = %start.file, "the source has changed the name of its binlog");
         let mut fingerprint = self.fingerprint_candidates.file_fingerprint(&start.file);
-        // MariaDB keeps a GTID state for each name, so this file may repeat GTIDs. A request by GTID could then omit it.
+        // MariaDB keeps a GTID state for each base name, so this file may repeat GTIDs. A request by GTID could then
+        // omit the file, so the next stream resumes at its position.
         if let Some(gtids) = self.gtid_order.as_ref().and_then(GtidOrder::gtid_position) {
             fingerprint.resume_at =
                 Some(BinlogLocation { position: start.clone(), gtids: gtids.to_string() });
         }
 
-        // The target assigns the real generation.
+        // The generation 0 is a placeholder, because the target assigns the real generation.
         let executed =
             if by_position { ExecutedSet::up_to_position(0, start) } else { self.target.executed() };
         self.position_switch =

@@ -1,7 +1,7 @@
 //! Outdates all tables after a restart of the source, unless its binlog shows a clean shutdown.
 //!
-//! The current settings say nothing about a crash. They may have been others before it, and no setting protects a
-//! non-transactional table.
+//! The server's current settings cannot show that a crash was harmless. They may have been different before the crash,
+//! and no setting protects a non-transactional table.
 use dm_binlog::{BinlogPosition, EventHeader, FormatDescription};
 use dm_table_state::Shutdown;
 use dm_worker_core::{context::SubtaskContext, verification};
@@ -40,7 +40,7 @@ impl SourceRuns {
 }
 
 impl Pipeline<'_> {
-    /// Handles the first event of a binlog file.
+    /// Records a start of the source in the ledger, if a binlog file's first event shows one.
     pub(super) async fn check_for_source_restart(
         &mut self,
         header: &EventHeader,
@@ -64,7 +64,8 @@ impl Pipeline<'_> {
         runs.has_reached_current_run = current_start.is_some();
 
         let previous_end = match previous_end {
-            // This can also be an ordinary rotation, or the file in which a stream reconnects.
+            // A missing stop event proves a crash only if this file begins with a startup. Otherwise this can be an
+            // ordinary rotation, or the file in which a stream reconnects.
             Shutdown::Crash(_) if !is_startup => Shutdown::Unknown,
             Shutdown::Unknown => self.read_previous_end(&file).await,
             end => end,

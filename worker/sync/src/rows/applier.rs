@@ -128,7 +128,8 @@ impl<'a> RowApplier<'a> {
         self.metrics.batch_rows.observe(total_rows as f64);
         state.batcher_mut().add_transaction(txn.clone(), &mut changes, total_rows).await?;
         if state.stage_changed_definitions().await {
-            // The new definition may belong to a shard that the other sources do not know yet.
+            // The new definition may belong to a shard that the other sources do not know yet, so report the shards
+            // again.
             state.publish_shards(self.context.status.shard_ddl())?;
         }
         Ok(())
@@ -413,7 +414,8 @@ async fn row_utc_offsets(
     while let Some(row) = cursor.advance().map_err(|error| row_write_failure(table, error.into()))? {
         let before = row.before.as_deref().unwrap_or_default();
         let after = row.after.as_deref().unwrap_or_default();
-        // An UPDATE's after image may omit what it does not change. A DELETE has none, and needs no offset.
+        // An UPDATE's after image may omit what it does not change, so the before image supplies those values. A DELETE
+        // has no after image, and needs no offset.
         let image: Vec<_> =
             after.iter().enumerate().map(|(i, value)| value.or_else(|| *before.get(i)?)).collect();
         let offset = writer.known_offset(&image);

@@ -125,8 +125,9 @@ impl<'a> Batcher<'a> {
         self.txns.is_empty() && self.merger.row_count() == 0
     }
 
-    /// Returns whether a transaction's changes must be submitted as a separate part. The limit is lower once
-    /// the transaction `is_split`, because each part is held in several copies, unless each part costs a table scan.
+    /// Returns whether a transaction's changes must be submitted as a separate part. The limit is lower once the
+    /// transaction `is_split`, because each part is held in memory in several copies. Changes that scan a table keep
+    /// the higher limit, because each part costs another scan.
     pub(crate) fn exceeds_batch_size(&self, changes: &TransactionChanges, is_split: bool) -> bool {
         let part_bytes = COLLECT_BYTES.min(PART_BYTES * self.distance.size_factor());
         let limit =
@@ -228,7 +229,8 @@ impl<'a> Batcher<'a> {
         let transactions = self.max_rows.max(distance.batch_rows().min(affordable_rows));
         let rows = transactions.max(FAST_ROW_LIMIT.min(affordable_rows));
 
-        // Small batches would cost a distant target more than the pages that it has to read twice.
+        // A batch normally has only as many rows as can be read ahead. A distant target keeps its larger batches,
+        // because small ones would cost it more than the pages that it has to read twice.
         let max_read_rows = self.target.max_read_ahead_rows().unwrap_or(u64::MAX).max(distance.batch_rows());
 
         BatchLimits {

@@ -31,12 +31,13 @@ impl DeferredRows {
         self.transaction.end.clone_from(&from.end);
         self.transaction.marker.origins.extend(&from.marker.origins);
 
-        // A small event would keep the entire network buffer from which it was cut.
+        // A small event would keep alive the entire network buffer from which it was cut, so the event is copied.
         let rows = SpooledRows { event: rows.event.to_vec().into(), ..rows.clone() };
         self.transaction.events.push(SpooledEvent::Rows(rows), &self.space)
     }
 
-    /// Returns whether the stream must wait for the end of the copy after all.
+    /// Returns whether events are deferred and the spool is half full. The stream must then wait for the end of the
+    /// copy.
     pub(crate) fn is_full(&self) -> bool {
         self.txn.is_some() && self.space.is_half_full()
     }

@@ -14,7 +14,7 @@ use super::{
 
 /// The approximate size of a statement's keywords and row count check.
 const STATEMENT_OVERHEAD_BYTES: usize = 200;
-/// Fewer independent changes are not worth a second request.
+/// A batch starts early only with this many independent changes. Fewer are not worth a second request.
 const MIN_INDEPENDENT_CHANGES: usize = 100;
 
 /// The group and the change that last used a conflict token.
@@ -58,7 +58,7 @@ pub(super) struct Merger {
     /// The groups that can take more changes, in ascending order, for each table and kind. A table is identified by its
     /// address, which its groups keep valid.
     open_groups: BTreeMap<(usize, RowKind), Vec<usize>>,
-    /// Whether [`Self::find_independent_changes`] has found enough of them.
+    /// Whether [`Self::find_independent_changes`] has found enough independent changes to send them first.
     pub(super) starts_early: bool,
     bytes: usize,
     rows: u64,
@@ -67,7 +67,7 @@ pub(super) struct Merger {
 impl Merger {
     /// Returns an upper bound of the size of the batch as SQL, in bytes.
     pub(super) fn sql_bytes(&self) -> usize {
-        // The text of combined changes still occupies memory.
+        // The text of combined changes still occupies memory, so the size of all fragments is a lower bound.
         self.bytes.max(self.fragments.len())
     }
 
@@ -161,7 +161,8 @@ impl Merger {
         tokens: &[u64],
         earliest: usize,
     ) -> usize {
-        // The rows of an INSERT keep their order, and the order of deletions does not matter.
+        // The rows of an INSERT keep their order, and the order of deletions does not matter, so both may join the
+        // group of a conflicting change. Only an UPDATE needs a later group.
         let distance = usize::from(change.kind == RowKind::Update);
         let conflicts = tokens.iter().filter_map(|token| Some(self.last_use.get(token)?.group + distance));
         let earliest = conflicts.fold(earliest, usize::max);
@@ -210,6 +211,7 @@ impl Merger {
 
         if change.kind == RowKind::Insert {
             // The order of insertion decides the order of a table without a key, and the values that the target generates.
+            // So no later row may join an earlier INSERT of this table.
             open.clear();
         }
 
@@ -226,7 +228,7 @@ impl Merger {
     /// Finds the changes that depend on none of the tokens `in_flight`, so that their statements come first. `is_part`
     /// means that the batch has to wait for another one even without a conflict.
     pub(super) fn find_independent_changes(&mut self, in_flight: Vec<u64>, is_part: bool) {
-        // The tokens do not cover the rows that a REPLACE deletes.
+        // The tokens do not cover the rows that a REPLACE deletes, so a batch with a REPLACE never starts early.
         if !self.batch_tokens.is_empty() || self.groups.iter().any(|group| group.first.is_replay()) {
             return;
         }
@@ -242,7 +244,7 @@ impl Merger {
                 if group.is_barrier {
                     blocked.insert(barrier);
                 }
-                // The rows of a table without a key have no tokens.
+                // The rows of a table without a key have no tokens, so they never count as independent.
                 if blocked.contains(&barrier) || group.table.writer.is_keyless() {
                     continue;
                 }
@@ -270,8 +272,9 @@ impl Merger {
     /// Returns the tables that are used as a queue: most of their deleted rows were inserted by this batch, or have one
     /// of the tokens `in_flight`.
     ///
-    /// Such a table is small, so the server scans it for a DELETE despite the index hint. The scan would wait for the rows
-    /// that a later batch has changed early, until the lock wait times out.
+    /// A queue table is small, so the server scans it for a DELETE despite the index hint. The scan would wait for the
+    /// rows that a later batch has changed early, until the lock wait times out. Its changes therefore never start
+    /// early.
     fn queue_tables(&self, in_flight: &IntSet<u64>) -> Vec<*const ReplicatedTable> {
         let groups_of = |kind: RowKind| self.groups.iter().filter(move |group| group.first.kind == kind);
         if groups_of(RowKind::Delete).next().is_none() {

@@ -26,8 +26,8 @@ pub(crate) enum ReplayMode {
 }
 
 impl ReplayMode {
-    /// Returns whether a change is rewritten so that it can be applied twice. If it cannot be, and this mode requires
-    /// that, encoding it fails.
+    /// Returns whether a change is rewritten so that it can be applied twice. In the modes that require this, the
+    /// result is true even for a change that cannot be rewritten, whose encoding then fails.
     pub(crate) fn rewrites(self, table: &ReplicatedTable, change: RowChange<'_, '_>) -> bool {
         match self {
             Self::Off => false,

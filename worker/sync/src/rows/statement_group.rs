@@ -6,7 +6,8 @@ use dm_worker_core::tables::ReplicatedTable;
 
 /// The approximate maximum size of a statement, unless it scans a table without a key.
 const MAX_STATEMENT_BYTES: usize = 256 << 10;
-/// Each cascading DELETE may reach many rows, and extends the statement's timeout.
+/// Limits the rows of a cascading statement, because each may reach many child rows, and extends the statement's
+/// timeout.
 const MAX_CASCADING_ROWS: usize = 32;
 
 /// Changes that can share a statement.

@@ -6,7 +6,8 @@ use dm_target::{Batch, Expected, TableCost};
 
 use super::statement_group::StatementGroup;
 
-/// A scan replaces at least four statements, each of which could have read the entire table.
+/// A scan gets this many additional timeouts, because it replaces at least four statements, each of which could have
+/// read the entire table.
 const EXTRA_SCAN_TIMEOUTS: u32 = 3;
 
 /// Appends statements to a batch.
@@ -67,8 +68,9 @@ impl<'a> StatementWriter<'a> {
             self.write_unchecked(group, sql);
         }
 
-        // A replayed row replaces itself, which must not cascade to its children. Foreign key actions that ran on the
-        // source must run on the target.
+        // A replayed row replaces itself, which must not cascade to its children, so it runs without foreign key
+        // checks. Foreign key actions that ran on the source must run on the target, so a cascading change runs with
+        // the checks.
         self.set_checks(group.cascades || (self.default_checks && !first.is_replay()));
         if group.cascades {
             self.batch.extra_timeouts = self.batch.extra_timeouts.max(changes.len() as u32 - 1);
@@ -141,7 +143,8 @@ impl<'a> StatementWriter<'a> {
     }
 }
 
-/// Returns why a change is slower to apply than others, for the status of a lagging task.
+/// Returns why a change is slower to apply than others, for the status of a lagging task. Returns an empty string if
+/// there is no reason to report.
 fn cost_reason(group: &StatementGroup, change: &EncodedChange, is_early: bool) -> &'static str {
     let table = &group.table;
     let ordering = if is_early { &TokenMode::Keys } else { table.writer.token_mode() };

@@ -124,7 +124,7 @@ async fn start_at_position(
         point.windows = format!("{}\n{}", before.to_text(), point.windows).trim_end().to_owned();
     }
     set_first_resume_location(context, &mut point, &first)?;
-    // Otherwise the next attempt would restart at DM's checkpoint and apply transactions twice.
+    // Mark DM's checkpoint as seen. Otherwise the next attempt would restart there and apply transactions twice.
     point.extra_statements = dm.mark_as_seen_sql(context);
 
     let fresh = before.is_none();

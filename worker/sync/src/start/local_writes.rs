@@ -31,7 +31,8 @@ struct LastApplied {
     predecessor: Option<Gtid>,
 }
 
-/// Fails at the first such transaction that changes a migrated table and has no binlog operator.
+/// Fails at the first transaction that the promoted replica had executed by itself, if it changes a migrated table and
+/// has no binlog operator.
 pub(super) async fn check_local_writes(
     context: &SubtaskContext,
     source: &SourceGtids,
@@ -90,7 +91,8 @@ async fn locate_checkpoint(
     };
     match Box::pin(searching).await {
         Ok(found) => Ok(found.map(|transaction| transaction.start)),
-        // The check of the source's fingerprint decides whether a purged or diverged binlog stops the task.
+        // The check of the source's fingerprint decides whether a purged or diverged binlog stops the task, so that
+        // error is not returned here.
         Err(failure) if failure.retry_policy == RetryPolicy::Manual => Ok(None),
         Err(failure) => Err(failure),
     }
@@ -135,8 +137,9 @@ fn server_uuid(gtid: &Gtid) -> String {
     gtid.to_string().split(':').next().unwrap_or_default().to_owned()
 }
 
-/// Returns whether a transaction has not come through the previous server. A replica with parallel appliers may log those
-/// in another order, but never two that change the same row.
+/// Returns whether an unapplied transaction has not come through the previous server. Its position alone does not show
+/// that, because a replica with parallel appliers may log the previous server's transactions in another order. Those
+/// are harmless, since the replica never reorders two transactions that change the same row.
 fn is_local_write(context: &SubtaskContext, executed: &ExecutedSet, gtid: &Gtid) -> bool {
     let is_own = match gtid {
         Gtid::MySql { .. } => server_uuid(gtid) == context.identity.variable("server_uuid"),
@@ -157,7 +160,7 @@ fn changes_migrated_table(rules: &Rules, transaction: &Transaction) -> Result<bo
 
     let mut events = transaction.events.read()?;
     while let Some(event) = events.next_event()? {
-        // The rows of other tables are only counted.
+        // The rows of excluded tables are only counted, so any spooled row event belongs to a migrated table.
         if matches!(event, SpooledEvent::Rows(_)) {
             return Ok(true);
         }

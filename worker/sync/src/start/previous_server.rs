@@ -15,7 +15,7 @@ use dm_worker_db::{
 };
 use tracing::{info, warn};
 
-/// A worker opens its relay log while it starts the subtasks.
+/// How long to wait for the relay log, which a worker may still be opening while it starts the subtasks.
 const RELAY_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The relay log of a previous source server, from the task's checkpoint on.
@@ -34,7 +34,9 @@ pub(crate) struct PreviousStream {
 }
 
 impl PreviousServer {
-    /// Opens the log if the source has failed over, and only that log has the next transactions.
+    /// Opens the previous server's relay log if the source has failed over, and only that log has the next
+    /// transactions. Returns `None` if the log is not needed or not available. The unit then reads the current server
+    /// as usual.
     pub(crate) async fn open(
         context: &SubtaskContext,
         resume: &ResumeState,

@@ -43,7 +43,8 @@ pub(crate) async fn prepare_stream_start(
         ));
     }
 
-    // After a partial restore of the target, DM's row can be this task's own, and cover the commits that are lost.
+    // After a partial restore of the target, DM's row can be one that this task has written, and cover the commits that
+    // are lost. So the row is ignored if the target has lost commits.
     if !resume.has_lost_commits
         && let Some(ahead) = dm.checkpoint.as_ref().filter(|c| c.is_ahead_of(&resume.executed))
     {

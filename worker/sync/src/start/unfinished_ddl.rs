@@ -42,7 +42,8 @@ pub(crate) struct DdlLocation<'a> {
 }
 
 impl<'a> DdlLocation<'a> {
-    /// `pending` is the statement that the checkpoint has announced, which may be another one.
+    /// Returns the location of the statement of `record`. The positions come from `pending`, the statement that the
+    /// checkpoint has announced, unless that belongs to another transaction.
     pub(crate) fn of_record(record: &'a DdlRecord, pending: Option<&PendingDdl>) -> Self {
         let gtid = match &record.txn {
             Some(TxnId::Gtid(gtid)) => Some(gtid),
@@ -85,7 +86,7 @@ pub(crate) async fn recover_unfinished_ddl(
         if record.last
             && let Some(operator) = &operator
         {
-            // The source may not send the event again.
+            // The source may not send the event again, so the binlog operator is consumed here.
             context.status.operator_done(operator.id);
         }
         return Ok(DdlRecovery::Executed);
@@ -94,8 +95,8 @@ pub(crate) async fn recover_unfinished_ddl(
     // A partly executed ALTER cannot be planned again from scratch.
     let partly_executed = record.is_partly_executed();
     if record.txn.is_none() && record.class == DdlClass::Neither {
-        // The statement builds indexes for an abandoned load of added tables. A resumed load checks which are
-        // missing.
+        // The statement builds indexes for an abandoned load of added tables. Its record can be discarded, because a
+        // resumed load checks which indexes are missing.
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(DdlRecovery::Discarded);
     }

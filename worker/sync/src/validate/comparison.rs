@@ -58,8 +58,8 @@ pub(super) enum RowLookup {
     Unavailable,
 }
 
-/// Waits for a reason to start a round early. It sleeps first, because the reason lasts while the sync unit has not
-/// applied the rows, and that unit cannot run until the validator yields.
+/// Waits until `has_reason` reports a reason to start a round early. It sleeps before the first check: the reason lasts
+/// while the sync unit has not applied the rows, and that unit cannot run until the validator yields.
 async fn poll_until(interval: Duration, has_reason: impl Fn() -> bool) {
     loop {
         tokio::time::sleep(interval).await;
@@ -206,7 +206,8 @@ impl Validator<'_> {
     /// backlog builds up.
     async fn recheck_suspects(&self) -> Result<bool, Failure> {
         let sync = &self.context.status.sync;
-        // While the validator's stream lags, waiting to learn which rows were unchanged would take too long.
+        // While the validator's stream lags, waiting to learn which rows were unchanged would take too long, so the
+        // recheck is postponed.
         if *self.read_position.borrow() < sync.positions().1 {
             return Ok(false);
         }
@@ -327,7 +328,7 @@ pub(super) fn differences(comparable: &TableComparer, source: &RowLookup, target
     let (RowLookup::Row(source), RowLookup::Row(target)) = (source, target) else { return None };
     Some(match (source, target) {
         (None, None) => 0,
-        // The target's row may belong to another shard.
+        // The target's row may belong to another shard, so it is no difference.
         (None, Some(_)) if comparable.shared => 0,
         (None, Some(_)) | (Some(_), None) => ROW_MISSING,
         (Some(source), Some(target)) => comparable.comparer.difference_mask(source, target),

@@ -186,7 +186,7 @@ async fn read_transaction(context: &SubtaskContext, start: &BinlogPosition) -> R
                     "the transaction is no longer in the source's binlog",
                 ));
             }
-            // Beyond 4 GiB, the stream starts at the beginning of the file.
+            // Beyond 4 GiB, the stream starts at the beginning of the file, so earlier transactions are skipped.
             Observed::Transaction(mut transaction) if transaction.end > *start => {
                 client.close().await;
                 return match transaction.deferred_failure.take() {

@@ -21,7 +21,7 @@ use super::{
     tables::{TableComparer, ValidatedTables},
 };
 
-/// A row that is being changed can differ for a moment, so a differing row is read this often.
+/// A row that is being changed can differ for a moment, so a differing row is read up to this many times.
 const MAX_COMPARISONS: usize = 3;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -134,7 +134,8 @@ impl<'a> ErrorResolver<'a> {
 
             for (n, row) in std::mem::take(rows).into_iter().enumerate() {
                 let changed = changed_on_source(&comparer, &first[n], &second[n]);
-                // Replication overwrites a column that keeps changing, and such a column is rarely read as equal.
+                // A column that keeps changing is rarely read as equal, and replication overwrites it anyway. So it may
+                // differ, unless the row itself has appeared or disappeared between the two reads.
                 let excused = if changed & ROW_MISSING == 0 { changed } else { 0 };
                 let is_equal =
                     differences(&comparer, &first[n], &target[n]).is_some_and(|mask| mask & !excused == 0);

@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::{row_key::RowKey, watermark::Watermark};
 
-/// Limits the report only. The table keeps all errors.
+/// The most errors that a report lists. The table keeps all errors.
 const MAX_REPORTED_ERRORS: usize = 200;
 const MAX_STORED_ROW_CHARS: usize = 1000;
 const ERRORS_PER_PAGE: usize = 200;
@@ -92,8 +92,8 @@ impl ValidationStore {
     pub(super) async fn create_tables(&mut self, conn: &mut Conn) -> Result<(), Failure> {
         const SOURCE_ID_TYPE: &str = "VARCHAR(191) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
         const TABLE_OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
-        /// Verdicts refer to id ranges, but each TiDB server would allocate ids from its own range. Other
-        /// servers ignore the comment.
+        /// Verdicts refer to id ranges, so ids must increase. Without this option, each TiDB server would allocate ids
+        /// from its own range. Other servers ignore the comment.
         const RISING_IDS: &str = "/*T![auto_id_cache] AUTO_ID_CACHE=1 */";
         for sql in [
             format!(
@@ -122,7 +122,8 @@ impl ValidationStore {
             .map_err(map_target_error("cannot add a column to the validation's error table on the target"))
     }
 
-    /// Adds `row_key` to the table of an earlier release. Those releases name their columns, and ignore this one.
+    /// Adds the column `row_key` to an error table that an earlier release has created. Earlier releases name their
+    /// columns in each statement, so they can still use the table.
     async fn add_key_column(&mut self, conn: &mut Conn) -> mysql_async::Result<()> {
         let column: Option<Row> =
             conn.query_first(format!("SHOW COLUMNS FROM {} LIKE 'row_key'", self.errors)).await?;
@@ -131,7 +132,7 @@ impl ValidationStore {
         }
 
         match conn.query_drop(format!("ALTER TABLE {} ADD COLUMN `row_key` BLOB", self.errors)).await {
-            // The worker of another source was faster.
+            // The worker of another source has added the column concurrently.
             Err(mysql_async::Error::Server(error)) if error.code == ER_DUP_FIELDNAME => Ok(()),
             Err(mysql_async::Error::Server(error)) if error.code == ER_TABLEACCESS_DENIED_ERROR => {
                 warn!(table = %self.errors, "the account lacks ALTER on the table, so validation errors are resolved without a comparison");
@@ -291,7 +292,8 @@ impl ValidationStore {
         )
     }
 
-    /// Returns the SQL that ignores or clears a range of row errors, as the user has requested.
+    /// Returns the SQL that ignores or clears a range of row errors, as the user has requested. Returns `None` for
+    /// other verdicts: an error is resolved only after its row has been compared again.
     pub(super) fn verdict_sql(&self, verdict: &RowVerdict) -> Option<String> {
         let which = format!(
             "WHERE `source_id` = {} AND `id` BETWEEN {} AND {}",

@@ -144,7 +144,8 @@ impl<'a> ValidationStream<'a> {
             Some(xa @ (XaStep::Commit(_) | XaStep::Rollback(_))) => {
                 let prepared = self.prepared.remove(xa.xid());
                 if matches!(xa, XaStep::Commit(_)) {
-                    // The commit may include rows that were prepared before this stream started.
+                    // The commit may include rows that were prepared before this stream started. They are unknown, so
+                    // all pending rows count as changed.
                     self.validator.pending().touch_tables(None);
                     let rows = prepared.as_ref().map(|p| p.changes.clone()).unwrap_or_default();
                     self.record_changes(rows, end).await;

@@ -24,11 +24,11 @@ use super::connections::Server;
 const DEFINITION_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Rows that cannot be compared for this long are abandoned.
 const INCOMPARABLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Tables with a message are reported first.
+/// The most tables that a report lists. Stopped tables and tables with a message come first.
 const MAX_REPORTED_TABLES: usize = 1000;
 /// This many dropped or renamed tables stay in the report, which tells of their changes that were not compared.
 const MAX_REMOVED_TABLES: usize = 100;
-/// The cache is cleared when it reaches this size.
+/// The cache of table maps is cleared when it reaches this size.
 const MAX_CACHED_TABLE_MAPS: usize = 4096;
 
 /// How rows of one table are compared.
@@ -158,7 +158,7 @@ impl ValidatedTables {
     /// Discards the cached definitions of the named tables, and returns their table numbers.
     pub(super) fn invalidate(&mut self, names: &[TableName]) -> Vec<u32> {
         let altered: Vec<_> = names.iter().map(TableName::folded).collect();
-        // One of the tables may be new, and share its target with other tables.
+        // One of the tables may be new, and share its target with other tables, so the table list is read again.
         self.listed = None;
         self.by_map.clear();
 
@@ -244,14 +244,15 @@ impl ValidatedTables {
             Err(reason) => return stop(self, &reason),
         };
         if model.sequence {
-            // The single row of a sequence on the target is the source's current or a slightly older one.
+            // The single row of a sequence on the target may be slightly older than the source's, so it is not
+            // compared.
             return Ok(RowEventHandling::Ignore);
         }
 
         let Some(finder) = RowFinder::new(&self.target.with_server_defaults(model.clone())) else {
             return stop(self, "no primary key, and no unique key of NOT NULL columns");
         };
-        // The table may have gained a key, or lost a filter, since.
+        // The table may have gained a key, or lost a filter, since its validation was stopped.
         self.set_stopped(number, None);
 
         let finder = Arc::new(finder);
@@ -281,7 +282,7 @@ impl ValidatedTables {
             && let Some(state) = self.states.get_mut(&number)
         {
             state.target = target;
-            // The table may have been created again.
+            // The table may have been created again, so it does not count as removed.
             self.removed.retain(|removed| *removed != number);
             return number;
         }

@@ -84,7 +84,8 @@ impl Drop for ValidationTask {
     }
 }
 
-/// Queues `origin` as the validator's progress, if a validation is requested and has none. Returns whether it has.
+/// Queues `origin` as the validator's progress, if a validation is requested and has no stored progress. Returns
+/// whether the progress was queued, in which case the caller must write a checkpoint.
 ///
 /// The validator starts after the load, and would otherwise skip the changes that the stream has applied until then.
 pub(crate) async fn queue_validation_start(
@@ -270,12 +271,13 @@ async fn choose_start(
             let position = &stored.mark.position;
             Ok((StartAt::at_or_before(position.clone()), stored.mark.clone()))
         }
-        // Positions are meaningless on another server.
+        // Positions are meaningless on another server, so the stream starts at the stored GTID set.
         Some(StoredProgress { mark: Watermark { gtids: Some(gtids), .. }, .. }) => {
             let mark = Watermark { gtids: Some(gtids.clone()), ..Watermark::default() };
             Ok((StartAt::Gtid(gtids.clone()), mark))
         }
-        // The user has just started the validation, perhaps long after the sync unit started.
+        // The user has just started the validation, perhaps long after the sync unit started. So the stream starts at
+        // the applied position instead of the unit's origin.
         None if wanted.revision > 0 && !context.status.sync.positions().1.file.is_empty() => {
             let position = context.status.sync.positions().1;
             let applied = context.status.sync.progress().applied_binlog_gtid;
@@ -295,7 +297,7 @@ async fn choose_start(
 /// Returns the GTID set at a mark that has only a position. Without it, a cutover GTID would never be reached.
 async fn gtids_before(context: &SubtaskContext, mark: &Watermark) -> Result<Option<GtidSet>, Failure> {
     let text = match gtids_at(&context.source, &context.identity, &mark.position).await {
-        // Rows can be validated without the set.
+        // Rows can be validated without the GTID set, so this error only causes a warning.
         Err(failure) if failure.error.is(Code::PositionBeyondEnd) => {
             warn!(%failure, "the validation does not know its GTID set: give the cutover as a binlog position");
             return Ok(None);

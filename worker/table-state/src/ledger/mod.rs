@@ -269,7 +269,8 @@ impl Ledger {
         record
     }
 
-    /// Advances the serial and returns it. Also marks the record of `ALL_TABLES` as unsaved, so that the serial is stored.
+    /// Advances the serial and returns it. Also marks the record of `ALL_TABLES` as unsaved, so that the serial is
+    /// stored.
     fn next_serial(&mut self) -> u64 {
         self.edit(&ALL_TABLES);
         self.serial += 1;

@@ -170,8 +170,8 @@ fn parse_index_statement(sql: &str, table: &TableObjects) -> Option<(String, Opt
 }
 
 /// Removes MariaDB's locking clauses and IGNORE; the target then rejects the rows that the source has deleted, if any.
-/// Also rewrites `FOREIGN KEY name` as `CONSTRAINT name FOREIGN KEY name`. MySQL would take the name only for the index,
-/// so that a later DROP FOREIGN KEY would not find the key.
+/// Also rewrites `FOREIGN KEY name` as `CONSTRAINT name FOREIGN KEY name`. MySQL would take the name only for the
+/// index, so that a later DROP FOREIGN KEY would not find the key.
 fn to_mysql_syntax(sql: &str) -> String {
     let tokens = tokenize_or_empty(sql, SqlMode::default());
     let header = AlterTable::from_tokens(&tokens).ok().map(|alter| alter.header);

@@ -75,7 +75,8 @@ pub(crate) fn add_implicit_changes(
 fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Result<Vec<String>, RuleError> {
     let Alteration { sql, source_name, before, after, .. } = alteration;
     let mut drops = Vec::new();
-    // TiDB rejects a statement that drops the index of a foreign key and adds its replacement, so the index stays there.
+    // TiDB rejects a statement that drops the index of a foreign key and adds its replacement, so the index stays
+    // there.
     if facts.target_is_tidb() {
         return Ok(drops);
     }

@@ -112,7 +112,8 @@ fn cast_hazard(
         one_is_mysql_8: facts.source_is_mysql_8() != facts.target_is_mysql_8(),
     };
 
-    // A MariaDB target shows a JSON column as LONGTEXT, so the type of such a column comes from the source's definition.
+    // A MariaDB target shows a JSON column as LONGTEXT, so the type of such a column comes from the source's
+    // definition.
     let subject = statement.statements.last().and_then(|part| part.subject());
     let source = subject.map(|table| facts.table_before(table)).transpose()?.flatten();
     let json = source
@@ -214,7 +215,8 @@ fn json_number_hazard(facts: &Facts<'_>, old: &Column) -> Option<ConversionHazar
         return None;
     }
 
-    // MySQL 5.7 does not show which of its whole numbers are DOUBLE values, so on such a target any whole number counts.
+    // MySQL 5.7 does not show which of its whole numbers are DOUBLE values, so on such a target any whole number
+    // counts.
     let number = if source_is_57 { "[0-9][.]0" } else { r"(^|\\[| )-?[0-9]+" };
     Some(ConversionHazard::new(
         format!("CAST({} AS CHAR) REGEXP '{number}(,|[}}]|\\\\]|$)'", quote_identifier(&old.name)),

@@ -68,7 +68,8 @@ fn drops_key(sql: &str, key: &Key) -> bool {
     alter.possible_clauses().any(|clause| match clause.operation {
         Operation::Drop(Dropped::PrimaryKey) => key.primary,
         Operation::Drop(Dropped::Index | Dropped::Constraint) => {
-            // Only MariaDB has IF EXISTS, and its statements need no shortened keys, so a conditional clause is ignored.
+            // Only MariaDB has IF EXISTS, and its statements need no shortened keys, so a conditional clause is
+            // ignored.
             !clause.is_conditional && clause.name().is_some_and(|name| name.eq_ignore_ascii_case(&key.name))
         }
         _ => false,

@@ -67,7 +67,8 @@ pub(crate) fn adapt_column_recomputation(
         setup: SessionVariable::TimeZone.find_statement(&step.session).map(str::to_owned),
     };
     let servers = &facts.dialect.servers;
-    // Equal servers choose the same algorithm. On other servers, the algorithm matters only if a copy would change a row.
+    // Equal servers choose the same algorithm. On other servers, the algorithm matters only if a copy would change a
+    // row.
     if servers.source == servers.target || facts.target_scan_with_setup(scan)?.is_empty() {
         return Ok(None);
     }

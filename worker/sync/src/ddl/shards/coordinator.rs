@@ -43,7 +43,8 @@ struct Blocked {
     target_definition: Option<String>,
     /// Whether the decision has found that waiting cannot help.
     is_conflict: bool,
-    /// The commands that end the wait, or `None` while the statement only waits for other sources to suspend their writes.
+    /// The commands that end the wait, or `None` while the statement only waits for other sources to suspend their
+    /// writes.
     advice: Option<WaitAdvice>,
 }
 

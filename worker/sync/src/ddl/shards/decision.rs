@@ -368,8 +368,8 @@ fn shards_with_old_column_names(
     renames: &[(String, String)],
 ) -> Result<Vec<StoredTable>, Failure> {
     let after = request.after.as_ref().map(StoredTable::model).transpose()?;
-    // A binlog operator may rename a column only on the target, to free its name. The shard then lacks the new name, and
-    // the other shards must not follow that rename.
+    // A binlog operator may rename a column only on the target, to free its name. The shard then lacks the new name,
+    // and the other shards must not follow that rename.
     let is_own =
         |to: &str| !request.has_user_steps || after.as_ref().is_none_or(|after| after.column(to).is_some());
 

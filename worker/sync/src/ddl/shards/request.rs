@@ -82,7 +82,8 @@ pub(crate) async fn build_request(
     txn: &TxnId,
 ) -> Result<ShardDdlRequest, Failure> {
     let has_user_steps = plan.steps.iter().any(|step| is_operator_step(step.ordinal));
-    // A replaced event may have dropped the shard, or changed it in an unknown way. Its stored definition is then unusable.
+    // A replaced event may have dropped the shard, or changed it in an unknown way. Its stored definition is then
+    // unusable.
     let is_gone = has_user_steps
         && plan.pending.gone.contains(&(shard.schema.clone(), shard.table.clone()))
         && !plan.pending.after.iter().any(|t| t.name() == shard);

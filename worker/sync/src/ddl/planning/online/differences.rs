@@ -80,8 +80,8 @@ fn flag(is_set: bool, name: &str) -> String {
     if is_set { name.to_owned() } else { format!("no {name}") }
 }
 
-/// Describes only whether the collation is binary, because a definition need not name its collations. Returns `None` for
-/// JSON and LONGTEXT, because MariaDB prints JSON as binary LONGTEXT.
+/// Describes only whether the collation is binary, because a definition need not name its collations. Returns `None`
+/// for JSON and LONGTEXT, because MariaDB prints JSON as binary LONGTEXT.
 fn describe_binary_collation(column: &Column) -> Option<String> {
     let is_binary = column.collation.as_ref().is_some_and(|name| name.ends_with("_bin"));
     let is_known = column.charset.is_some() && !matches!(column.ty.kind, TypeKind::Json | TypeKind::LongText);
