@@ -31,7 +31,8 @@ pub fn active_alarm(state: &State) -> Option<Error> {
     retirement_error(state).or_else(|| lost_history_error(state))
 }
 
-/// Returns whether a command is allowed during an alarm. No such command makes a worker write, unless it ends the alarm.
+/// Returns whether a command is allowed during an alarm. An allowed command either ends the alarm, or cannot make a
+/// worker write.
 pub fn is_allowed_during_alarm(body: &Body) -> bool {
     matches!(
         body,

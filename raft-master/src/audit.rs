@@ -54,7 +54,7 @@ impl<'a> LoggedCommand<'a> {
 }
 
 /// Builds the audit entry for a command from caller `who`. Returns `None` for commands that only the leader
-/// issues.
+/// issues, and for the documents of a chaos test.
 pub(crate) fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
     let on = |sources: &[String]| match sources {
         [] => String::new(),
@@ -102,7 +102,7 @@ pub(crate) fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction>
         }
         Body::StopDiff(c) => format!("diff {} --stop", c.task),
         Body::StartSwitch(c) => {
-            // Truncation would hide accounts that the switch leaves unlocked.
+            // Truncation would hide accounts that the switch leaves unlocked, so this entry has no length limit.
             let what = switch_command(&c.task, &c.options.clone().unwrap_or_default());
             return Some(AuditedAction { who: who.to_owned(), what });
         }
@@ -118,7 +118,7 @@ pub(crate) fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction>
             };
             format!("validation {} {} {which}", validation_subcommand(verdict.kind()), c.task)
         }
-        // A test would push the operators' commands out of the audit log within minutes.
+        // The documents of a chaos test would push the operators' commands out of the audit log within minutes.
         Body::PutDocument(c) if c.kind == dm_proto::CHAOS_DOCUMENT_KIND => return None,
         Body::PutDocument(c) if c.text.is_empty() => format!("remove {} {}", c.kind, c.name),
         Body::PutDocument(c) => format!("keep {} {}", c.kind, c.name),

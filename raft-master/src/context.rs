@@ -41,7 +41,8 @@ impl LeaderContext {
                 return Err(HandlerError::NotLeader);
             };
 
-            // The duties start shortly after an election, but never if the leader loses its quorum first.
+            // The duties start shortly after an election, but never if the leader loses its quorum first. So wait for
+            // them, and without a quorum count the timeout from the election.
             let mut leader_states = node.leader.subscribe();
             let election_timeout = node.settings.timing.leader_wait_timeout;
             let since = if node.consensus.quorum_fresh() { tokio::time::Instant::now() } else { elected_at };
@@ -57,7 +58,8 @@ impl LeaderContext {
             if !node.consensus.quorum_fresh() {
                 return Err(HandlerError::Unknown("the leader has no quorum".into()));
             }
-            // An available quorum responds within milliseconds, and the barrier's own timeout is much longer.
+            // An available quorum responds within milliseconds, so the barrier gets a much shorter timeout than its
+            // own.
             match timeout(election_timeout / 2, node.consensus.read_barrier()).await {
                 Ok(barrier) => barrier?,
                 Err(_) => {

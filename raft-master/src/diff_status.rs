@@ -54,7 +54,7 @@ pub(crate) fn source_progress(
 /// Returns the stage of a diff as a whole. It is finished only if it has finished on every source.
 pub(crate) fn overall_stage(sources: &[DiffProgress]) -> DiffStage {
     let any = |stage| sources.iter().any(|source| source.stage() == stage);
-    // A stage that this version does not know reads as `DiffNone`.
+    // A stage that this version does not know reads as `DiffNone`. It counts as running, because it may not be an end.
     if any(DiffStage::DiffRunning) || any(DiffStage::DiffNone) {
         return DiffStage::DiffRunning;
     }

@@ -57,7 +57,8 @@ pub fn rejection_error(code: i32, message: String) -> Error {
     let mut error = Error::new(known.unwrap_or(Code::InvalidOperation), message);
     error.code = code;
     match known {
-        // These codes also cover limits and concurrent changes, where the arguments are not at fault.
+        // These codes also cover limits and concurrent changes, where the arguments are not at fault. So they get a
+        // general workaround.
         None | Some(Code::InvalidOperation) => error.with_workaround("Fix the reported cause, then retry."),
         Some(_) => error,
     }

@@ -10,7 +10,8 @@ use dm_state::{State, state_digest};
 use parking_lot::Mutex;
 use prost::Message;
 
-/// Busy masters are rarely at the same index, so each also hashes its state at the multiples of this index.
+/// Busy masters are rarely at the same index, so each master also hashes its state at every index that is a multiple of
+/// this number.
 const DIGEST_INTERVAL_ENTRIES: u64 = 1000;
 
 /// [`dm_state::State`] behind the interface of consensus.
@@ -45,7 +46,8 @@ impl ClusterMachine {
         let changed = self.changed_sources.get_mut();
         let Some(sources) = changed else { return };
         match dm_state::affected_sources(&self.state, body) {
-            // Nothing takes the set on a follower, so it needs a limit.
+            // Nothing takes the set on a follower, so it needs a limit. Beyond half of the sources, all count as
+            // changed.
             Some(affected) if sources.len() <= self.state.sources.len() / 2 => sources.extend(affected),
             _ => *changed = None,
         }
@@ -86,7 +88,7 @@ impl Machine for ClusterMachine {
     }
 
     fn conflicts_with(&self, snapshot: &[u8]) -> bool {
-        // `restore` reports a snapshot that cannot be decoded.
+        // A snapshot that cannot be decoded does not count as a conflict here, because `restore` reports it.
         let history = StateImage::decode(snapshot).ok().and_then(|image| image.history);
         history.is_some_and(|history| history.conflicts_with(&self.state.history))
     }

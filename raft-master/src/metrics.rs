@@ -159,7 +159,7 @@ impl Metrics {
         let subtasks = state.tasks.values().flat_map(|task| &task.subtasks);
         let with_running_tasks: BTreeSet<_> =
             subtasks.filter(|(_, s)| s.desired == Stage::Running).map(|(id, _)| id).collect();
-        // During an alarm, another worker would get no source.
+        // During an alarm, another worker would get no source either, so no source is reported as lacking a worker.
         let has_alarm = active_alarm(state).is_some();
         for (id, source) in &state.sources {
             let served = source.binding.as_ref().is_some_and(|binding| !offline(&binding.worker));

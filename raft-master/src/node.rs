@@ -70,7 +70,8 @@ pub fn now_ms() -> u64 {
 /// Identifies a command of the client call `call` across the call's attempts.
 fn request_id(call: &str, body: &Body) -> Vec<u8> {
     let id = match body {
-        // The plan digest, the switch ID and the caller's address can differ between attempts.
+        // The plan digest, the switch ID and the caller's address can differ between attempts, so these two commands
+        // are identified by their task instead of a checksum.
         Body::StartSwitch(command) => format!("{call} switch {}", command.task),
         Body::UndoSwitch(command) => format!("{call} undo {}", command.task),
         // One call can issue several commands, so the ID includes a checksum of the command.

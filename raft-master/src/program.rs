@@ -168,8 +168,10 @@ async fn log_endpoints(settings: &Settings, protection: Protection<'_>) {
     info!(url = %format!("{}://{}/dashboard/", settings.security.scheme(), settings.advertise), "web page");
 }
 
-/// Builds the log filter: `level` for this project's crates, and at most warnings from libraries. openraft logs
-/// every failed request, whereas `dm_consensus` logs when a peer begins to fail, and any error that stops the engine.
+/// Builds the log filter: `level` for this project's crates, and at most warnings from libraries.
+///
+/// openraft logs every failed request, so it is silenced except at the level `debug`. `dm_consensus` instead logs when
+/// a peer begins to fail, and any error that stops the engine.
 fn log_filter(level: &str) -> String {
     let engine = if level == "debug" { "warn" } else { "off" };
     match level {

@@ -77,7 +77,8 @@ pub(crate) fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String,
 }
 
 /// Returns the user that a master probably runs as, for a data directory that does not exist yet: the owner of the
-/// previous data directory, or else of the parent. The owner of a snapshot file is only the user who has copied it.
+/// previous data directory, or else of the parent. The owner of a snapshot file is ignored, because that is only the
+/// user who has copied the file.
 fn likely_owner(from: &Path, data_dir: &Path) -> Option<Owner> {
     let data_dir = std::path::absolute(data_dir).ok()?;
     let example = if from.is_dir() { from } else { data_dir.parent()? };

@@ -49,8 +49,8 @@ impl Vault {
         }
     }
 
-    /// Returns the key of the stored configurations. A newer key must wait for `rotate-key`, because other masters may
-    /// lack it.
+    /// Returns the key of the stored configurations, or the newest key if no older key decrypts them. A newer key is
+    /// not used until `rotate-key`, because other masters may lack it.
     fn active_key(&self, state: &State) -> Option<&SecretKey> {
         let keys = self.keys.as_ref()?;
         let stored = state.assigned_configs().find_map(|config| config.strip_prefix(SEALED_PREFIX));

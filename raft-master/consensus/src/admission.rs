@@ -99,7 +99,7 @@ pub(crate) async fn admit_member<M: Machine>(
     let known = membership.get_node(&request.node_id).cloned();
     let is_voter = membership.voter_ids().any(|id| id == request.node_id);
 
-    // The leader need not be able to reach its own address.
+    // The leader need not be able to reach its own address, so it skips these checks for its own request.
     if node != identity.node {
         let incarnation =
             check_address(identity, channels, timeout, request.node_id, &node).await?.incarnation;
@@ -124,8 +124,8 @@ pub(crate) async fn admit_member<M: Machine>(
 
     if !is_voter {
         let added = raft.add_learner(request.node_id, node.clone(), false).await.map_err(change_failed)?;
-        // openraft's own wait tolerates a lag of thousands of entries, and would promote a member that has died.
-        // The caller bounds this wait.
+        // openraft's own wait tolerates a lag of thousands of entries, and would promote a member that has died. So
+        // the leader polls the member instead. The caller's timeout bounds this loop.
         loop {
             let hello = check_address(identity, channels, timeout, request.node_id, &node).await?;
             if has_caught_up(raft, &hello, added.log_id.index) {
@@ -148,7 +148,8 @@ fn has_caught_up<M: Machine>(
     if hello.incarnation != 0 {
         return hello.applied_index >= index;
     }
-    // Releases up to 0.3.0 do not report what they have applied.
+    // Releases up to 0.3.0 report neither an incarnation nor what they have applied, so the leader's record of the
+    // replicated entries is used instead.
     let replication = raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
     replication.get(&hello.node_id).copied().flatten().is_some_and(|matched| matched.index >= index)
 }

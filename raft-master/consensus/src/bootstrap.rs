@@ -132,8 +132,10 @@ impl<M: Machine> Bootstrap<M> {
         }
     }
 
-    /// Fails if another process with this member's id responds at the member's recorded address. The leader checks that
-    /// too, but the copy of a single master needs no leader, and a copy with the same address sends no request.
+    /// Fails if another process with this member's id responds at the member's recorded address.
+    ///
+    /// The leader makes the same check on a join request, but that misses two cases. The copy of a single master needs
+    /// no other leader, and a copy with an unchanged address sends no join request.
     async fn check_not_cloned(&self) -> Result<(), FatalError> {
         let identity = &self.identity;
         let metrics = self.metrics();
@@ -184,12 +186,14 @@ impl<M: Machine> Bootstrap<M> {
                 })?;
             }
 
-            // A copy of this member may have changed the address while this process was down.
+            // A copy of this member may have changed the address while this process was down, so the address that the
+            // leader lists must match too.
             if *own == self.identity.node && listed_address.is_none_or(|listed| listed == own.peer_addr) {
                 return Ok(Progress::Done);
             }
 
-            // This member's addresses have changed, and those of the other members may have changed too.
+            // This member's addresses have changed. Without a leader, those of the other members may have changed too,
+            // so look for the members at the configured addresses.
             if metrics.current_leader.is_none() {
                 self.discover_moved_members(membership).await;
             }
@@ -339,7 +343,7 @@ impl<M: Machine> Bootstrap<M> {
     /// for the previous directory to this address, so this function waits for such a request.
     async fn check_no_previous_cluster(&self, is_only_initial_member: bool) -> Result<(), FatalError> {
         // A request that arrived while initial members were missing does not count: its sender may be one of them, and
-        // may have been wiped since.
+        // may have been wiped since. So that request is forgotten, and this member waits to see whether another comes.
         let must_wait = is_only_initial_member || self.identity.forget_misdirected();
         let wait = if must_wait { self.contact_time } else { Duration::ZERO };
 
@@ -373,7 +377,8 @@ impl<M: Machine> Bootstrap<M> {
         while next < addrs.len().min(MAX_JOIN_ADDRESSES) {
             let addr = addrs[next].clone();
             next += 1;
-            // A member's previous address can belong to another cluster by now, whose rejection would be fatal.
+            // A member's previous address can belong to another cluster by now, whose rejection would be fatal. So
+            // check the cluster id before sending the request.
             if self.identity.was_voter() {
                 let response = hello(&self.identity, &self.channels, &addr, self.timeout).await;
                 if response.ok().map(|hello| hello.cluster_id) != self.identity.cluster_id() {
@@ -397,7 +402,7 @@ impl<M: Machine> Bootstrap<M> {
             // Wait longer than the leader's own timeout, whose error is more specific.
             let response =
                 tokio::time::timeout(self.admission_timeout + self.timeout, client.join(request)).await;
-            // The address may lead elsewhere by the next attempt.
+            // The host name may resolve to another process by the next attempt, so the connection is not reused.
             self.channels.close(&addr);
 
             match response {

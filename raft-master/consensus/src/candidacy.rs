@@ -30,8 +30,8 @@ impl Restrictions {
         !self.is_starting && !self.is_evicted && self.eligibility == Eligibility::Eligible
     }
 
-    /// Returns whether the member may start an election that no other member has won. That happens if it has the
-    /// longest log among a bare majority.
+    /// Returns whether the member may start an election after no other member has won one. No other member can win
+    /// if this member has the longest log among a bare majority.
     pub(crate) fn allow_last_resort(self) -> bool {
         !self.is_starting && self.eligibility != Eligibility::Never
     }

@@ -24,7 +24,8 @@ pub(crate) async fn find_original(
     process: MemberProcess,
     address: &str,
 ) -> Option<String> {
-    // A member that has really moved leaves an address at which nothing responds.
+    // A member that has really moved leaves an address at which nothing responds, so a failed request is no reason to
+    // reject the process.
     let response = hello(identity, channels, address, timeout).await.ok()?;
     let is_other_process = response.node_id == process.id && response.incarnation != process.incarnation;
     if !is_other_process || !Safeguard::RejectClones.is_enabled() {

@@ -113,8 +113,8 @@ pub(crate) fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
     Ok(Entry { log_id: id, payload })
 }
 
-/// Converts the result of a request whose log ends at `last_sent`. Without a conflict's hint, the leader finds the
-/// matching entry by binary search.
+/// Converts the result of an append request whose last entry is `last_sent`. The message omits openraft's hint about a
+/// conflict, so the leader finds the matching entry by binary search.
 pub(crate) fn append_result_to_pb(
     result: &AppendResult<TypeConfig>,
     last_sent: Option<LogId>,

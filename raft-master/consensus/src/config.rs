@@ -160,7 +160,8 @@ impl ConsensusConfig {
         }
         self.initial_cluster.sort();
 
-        // An unlisted master joins later, but the founders would wait for ever for one with a misspelled name.
+        // A master that is not listed may join later. But if its address is listed under another name, the name is
+        // misspelled and the founders would wait for it for ever, so that is an error.
         if !self.initial_cluster.iter().any(|(name, _)| *name == self.name)
             && let Some((listed, _)) =
                 self.initial_cluster.iter().find(|(_, addr)| *addr == self.advertise_peer)

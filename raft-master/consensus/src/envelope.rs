@@ -1,7 +1,7 @@
 //! The checksummed envelope around every value in the store: `[format u8][CRC-32 of key, format, body][body]`.
 //!
 //! The key is part of the checksum, so a value that is found under another key counts as damaged. Every format keeps
-//! this frame: that is how a later format is told from a flipped bit.
+//! this frame, so a valid checksum distinguishes a later format from a damaged format byte.
 use crate::later_version::LaterVersion;
 
 /// The body is a message of `peer.proto`, or a part of one.

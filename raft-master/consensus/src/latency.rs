@@ -27,7 +27,8 @@ pub(crate) async fn warn_about_high_latency<M: Machine>(
     config: ConsensusConfig,
 ) {
     let mut measured = BTreeSet::from([identity.node.name.clone()]);
-    // The last third of the heartbeat timeout is reserved for the follower's disk.
+    // A heartbeat times out after three intervals. The last third is reserved for the follower's disk, which leaves two
+    // intervals for the round trip.
     let allowed = config.heartbeat * 2;
 
     loop {

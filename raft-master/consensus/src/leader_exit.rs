@@ -22,12 +22,14 @@ use crate::{
     types::{TypeConfig, Vote},
 };
 
-/// An exiting process closes its sockets one at a time, so the first probes may be reset instead of refused.
+/// Limits the probes of the leader's address. Several are needed: an exiting process closes its sockets one at a time,
+/// so the first probes may be reset instead of refused.
 const MAX_PROBES: u32 = 6;
 const PROBE_INTERVAL: Duration = Duration::from_millis(3);
-/// A turn must cover a pre-vote, and the difference between the moments at which two followers notice the exit.
+/// The length of a voter's turn to start an election. A turn must cover a pre-vote, and the difference between the
+/// moments at which two followers notice the exit.
 const ROUND_TRIPS_PER_TURN: u32 = 3;
-/// Voters that are a round trip of microseconds apart still need time to be scheduled.
+/// The shortest turn. Even if a round trip takes only microseconds, the voters need time to be scheduled.
 const MIN_TURN: Duration = Duration::from_millis(40);
 
 /// Watches for the exit of the leader that this member follows.
@@ -65,7 +67,8 @@ impl<M: Machine> LeaderExitWatch<M> {
         }
 
         tracing::warn!(term = vote.leader_id.term, "the leader refuses connections, ending its lease");
-        // openraft ends a lease only for a leadership transfer. A transfer to the leader itself has no other effect.
+        // openraft ends a lease only for a leadership transfer. So this member handles a transfer from the leader to
+        // itself, the leader, which ends the lease and has no other effect.
         match self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await? {
             Ok(()) => self.campaign(vote).await,
             Err(error) => {

@@ -31,7 +31,8 @@ impl LogGuard {
     /// Records that the leader of `term` has another history. Returns true the first time.
     pub(crate) fn record_conflict(&self, term: u64) -> bool {
         let mut observed = self.0.lock();
-        // That leader may be the minority, and its entries must not keep the others from electing a successor.
+        // That leader may be in the minority, and its entries must not keep the others from electing a successor. So
+        // the reported commit position is forgotten.
         observed.committed = None;
         let is_new = observed.conflicting_term != term;
         observed.conflicting_term = term;

@@ -127,7 +127,8 @@ impl<M: Machine> Consensus<M> {
         &self,
         change: impl Future<Output = Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
     ) -> Result<(), MembershipError> {
-        // openraft rejects the change until this leader has committed an entry of its own term.
+        // openraft rejects the change until this leader has committed an entry of its own term. The read barrier waits
+        // for that entry.
         self.read_barrier().await.map_err(|error| match error {
             ReadError::NotLeader { leader } => MembershipError::NotLeader { leader },
             ReadError::NoQuorum(reason) => MembershipError::Unknown(reason),

@@ -36,7 +36,7 @@ impl Owner {
         self.uid == 0
     }
 
-    /// Gives `path` and everything in it to this owner. Only root can do that; other users keep their files.
+    /// Gives `path` and everything in it to this owner. Does nothing unless this process runs as root.
     pub(crate) fn take_over(self, path: &Path) -> io::Result<()> {
         if !geteuid().is_root() {
             return Ok(());
@@ -51,7 +51,7 @@ impl Owner {
 }
 
 /// Fails if this process is denied access to the data directory `dir`, or to anything in its `parts`. The later checks
-/// would take such a file for missing or damaged, and advise wiping an intact directory.
+/// would take an inaccessible file for missing or damaged, and advise wiping an intact directory.
 pub(crate) fn check_access(dir: &Path, parts: &[&str]) -> Result<(), StartError> {
     let check = || {
         check_entry(dir)?;
@@ -73,7 +73,7 @@ pub(crate) fn check_access(dir: &Path, parts: &[&str]) -> Result<(), StartError>
 /// Returns a description of the first entry under `path` to which access is denied.
 fn check_tree(path: &Path) -> Result<(), String> {
     check_entry(path)?;
-    // The path may be a file, or missing. The code that opens it reports all errors but a denied access.
+    // The path may be a file, or missing. Errors are ignored here, because the code that opens the path reports them.
     for entry in fs::read_dir(path).into_iter().flatten().flatten() {
         check_tree(&entry.path())?;
     }
@@ -82,7 +82,7 @@ fn check_tree(path: &Path) -> Result<(), String> {
 
 fn check_entry(path: &Path) -> Result<(), String> {
     let Ok(metadata) = fs::metadata(path) else { return Ok(()) };
-    // These files are replaced, and never written in place.
+    // Snapshots and JSON files are replaced, and never written in place, so they need only be readable.
     let is_immutable =
         path.extension().is_some_and(|extension| extension == "snapshot" || extension == "json");
     let needed = if metadata.is_dir() {

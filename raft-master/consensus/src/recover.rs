@@ -90,7 +90,7 @@ pub(crate) fn replay<M: Machine>(
         last = stored.meta.last_log_id;
     }
 
-    // Opening sled's files changes them.
+    // Opening sled's files changes them, so the log is read from a copy.
     copy_dir(&path.join("log"), &scratch.join("log")).map_err(io("cannot copy the Raft log"))?;
     let mut unknown = None;
     let tail = acknowledged.as_ref().ok().copied().flatten();

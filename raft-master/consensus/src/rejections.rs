@@ -1,5 +1,5 @@
-//! Remembers the members that were turned away, so that `doctor` can name the cause. Such a member retries every few
-//! seconds for as long as it runs, so an entry expires soon after the member has stopped.
+//! Remembers the members that were turned away, so that `doctor` can name the cause. A rejected member retries every
+//! few seconds for as long as it runs, so an entry expires soon after the member has stopped.
 use std::{collections::BTreeMap, time::Duration};
 
 use parking_lot::Mutex;
@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 const EXPIRY: Duration = Duration::from_secs(10);
 const MAX_ENTRIES: usize = 32;
-/// A member chooses its name and its address, and every status repeats them.
+/// Limits the combined length of a name and an address, because the rejected member chooses them and every status
+/// repeats them. A rejection that exceeds the limit is not recorded.
 const MAX_IDENTITY_BYTES: usize = 1024;
 
 /// A member that was turned away.

@@ -29,7 +29,8 @@ impl<M: Machine> Timers<M> {
     /// Triggers heartbeats and elections until the future is dropped.
     pub(crate) async fn run(self) -> Infallible {
         let mut last_election = None;
-        // If the engine stops, the task that watches its metrics reports that.
+        // `step` fails only if the engine has stopped. The task that watches the metrics reports that, so the error is
+        // ignored here.
         while let Ok(pause) = self.step(&mut last_election).await {
             sleep(pause.min(self.config.heartbeat)).await;
         }
@@ -72,7 +73,7 @@ impl<M: Machine> Timers<M> {
         // A turn is long enough for the request for votes to reach the next voter.
         let turns = |count: usize| config.heartbeat * 2 * u32::try_from(count).unwrap_or(u32::MAX);
         // Another follower may have received the last heartbeat slightly later, and rejects votes until its
-        // own lease expires.
+        // own lease expires. So this member waits a little longer than the lease.
         let lease = config.election_max + config.heartbeat / 3;
         let election_timeout = if vote.committed { lease } else { config.election_min };
         let own_turn = election_timeout + turns(rank);

@@ -18,7 +18,7 @@ impl<M: Machine> Consensus<M> {
         self.inner.candidacy.restrictions().is_evicted
     }
 
-    /// Sets whether this member can lead. The caller ends a current term.
+    /// Sets whether this member can lead. If this member is the leader, the caller must also transfer the leadership.
     pub fn set_eligibility(&self, eligibility: Eligibility) {
         self.inner.candidacy.update(|restrictions| restrictions.eligibility = eligibility);
     }
@@ -53,7 +53,7 @@ impl<M: Machine> Consensus<M> {
             })?,
         };
 
-        // The deadline must also apply if the caller stops waiting.
+        // The transfer must be abandoned at its deadline even if the caller stops waiting, so it runs in its own task.
         let transfer = tokio::spawn(self.clone().run_transfer(metrics.current_term, target));
         match transfer.await.map_err(engine_error)?? {
             Some(leader) if leader == target || (to.is_none() && leader != own) => Ok(()),

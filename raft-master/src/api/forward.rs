@@ -251,7 +251,8 @@ impl Forwarder {
             _ = other_leader => Attempt::interrupted("another leader was elected during the call"),
         };
 
-        // A connection that was opened while DNS was outdated leads to the wrong process, and stays healthy.
+        // A connection that was opened while DNS was outdated leads to the wrong process, and stays healthy. So the
+        // connection is discarded after any failure.
         if !matches!(attempt, Attempt::Answered(Ok(_))) {
             self.channels.lock().remove(&leader.client_addr);
         }

@@ -55,7 +55,8 @@ async fn observe(node: &Node) -> QuorumLoss {
     let mut probes = node.consensus.probe_members(PROBE_TIMEOUT).await;
     probes.retain(|probe| probe.member.voter);
 
-    // A leader that has lost its majority still sends heartbeats to the remaining followers, but none to workers.
+    // A leader that has lost its majority still sends heartbeats to the remaining followers, but none to workers. So if
+    // the leader is alive, the time of its last heartbeat does not show when the workers stop, and is omitted.
     let leader = node.known_leader().map(|leader| leader.id);
     let is_leader_alive =
         probes.iter().any(|probe| probe.response.is_some() && Some(probe.member.id) == leader);
@@ -78,7 +79,8 @@ async fn observe(node: &Node) -> QuorumLoss {
     }
 }
 
-/// Returns the causes, other than an election, for which a majority that responds serves no request. Each has its advice.
+/// Returns the reasons, other than an election, why no request is served although a majority of the masters responds.
+/// Each reason includes its advice.
 fn find_obstacles(node: &Node, probes: &[PeerProbe]) -> Vec<String> {
     let own_key_error = node.state(|state, _| node.settings.vault.check_key(state)).err();
     let mut errors = Vec::from_iter(own_key_error.map(|error| (&node.settings.name, error)));
@@ -139,7 +141,8 @@ fn describe(loss: &QuorumLoss, data_dir: &str) -> Error {
     Code::NotLeader.error(message).with_cause(contacts.join("; ")).with_workaround(advice)
 }
 
-/// Describes when the workers stop. This master cannot tell failed peers from a majority that it cannot reach.
+/// Describes when the workers stop their tasks. This master cannot tell failed peers from a majority that it cannot
+/// reach, so the text is conditional.
 fn describe_tasks(loss: &QuorumLoss) -> String {
     let grace = loss.grace_ms;
     if grace == 0 {

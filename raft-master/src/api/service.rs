@@ -150,7 +150,7 @@ rpcs! {
         list_task_configs(()) -> ListTaskConfigsResponse, admin("config export"), export::tasks;
         list_source_configs(()) -> ListSourceConfigsResponse, admin("config export"), export::sources;
 
-        // A registered worker receives the passwords of its sources.
+        // A registered worker receives the passwords of its sources, so only a master or a worker may register.
         register_worker(RegisterWorkerRequest) -> RegisterWorkerResponse, node("registering a worker"), register::handle;
     }
     at_this_master {

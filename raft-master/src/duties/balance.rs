@@ -110,17 +110,18 @@ fn plan_move(
     }
 
     let reports = leader.workers.reports();
-    // The new worker would have to download the relay log again, and the source may have purged part of the
-    // binlog.
+    // A source with a relay log stays where it is. The new worker would have to download the relay log again, and the
+    // source may have purged part of the binlog.
     let with_relay = owner_reports(state, &reports).filter(|source| source.relay.is_some());
     let mut pinned: BTreeSet<String> = with_relay.map(|source| source.source_id.clone()).collect();
     pinned.extend(last_attempts.keys().cloned());
     pinned.extend(leader.unreachable.sources());
-    // A move would interrupt the diff, which then repeats some of its work.
+    // A move would interrupt a running diff, which would then repeat some of its work. So its sources stay too.
     let diffs = state.tasks.values().filter_map(|task| task.diff.as_ref()).filter(|diff| diff.is_active());
     pinned.extend(diffs.flat_map(|diff| diff.desired.sources.iter().cloned()));
 
-    // A refused worker stays the emptiest, and must not keep the sources from the other workers.
+    // A worker that was refused as a destination stays the emptiest, and would be chosen every time. So the other
+    // workers are tried first, and a refused worker is offered only the sources for which it was not refused.
     let (refused, others): (BTreeSet<_>, BTreeSet<_>) =
         receivers.into_iter().partition(|worker| refusals.contains_key(worker));
     next_move(state, &others, &pinned).or_else(|| {

@@ -91,7 +91,7 @@ async fn commit_step(ctx: &LeaderContext, mut command: AdvanceCutover) -> Result
             info!(%task, id, from = from.label(), to = to.label(), ?changes, "committed a step of the cutover");
             Ok(())
         }
-        // The step exceeds the size limit of a command, so no retry can succeed.
+        // The step exceeds the size limit of a command. No retry can succeed, so the switch is undone.
         Err(HandlerError::Refused(error)) if error.is(Code::InvalidOperation) && from.can_undo() => {
             let reason = Code::CutoverFailed
                 .error(format!("cannot store the plan for the switch of task {task}"))

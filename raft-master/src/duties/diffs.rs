@@ -93,7 +93,8 @@ fn plan_start(ctx: &LeaderContext, state: &State, name: &str, config: &DiffConfi
             subtask.report.verification.as_ref().is_some_and(|v| v.never_verified + v.outdated > 0);
     }
 
-    // A restart that loads nothing leaves all tables verified, whereas added tables are not.
+    // `after-load` needs a diff only if some table is not verified, such as an added table. A restart that loads
+    // nothing leaves all tables verified, and so starts no diff.
     if trigger == Trigger::AfterLoad && !needs_verification {
         return None;
     }

@@ -21,7 +21,8 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long another master must be fitter, so that a brief fault causes no transfer.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(3);
-/// The same if the other master merely reaches more workers. Their sources have failed over, so there is no hurry.
+/// The confirmation time if the other master merely reaches more workers. The sources of the unreached workers have
+/// failed over, so there is no hurry.
 const SLOW_CONFIRMATION_TIME: Duration = Duration::from_secs(30);
 
 /// How well a master can lead. The fields are compared in this order.
@@ -138,13 +139,16 @@ async fn assess(
     if fitness(workers.len()) <= own {
         return None;
     }
-    // A worker that the leader cannot reach is usually down, and then the others need no probe.
+    // A worker that the leader cannot reach is usually down. So the follower probes those workers first, and probes all
+    // workers only if it can still be fitter.
     if fitness(own.reached_workers + count_reached(node, master, unreached).await?) <= own {
         return None;
     }
     count_reached(node, master, workers).await.map(fitness)
 }
 
+/// Has `master` probe `workers`, and returns how many it reaches. Returns `None` if the master does not respond, runs
+/// an earlier version, or another master responds at its address.
 async fn count_reached(node: &Node, master: &ObservedMaster, workers: &[String]) -> Option<usize> {
     let status = query_master(&node.settings, &master.member.client_addr, workers.to_vec()).await.ok()??;
     (status.name == master.member.name).then_some(status.reached_workers.len())

@@ -26,12 +26,13 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A worker that joined after the state was saved is unknown until it registers, 10 s after it has lost its leader.
-/// It may have the only assignment that contradicts an outdated one.
+/// The minimum wait for witnesses. A worker that joined after the state was saved is unknown until it registers, 10 s
+/// after it has lost its leader. That worker may have the only assignment that contradicts an outdated one.
 const REGISTRATION_TIME: Duration = Duration::from_secs(12);
-/// Workers that have been without a leader for long register at about the same time.
+/// How long to wait after the first worker follows this leader, once all known workers have responded. Workers that
+/// have been without a leader for long register at about the same time.
 const FOLLOWER_SPREAD: Duration = Duration::from_secs(2);
-/// How long the first worker that follows this leader waits for a worker that does not respond.
+/// How long to wait after the first worker follows this leader, if a known worker does not respond.
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two attempts to confirm a cutover doubles up to this time, because each logs in to the servers.
 const MAX_MARKS_INTERVAL: Duration = Duration::from_secs(60);
@@ -66,7 +67,8 @@ async fn wait_for_witnesses(ctx: &LeaderContext) -> Option<BTreeMap<String, Hell
         let probed = probe_workers(&ctx.node.settings, &ctx.state(State::worker_addresses)).await;
         hellos.extend(probed.iter().map(|worker| (worker.hello.worker.clone(), worker.hello.clone())));
 
-        // While the previous cluster leads a worker, as in a restore drill, no assignment is the last one.
+        // While the previous cluster leads a worker, as in a restore drill, it can still send new assignments. So no
+        // assignment counts as the last one, and the wait starts over.
         let has_other_leader = |hello: &Hello| {
             let cluster = hello.seen.as_ref().map(|seen| &seen.cluster_id);
             hello.has_leader && cluster.is_some_and(|id| ctx.leader.former_clusters.contains(id))
@@ -126,14 +128,15 @@ fn judge_waiting_subtasks(
     Ok(verdicts)
 }
 
-/// Reads the marks of the held cutovers until they agree. Those of other tasks are read only on request.
+/// Reads the marks of the held cutovers until the marks confirm their records. The marks of restored tasks without an
+/// active cutover are read only on request.
 async fn confirm_cutovers(ctx: &LeaderContext) {
     let mut interval = POLL_INTERVAL;
     loop {
         sleep(interval).await;
         let held: Vec<String> = ctx.state(|state| {
             let is_ready = |task: &&String| {
-                // Until the source has a worker, this cluster may be a restore drill.
+                // Until the source has a worker, this cluster may be a restore drill, so the marks are not read yet.
                 let has_worker = |source| state.binding(source).is_some();
                 state.has_held_cutover(task)
                     && state

@@ -53,7 +53,8 @@ async fn check_worker(node: &Node, leader: &LeaderState, name: &str, address: &s
         Ok(probed) => node.state(|state, _| OfflineCause::of_running_worker(state, leader.term, &probed)),
         Err(cause) => cause,
     };
-    // The session of a worker that has just registered may still be opening.
+    // The session of a worker that has just registered may still be opening, so the worker counts as stalled only
+    // once it is considered dead.
     if cause == OfflineCause::Stalled && leader.workers.condition(name, Instant::now()) != Condition::Dead {
         leader.offline_causes.lock().remove(name);
         return;
@@ -76,8 +77,8 @@ async fn check_worker(node: &Node, leader: &LeaderState, name: &str, address: &s
     }
 }
 
-/// Returns a reason if more workers follow a successor than may still follow this cluster. One worker that was cut
-/// off and has found a restore drill must not stop the others.
+/// Returns a reason to retire this cluster if more workers follow a successor than may still follow this cluster. The
+/// workers are counted, so that one that was cut off and has found a restore drill does not stop all the others.
 fn retirement_reason(leader: &LeaderState) -> Option<String> {
     let mut remaining = leader.workers.liveness(Instant::now()).workers;
     remaining.retain(|_, worker| !matches!(worker.condition, Condition::Dead | Condition::Released));

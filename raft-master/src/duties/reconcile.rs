@@ -29,7 +29,7 @@ const MAX_CONCURRENT_PROPOSALS: usize = 32;
 const MAX_LOGGED_CHARS: usize = 300;
 
 /// The inputs that have required no command, so that a round examines only what has changed. Another command can make
-/// an examined report relevant, but a worker sends the next one within a second.
+/// an examined report relevant again. That causes only a short delay, because a worker reports every second.
 #[derive(Default)]
 struct SettledInputs {
     /// The placement version and the liveness of the last plan.
@@ -135,7 +135,8 @@ fn plan_commands(
 fn scheduler_liveness(state: &State, leader: &LeaderState, now: Instant) -> Liveness {
     let mut liveness = leader.workers.liveness(now);
     let mut throttled = leader.move_limit.throttled_sources(now);
-    // A dead worker's source always moves. Such moves cannot repeat faster than workers recover.
+    // A dead worker's source always moves, even if it is throttled. That needs no limit, because the moves cannot
+    // repeat faster than workers recover.
     throttled.retain(|source| {
         let binding = state.sources.get(source).and_then(|source| source.binding.as_ref());
         binding.is_none_or(|binding| leader.workers.condition(&binding.worker, now) != Condition::Dead)

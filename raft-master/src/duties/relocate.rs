@@ -39,7 +39,8 @@ const MAX_CANDIDATES: usize = 3;
 /// Relocates unreachable sources until this master stops leading.
 pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.cancel.clone();
-    // Only a search confirms the leadership first.
+    // This context skips the read barrier. A search for another worker opens its own context, which confirms the
+    // leadership first.
     let ctx = LeaderContext { node, leader, call: Arc::default() };
     tokio::select! {
         () = end.cancelled() => {}
@@ -122,8 +123,10 @@ fn failing_servers(ctx: &LeaderContext) -> BTreeMap<String, FailingServer> {
     })
 }
 
-/// Returns whether a cutover allows moving a source because of `server`. A move undoes a switch that can still be
-/// undone. The errors of a target are expected in every stage, because the switch locks it and closes its connections.
+/// Returns whether a cutover allows moving a source because of `server`.
+///
+/// A move would undo a switch that can still be undone, so the source stays until the point of no return. A failing
+/// target never causes a move during a cutover, because the switch itself locks it and closes its connections.
 fn may_move(state: &State, server: &Server) -> bool {
     let cutover = state.unsettled_cutover_on(&server.source_id);
     cutover.is_none_or(|cutover| server.task.is_none() && !cutover.stage().can_undo())
@@ -142,7 +145,8 @@ fn has_access_error(subtask: &SubtaskReport, scope: Scope) -> bool {
     let mut errors = subtask.errors.iter().filter(|error| error.scope() == scope);
     errors.any(|error| match Code::from_number(error.code) {
         Some(Code::DatabaseOpen | Code::DatabaseBadConnection | Code::DatabaseInvalidConnection) => true,
-        // Before a unit runs, such an error is not about the data. A blocked host and a missing privilege look like this.
+        // A blocked host and a missing privilege cause these errors. They count only during the check, because once
+        // another unit runs, they may be about the data.
         Some(Code::DatabaseQuery | Code::DatabaseExecute) => subtask.unit() == Some(UnitKind::Check),
         _ => false,
     })
@@ -249,8 +253,9 @@ async fn try_candidate(
     }
     let incarnation = check_destination_worker(ctx, source_id, worker, trigger).await?;
 
-    // The server may just have returned, and the owner's error may be old. The owner is probed after the candidate, whose
-    // login has shown that the password is right. For an owner of an earlier version, its report has to do.
+    // The server may just have returned, and the owner's error may be old, so the owner is probed too. That happens
+    // after the candidate's login has shown that the password is right. An owner of an earlier version cannot be
+    // probed, so its reported error counts.
     if !is_retried {
         let access = probe(ctx, &owner.worker, server, Trigger::Command(Instant::now())).await?;
         if matches!(access, Access::Granted) {

@@ -102,7 +102,8 @@ fn store_changed_shards(
 
     let reported = subtask.shards.as_ref()?;
     let shards = stored.shards.as_ref();
-    // A report omits the tables while the replicated state has their current definitions.
+    // A report omits the tables while the replicated state has their current definitions. So a partial report is
+    // usable only if its digest equals the stored digest.
     let complete = reported.whole || shards.is_some_and(|shards| shards.digest() == reported.digest);
     let changed = complete && !shards.is_some_and(|shards| shards.matches_report(reported));
     if !changed || oversized_shards_message(reported, max_command).is_some() {

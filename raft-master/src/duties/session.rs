@@ -119,7 +119,8 @@ impl Session {
                 if !reported && failures == 0 {
                     self.leader.session_rejected.notify_one();
                 }
-                // A worker can reject this leader for a long time, and `offline_workers` logs the cause.
+                // A worker can reject this leader for a long time, so only the first failure is a warning.
+                // `offline_workers` logs the cause.
                 if reported || failures == 0 {
                     warn!(%worker, %reason, "session with worker lost");
                 } else {
@@ -281,7 +282,8 @@ impl Session {
             if state.history.terms.is_empty() {
                 None
             } else if sent.assignment.is_some() {
-                // The worker has checked the earlier terms with the first assignment.
+                // The worker has checked the earlier terms with the first assignment, so only the end of the history
+                // is sent.
                 Some(state.history.tail())
             } else {
                 Some(state.history.clone())
@@ -377,9 +379,10 @@ impl Session {
         if shares != sent.shares {
             let body = match shares.to_message(&self.node.settings.vault) {
                 Ok(message) if message.encoded_len() < MAX_MESSAGE_BYTES / 2 => message,
-                // Without the files, the extra rows of merged tables count as not compared.
+                // The source files are too large, so only the shares are sent. The worker then counts the extra rows
+                // of merged tables as not compared.
                 Ok(message) => VerificationShares { tasks: Default::default(), ..message },
-                // The assignment has the same error, and reports it.
+                // A file cannot be decrypted. `send_assignment` fails in the same way, and logs the error.
                 Err(_) => return,
             };
             let body = Some(down::Body::VerificationShares(body));
@@ -413,8 +416,8 @@ impl Session {
     }
 }
 
-/// Returns the checkpoint format that the worker writes. Two releases do not report it, but format 2 was
-/// introduced together with `answers_questions`.
+/// Returns the checkpoint format that the worker writes. Two releases do not report it, so it is derived from
+/// `answers_questions`, which was introduced together with format 2.
 fn checkpoint_format(hello: &Hello) -> u32 {
     match hello.checkpoint_format {
         0 if hello.answers_questions => 2,

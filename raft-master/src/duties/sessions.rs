@@ -29,7 +29,7 @@ pub(super) async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
         applied.mark_unchanged();
         let registered = node.state(|state, _| {
             leader.workers.set_registered(state, Instant::now());
-            // The silence of a retired cluster lets its remaining workers follow the successor.
+            // A retired cluster closes all sessions, so that its remaining workers can follow the successor.
             if !state.retirement.is_empty() {
                 return BTreeMap::new();
             }

@@ -50,7 +50,8 @@ impl Incidents {
             if let Some(open) = open
                 && view.state() == SubtaskState::Retrying
             {
-                // The position identifies the incident, and the errors of retries have none.
+                // The position identifies the incident. The errors of retries have no position, so they keep that of
+                // the open incident.
                 finding.place = open.finding.place;
             }
             let incident = Incident {

@@ -134,7 +134,7 @@ impl History {
             data.record(event);
         }
         data.first_seen = response.since;
-        // The incidents of an earlier term would be outdated if this master led again.
+        // The incidents of an earlier term would be outdated if this master led again, so a follower drops them.
         data.incidents = Incidents::default();
     }
 }

@@ -103,7 +103,7 @@ async fn reject_cross_origin(State(node): State<Arc<Node>>, request: Request, ne
         return error_response(&Status::permission_denied(origin::cross_origin_message(&parts)));
     }
 
-    // A cross-origin form can send other content types.
+    // A form on a page of another origin can send other content types, but not JSON. So only JSON is accepted.
     if parts.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
         return error_response(&Status::invalid_argument(
             "the request requires the header `Content-Type: application/json`",

@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 
 /// Task files grow with their rules, so this limit is generous.
 const MAX_BYTES: usize = 16 << 20;
-/// The decoders of a body are recursive. No valid request has more than about ten levels.
+/// Limits the nesting, because the decoders of a body are recursive. No valid request has more than about ten levels.
 const MAX_DEPTH: usize = 32;
 
 /// The reason why a body was not read.

@@ -32,7 +32,7 @@ struct SourceAssignment {
     cutovers: Vec<CutoverAssignment>,
 }
 
-/// The messages contain no floats. With `Eq`, an `Arc` compares the pointers first.
+/// The messages contain no floats, so `Eq` is valid. It lets an `Arc` compare the pointers before the contents.
 impl Eq for SourceAssignment {}
 
 impl SourceAssignment {

@@ -17,11 +17,12 @@ use super::servers::{LoginId, Server, ServersBySource};
 const MAX_REJECTIONS_IN_A_ROW: u32 = 2;
 /// The shortest time before the leader repeats a failed probe.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(20);
-/// The delay is this fraction of the time since the first failure. A server blocks a host after 100 interrupted
-/// handshakes (`max_connect_errors`), and a year of failures then has fewer probes than that.
+/// The delay before a failed probe is repeated is the time since the first failure, divided by this number. A server
+/// blocks a host after 100 interrupted handshakes (`max_connect_errors`). With the growing delay, even a year of
+/// failures has fewer probes than that.
 const RETRY_DELAY_DIVISOR: u32 = 4;
 
-/// The cause of a probe, with its time. A result that is newer is shared, so that many sources cost one login.
+/// The cause of a probe, with its time. A result from after that time is reused, so that many sources cost one login.
 #[derive(Clone, Copy, Debug)]
 pub enum Trigger {
     /// A command of the operator, who may just have repaired the access.
@@ -185,7 +186,7 @@ impl Logins {
     /// Forgets the failures from an outage of each server in `working`, which would otherwise delay the next search.
     pub fn forget_outages(&self, working: &BTreeSet<LoginId>, now: Instant) {
         for (_, history) in self.by_login.lock().iter_mut().filter(|(login, _)| working.contains(login)) {
-            // A recent failure may be about to be confirmed.
+            // A recent failure is kept, because another worker's probe may be about to confirm it.
             let is_over = |probe: &Probe| {
                 probe.failure.is_some() && !probe.is_confirmed && now >= probe.at + MIN_RETRY_DELAY
             };

@@ -6,8 +6,8 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// Counts the bindings of each source within the last minute. Beyond the limit there is a pause between two moves. It
-/// is short, because a source without a worker is worse than one more move.
+/// Counts the bindings of each source within the last minute. Beyond the limit there is a pause between two moves. The
+/// pause is short, because a source without a worker is worse than one more move.
 pub struct MoveLimit {
     per_minute: usize,
     moves: Mutex<BTreeMap<String, VecDeque<Instant>>>,

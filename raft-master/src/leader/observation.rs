@@ -101,7 +101,7 @@ impl Observation {
             self.lease.record_round_trip(sent, now);
         }
 
-        // A pending ping may be slower than all recorded round trips.
+        // A pending ping may be slower than all recorded round trips, so the lease is not adapted until it returns.
         if !matches!(ping, PingState::Pending(_)) {
             self.lease.adapt();
         }

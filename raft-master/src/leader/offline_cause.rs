@@ -68,7 +68,8 @@ impl OfflineCause {
         }
 
         let registered = state.workers.get(&probed.hello.worker).map(|worker| worker.incarnation);
-        // A history that the operator has accepted may have lower terms.
+        // A history that the operator has accepted may have lower terms, so a later term from a previous generation
+        // does not count.
         let is_accepted =
             seen.history.as_ref().is_some_and(|seen| seen.generation < state.history.generation);
         match seen.history {
@@ -93,8 +94,8 @@ impl OfflineCause {
         )
     }
 
-    /// Returns whether the leader must not use the worker. A witness of a lost entry rejects the session itself, and
-    /// needs the attempts as a sign of life.
+    /// Returns whether the leader must close its session with the worker. `LostEntry` is not listed: that worker
+    /// rejects the session itself, and needs the leader's attempts as a sign that the masters are alive.
     pub fn excludes_session(&self) -> bool {
         matches!(self, Self::OtherCluster(_) | Self::FollowsSuccessor(_) | Self::LaterTerm(_))
     }

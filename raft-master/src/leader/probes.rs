@@ -30,7 +30,8 @@ pub fn probe_worker<'a>(
             Err(DialError::Refused(_)) => return Err(OfflineCause::NotListening),
             Err(DialError::Handshake(reason)) => return Err(OfflineCause::Credentials(reason)),
             Err(DialError::Unreachable { reason, .. }) => {
-                // The handshake with a frozen process times out like a connection through a firewall.
+                // The handshake with a frozen process times out like a connection through a firewall. A plain TCP
+                // connection tells them apart, because it succeeds only with the frozen process.
                 let is_open = !dm_net::is_simulated()
                     && matches!(timeout(limit / 4, TcpStream::connect(address)).await, Ok(Ok(_)));
                 return Err(if is_open {
@@ -93,7 +94,7 @@ pub fn query_master<'a>(
         let limit = settings.timing.connect_timeout;
         let channel = dial(&settings.security, address, limit).await.map_err(|error| error.to_string())?;
         let mut client = MasterClient::new(channel);
-        // The probe of a worker can take twice the limit.
+        // The master's probe of a worker can take twice the limit, so the request gets three times the limit.
         match timeout(limit * 3, client.get_master_status(GetMasterStatusRequest { probe_workers })).await {
             Ok(Ok(response)) => Ok(Some(response.into_inner())),
             Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(None),

@@ -87,7 +87,7 @@ pub struct ServerFiles {
 struct SubtaskFile {
     task: String,
     source_id: String,
-    /// Is the same for the subtasks that were started with one file.
+    /// The cache key: the task's name and revision. It is the same for the subtasks that were started with one file.
     start: String,
     file: Arc<str>,
 }
@@ -142,7 +142,8 @@ impl ServerCache {
             };
             let Some(servers) = by_source.get_mut(&source_id) else { continue };
 
-            // A check that has not required the replication privileges says nothing about such a task.
+            // A task that reads the binlog needs the replication privileges, which earlier checks may not have
+            // required. So the source gets another login ID, which discards the results of those checks.
             if let Some(source) = servers.first_mut()
                 && task_mode.is_some_and(|mode| mode.syncs())
                 && !source.reads_binlog
@@ -150,7 +151,7 @@ impl ServerCache {
                 source.reads_binlog = true;
                 source.login = LoginId::new((source.login, "binlog"));
             }
-            // The target of a dump need not exist.
+            // The target of a dump need not exist, so it is not listed.
             if task_mode != Some(TaskMode::Dump) {
                 servers.push(Server {
                     login,

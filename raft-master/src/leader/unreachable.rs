@@ -54,7 +54,8 @@ impl UnreachableSources {
             }
             let is_recent = outage.unreachable_since.is_some()
                 || outage.moved && now.duration_since(outage.last_unreachable) < SETTLE_TIME;
-            // A failover starts a new outage. The source would otherwise stay on whichever worker it has reached.
+            // A failover starts a new outage, so the record of an earlier binding is dropped. Otherwise a source that
+            // has been relocated once could not leave the worker to which it has failed over.
             is_recent && outage.epoch == epoch_of(id)
         });
 

@@ -22,7 +22,8 @@ pub struct ShareRequest {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct WorkerShares {
     shares: Vec<VerificationShare>,
-    /// The stored files of each task's sources. A row of a merged table is extra only if no source has it.
+    /// The stored files of each task's sources. The worker needs them all, because a row of a merged table is extra
+    /// only if no source has it.
     source_files: BTreeMap<String, Vec<(String, Arc<str>)>>,
 }
 

@@ -44,8 +44,8 @@ impl StateComparisons {
             .is_some_and(|pair| pair.histories_conflict || pair.digests_differ)
     }
 
-    /// Returns whether a majority of `voters` differs from `id` and agrees among itself. Without such a majority,
-    /// every master may lead, because an alarm must not leave the cluster without a leader.
+    /// Returns whether a majority of `voters` differs from `id` and agrees among itself. If no majority agrees, no
+    /// master is in the minority and all may lead, because an alarm must not leave the cluster without a leader.
     pub(super) fn is_in_minority(&self, id: u64, voters: &[u64]) -> bool {
         let differing: Vec<u64> = voters.iter().copied().filter(|voter| self.differ(id, *voter)).collect();
         differing.iter().any(|one| {

@@ -46,6 +46,7 @@ impl ObservedMaster {
             self.response = response;
         }
 
+        // A master without a health report may not report its applied index either, so it counts as up to date.
         let applied = if self.health().is_some() { self.response.applied_index } else { leader_index };
         self.lag_entries = leader_index.saturating_sub(applied);
         self.awaited = match self.awaited {

@@ -86,8 +86,8 @@ fn add_observed(
         };
 
         let has_tasks = stored_subtasks.iter().any(|(_, subtask)| subtask.desired == Stage::Running);
-        // A worker that rejects the masters' history keeps its sources, and another worker would not help.
-        // Nor would it help a held source.
+        // The finding would advise starting a worker, which does not help in two cases. After a lost entry, a worker
+        // that rejects the masters' history keeps its sources. And a held source is not bound to any worker.
         let is_held = source.worker.is_empty() && !live.is_empty() && state.is_source_held(id);
         if state.lost_entry.is_none() && !is_held {
             overview.findings.extend(findings::source_finding(&source, has_tasks, || {

@@ -21,7 +21,8 @@ use crate::{
 pub(super) fn add_cutovers(overview: &mut GetOverviewResponse, state: &State, workers: &ObservedWorkers) {
     for cutover in state.cutovers.values().filter(|cutover| cutover.stage() != CutoverStage::CutoverFinished)
     {
-        // Clients would derive the side in charge from the record.
+        // Clients would derive the side in charge from the record, which may be outdated. So an unconfirmed cutover
+        // appears only as a finding.
         if state.has_held_cutover(&cutover.status.task) {
             overview.findings.push(held_cutover_finding(&cutover.status.task));
             continue;

@@ -10,15 +10,16 @@ use super::remedy::remedy;
 /// Adds the position, the transaction and its remedies to the finding of a failed subtask.
 pub(super) fn add_stop_point(finding: &mut Finding, view: &SubtaskView, at: &StopPoint) {
     let position = format!("{}:{}", at.file, at.pos);
-    // A worker omits the commands if a skip would do harm. Earlier versions report neither field.
+    // A worker omits the commands if a skip would do harm, and then no remedies are offered. Earlier versions report
+    // neither the commands nor the transaction, so a stop point without a transaction always gets remedies.
     if at.transaction.is_none() || !at.commands.is_empty() {
         add_remedies(finding, view, &position, at.transaction.as_ref());
     }
 
-    // Viewers can read findings, and must not see rows.
+    // Viewers can read findings and must not see rows, so the conflicting rows are removed.
     finding.transaction =
         at.transaction.clone().map(|all| FailedTransaction { duplicates: Vec::new(), ..all });
-    // The remedies already contain the skip and replace commands.
+    // The remedies already contain the skip and replace commands, so they are removed from the advice.
     finding.advice = at.strip_commands(&finding.advice);
     finding.place = position;
 }

@@ -23,7 +23,7 @@ pub(super) fn finding(severity: Severity, kind: FindingKind, summary: String) ->
 /// Sets the cause, advice and code of a finding from `error`. The cause is the message, followed by the
 /// server's error.
 pub(super) fn with_error(finding: Finding, error: ProcessError) -> Finding {
-    // The finding has a separate field for the binlog position.
+    // The finding has a separate field for the binlog position, so the position is removed from the message.
     let message = strip_locations(&error.message);
     let cause = match error.raw_cause.as_str() {
         "" => message.to_owned(),
@@ -93,7 +93,8 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
         ));
     }
 
-    // The counter never falls, but a missed row outdates its table until a diff finds the table equal.
+    // The counter of missed rows never falls, so it cannot show a repair. A missed row outdates its table until a diff
+    // finds the table equal, so the states of the tables decide whether the finding has ended.
     let verification = report.and_then(|r| r.verification.as_ref());
     let is_repaired = verification.is_some_and(|tables| {
         tables.verified + tables.healing > 0 && tables.outdated + tables.different == tables.healing

@@ -34,7 +34,7 @@ fn paused_finding(task: &str, source: &str, hold: Hold, summary: String) -> Find
             Code::CutoverUnconfirmed.entry().workaround,
             vec![remedy("cutover", &["cutover", task, "--status"])],
         ),
-        // Resuming would repeat what the operator has ended, so it is not one click away.
+        // Resuming would restart a task that the operator has stopped, so it is not offered as a remedy.
         Hold::Stopped => (general, vec![stop]),
         Hold::Changed => (
             "The masters have the earlier files. Update the source if it was changed. Then stop the task, and \

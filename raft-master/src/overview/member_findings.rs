@@ -49,7 +49,8 @@ pub(super) fn member_findings(ctx: &LeaderContext, overview: &GetOverviewRespons
 
     for view in &overview.masters {
         let mut found = master_findings(view);
-        // Restarting or removing a master that the others reach would not repair the network.
+        // The finding for an offline master advises restarting or removing it. That would not repair the network, so
+        // the finding is dropped if other masters reach this master.
         if is_separated_from(&masters, ctx.node.consensus.node_id(), &view.name) {
             found.retain(|finding| finding.kind() != Some(FindingKind::MasterOffline));
         }
@@ -112,7 +113,8 @@ fn worker_finding(ctx: &LeaderContext, view: &WorkerView) -> Option<Finding> {
     if !view.online {
         let cause = ctx.leader.offline_causes.lock().get(name).cloned();
         let description = cause.as_ref().map(|cause| cause.describe(address)).unwrap_or_default();
-        // Only a process that has exited is offline before the first probe.
+        // There is no cause until the first probe. Only a process that has exited is offline that early, so the
+        // advice for that case is given.
         let cause = cause.unwrap_or(OfflineCause::NotListening);
         let advice = cause.advice(address, &ctx.leader.cluster_id);
         let mut found = warning(FindingKind::WorkerOffline, format!("worker {name} is offline"), advice);
@@ -140,7 +142,7 @@ fn worker_finding(ctx: &LeaderContext, view: &WorkerView) -> Option<Finding> {
 /// Returns the findings for a master that is offline, evicted or low on disk space.
 fn master_findings(view: &MasterView) -> Vec<Finding> {
     let MasterView { name, address, .. } = view;
-    // The last known value also explains why a master has exited.
+    // The disk is reported for an offline master too, because the last known value may explain why it has exited.
     let advice = "Free some disk space. A master exits when it cannot write its log.";
     let mut findings = Vec::from_iter(low_disk_finding(
         &format!("master {name}"),

@@ -43,7 +43,7 @@ fn add_rejected_worker(overview: &mut GetOverviewResponse, rejection: Rejection<
     add_finding(overview, found, is_registered.then_some(FindingKind::WorkerOffline));
 
     for finding in &mut overview.findings {
-        // With a code, the finding has a more specific cause.
+        // A finding with a code has a more specific cause, so it keeps its own advice.
         if finding.kind() == Some(FindingKind::NoWorker) && finding.code == 0 {
             REJECTED_WORKER_ADVICE.clone_into(&mut finding.advice);
         }
@@ -65,7 +65,7 @@ fn add_rejected_master(overview: &mut GetOverviewResponse, rejection: Rejection<
         MasterRejection::NameTaken if is_member_online => {
             ("a running master has the same name".to_owned(), "Give each master its own `name`.")
         }
-        // The operator has just freed the name.
+        // No member has the name, so the operator has just freed it and the rejection is outdated.
         MasterRejection::NameTaken if member.is_none() => return,
         MasterRejection::NameTaken => (
             "the master is running with a new data directory, and waits for its name".to_owned(),
@@ -96,7 +96,8 @@ fn add_rejected_master(overview: &mut GetOverviewResponse, rejection: Rejection<
     add_finding(overview, found, Some(FindingKind::MasterOffline));
 }
 
-/// Adds `found`. If the member already has a finding of the kind `offline`, that one gets the cause and the advice.
+/// Adds `found`. If the member already has a finding of the kind `offline`, `found` replaces that finding, but keeps
+/// its kind and its summary.
 fn add_finding(overview: &mut GetOverviewResponse, found: Finding, offline: Option<FindingKind>) {
     let is_about_member =
         |finding: &&mut Finding| finding.member == found.member && finding.kind() == offline;

@@ -19,7 +19,8 @@ pub(super) fn source_health(observed: Option<&ObservedSource<'_>>) -> (SourceHea
         return (SourceHealth::Unhealthy, format!("{}: {}", error.message, error.raw_cause));
     }
 
-    // The result of the last poll stays in the reports after the worker has stopped polling.
+    // The result of the last poll stays in the reports after the worker has stopped polling. So it counts only while
+    // a subtask is in the sync unit.
     let is_polled = report.subtasks.iter().any(|subtask| {
         subtask.unit() == Some(UnitKind::Sync) && !matches!(subtask.stage(), Stage::Stopped | Stage::Finished)
     });

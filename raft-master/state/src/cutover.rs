@@ -11,7 +11,7 @@ use dm_proto::{
 pub const CUTOVERS_SINCE: u64 = 10;
 /// The first cluster version with the options `allow` and `force`, and with `--stop-writes databases`.
 pub const SWITCH_OVERRIDES_SINCE: u64 = 11;
-/// A timeline of this length accepts only changes of the stage.
+/// Once the timeline has this many events, only changes of the stage are added to it.
 const MAX_EVENTS: usize = 100;
 
 /// The running or the last switch of a task. It outlives the task, so that the task cannot start again by accident.
@@ -90,8 +90,10 @@ impl Cutover {
         self.channels(self.status.target_in_charge())
     }
 
-    /// Returns whether `task`, the cutover's task or a reverse task, must not run: it would write to the side in
-    /// charge, or the switch has not restarted it and its checkpoint precedes the other direction's writes.
+    /// Returns whether `task`, the cutover's task or a reverse task, must not run. There are two reasons:
+    ///
+    /// - The task would write to the side in charge.
+    /// - The switch has not restarted the task, so its checkpoint precedes the writes of the other direction.
     pub fn has_ended(&self, task: &str) -> bool {
         let has_entered = |stage| self.status.timeline.iter().any(|event| event.stage() == stage);
         let has_reversed =
@@ -125,7 +127,8 @@ impl Cutover {
         CutoverRecord { cutover: Some(self.status.clone()), ..self.record.clone() }
     }
 
-    /// Enters `stage`, which may be the current one, and adds `text` to the timeline.
+    /// Enters `stage`, which may be the current one, and adds `text` to the timeline. A change of the stage also
+    /// cancels the drain requests.
     pub(crate) fn enter(&mut self, stage: CutoverStage, at_ms: u64, text: &str) {
         let timeline_accepts = !text.is_empty() && self.status.timeline.len() < MAX_EVENTS;
         if stage != self.stage() || timeline_accepts {

@@ -54,7 +54,7 @@ fn subtask_report<'a>(
     subtasks.iter().find(|subtask| subtask.task == channel.task && subtask.task_revision == revision)
 }
 
-/// Returns why a switch that has not reached the point of no return cannot succeed.
+/// Returns why a switch that has not reached the point of no return cannot succeed, or `None` if it need not be undone.
 fn undo_reason(state: &State, cutover: &Cutover, reports: &OwnerReports<'_>, now_ms: u64) -> Option<Error> {
     let task = &cutover.status.task;
     let source = cutover.coordinating_source();
@@ -141,7 +141,8 @@ fn resolve_foreign_writes(state: &State, cutover: &Cutover, reports: &OwnerRepor
         let diff = &state.diff(&channel.task)?.desired;
         let report = subtask_report(state, reports, channel)?;
         let result = report.diff.as_ref().filter(|result| result.id == diff.id)?;
-        // A repair selects only the tables that the diff before it has found different.
+        // A repair selects only the tables that the diff before it has found different. So a diff of selected tables
+        // counts too, provided that every table has been verified as equal since the write.
         let all_verified = report.verification.as_ref().is_some_and(|tables| {
             tables.never_verified == 0
                 && tables.outdated == 0

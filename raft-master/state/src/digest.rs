@@ -11,7 +11,8 @@ use crate::{
     state::{State, Subtask},
 };
 
-/// Any change of the image requires a new version, except a record that only a new cluster version can produce.
+/// Any change of the image requires a new version. The exception is a new kind of record that appears only under a new
+/// cluster version.
 const IMAGE_VERSION: u32 = 1;
 
 /// Returns the digest of the state at `index`, or `None` until all masters run a version that compares states.

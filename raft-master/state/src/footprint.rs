@@ -11,7 +11,8 @@ pub fn affected_sources(state: &State, body: &Body) -> Option<Vec<String>> {
         Body::Bind(raft::Bind { source_id, .. })
         | Body::Unbind(raft::Unbind { source_id, .. })
         | Body::SetRelay(raft::SetRelay { source_id, .. }) => Some(vec![source_id.clone()]),
-        // Diffs and cutovers carry the files of other sources.
+        // Diffs and cutovers carry the files of other sources. So replacing a file, or changing a source that a cutover
+        // uses, affects all workers.
         Body::PutSource(raft::PutSource { source_id, replaces: false, .. })
         | Body::RemoveSource(raft::RemoveSource { source_id })
             if !state.cutovers.values().any(|cutover| cutover.uses_source(source_id)) =>
@@ -39,7 +40,8 @@ pub fn affected_sources(state: &State, body: &Body) -> Option<Vec<String>> {
 
 /// Returns whether a command can change the workers, the sources or their bindings, or where a source may run.
 pub fn affects_placement(state: &State, body: &Body) -> bool {
-    // A source stays unbound while its subtasks are held.
+    // A source stays unbound while its subtasks are held. Setting their stage ends the hold, so the scheduler may then
+    // have to bind the source.
     if let Body::SetStage(c) = body {
         let mut subtasks = state.tasks.get(&c.task).into_iter().flat_map(|task| task.subtasks.keys());
         return subtasks.any(|source_id| state.binding(source_id).is_none());
@@ -57,6 +59,7 @@ pub fn affects_placement(state: &State, body: &Body) -> bool {
 }
 
 /// Returns the `selected` sources of a task, or all of them if none is selected or its shards depend on each other.
+/// Returns `None`, which stands for all workers, if the task has a cutover or is a reverse task.
 fn sources_of_task(state: &State, name: &str, selected: &[String]) -> Option<Vec<String>> {
     if state.cutover_of(name).is_some() || state.cutovers.contains_key(name) {
         return None;

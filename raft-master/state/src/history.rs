@@ -23,8 +23,10 @@ impl State {
     }
 }
 
-/// Raises the alarm if the history lacks the entry. A deposed leader also meets entries that it lacks, so the leader
-/// cannot decide that. This command is committed after the entry, and therefore follows it in any intact log.
+/// Raises the alarm if the history lacks the entry that a worker has seen.
+///
+/// The leader cannot decide that alone, because a deposed leader also lacks entries that workers have seen. This
+/// command is committed after the entry, so any intact log contains the entry by the time that the command is applied.
 pub(crate) fn report_lost_entry(state: &mut State, c: &WitnessedEntry) -> Outcome {
     let is_lost = c.seen.as_ref().is_some_and(|seen| !state.history.supersedes(seen));
     let is_new = is_lost && state.lost_entry.is_none();
@@ -34,7 +36,8 @@ pub(crate) fn report_lost_entry(state: &mut State, c: &WitnessedEntry) -> Outcom
     done(is_new, 0)
 }
 
-/// Clears the alarm, and starts a generation of the history that the workers follow whatever they have seen.
+/// Clears the alarm, and starts a new generation of the history, which the workers follow regardless of the entries
+/// that they have seen. Also unbinds all sources, applies the command's verdicts and pauses the subtasks that it lists.
 pub(crate) fn accept_history(state: &mut State, c: &AcceptHistory) -> Result<Outcome, Incompatible> {
     let Some(lost) = &state.lost_entry else { return Ok(done(false, 0)) };
     let seen = lost.seen.as_ref().map_or(0, |seen| seen.generation);

@@ -1,4 +1,4 @@
-//! Keeps a restored state from repeating the past.
+//! Keeps a restored state from running tasks that have changed since the state was saved.
 //!
 //! The lost masters may have stopped, paused, changed or switched any task after the state was saved. So each running
 //! subtask is *held* until the last assignment of a worker confirms it, and each cutover until the marks on the
@@ -57,7 +57,8 @@ impl State {
 
 /// Holds every running subtask. `restored_epoch` is the epoch counter as it was saved.
 pub(crate) fn hold_subtasks(state: &mut State, restored_epoch: u64) {
-    // A cluster that is recovered again during its hold still needs the witnesses of its predecessor.
+    // A cluster that is recovered again during its hold still needs the witnesses of its predecessor, so it keeps the
+    // `restored_epoch` of the first recovery.
     if !state.has_held_subtasks() {
         state.restored_epoch = restored_epoch;
     }
@@ -96,7 +97,8 @@ pub(crate) fn resolve_holds(state: &mut State, verdicts: &[HoldVerdict]) -> Resu
         }
     }
 
-    // A task that was running on all its sources until the end has not been switched.
+    // A task that was running on all its sources until the masters were lost has not been switched, so the servers
+    // need not confirm that.
     for task in verdicts.iter().map(|verdict| &verdict.task) {
         if state.unconfirmed_cutovers.contains(task)
             && !state.has_held_cutover(task)
@@ -122,7 +124,8 @@ pub fn judge_subtask(
     let last_epoch = assignments.iter().map(|last| last.epoch_counter).fold(restored_epoch, u64::max);
     let witnesses = assignments.iter().filter(|last| last.epoch_counter == last_epoch);
     let owners = witnesses.flat_map(|last| &last.sources).filter(|source| source.source_id == source_id);
-    // The previous owner can learn of a new epoch just before it learns that the source has moved.
+    // The previous owner can learn of a new epoch just before it learns that the source has moved. So two witnesses
+    // can list the source, and the binding with the higher epoch counts.
     let Some(source) = owners.max_by_key(|source| source.epoch) else { return Hold::NoWitness };
 
     match source.subtasks.iter().find(|subtask| subtask.task == task) {

@@ -84,7 +84,8 @@ fn schedule_source(
     load: &mut BTreeMap<String, usize>,
 ) -> Option<Body> {
     let (expected_epoch, floor) = match &source.binding {
-        // Even a paused subtask takes the target over, which a restore drill must never do.
+        // Even a paused subtask takes over its target, which a restore drill must never do. So a source stays unbound
+        // while its subtasks are held.
         None if state.is_source_held(source_id) => return None,
         None => (0, 0),
         Some(b) => {
@@ -101,14 +102,16 @@ fn schedule_source(
                 incarnation => scheduling_condition(state, liveness, &b.worker, incarnation),
             };
             match condition {
-                // The worker either reports soon, or is declared dead when its lease expires.
+                // The worker either reports soon, or is declared dead when its lease expires. It keeps the source
+                // until then.
                 Condition::Unknown => return None,
                 Condition::Released => return None, // WorkerGone unbinds first
                 Condition::Live | Condition::Leaving if registered == b.incarnation && floor == 0 => {
                     return None;
                 }
                 Condition::Leaving if registered == b.incarnation => return None,
-                // The worker was restarted with an earlier version.
+                // The worker was restarted with an earlier version that cannot read the checkpoints. The source is
+                // unbound, so that a later call can bind it to another worker.
                 Condition::Live
                     if !state.worker_supports_format(&b.worker, state.checkpoint_format(source_id)) =>
                 {
@@ -130,7 +133,8 @@ fn schedule_source(
 
     let format = state.checkpoint_format(source_id);
     let readers = load.iter().filter(|(name, _)| state.worker_supports_format(name, format));
-    // A worker without access is still the last resort, because its access may have been repaired since the check.
+    // Workers without access rank last. They are not excluded, because their access may have been repaired since the
+    // check.
     let lacks_access =
         |name: &String| liveness.without_access.get(source_id).is_some_and(|workers| workers.contains(name));
     let (worker, _) = readers.min_by_key(|(name, count)| (lacks_access(name), **count, (*name).clone()))?;

@@ -30,7 +30,8 @@ pub fn recovered(mut state: State, cluster_id: &str) -> State {
 
     state.history = LogHistory::default();
     state.retirement.clear();
-    // The new cluster's only master runs this version, and a master that would ignore the holds must not join.
+    // A master that would ignore the holds must not join, so the cluster version is raised. That is safe, because the
+    // new cluster's only master runs this program.
     state.cluster_version = state.cluster_version.max(HOLDS_SINCE);
     supersede_lost_changes(&mut state);
     state
@@ -50,8 +51,8 @@ pub(crate) fn supersede_lost_changes(state: &mut State) {
         task.diff = None;
     }
 
-    // The meta rows on the target may already have been removed. Resuming from them is safer than starting
-    // over.
+    // The meta rows on the target may already have been removed and created again. Resuming from them is safer than
+    // starting over, so all pending requests to discard a checkpoint are cancelled.
     state.meta_to_remove.clear();
     let subtasks = state.tasks.values_mut().flat_map(|task| task.subtasks.values_mut());
     for subtask in subtasks.filter(|s| s.meta != MetaStage::MetaCreated && s.starts_from_scratch()) {
@@ -64,7 +65,8 @@ pub(crate) fn supersede_lost_changes(state: &mut State) {
         source.binding = None;
     }
 
-    // Masters of earlier versions apply `accept-history` without holds, and all must reach the same state.
+    // Masters of earlier versions apply `accept-history` without holds, and all masters must reach the same state. So
+    // nothing is held until the cluster version has holds.
     let has_holds = state.cluster_version >= HOLDS_SINCE;
     if has_holds {
         hold_cutovers(state);
@@ -83,7 +85,7 @@ fn abandon_running_cutovers(state: &mut State) {
         let text = "The cluster was recovered during the cutover. Check by hand which side accepts writes.";
         cutover.enter(CutoverStage::CutoverFinished, 0, text);
 
-        // A finished cutover no longer keeps its reverse tasks from resuming.
+        // A finished cutover does not keep its reverse tasks from resuming, so those that must not run are removed.
         state
             .tasks
             .retain(|task, _| !(cutover.status.reverse_tasks.contains(task) && cutover.has_ended(task)));

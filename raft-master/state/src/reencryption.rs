@@ -12,7 +12,8 @@ use crate::{documents::RESOLVED_WRITE_KIND, outcome::done, state::State};
 /// The first cluster version that can rotate the key.
 pub const REENCRYPTION_SINCE: u64 = 13;
 
-/// Identifies a stored configuration in a command. Two copies of a large file would exceed the size limit.
+/// Returns the hash by which a command names the stored configuration that it replaces. A command with both the old
+/// and the new text of a large file would exceed the size limit.
 pub fn config_hash(config: &str) -> Vec<u8> {
     xxh3_128(config.as_bytes()).to_be_bytes().to_vec()
 }
@@ -27,7 +28,7 @@ impl State {
     /// Returns every stored file that can contain passwords.
     pub fn all_configs(&self) -> BTreeSet<Arc<str>> {
         let switched = self.cutovers.values().flat_map(|cutover| cutover.task_configs.values());
-        // The leader reads documents of this kind without decrypting them.
+        // The leader reads the times of resolved writes without decrypting them, so those documents are excluded.
         let documents =
             self.documents.to_image().into_iter().filter(|document| document.kind != RESOLVED_WRITE_KIND);
         self.assigned_configs()

@@ -95,7 +95,7 @@ struct ShardProgress<'a> {
     open: Option<&'a PendingDdl>,
 }
 
-/// The start of a staging column's quoted name in a shape.
+/// The start of a staging column's quoted name in a shape, which is the table definition of a shard.
 const STAGING_COLUMN_PREFIX: &str = "`_dm_new";
 
 impl ShardProgress<'_> {

@@ -30,7 +30,8 @@ pub fn shard_order(state: &State, task: &str, source_id: &str) -> Option<ShardOr
         made: column_creation_serials(task, &open.target_key()),
         statements: other_statements(task, source_id, open),
         deadlocked: is_deadlocked(task, open),
-        // Only the leader's sessions know the versions of the workers.
+        // Staging depends on the versions of the workers. Only the leader's sessions know those, so the leader
+        // sets this field.
         allows_staging: false,
     });
     Some(ShardOrder { digest: shards.report.digest, turn, pauses: requested_pauses(task, source_id) })
@@ -82,9 +83,10 @@ fn is_merged_into(table: &ShardTable, target: &TargetKey) -> bool {
     target_key(&table.target_schema, &table.target_table) == *target
 }
 
-/// Returns whether `own` waits, and so do all sources with shards of its table, and all sources for which those wait.
+/// Returns whether the DDL `own` waits, and every source that could end the wait is waiting too. Those are the sources
+/// with shards of its target table and, transitively, the sources with shards of the tables on which they wait.
 fn is_deadlocked(task: &Task, own: &PendingDdl) -> bool {
-    // A waiting source still confirms a pause.
+    // A waiting source still confirms a pause, so a DDL that has requested a pause does not count as waiting.
     let waits = |open: &PendingDdl| !open.wait_reason(None).is_empty() && open.pause().is_none();
     if !waits(own) {
         return false;

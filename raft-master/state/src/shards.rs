@@ -16,6 +16,7 @@ pub const SHARDS_SINCE: u64 = 6;
 pub struct Shards {
     /// The last complete report, without its DDL.
     pub(crate) report: ShardReport,
+    /// The DDL at which the subtask is blocked, if any.
     pub(crate) open: Option<PendingDdl>,
     /// The serial of the last DDL that the subtask reached.
     pub(crate) serial: u64,

@@ -29,7 +29,7 @@ pub struct State {
     /// The clusters that this cluster was recovered from, oldest first. It inherits their workers and
     /// targets.
     pub former_clusters: Vec<String>,
-    /// A version that every voter supported when it was raised; a command of a later one may not be proposed.
+    /// A version that every voter supported when it was raised. Commands of later versions must not be proposed.
     pub cluster_version: u64,
     /// The last epoch assigned to a binding. It never decreases.
     pub epoch_counter: u64,
@@ -60,7 +60,8 @@ pub struct State {
     pub lost_entry: Option<raft::WitnessedEntry>,
     /// Why another cluster has replaced this one; empty unless this cluster is retired.
     pub retirement: String,
-    /// The epoch counter of the state that was last restored. A worker that has not seen it is no witness.
+    /// The epoch counter of the state that was last restored. A worker that has only seen a lower counter has an
+    /// outdated assignment, so it cannot confirm a held subtask.
     pub restored_epoch: u64,
     /// The restored tasks whose record in `cutovers`, or the absence of one, may contradict the servers.
     pub unconfirmed_cutovers: BTreeSet<String>,
@@ -143,7 +144,7 @@ pub struct Subtask {
     pub operators: Operators,
     /// The throttle of the full load, if one was set.
     pub load_limit: Option<LoadLimit>,
-    /// Its merged tables, once its worker has reported them.
+    /// The subtask's merged tables, once its worker has reported them.
     pub shards: Option<Shards>,
     /// The validation settings from commands, which override the task file.
     pub validation: Option<Validation>,
@@ -244,7 +245,8 @@ impl State {
 }
 
 impl Subtask {
-    /// Sets the desired stage. A command that does so is newer than any restored state, so it ends a hold.
+    /// Sets the desired stage. The command that sets the stage is newer than any restored state, so this also ends a
+    /// hold.
     pub(crate) fn set_desired(&mut self, stage: Stage) {
         self.desired = stage;
         self.hold = raft::Hold::None;

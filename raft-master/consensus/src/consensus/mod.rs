@@ -135,8 +135,8 @@ impl<M: Machine> Consensus<M> {
             let written = self.inner.raft.client_write(Command(command)).await;
             match written {
                 Ok(ClientWriteResponse { log_id, data, .. }) => {
-                    // If the other disks go back in time, only the commit index keeps the next leader from
-                    // overwriting this member's copy of the command.
+                    // If the other members' disks go back in time, only the stored commit index keeps the next leader
+                    // from overwriting this member's copy of the command. So sync it before reporting success.
                     let synced = self.inner.store.sync().await;
                     synced.map_err(|error| ProposeError::Unknown(error.to_string()))?;
                     Ok(Proposed { index: log_id.index, term: log_id.leader_id.term, response: data })
@@ -253,7 +253,7 @@ impl<M: Machine> Consensus<M> {
     }
 
     /// Returns whether this member is a leader with a majority, or was contacted by a leader in the last
-    /// `within`. The vote on disk also names a leader, but after a restart that leader may be long gone.
+    /// `within`. The leader that the vote on disk names does not count, because after a restart it may be long gone.
     pub fn has_leader_contact(&self, within: Duration) -> bool {
         self.quorum_fresh() || self.inner.identity.has_leader_contact(within)
     }

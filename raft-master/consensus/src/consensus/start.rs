@@ -89,8 +89,8 @@ impl<M: Machine> Consensus<M> {
         let engine = Arc::new(engine_config(&config)?);
         let starting = async {
             let raft = Raft::new(identity.node_id, engine, network, store.clone(), state.clone()).await?;
-            // The metrics list no members until the engine has started, which it does before it answers a request.
-            // A member that read them earlier would take its data directory for a new one.
+            // The metrics list no members until the engine has started, and a member that read them earlier would take
+            // its data directory for a new one. This empty request waits until the engine has started.
             raft.with_raft_state(|_| ()).await?;
             Ok::<_, RaftError<TypeConfig, ConfigError>>(raft)
         };
@@ -315,7 +315,7 @@ fn engine_config(config: &ConsensusConfig) -> Result<Config, StartError> {
         purge_batch_size: config.log_keep.clamp(1, 256),
         max_payload_entries: 256,
         enable_pre_vote: Some(true),
-        // `Candidacy` enables the timer.
+        // The election timer starts disabled. `Candidacy` enables it once this member may start an election.
         enable_elect: false,
         // A follower whose disk was restored catches up. `LogGuard` restricts its vote until then.
         allow_log_reversion: Some(Safeguard::CatchUp.is_enabled()),

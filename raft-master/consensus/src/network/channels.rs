@@ -36,7 +36,8 @@ pub(crate) struct Channels {
     security: Security,
     connect_timeout: Duration,
     open: Mutex<HashMap<(String, Purpose), Channel>>,
-    /// The addresses in the newest membership. openraft keeps its clients when only an address changes.
+    /// The addresses in the newest membership. openraft keeps its clients when only an address changes, so a client
+    /// looks up the address here for each request.
     addresses: Mutex<HashMap<u64, String>>,
     /// Members that were found at a new address, as (address in the membership, actual address).
     moved: Mutex<HashMap<u64, (String, String)>>,

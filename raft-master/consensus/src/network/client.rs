@@ -174,14 +174,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
         };
 
         // The engine's timeout for entries equals the heartbeat timeout, which is too short for many entries
-        // on a busy disk.
+        // on a busy disk. So only heartbeats use the engine's timeout.
         let timeout = match self.purpose {
             Purpose::Heartbeat => option.hard_ttl(),
             _ => self.factory.timeout,
         };
         let peers = &self.factory.peers;
         let term = request.vote.leader_id.term;
-        // A concurrent request can be acknowledged before this response arrives, so check before sending.
+        // A conflict at an entry that the peer has acknowledged means that the peer has lost the entry. A concurrent
+        // request can be acknowledged before this response arrives, so check the acknowledgement before sending.
         let had_previous =
             request.prev_log_id.is_some_and(|id| peers.has_acknowledged(self.target, term, id.index));
         let response = self

@@ -46,6 +46,8 @@ async fn send_hello(
     match tokio::time::timeout(timeout, client.hello(request)).await {
         Ok(response) => {
             let response = response.inspect_err(|status| channels.close_after(addr, status))?.into_inner();
+            // The responder does not advertise this address, so the connection may lead to the wrong process. Closing
+            // it makes the next request resolve the name again.
             if response.node.as_ref().is_none_or(|node| node.peer_addr != addr) {
                 channels.close(addr);
             }

@@ -121,7 +121,8 @@ impl<M: Machine> PeerService<M> {
         let vote = codec::vote_from_pb(request.vote).map_err(malformed)?;
         let mut converted = VoteRequest::new(vote, request.last_log_id.map(codec::log_id_from_pb));
         if !self.log_guard.allows_candidate(converted.last_log_id) {
-            // openraft rejects a candidate with an empty log, and still reports this member's term to it.
+            // The candidate lacks committed entries, so present its log as empty. openraft then rejects the candidate,
+            // and still reports this member's term to it.
             converted.last_log_id = None;
         }
         if request.leadership_transfer {
@@ -132,8 +133,8 @@ impl<M: Machine> PeerService<M> {
         Ok(converted)
     }
 
-    /// Fails for a leader whose log contradicts the applied entries, because this member may have the only copy of
-    /// them. A deposed leader can have such a log legitimately, and openraft rejects it by its term.
+    /// Rejects a leader whose log contradicts the applied entries, because this member may have the only copy of those
+    /// entries. Returns `Ok` for a deposed leader, whose log can differ legitimately: openraft rejects it by its term.
     async fn reject_other_history(&self, leader: Vote) -> Result<(), Status> {
         let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped_status)?;
         let term = leader.leader_id.term;

@@ -77,7 +77,8 @@ impl FlushContext {
 
     /// Processes jobs in groups, with one sync per group, until it is stopped.
     fn run(self, jobs: &mpsc::Receiver<Job>) {
-        // After a failed sync the kernel may have dropped the written pages: nothing is synced any more.
+        // After a failed sync the kernel may have dropped the written pages, so a later sync would prove nothing. All
+        // later jobs fail with the first error.
         let mut failed: Option<(io::ErrorKind, String)> = None;
         loop {
             let Ok(first) = jobs.recv() else { return };

@@ -67,7 +67,7 @@ impl LogStore {
         let OpenedLog { trees, mut sentinel, file, summary } = open::open(dir)?;
         let io = |error| StartError::io("cannot sync the Raft log to disk", error);
 
-        // A crash can leave the sentinel file behind `member.json` and the log.
+        // A crash can leave the sentinel file with older values than `member.json` and the log, so update it.
         if let Some(cluster_id) = &dir.member().cluster_id
             && sentinel.cluster_id().is_none()
         {
@@ -89,7 +89,8 @@ impl LogStore {
             timer: flusher_timer.clone(),
             fatal_flag,
         };
-        // Entries that were written before a restart and never acknowledged count as durable from now on.
+        // Entries that were written before a restart and never acknowledged count as durable from here on, so they
+        // must be synced first.
         durable.flush().map_err(io)?;
         if let Some(last) = summary.last {
             durable.sentinel().raise_tail_durably(last).map_err(io)?;
@@ -293,7 +294,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let committed = self.shared.trees.meta::<pb::LogId>(COMMITTED)?.map(codec::log_id_from_pb);
-        // After a crash during the installation of a snapshot the log may end earlier. The snapshot has these entries.
+        // After a crash during the installation of a snapshot, the log may end before the commit index. The snapshot
+        // has the entries in between, so that commit index is ignored.
         Ok(committed.filter(|committed| Some(*committed) <= self.state().last))
     }
 
@@ -328,7 +330,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
 
         hold(Failpoint::BeforeTruncate);
-        // Appends still in the flusher's queue would raise the tail again.
+        // Appends still in the flusher's queue would raise the sentinel's tail again, so wait for them first.
         self.shared.flusher.sync().await?;
         self.timed(|| self.sentinel().lower_tail(last_log_id))?;
         hold(Failpoint::HalfTruncate);

@@ -21,7 +21,7 @@ use crate::{
 pub(super) const VOTE: &[u8] = b"vote";
 pub(super) const PURGED: &[u8] = b"purged";
 pub(super) const COMMITTED: &[u8] = b"committed";
-/// sled releases its lock a moment after the last handle is dropped.
+/// How long to wait for sled's file lock, which sled releases a moment after the last handle is dropped.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The open store.
@@ -101,8 +101,8 @@ impl Trees {
         Ok(LogSummary { vote, purged, last })
     }
 
-    /// Reads the pages before the first entry, which [`Self::scan`] skips. Every purge reads them, and would report
-    /// damage there as an I/O error.
+    /// Reads the pages before the first entry, which [`Self::scan`] skips. Every purge reads those pages, so damage
+    /// that start-up missed would later surface as an I/O error.
     pub(super) fn check_purged_pages(&self, purged: Option<LogId>) -> io::Result<()> {
         self.log
             .range(..keys::key(next_index(purged), 0))
@@ -249,7 +249,7 @@ pub(crate) fn entries_after(
     let end = match catch_panic("reading the log", || trees.scan(tail)).and_then(|found| found) {
         Ok(found) => next_index(found.last),
         Err(error) if LaterVersion::is_cause_of(&error) => return Err(error),
-        // The damage may be in entries that are not needed.
+        // The damage may be in entries that are not needed, so read as far as possible.
         Err(_) => u64::MAX,
     };
 

@@ -284,7 +284,7 @@ async fn wait_until_received(
     let rows = wait_for_reports(ctx, task, expected, ctx.node.settings.timing.rpc_timeout).await?;
     Ok(match rows.into_iter().next() {
         Some(response) if !response.result => {
-            // The next owner of the source receives the operator.
+            // The operator is stored, and the next owner of the source receives it. So the command has succeeded.
             source_result(
                 true,
                 format!("the command is stored, but no worker has received it yet: {}", response.msg),
@@ -299,6 +299,8 @@ async fn wait_until_received(
 
 /// Returns the report of a subtask that has stopped or waits at a binlog event. Waits for a report from after the last
 /// resume, because an older report may name an event that has since been applied.
+///
+/// Returns `None` if the subtask does not exist, runs without an error, or does not report an event in time.
 async fn stopped_report(ctx: &LeaderContext, task: &str, source: &str) -> Option<SubtaskReport> {
     let started = Instant::now();
     let mut deadline = started + ctx.node.settings.timing.liveness.lease;

@@ -49,14 +49,15 @@ fn rejection(message: String) -> Error {
 fn check_for_event(sql: &str, failed: Option<&FailedTransaction>) -> Result<(), String> {
     let is_known = |failed: &&FailedTransaction| failed.counts_complete || !failed.statement.is_empty();
     let Some(FailedTransaction { statement, statement_schema, .. }) = failed.filter(is_known) else {
-        // The text may be a copy of the event's statement, which the worker parses in the event's `sql_mode`.
+        // The text may be a copy of the event's statement, which the worker parses in the event's `sql_mode`. That
+        // mode is unknown here, so the text is accepted if it is valid with or without `ANSI_QUOTES`.
         return check_statement(sql, ANSI_QUOTES, UNKNOWN_SCHEMA)
             .or_else(|_| check_statement(sql, SqlMode::default(), UNKNOWN_SCHEMA));
     };
 
     let is_copy = |mode| editable_statement(sql, mode).is_ok_and(|text| text == *statement);
     if [SqlMode::default(), ANSI_QUOTES].into_iter().any(is_copy) {
-        // The source has accepted this statement, so it has no typing error.
+        // The text is a copy of a statement that the source has accepted, so the strict syntax check is skipped.
         return parse(statement, SqlMode::default(), statement_schema)
             .map(drop)
             .map_err(|error| error.to_string());

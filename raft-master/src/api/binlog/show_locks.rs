@@ -85,7 +85,8 @@ fn unlock_advice(lock: &ShardLock) -> Option<String> {
         waiting.map(|s| format!("{} is waiting: {}", shard_name(&s.shard), s.reason)).collect();
 
     if lock.at_ddl.iter().all(|at| recreated_column(&at.shape, &at.ddl).is_some()) {
-        // `unlock` refuses these statements, and the reasons name the remedy.
+        // `unlock` rejects a statement that adds a dropped column again, so it is not advised here. The shards' reasons
+        // already name the remedy.
         return Some(waiting.join("; "));
     }
     Some(format!(

@@ -86,7 +86,7 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
     }
 }
 
-/// Returns the transaction of the DDL statement for which `source` has the turn, if any.
+/// Returns the transaction of the DDL statement at which `source` is blocked, if any.
 fn current_ddl(state: &State, task: &str, source: &str) -> Option<String> {
     Some(shard_order(state, task, source)?.turn?.ddl?.transaction)
 }
@@ -176,8 +176,8 @@ fn shard_decisions(
     Ok(at_ddl.iter().map(decide).collect())
 }
 
-/// Fails if the shard adds a column again that it has dropped. Neither skipping nor executing that statement removes
-/// the old values from the shard's rows.
+/// Fails if the shard has dropped a column and its statement adds that column again. Neither skipping nor executing the
+/// statement removes the old values from the shard's rows.
 fn check_no_recreated_column(lock: &ShardLock, at: &ShardAtDdl) -> Result<(), Error> {
     let Some(column) = recreated_column(&at.shape, &at.ddl) else { return Ok(()) };
     let message = format!(

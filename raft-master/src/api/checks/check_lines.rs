@@ -15,7 +15,7 @@ pub(crate) fn to_check_line(item: CheckItem) -> CheckLine {
     let code = item.error.as_ref().map_or(0, |error| error.code);
     let cause = item.error.as_ref().map(|error| error.raw_cause.clone()).unwrap_or_default();
 
-    // The message of a warning already ends with its cause.
+    // The message of a warning already ends with its cause, so the cause is appended only for a failure.
     let has_failed = is_failure(&item);
     let message = match item.error.filter(|error| has_failed && !error.raw_cause.is_empty()) {
         Some(error) => format!("{}: {}", item.message, error.raw_cause),

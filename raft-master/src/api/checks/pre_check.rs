@@ -75,7 +75,7 @@ pub(crate) async fn pre_check_on(
         counters.extend(response.counters.into_iter().map(|counter| (source.id.as_str(), counter)));
     }
 
-    // Each worker has seen only the shards of its own source.
+    // Each worker has seen only the shards of its own source, so the leader compares the shards of all sources.
     let merges_tables = !shards.is_empty() || !counters.is_empty();
     if merges_tables && let Some(subtask) = TaskConfig::parse(task)?.subtasks.first() {
         items.extend(check_shards(subtask, &shards));

@@ -23,7 +23,7 @@ struct Shard<'a> {
 pub(super) fn check_shards(task: &SubtaskConfig, definitions: &[(&str, ShardDefinition)]) -> Vec<CheckItem> {
     let mut tables: BTreeMap<&str, Vec<Shard<'_>>> = BTreeMap::new();
     for (source, definition) in definitions {
-        // The worker reports a definition that cannot be parsed.
+        // The worker has already reported any definition that cannot be parsed, so it is skipped here.
         if let Ok(model) =
             TableModel::parse_create(&definition.create, SqlMode::default(), "", &TableDefaults::default())
         {
@@ -43,11 +43,11 @@ fn check_table(task: &SubtaskConfig, target: &str, shards: &[Shard<'_>]) -> Opti
     let (mismatch, fails) = if let Some(mismatch) = first_mismatch(shards, false) {
         (mismatch, true)
     } else if let Some(mismatch) = first_mismatch(shards, true) {
-        // A narrower column stops the load only at a value that does not fit. Like DM, only a task with a shard mode
-        // rejects it.
+        // A narrower column stops the load only at a value that does not fit. So, as in DM, it is a failure for a task
+        // with a shard mode, and a warning for other tasks.
         (mismatch, task.shard_mode.is_some())
     } else {
-        // Different servers may print one expression differently.
+        // Different servers may print the same expression differently, so a difference is only a warning.
         (first_other_expression(shards)?, false)
     };
 
@@ -63,7 +63,8 @@ fn check_table(task: &SubtaskConfig, target: &str, shards: &[Shard<'_>]) -> Opti
     }
 }
 
-/// Describes the first shard that may not fit the merged table. Any source may create that table, from its first shard.
+/// Describes the first shard that may not fit the merged table. Any source may create that table from its first shard,
+/// so the first shard of each source is compared with all shards. `with_narrower` also reports narrower columns.
 fn first_mismatch(shards: &[Shard<'_>], with_narrower: bool) -> Option<String> {
     let mut sources = BTreeSet::new();
     for first in shards.iter().filter(|shard| sources.insert(shard.source)) {
@@ -133,8 +134,8 @@ pub(super) fn check_counters(task: &SubtaskConfig, counters: &[(&str, ShardCount
     tables.into_values().filter_map(check).collect()
 }
 
-/// Returns false if the servers of two shards generate interleaved values. A server ignores an offset that exceeds
-/// its increment.
+/// Returns false if the servers of two shards generate interleaved values: the same increment with different offsets.
+/// A server ignores an offset that exceeds its increment, so an offset that large does not separate the values.
 fn may_collide(one: &ShardCounter, other: &ShardCounter) -> bool {
     one.increment != other.increment
         || one.offset == other.offset

@@ -23,7 +23,8 @@ pub(super) async fn check_members(ctx: &LeaderContext) -> Result<(), Error> {
         let problem = leadership_obstacle(probe).or(is_behind.then_some("is catching up"));
         problems.extend(problem.map(|problem| format!("master {} {problem}", probe.member.name)));
     }
-    // That nobody reaches an offline master would only repeat its problem.
+    // No follower reaches an offline master, so listing the failed links would only repeat that problem. They are
+    // listed only if no master has a problem of its own.
     if problems.is_empty() {
         let members = ctx.node.consensus.members();
         problems.extend(probes.iter().flat_map(|probe| unreached_masters(probe, &members)));
@@ -42,7 +43,8 @@ pub(super) async fn check_members(ctx: &LeaderContext) -> Result<(), Error> {
         return Ok(());
     }
 
-    // A rejected process is no member, so it only explains another problem.
+    // A rejected process is not a member, so it does not fail the check. It is listed only because it may explain one
+    // of the problems above.
     for rejected in ctx.leader.rejected_workers.list() {
         problems.push(format!(
             "worker {} is running, but is rejected: {}",
@@ -72,7 +74,7 @@ pub(super) async fn transfer_leader(ctx: &LeaderContext, name: &str) -> Result<S
         }
     }
 
-    // Only the leader can write to the audit log.
+    // Only the leader can write to the audit log, so write the entry before the transfer.
     ctx.record_audit(&format!("cluster transfer-leader {name}")).await;
     match ctx.node.consensus.transfer_leader(Some(target.id)).await {
         // The call is retried on the new leader, which confirms the result.
@@ -88,8 +90,8 @@ async fn probe_followers(ctx: &LeaderContext) -> Vec<PeerProbe> {
     ctx.node.consensus.probe_members(ctx.node.settings.consensus.peer_timeout).await
 }
 
-/// Names the `members` that a follower has not reached in its last round of probes. Unlike the status, this does not
-/// wait for a confirmation, because the caller is about to stop a master.
+/// Names the `members` that a follower has not reached in its last round of probes. Unlike `cluster status`, this
+/// reports a single failed probe, because the caller is about to stop a master.
 fn unreached_masters(follower: &PeerProbe, members: &[Member]) -> Vec<String> {
     let health = follower.response.as_ref().and_then(|hello| hello.health.as_ref());
     let Some(probes) = health.and_then(|health| health.probes.as_ref()) else { return Vec::new() };
@@ -107,7 +109,8 @@ fn leadership_obstacle(probe: &PeerProbe) -> Option<&'static str> {
         _ if !probe.member.voter => Some("is still joining"),
         Some(health) if health.key_error.is_some() => Some("lacks the secret key"),
         Some(health) if health.in_minority => Some("has another state than the majority"),
-        // Releases up to 0.3.0 report neither value.
+        // Releases up to 0.3.0 report neither their health nor an incarnation. A master that reports only an
+        // incarnation is therefore a later release that has not published its health yet.
         None if hello.incarnation != 0 => Some("is starting"),
         _ => None,
     }

@@ -76,6 +76,8 @@ pub(crate) async fn operate(
     Ok(OperateClusterResponse { result: true, msg })
 }
 
+/// Retires this cluster for `reason`, or cancels the retirement if `reason` is empty. Fails unless `cluster_id` is the
+/// id of this cluster.
 async fn set_retired(ctx: &LeaderContext, cluster_id: &str, reason: &str) -> Result<(), HandlerError> {
     ctx.require_cluster_version(HISTORY_SINCE)?;
     let own = &ctx.leader.cluster_id;
@@ -89,8 +91,10 @@ async fn set_retired(ctx: &LeaderContext, cluster_id: &str, reason: &str) -> Res
     ctx.propose(Body::SetRetired(SetRetired { reason: reason.to_owned() })).await.map(drop)
 }
 
-/// Ends the alarm for a lost entry. A lost command may have stopped, paused, changed or switched a task, so only the
-/// subtasks that a worker's last assignment confirms continue.
+/// Accepts the masters' log although a worker has seen an entry that the log lacks, and so ends the alarm.
+///
+/// The lost entry may have stopped, paused, changed or switched a task. A subtask therefore keeps running only if it
+/// matches the last assignment that a worker received. All other subtasks are paused.
 async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
     ctx.require_cluster_version(HISTORY_SINCE)?;
     if ctx.state(|state| state.lost_entry.is_none()) {
@@ -108,7 +112,7 @@ async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
     });
     let verdicts = verdicts?;
 
-    // Masters of cluster version 13 and earlier know only the list of the subtasks to pause.
+    // Masters of cluster version 13 and earlier ignore the verdicts, so the command also lists the subtasks to pause.
     let unconfirmed = verdicts.iter().filter(|verdict| verdict.hold() != Hold::None);
     let pause =
         unconfirmed.map(|v| SubtaskKey { task: v.task.clone(), source_id: v.source_id.clone() }).collect();

@@ -31,7 +31,8 @@ pub(crate) async fn handle(
         ctx.call.metadata_value(INCARNATION).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
     let rejected_workers = &ctx.leader.rejected_workers;
     if let Err(error) = check_admission(&ctx, &request, incarnation).await {
-        // The doubt ends within a lease, and a restart often causes it.
+        // A restart often leaves a worker's name in doubt, and the doubt ends within a lease. So that rejection is not
+        // recorded for `doctor`.
         if !error.is(Code::WorkerNameInDoubt) {
             rejected_workers.record(&request.name, &request.address, error.clone());
         }
@@ -133,7 +134,7 @@ fn other_cluster_error(ctx: &LeaderContext, name: &str, other: &str) -> Error {
         return Code::WorkerOfOtherCluster.error(message);
     }
 
-    // A single master cannot tell a lost disk from its first start.
+    // A single master cannot tell a lost disk from its first start, so the error mentions that the data may be lost.
     let message =
         format!("{message}, which has no sources. The master may have started with an empty data directory");
     Code::WorkerOfOtherCluster.error(message).with_workaround(
@@ -196,7 +197,8 @@ enum NameHolder {
 async fn probe_name_holder(ctx: &LeaderContext, worker: &str) -> NameHolder {
     let deadline = tokio::time::Instant::now() + NAME_CONFLICT_TIMEOUT;
     let mut observed = ctx.leader.workers.changes();
-    // A worker that registered a moment ago may not be among the observed workers, and would count as dead.
+    // A worker that registered a moment ago may not be among the observed workers, and would count as dead. So update
+    // that list first.
     ctx.state(|state| ctx.leader.workers.set_registered(state, Instant::now()));
 
     loop {

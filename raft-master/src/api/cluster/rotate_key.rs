@@ -19,7 +19,7 @@ pub(super) async fn rotate_key(ctx: &LeaderContext) -> Result<String, HandlerErr
     check_same_keys(ctx).await?;
 
     let mut total = 0;
-    // A concurrent command may store another file with the previous key.
+    // A concurrent command may store another file with the previous key, so repeat until a pass changes nothing.
     while let count @ 1.. = reencrypt_configs(ctx).await? {
         total += count;
     }
@@ -57,7 +57,8 @@ async fn reencrypt_configs(ctx: &LeaderContext) -> Result<usize, HandlerError> {
         let config = match ctx.node.settings.vault.reencrypt(&stored) {
             Ok(config) if config == *stored => continue,
             Ok(config) => config,
-            // A leader can read all sources and tasks. An old template can have a key that was discarded.
+            // A leader can decrypt all sources and tasks, so this file is a template or belongs to a finished cutover.
+            // Its key may have been discarded, which must not block the rotation.
             Err(error) => {
                 warn!(%error, "skipping a template or a finished cutover that none of the keys decrypts");
                 continue;

@@ -18,7 +18,7 @@ pub(crate) async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsR
     let task_configs = export_files(&ctx, found)?;
 
     let stages = ctx.state(|state| {
-        // Both protocols number the stages alike.
+        // The worker's and the client's protocol number the stages alike, so the number is copied without a conversion.
         state
             .subtasks()
             .map(|(task, source, subtask)| DesiredStage {

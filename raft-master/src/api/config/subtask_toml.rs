@@ -101,7 +101,7 @@ fn endpoint_section(database: &Endpoint, secrets: bool) -> Value {
     });
 
     if let Some(tls) = &database.tls {
-        // Go reads bytes as a list of numbers.
+        // The tools that read this file are written in Go, which expects bytes as a list of numbers.
         let given = tls.pem().into_iter().filter(|(key, _)| secrets || *key != "ssl-key-bytes");
         let mut security: Map<String, Value> =
             given.filter_map(|(key, pem)| Some((key.to_owned(), json!(pem?)))).collect();

@@ -100,7 +100,8 @@ pub(super) async fn check_replication(
         if lines.is_empty() { vec![CutoverCheck::passed(name, message)] } else { lines }
     };
     let mut lines = or_passed(task, "task", "every subtask is replicating");
-    // The lag of a stopped replica only grows. The switch still waits for the task itself.
+    // The lag of a stopped replica only grows, so the lag is not checked if the user has accepted the old side's role.
+    // The switch still waits for the task itself to catch up.
     if !options.allows(Risk::OldSideRole) {
         lines.extend(lag_line(&subtasks, options.timeout()));
     }
@@ -109,7 +110,8 @@ pub(super) async fn check_replication(
     Ok(lines)
 }
 
-/// Returns the line for writes on the idle side. A switch back would move the application to the changed rows.
+/// Returns the line for writes on the idle side. A switch back would move the application to the changed rows, so the
+/// line blocks it unless the user has allowed that.
 fn foreign_write_line(write: &Finding, options: &CutoverOptions) -> CutoverCheck {
     if !options.back || options.allows(Risk::ForeignWrites) {
         return CutoverCheck::warning("errors", describe(write), write.advice.clone());
@@ -129,7 +131,7 @@ async fn wait_for_subtasks(ctx: &LeaderContext, proposed: &Cutover) -> Vec<Check
         let subtasks: Vec<_> =
             ctx.state(|state| channels.iter().filter_map(|c| observe(ctx, state, c)).collect());
         let is_starting = subtasks.iter().any(|CheckedSubtask { view, .. }| {
-            // The states of the tables follow a moment after the start, and may block the switch.
+            // The states of the tables follow a moment after the start, and may block the switch. So wait for them too.
             let lacks_tables = view.state() == SubtaskState::Replicating && view.verification.is_none();
             matches!(view.state(), NoWorker | Starting | StateUnknown) || lacks_tables || view.is_healing()
         });
@@ -246,13 +248,14 @@ fn lag_line(subtasks: &[CheckedSubtask], timeout: Duration) -> Option<CutoverChe
 
 fn error_lines(subtask: &CheckedSubtask) -> impl Iterator<Item = CutoverCheck> {
     use FindingKind::{RowsDiffer, RowsMissed, TaskError, TaskFinding, TaskRetrying, ValidationError};
-    // A hazard that may have damaged rows outdates the tables until a diff has found them equal.
+    // A hazard that may have damaged rows outdates the tables until a diff has found them equal. So the findings about
+    // those hazards block the switch only while a table is outdated.
     let is_outdated = subtask.view.verification.as_ref().is_none_or(|tables| tables.outdated > 0);
     subtask.findings.iter().filter_map(move |finding| {
         let is_blocker = match (finding.kind()?, Code::from_number(finding.code)) {
             (TaskError | TaskRetrying | RowsDiffer | ValidationError, _)
             | (TaskFinding, Some(Code::ShardColumnRecreated)) => true,
-            // The lines "diff" and "objects" cover these.
+            // The lines "diff" and "objects" report these findings, so they are not repeated here.
             (TaskFinding, Some(Code::TablesDiffer | Code::VerificationNeeded | Code::ObjectNotMigrated)) => {
                 return None;
             }
@@ -292,7 +295,7 @@ fn restored_lines(
 
 fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions) -> Vec<CutoverCheck> {
     let mut lines = Vec::new();
-    // The leader records the end of a diff slightly after the workers have reported it.
+    // The leader records the end of a diff slightly after the workers have reported it, so the report counts too.
     let has_ended = subtask.view.diff.as_ref().is_some_and(|diff| diff.stage() != DiffStage::DiffRunning);
     let is_active = state
         .diff(&subtask.view.task)
@@ -324,7 +327,8 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions)
         );
         let advice = "`dmctl diff --status` lists the differences. Alter the tables on the side that the switch opens, and run \
                       `dmctl diff` again.";
-        // No row is lost, and the way back must stay open when the new side's DDL could not be replicated.
+        // These tables block only a forward switch. No row is lost, and the way back must stay open when the new side's
+        // DDL could not be replicated.
         let line = if options.back { CheckedSubtask::warning } else { CheckedSubtask::blocker };
         lines.push(line(subtask, "diff", &predicate, advice));
     }

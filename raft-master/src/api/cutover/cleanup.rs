@@ -21,17 +21,18 @@ pub(super) async fn check_finish(
     let cutover = ctx.state(|state| state.cutovers.get(task).cloned());
     let mut checks = match cutover.filter(|cutover| cutover.stage() != CutoverStage::CutoverFinished) {
         None => Vec::new(),
-        // The SQL of an outdated plan may unlock the wrong accounts.
+        // The servers have not confirmed the restored record. Its SQL may unlock the wrong accounts, so none is listed.
         Some(_) if ctx.state(|state| state.has_held_cutover(task)) => Vec::new(),
         Some(cutover) if forced => describe_leftovers(ctx, &cutover)?,
         Some(cutover) => request_check(ctx, &cutover, |request| request.for_finish = true).await?.checks,
     };
-    // A worker of an earlier version responds with the whole checklist.
+    // A worker of an earlier version responds with the whole checklist, so the other lines are removed.
     checks.retain(|check| check.name == CLEANUP_CHECK);
     Ok(OperateCutoverResponse { result: true, checks, ..Default::default() })
 }
 
-/// Explains how to get the accounts and the triggers back that a forced end leaves as they are.
+/// Explains how to reopen the accounts and restore the triggers. A forced end changes no server, so the operator has to
+/// do both.
 fn describe_leftovers(ctx: &LeaderContext, cutover: &Cutover) -> Result<Vec<CutoverCheck>, Error> {
     let status = &cutover.status;
     let Some(file) = cutover.task_configs.values().next() else { return Ok(Vec::new()) };
@@ -53,7 +54,7 @@ fn describe_leftovers(ctx: &LeaderContext, cutover: &Cutover) -> Result<Vec<Cuto
             );
         }
 
-        // The pause ends when the side in charge is open.
+        // `pause_ms` is set once the side in charge is open. Without it, that side may still need to be reopened.
         if (is_idle || status.pause_ms.is_none()) && !server.open_sql.is_empty() {
             let caveat =
                 if is_idle { "Its writes would not reach the other side" } else { "It is in charge" };

@@ -45,7 +45,8 @@ pub(crate) async fn get(
             foreign_writes: cutover.unresolved_writes(state).into_iter().cloned().collect(),
             ..cutover.status.clone()
         });
-        // The SQL of an outdated plan may unlock the wrong accounts. Only an interrupted switch still needs its own.
+        // The SQL of an unconfirmed record may unlock the wrong accounts, so it is withheld. The exception is a switch
+        // that the recovery has interrupted and marked as finished: the operator needs its SQL to reopen a side.
         if let Some(cutover) = &mut cutover
             && marks.is_some()
             && cutover.stage() != CutoverStage::CutoverFinished

@@ -15,9 +15,10 @@ use tracing::info;
 use super::workers::send_check;
 use crate::{context::LeaderContext, handler_error::HandlerError, leader::CutoverAssignment};
 
-/// The web page and `dmctl migrate` poll the status, and each reading logs in to all servers.
+/// How long the marks are cached. The web page and `dmctl migrate` poll the status, and each reading of the marks logs
+/// in to all servers.
 const MAX_AGE: Duration = Duration::from_secs(2);
-/// A worker gives up on a server after 5 s, and dmctl on the status after 10 s.
+/// This timeout lies between two others: a worker gives up on a server after 5 s, and dmctl on the status after 10 s.
 const READ_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns the marks on the servers of `task` if the masters were restored and the marks do not confirm their record.
@@ -74,7 +75,7 @@ async fn read_marks(ctx: &LeaderContext, task: &str) -> Result<CutoverMarks, Str
         return Err("the masters no longer have the task's file".to_owned());
     }
 
-    // A held source has no worker yet.
+    // A held source has no worker yet, so any live worker may read the marks.
     let live = ctx.leader.workers.live(Instant::now());
     let owner = ctx.binding(cutover.coordinating_source()).map(|binding| binding.worker);
     let worker = owner.filter(|owner| live.contains(owner)).or_else(|| live.first().cloned());
@@ -99,8 +100,8 @@ fn record_to_compare(state: &State, task: &str) -> Cutover {
     cutover
 }
 
-/// Returns the steps for a switch that the masters have forgotten. Its plan is lost with it, and some accounts may have been
-/// locked before, so the steps name no account.
+/// Returns the manual steps for a switch that the masters have forgotten. The switch's plan is lost too, and some
+/// accounts may have been locked before the switch, so the steps name no account.
 fn manual_procedure(state: &State, task: &str, side: MarkedSide) -> Vec<String> {
     let has_record = state.has_held_cutover(task);
     let mut steps = Vec::new();

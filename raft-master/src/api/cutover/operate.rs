@@ -44,7 +44,7 @@ pub(crate) async fn operate(
     ctx.require_cluster_version(if has_overrides { SWITCH_OVERRIDES_SINCE } else { CUTOVERS_SINCE })?;
     ctx.state(|state| check_task_known(state, &task))?;
 
-    // `--finish --force` changes no server, and is the way out.
+    // `--finish --force` changes no server, and is the way to end an unconfirmed cutover. So it needs no confirmation.
     let needs_record =
         !request.force && !matches!(request.op(), CutoverOp::Propose | CutoverOp::CheckQueries);
     if needs_record && let Some(marks) = unconfirmed_marks(&ctx, &task).await? {
@@ -95,6 +95,7 @@ fn invalid_request_error(task: &str, problem: &str) -> Error {
     error.with_workaround("Correct the request. `dmctl cutover --help` describes the options.")
 }
 
+/// Returns the first problem with the request's options, or `None` if they are valid.
 fn request_problem(request: &OperateCutoverRequest, options: &CutoverOptions) -> Option<String> {
     let is_invalid = |name: &&String| name.trim().is_empty() || name.chars().any(char::is_control);
     Some(if StopWrites::try_from(options.stop_writes).is_err() {
@@ -162,7 +163,7 @@ async fn try_queries(
 ) -> Result<OperateCutoverResponse, HandlerError> {
     let (proposed, is_switched) = ctx.state(|state| {
         let back = state.cutovers.get(task).is_some_and(|cutover| cutover.status.target_in_charge());
-        // This method spares the worker the analysis of accounts.
+        // The method of stopping writes is irrelevant here. `manual` spares the worker the analysis of accounts.
         let options = CutoverOptions { back, stop_writes: StopWrites::Manual.into(), ..Default::default() };
         (Cutover::proposed(state, task, &options), back)
     });

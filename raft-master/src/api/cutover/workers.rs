@@ -55,7 +55,8 @@ pub(super) fn check_workers(ctx: &LeaderContext, proposed: &Cutover) -> Result<(
             .with_workaround("Split the task into tasks with fewer sources."));
     }
 
-    // A successor that does not know write barriers could not reopen the old side.
+    // Any online worker may take over as the coordinator. One that does not know write barriers could not reopen the
+    // old side, so all workers must support the plan's format.
     reject_workers(ctx, Code::CutoverRejected, &format!("the cutover of task {task}"), |name| {
         ctx.leader
             .workers
@@ -65,7 +66,8 @@ pub(super) fn check_workers(ctx: &LeaderContext, proposed: &Cutover) -> Result<(
     })
 }
 
-/// Checks all online workers, because a failover can move a source to any of them.
+/// Fails if an online worker is too old for cutovers, and so for `feature`. All online workers are checked, because a
+/// failover can move a source to any of them.
 pub(crate) fn check_versions(ctx: &LeaderContext, code: Code, feature: &str) -> Result<(), Error> {
     reject_workers(ctx, code, feature, |name| {
         ctx.leader.workers.get(name).is_some_and(|worker| worker.runs_cutovers == Some(false))

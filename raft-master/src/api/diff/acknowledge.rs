@@ -1,4 +1,5 @@
-//! Has the workers accept the differences that they know. They store that on the target, with the tables' states.
+//! Has the workers accept the differences that they have found. Each worker stores the acknowledgement on the target,
+//! with the states of the tables.
 use dm_proto::{
     error::{Code, shell_word},
     pb::{OperateDiffRequest, OperateDiffResponse},

@@ -23,9 +23,9 @@ use crate::{
     handler_error::HandlerError,
 };
 
-/// Leaves time to fetch the tables within the time limit of a call.
+/// Limits `wait_ms`, which leaves time to fetch the tables within the time limit of a call.
 const MAX_WAIT: Duration = Duration::from_secs(60);
-/// Workers report at least once per second.
+/// How long to wait for the workers' next reports, which arrive at least once per second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the running or the last diff of a task. If the diff is replaced during the wait, the response describes
@@ -55,8 +55,8 @@ pub(crate) async fn get(
         (progress, Vec::new())
     };
 
-    // The tables can show the end before the workers' reports do. Until those arrive, the caller's next request
-    // would attach to this result instead of starting a diff.
+    // The fetched tables can show the end before the workers' reports do. Until the reports arrive, the caller's next
+    // request would attach to this result instead of starting a diff. So wait for the reports before responding.
     if overall_stage(&sources) != DiffStage::DiffRunning {
         let ids: Vec<String> = sources.iter().map(|progress| progress.source.clone()).collect();
         wait_for_end(&ctx, task, diff.id, &ids, REPORT_TIMEOUT).await;

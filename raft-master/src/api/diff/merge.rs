@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use crate::api::forward::MAX_MESSAGE_BYTES;
 
-/// Leaves room in the response for the counts of all tables.
+/// Limits the sample rows, which leaves room in the response for the counts of all tables.
 const MAX_SAMPLE_BYTES: usize = MAX_MESSAGE_BYTES / 4;
 const SAMPLES_OMITTED: &str = "some sample rows are omitted because the result is too large";
 
@@ -96,7 +96,7 @@ fn append_new(list: &mut Vec<String>, mut more: Vec<String>) {
     list.extend(more);
 }
 
-/// A table is equal only if every source has found it equal.
+/// Combines the states that two sources report for a table. The table is equal only if both have found it equal.
 fn worst_state(a: DiffTableState, b: DiffTableState) -> DiffTableState {
     match (a, b) {
         _ if a == b => a,

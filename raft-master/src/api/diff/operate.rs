@@ -80,7 +80,8 @@ async fn start(
     };
     ctx.propose(Body::StartDiff(command.clone())).await?;
 
-    // The command of a retried call has no effect, and its diff may have been replaced since the first attempt.
+    // The command of a retried call has no effect, and its diff may have been replaced since the first attempt. So
+    // check that the task's diff is the requested one.
     let diff = ctx.state(|state| state.diff(task).cloned());
     let Some(diff) = diff.filter(|diff| diff.matches(mode, &sources, &command.tables)) else {
         let error = Code::DiffRejected.error(format!("another command has replaced the diff of task {task}"));
@@ -114,7 +115,7 @@ async fn check_start(
     check_subtasks(ctx, task, sources)?;
     let source_set = sources.iter().cloned().collect();
     wait_for_owners(ctx, &source_set).await?;
-    // A worker states its capabilities before its first report.
+    // A worker states its capabilities before its first report, so they are known once that report has arrived.
     wait_for_first_reports(ctx, &source_set).await?;
     ctx.state(|state| check_diff_workers(ctx, state, task, sources, tables))?;
     Ok(check_tables_migrated(ctx, task, sources, tables).await?)

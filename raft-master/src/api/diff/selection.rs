@@ -11,7 +11,7 @@ use futures::{StreamExt as _, stream};
 use super::details::MAX_CONCURRENT_REQUESTS;
 use crate::{api::workers::tables::fetch_task_tables, context::LeaderContext};
 
-/// The entries are part of the replicated state and of every assignment.
+/// Limits the list of selected tables, because it is part of the replicated state and of every assignment.
 const MAX_TABLE_ENTRIES: usize = 1000;
 /// Two MySQL identifiers and a dot.
 const MAX_ENTRY_CHARS: usize = 129;

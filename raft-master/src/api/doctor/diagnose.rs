@@ -28,7 +28,8 @@ use crate::{
 
 /// The time limit for all sources together. A worker gives up on a single source after 15 s.
 const SOURCES_TIMEOUT: Duration = Duration::from_secs(45);
-/// The last periodic probe of the masters can precede a change that the operator has just made.
+/// The timeout for probing the masters again. The last periodic probe can precede a change that the operator has just
+/// made.
 const MASTER_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Limits the connections to targets, which many sources can share.
 const MAX_CONCURRENT_SOURCES: usize = 16;
@@ -53,7 +54,7 @@ pub(crate) async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<Dia
     let unverified = overview.subtasks.iter().filter_map(unverified_finding).collect();
     let mut findings = [overview.findings, members.findings, databases.findings, unverified].concat();
 
-    // The overview has the results of the previous checks.
+    // The overview's findings about standby workers predate the checks above, so they are computed again.
     findings.retain(|finding| finding.kind() != Some(FindingKind::StandbyAccess));
     let servers = ctx.servers();
     ctx.refresh_logins(&servers);

@@ -26,7 +26,7 @@ pub(super) struct MemberResponse {
 /// Returns the findings about the numbers of masters and workers and the distribution of sources.
 pub(super) fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
     let mut findings = Vec::new();
-    // `dmctl migrate` restarts its own master and worker.
+    // `dmctl migrate` restarts its own master and worker, so its private cluster needs no redundancy.
     if matches!(overview.masters.as_slice(), [only] if only.name == dm_proto::config::PRIVATE_NODE_NAME) {
         return findings;
     }
@@ -71,7 +71,7 @@ pub(super) fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding
     findings
 }
 
-/// Returns how to get a spare worker. A further one is needed only if none is offline or rejected.
+/// Returns how to get a spare worker. Starting another worker is advised only if no worker is offline or rejected.
 fn spare_worker_advice(overview: &GetOverviewResponse) -> &'static str {
     let has_finding = |kind| overview.findings.iter().any(|finding| finding.kind() == Some(kind));
     if has_finding(FindingKind::WorkerRejected) {
@@ -182,7 +182,8 @@ fn member_findings(member: &MemberResponse, facts: &ProcessFacts) -> Vec<Finding
         ));
     }
 
-    // The member has read its clock at some time within the span of the request.
+    // The member has read its clock at some time within the span of the request, so only the distance from that span
+    // counts as skew.
     let skew = before.saturating_sub(facts.now_ms).max(facts.now_ms.saturating_sub(after));
     if skew > CLOCK_TOLERANCE_MS {
         findings.push(Finding::with_advice(

@@ -100,7 +100,8 @@ fn build_request(
 
     let mut tasks = Vec::new();
     for view in overview.subtasks.iter().filter(|view| view.source == *id && view.state() != Done) {
-        // A switch creates triggers and enables events on the task's target.
+        // A switch creates triggers and enables events on the task's target. The checks would report those, so a task
+        // is skipped during and after its switch.
         let is_switching =
             |state: &State| state.cutover_of(&view.task).is_some_and(|c| !c.stage().is_settled());
         if view.state() == SubtaskState::Switched || ctx.state(is_switching) {

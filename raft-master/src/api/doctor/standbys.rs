@@ -11,7 +11,10 @@ use crate::{
 };
 
 /// Has each standby worker log in to the `servers` of one source, one login at a time. The leader keeps the results.
-/// Returns a description of the workers that have tried all servers. Results since `started` are shared between sources.
+/// Returns a description of the workers that have tried all servers. A login since `started` is not repeated for
+/// another source.
+///
+/// Returns `None` if the source has no owner, the owner cannot log in either, or no standby has tried all servers.
 pub async fn check_standbys(
     ctx: &LeaderContext,
     source_id: &str,
@@ -33,7 +36,8 @@ pub async fn check_standbys(
             match probe(ctx, worker, server, Trigger::Command(started)).await {
                 Ok(Access::Granted) => {}
                 Ok(Access::Unknown) => continue 'workers,
-                // The owner's login shows that the server is still up, and resets the account's count of failures.
+                // The owner logs in again. That shows that the server is still up, so that the failure is specific to
+                // the standby, and it resets the account's count of failed logins.
                 Ok(Access::Failed(_)) => {
                     let failed_at = logins.last_failure_at(server.login, worker).unwrap_or(started);
                     if !can_log_in(ctx, &owner, server, failed_at).await? {
@@ -59,8 +63,8 @@ pub async fn check_standbys(
     Ok(Some(format!("standby workers of source {source_id}: {}", format_name_list(checked))))
 }
 
-/// Returns whether the owner has logged in to `server` after `since`. An owner of an earlier version has done so in the
-/// other checks of `doctor`.
+/// Returns whether the owner has logged in to `server` after `since`. An owner of an earlier version cannot try the
+/// login on request. It counts as successful, because it has logged in during the other checks of `doctor`.
 async fn can_log_in(
     ctx: &LeaderContext,
     owner: &str,

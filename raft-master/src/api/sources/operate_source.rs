@@ -163,8 +163,8 @@ async fn create_sources(
     Ok(rows)
 }
 
-/// Returns the IDs of the `requested` sources that are not stored yet. Fails if one is stored, unless the request is a
-/// retry of its creation.
+/// Returns the IDs of the `requested` sources that are not stored yet. Fails if a source is already stored, unless the
+/// request is a retry of its creation.
 fn find_missing(ctx: &LeaderContext, requested: &mut [NewSource]) -> Result<BTreeSet<String>, Error> {
     let mut missing = BTreeSet::new();
     for source in requested {
@@ -179,7 +179,8 @@ fn find_missing(ctx: &LeaderContext, requested: &mut [NewSource]) -> Result<BTre
         }
 
         if ctx.call.is_retry() {
-            // An earlier attempt of this call may have created the source and lost its response.
+            // An earlier attempt of this call may have created the source and lost its response. The caller commits
+            // the source again, so it must use the stored file, which may include the detected flavor.
             source.sealed = config.to_string();
         } else if !ctx.leader.answered.is_retry(&retry_key(&source.id), created_at_ms, now_ms()) {
             return Err(source_exists_error(&source.id));
@@ -289,7 +290,7 @@ async fn remove_sources(
 
     let mut rows = Vec::new();
     if ctx.call.is_retry() {
-        // An earlier attempt may have removed the sources and lost its response.
+        // An earlier attempt may have removed the sources and lost its response, so a missing source is a success.
         let gone: Vec<String> =
             ctx.state(|state| ids.iter().filter(|id| !state.sources.contains_key(*id)).cloned().collect());
         for id in &gone {

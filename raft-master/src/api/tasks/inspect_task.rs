@@ -51,7 +51,8 @@ pub(crate) async fn handle(
         let preview = preview_switch(&ctx, &name, &file, &sources, options).await;
         add_switch_preview(&mut items, preview);
     }
-    // A body can hold secrets, and only a request with source files needs the role `admin`.
+    // The SQL of a rejected definition can hold secrets, so only admins see it. Only a request with source files is
+    // certain to come from an admin.
     if request.source_files.is_empty() {
         for item in &mut items {
             item.rejected_sql.clear();
@@ -63,7 +64,7 @@ pub(crate) async fn handle(
     response.lines.extend(config.warnings.into_iter().map(|text| warning_line("task_config", text)));
     add_table_routes(&ctx, &sources, &file, &mut response).await;
 
-    // All sources report the same results for the target.
+    // All sources report the same results for the target, so duplicates are removed.
     let mut seen = BTreeSet::new();
     response.lines.retain(|line| seen.insert((line.name.clone(), line.state.clone(), line.message.clone())));
     response.lines.sort_by_key(|line| Reverse(line.state()));
@@ -72,11 +73,13 @@ pub(crate) async fn handle(
 
 /// Adds the results of a cutover's checklist to the `items` of the pre-check, without reporting a problem twice.
 fn add_switch_preview(items: &mut Vec<CheckItem>, mut preview: Vec<CheckItem>) {
-    // The checklist repeats some rejections of the pre-check, but without their definitions.
+    // The checklist repeats some rejections of the pre-check, but without their definitions. The pre-check's items are
+    // kept in that case.
     preview.retain(|line| {
         !items.iter().any(|item| !item.rejected_sql.is_empty() && item.message == line.message)
     });
-    // Only the checklist knows whether a problem with an object blocks this switch.
+    // Only the checklist knows whether a problem with an object blocks this switch, so its line replaces the
+    // pre-check's warning.
     items.retain(|item| {
         item.state() != CheckState::Warning || preview.iter().all(|line| line.message != item.message)
     });

@@ -74,7 +74,8 @@ async fn operate(
     let mut request = request.clone();
     let mut rows = Vec::new();
     if stops && ctx.call.is_retry() {
-        // An earlier attempt may have stopped some subtasks and lost its response.
+        // An earlier attempt may have stopped some subtasks and lost its response. For those subtasks, only wait for
+        // the workers' confirmation.
         let (remaining, gone) = partition_by_subtask(ctx, &request);
         let index = ctx.node.state(|_, index| index);
         let stopped = |id: String| {
@@ -156,8 +157,8 @@ fn selected_sources(ctx: &LeaderContext, request: &OperateTaskRequest) -> Result
     if request.sources.is_empty() { Ok(all) } else { Ok(request.sources.clone()) }
 }
 
-/// Returns the source's binding if its worker is certain to be the only writer of the subtask. Until its
-/// takeover, a previous owner that is cut off from the masters may still write.
+/// Returns the source's binding if its worker is certain to be the only writer of the subtask. Until that worker has
+/// taken over the target, a previous owner that is cut off from the masters may still write.
 fn sole_writer(ctx: &LeaderContext, task: &str, source: &str) -> Option<Binding> {
     let binding = ctx.binding(source)?;
     let has_meta_rows = ctx.state(|state| {

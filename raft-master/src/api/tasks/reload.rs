@@ -35,7 +35,8 @@ pub(crate) fn reloaded_tables(request: &ReloadRequest) -> Result<Vec<String>, Er
     }
 }
 
-/// Asks all sources first, so that a refusal by one of them changes nothing.
+/// Starts the reload on the affected sources. It requests a preview from all sources first, so that a rejection by one
+/// source changes nothing.
 async fn reload(ctx: &LeaderContext, request: &ReloadRequest) -> Result<ReloadResponse, String> {
     let task = &request.task;
     let entries = reloaded_tables(request).map_err(|error| error.to_string())?;

@@ -220,8 +220,8 @@ fn check_unchanged(ctx: &LeaderContext, task: &str, file: &str) -> Result<(), Er
 }
 
 /// Returns true if an earlier attempt of this start has already created the subtasks, and false if they still
-/// have to be created. Fails if any exists for another reason. A real start ignores subtasks whose stage
-/// satisfies `is_recreated`.
+/// have to be created. Fails if a subtask exists for another reason. Unless the command only stores the task, subtasks
+/// whose stage satisfies `is_recreated` count as missing.
 fn is_retried_start(
     ctx: &LeaderContext,
     command: &StartTask,

@@ -70,7 +70,7 @@ fn plan_start(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<StartPl
     let resets_position = request.remove_meta || !request.start_time.is_empty();
     let (start, resume): (Vec<_>, Vec<_>) =
         selected.partition(|(_, stage)| start_recreates_subtask(*stage, resets_position));
-    // An earlier attempt of this call may have started the subtasks.
+    // An earlier attempt of this call may have started the subtasks, so a retry is not rejected.
     if resets_position && !ctx.call.is_retry() && !resume.is_empty() {
         let sources: Vec<&str> = resume.iter().map(|(id, _)| id.as_str()).collect();
         let message = format!(

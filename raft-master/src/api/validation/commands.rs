@@ -99,7 +99,7 @@ fn check_can_start(ctx: &LeaderContext, task: &SelectedTask, changes_settings: b
 
     let running: Vec<&str> =
         task.sources.iter().filter(|s| s.mode.is_some()).map(|s| s.id.as_str()).collect();
-    // An earlier attempt of this call may have started the validation.
+    // An earlier attempt of this call may have started the validation, so a retry is not rejected.
     if changes_settings && !running.is_empty() && !ctx.call.is_retry() {
         let message = format!(
             "cannot change the mode or start time: validation of task {} is already running on {}",

@@ -66,7 +66,8 @@ pub(super) async fn add_resolve_results(
 }
 
 fn progress(ctx: &LeaderContext, task: &str, source: &str, verdict: &RowVerdict) -> Progress {
-    // The leader removes a request from the state after the report that contains its result.
+    // The leader removes a request from the state only after the report that contains its result. So once the request
+    // is not pending, the last report has the result.
     let is_pending = ctx.state(|state| {
         let validation = state.subtask(task, source).and_then(|subtask| subtask.validation.as_ref());
         validation.is_some_and(|v| {
@@ -82,7 +83,8 @@ fn progress(ctx: &LeaderContext, task: &str, source: &str, verdict: &RowVerdict)
         return if report.stage() == Stage::Paused { Progress::NotRunning } else { Progress::Comparing };
     }
 
-    // A worker of an earlier release resolves every error, and reports no result.
+    // A worker of an earlier release resolves every error, and reports no result. So a missing result means that no
+    // error remains.
     let mut results = report.validation.iter().flat_map(|validation| &validation.resolve_results);
     Progress::Done(
         results.rfind(|r| (r.first, r.last) == (verdict.first, verdict.last)).copied().unwrap_or_default(),

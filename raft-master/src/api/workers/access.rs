@@ -16,7 +16,7 @@ use crate::{
     leader::{Access, LoginFailure, Server, Trigger, owner_reports},
 };
 
-/// The worker gives up on a target after 10 s.
+/// The timeout for checking a target. It exceeds the 10 s after which the worker itself gives up.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a probe waits for the earlier probes of the same account.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,7 +82,8 @@ async fn check_source(ctx: &LeaderContext, worker: &str, source: &Server) -> Res
     Ok(items)
 }
 
-/// Returns `None` if the worker runs an earlier version. Its complete pre-check would open several connections at once.
+/// Has `worker` try the login to a target. Returns `None` if the worker's version lacks this request. The complete
+/// pre-check is no substitute, because it would open several connections at once.
 async fn check_target(
     ctx: &LeaderContext,
     worker: &str,
@@ -111,7 +112,7 @@ fn no_response(worker: &str, server: &Server, cause: &str) -> Error {
 }
 
 /// Fails if `worker` cannot use the source among `servers`, or a target that the source's owner can use. A target that
-/// is down does not keep a source on its worker.
+/// the owner cannot use either does not prevent the move.
 pub(crate) async fn check_destination_access(
     ctx: &LeaderContext,
     worker: &str,

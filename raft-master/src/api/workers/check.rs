@@ -18,8 +18,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct CheckNotRun(pub Error);
 
-/// Awaits a `check` for the RPC timeout, and beyond it for as long as `worker` reports that it is checking. The worker
-/// ends a check to which the databases do not respond.
+/// Awaits a `check` for the RPC timeout, and beyond it for as long as `worker` reports that it is checking. The wait
+/// still ends, because the worker abandons a check to which the databases do not respond.
 pub(crate) async fn wait_for_check<T>(
     ctx: &LeaderContext,
     worker: &str,

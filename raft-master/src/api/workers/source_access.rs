@@ -60,7 +60,8 @@ fn stored_file(ctx: &LeaderContext, id: &str) -> Result<Option<String>, Error> {
 
 /// Completes an edited source file with the password and the certificates of the stored file.
 pub(crate) fn with_stored_secrets(ctx: &LeaderContext, file: &str, stored: &str) -> Result<String, Error> {
-    // An operator who edits the output of `config source` may not have the certificate files.
+    // An operator who edits the output of `config source` may not have the certificate files. So if the file cannot be
+    // resolved, it is tried again with the stored certificates.
     let read = ctx.resolve_config(file).or_else(|_| ctx.resolve_config(&with_stored_tls(file, stored)?))?;
     restore_secrets(&read, stored)
 }

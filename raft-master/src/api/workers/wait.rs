@@ -81,7 +81,7 @@ async fn wait_for_source(
 
         match &binding {
             None => {
-                // A dead worker is replaced soon, if there is another one.
+                // A dead worker is replaced soon if there is another worker, so wait one lease before giving up.
                 let since = *unbound_since.get_or_insert(now);
                 if now.duration_since(since) > ctx.node.settings.timing.liveness.lease {
                     return Ok(source_failure(

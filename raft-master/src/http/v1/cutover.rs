@@ -92,7 +92,8 @@ async fn get_cutover(client: Client, parameters: Parameters, _: NoBody) -> Resul
 
 fn switch_request(body: SwitchRequest, back: bool) -> Result<OperateCutoverRequest, ApiError> {
     let options = cutover_options(&body, back);
-    // The leader rejects an invalid option with the same code as a conflict, which would have status 409.
+    // The leader rejects an invalid option with the same code as a conflict, which would have status 409. So the
+    // timeout is checked here, to respond with 400.
     if options.timeout() > MAX_TIMEOUT {
         return Err(ApiError::bad_request(format!(
             "`timeout_ms` must be at most {}",

@@ -73,7 +73,8 @@ async fn start(
         tables: tables.unwrap_or_default(),
         mode: mode.into(),
     };
-    // The leader rejects a malformed name with the same code as a conflict, which would have status 409.
+    // The leader rejects a malformed name with the same code as a conflict, which would have status 409. So the names
+    // are checked here, to respond with 400.
     normalise_tables(&request.task, &request.tables)
         .map_err(|error| ApiError { status: StatusCode::BAD_REQUEST, ..error.into() })?;
     let response = client.service.operate_diff(client.request(request)).await?.into_inner();

@@ -195,7 +195,7 @@ async fn serve(
     let parameters = Parameters::from_request(&mut parts, query).await?;
     let body = read_body(body).await?;
     let json = parts.headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok());
-    // Browsers send other content types across origins without a preflight request.
+    // Browsers send other content types across origins without a preflight request, so a body must be declared as JSON.
     if !is_blank(&body)
         && !json.is_some_and(|t| t.trim_start().to_lowercase().starts_with("application/json"))
     {

@@ -50,7 +50,8 @@ async fn reload_tables(
         dry_run: body.dry_run == Some(true),
         confirmed_tables: Vec::new(),
     };
-    // The leader rejects a malformed name with the same code as a conflict, which would have status 409.
+    // The leader rejects a malformed name with the same code as a conflict, which would have status 409. So the names
+    // are checked here, to respond with 400.
     reloaded_tables(&request)
         .map_err(|error| ApiError { status: StatusCode::BAD_REQUEST, ..error.into() })?;
     let response = client.service.reload(client.request(request)).await?.into_inner();

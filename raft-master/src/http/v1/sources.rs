@@ -203,11 +203,12 @@ async fn update_source(
     Ok(Found(client.source(name).await?))
 }
 
-/// Returns the names of the tasks on `source`. `started_only` excludes those that were never started.
+/// Returns the names of the tasks on `source`. `started_only` excludes the tasks that were never started, and those
+/// that a cutover has ended.
 async fn tasks_on(client: &Client, source: &str, started_only: bool) -> Result<Vec<String>, ApiError> {
     let rows = client.status("", vec![source.to_owned()]).await?;
     let tasks = rows.into_iter().flat_map(|row| row.sub_task_status);
-    // Only a cutover finishes the sync unit, and such a task cannot be resumed.
+    // Only a cutover finishes the sync unit, and a task that a cutover has ended cannot be resumed.
     let cannot_resume =
         |stage, unit| matches!((stage, unit), (Stage::Stopped, _) | (Stage::Finished, UnitType::Sync));
     let selected = tasks.filter(|status| !started_only || !cannot_resume(status.stage(), status.unit()));
@@ -287,6 +288,7 @@ async fn operate_relay(
     workers: Option<Vec<String>>,
 ) -> Result<Done, ApiError> {
     let source = parameters.path_value("source-name").to_owned();
+    // This fails with 404 if the source does not exist.
     client.source_file(&source).await?;
     let request = OperateRelayRequest { op: op.into(), source, worker: workers.unwrap_or_default() };
     let response = client.service.operate_relay(client.request(request)).await?.into_inner();
@@ -329,6 +331,7 @@ async fn purge_relay(
     Body(body): Body<PurgeRelayRequest>,
 ) -> Result<Done, ApiError> {
     let source = parameters.path_value("source-name").to_owned();
+    // This fails with 404 if the source does not exist.
     client.source_file(&source).await?;
     let request = PurgeWorkerRelayRequest {
         sources: vec![source],

@@ -127,6 +127,7 @@ async fn update_task(
     Body(TaskRequest { task, .. }): Body<TaskRequest>,
 ) -> Result<Found<OperateTaskResponse>, ApiError> {
     let name = parameters.path_value("task-name");
+    // A missing task is reported as 404 before the names are compared.
     client.task(name).await?;
     if task.name != name {
         return Err(ApiError::name_mismatch(name, &task.name));

@@ -97,6 +97,7 @@ fn parse_template(file: &str) -> Result<Task, ApiError> {
 /// Creates or updates a template and returns it as stored.
 async fn store_template(client: &Client, op: DocumentOp, task: &Task) -> Result<Task, ApiError> {
     let mut file = task_file(task)?;
+    // The file is parsed only to reject an invalid template.
     TaskConfig::parse_submitted(&without_secrets(&file)?)?;
     if op == DocumentOp::UpdateDocument {
         let none = String::new();
@@ -134,6 +135,7 @@ async fn update_template(
     Body(task): Body<Task>,
 ) -> Result<Found<Task>, ApiError> {
     let name = parameters.path_value("task-name");
+    // A missing template is reported as 404 before the names are compared.
     get_template(client.clone(), parameters.clone(), NoBody).await?;
     if task.name != name {
         return Err(ApiError::name_mismatch(name, &task.name));

@@ -30,7 +30,8 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
                 previous.status.task
             ));
         }
-        // A target that dies after the point of no return leaves the switch in one of these stages.
+        // A target that dies after the point of no return leaves the switch in one of these stages, so a forced
+        // switch need not wait for the previous switch to settle.
         Some(previous) if options.force && previous.stage().has_switched() => {}
         Some(previous) if !previous.stage().is_settled() => {
             return Some(format!("the cutover of task {task} is {}", previous.stage().label()));
@@ -66,7 +67,8 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
         }
     }
 
-    // One switch could unlock an account that the other has found locked.
+    // One switch could unlock an account that the other has found locked, so two tasks with a common source must not
+    // switch concurrently.
     let other = proposed
         .record
         .sources
@@ -91,7 +93,8 @@ pub(super) fn start_switch(state: &mut State, c: &raft::StartSwitch, at_ms: u64)
         return rejected(obstacle);
     }
 
-    // A diff holds replication, and its snapshots block ALTER TABLE and CREATE TRIGGER.
+    // A diff holds replication, and its snapshots block ALTER TABLE and CREATE TRIGGER. So the switch stops the diffs
+    // of both directions.
     for task in std::iter::once(&c.task).chain(&cutover.status.reverse_tasks) {
         if let Some(id) = state.diff(task).map(|diff| diff.desired.id) {
             stop_diff(state, task, id, None);
@@ -116,7 +119,8 @@ pub fn accepts_step(state: &State, task: &str, id: u64, epoch: u64, step: &Cutov
     let from = cutover.stage();
     let to = step.to();
 
-    // A successor cannot know whether the old side has stayed closed, so it may only undo.
+    // A coordinator that has taken over cannot know whether the old side has stayed closed. So before the point of no
+    // return, it may only undo the switch.
     let is_successor = record.last_step != 0 && record.step_epoch != epoch;
     let is_allowed = match (from, to) {
         (_, CutoverUndoing) if from.can_undo() => true,
@@ -213,7 +217,8 @@ fn record_step(Cutover { status, record, .. }: &mut Cutover, step: &CutoverStep,
     status.failure = status.failure.take().or_else(|| step.failure.clone());
 
     if step.from().can_undo() && step.to() == CutoverOpening {
-        // Those writes concern the side that is now in charge.
+        // This step is the point of no return. The recorded writes were found on the side that takes charge, so they
+        // say nothing about the new idle side.
         status.foreign_writes.clear();
     }
 
@@ -320,7 +325,8 @@ pub(super) fn confirm_drain(state: &mut State, c: &raft::ConfirmDrain, at_ms: u6
     done(true, 0)
 }
 
-/// Makes the coordinator undo a switch. This excludes the point of no return, and is rejected after it.
+/// Makes the coordinator undo a switch. Once this command is applied, the switch cannot pass the point of no return.
+/// The command is rejected if the switch has already passed that point.
 pub(super) fn undo_switch(state: &mut State, c: &raft::UndoSwitch, at_ms: u64) -> Outcome {
     let Some(cutover) = state.cutovers.get_mut(&c.task).filter(|cutover| cutover.status.id == c.id) else {
         return rejected(format!("task {} has no switch to undo", c.task));
@@ -352,7 +358,8 @@ pub(super) fn finish_cutover(state: &mut State, c: &raft::FinishCutover, at_ms: 
                 at_ms,
                 "The cutover was ended by force. The databases were left as they were.",
             );
-            // The SQL of a plan that the servers contradict may unlock the wrong accounts.
+            // A cutover is held if the servers have not confirmed its restored record. SQL that is derived from that
+            // record could unlock the wrong accounts, so the record's list of servers is discarded.
             if is_held {
                 cutover.status.servers.clear();
             }

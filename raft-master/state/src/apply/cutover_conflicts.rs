@@ -7,7 +7,7 @@ use dm_proto::{
 
 use crate::{cutover::Cutover, state::State};
 
-/// Returns the cutover that excludes a command, and the reason.
+/// Returns the cutover that forbids a command, and the reason. Returns `None` if no cutover forbids the command.
 pub fn cutover_conflict<'a>(state: &'a State, body: &Body) -> Option<(&'a Cutover, String)> {
     let (task, writes) = match body {
         Body::StartTask(c) => (&c.task, true),
@@ -19,7 +19,8 @@ pub fn cutover_conflict<'a>(state: &'a State, body: &Body) -> Option<(&'a Cutove
         Body::PutSource(c) if !state.sources.contains_key(&c.source_id) => {
             return source_conflict(state, &c.source_id);
         }
-        // Later stages allow an update, because they may need a new password or address to complete.
+        // A source's configuration cannot be replaced while the switch can still be undone. Later stages allow an
+        // update, because they may need a new password or address to complete.
         Body::PutSource(c) => {
             let cutover = state.unsettled_cutover_on(&c.source_id).filter(|c| c.stage().can_undo())?;
             return Some((

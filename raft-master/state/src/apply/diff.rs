@@ -13,7 +13,10 @@ use crate::{
 };
 
 /// Starts a diff, or attaches to an active diff with the same mode and selection. Any other active diff causes a
-/// rejection, unless it is automatic. An automatic start never displaces a diff that its proposer has not seen end.
+/// rejection, unless that diff is automatic, in which case it is replaced.
+///
+/// An automatic start does nothing if a diff is active, or if the last diff is not the `previous_id` that the proposer
+/// has seen.
 pub(super) fn start_diff(
     state: &mut State,
     c: &raft::StartDiff,
@@ -32,7 +35,7 @@ pub(super) fn start_diff(
             return Ok(done(false, 0));
         }
         Some(diff) if diff.is_active() && diff.matches(mode, &sources, &c.tables) => {
-            // A user now waits for the result, so the diff must no longer be replaced.
+            // A user waits for the result, so the diff stops being automatic and other diffs cannot replace it.
             let was_automatic = diff.automatic;
             diff.automatic = false;
             return Ok(done(was_automatic, 0));
@@ -44,7 +47,7 @@ pub(super) fn start_diff(
     }
 
     // Targets store results by id and outlive clusters. With a plain counter, a new cluster would take the
-    // result of an earlier cluster's diff for its own.
+    // result of an earlier cluster's diff for its own. So an id is never lower than the time of the proposal.
     state.last_diff_id = state.last_diff_id.saturating_add(1).max(proposed_at_ms);
     let desired = DesiredDiff {
         id: state.last_diff_id,

@@ -120,7 +120,7 @@ pub(super) fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result
             changed |= open.granted || !open.request.waits || open.verdict != ShardVerdict::ShardOpen;
             open.granted = false;
             open.request.waits = true;
-            // An earlier decision is dropped too: other shards may wait for it.
+            // Other shards may be waiting for this source to execute its DDL, so an earlier decision is dropped too.
             open.verdict = ShardVerdict::ShardOpen;
             open.request.pause_round = 0;
         } else {

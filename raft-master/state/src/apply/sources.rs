@@ -17,7 +17,7 @@ pub(super) fn put_source(state: &mut State, c: &raft::PutSource, proposed_at_ms:
         Some(source) if *source.config == c.config => done(false, 0),
         Some(source) if c.replaces => {
             source.config = c.config.as_str().into();
-            // From now on the new file decides whether there is a relay log.
+            // The new file decides whether there is a relay log, so the state that commands have set is discarded.
             source.relay = None;
             done(true, 0)
         }
@@ -111,8 +111,8 @@ pub(super) fn unbind(state: &mut State, c: &raft::Unbind) -> Outcome {
     }
 }
 
-/// Sets the desired state of a relay log. Starting one that is running counts as a resume: it may have stopped with
-/// an error.
+/// Sets the desired state of a relay log. Starting a relay log that should already be running counts as a resume,
+/// because the relay log may have stopped with an error.
 pub(super) fn set_relay(state: &mut State, c: &raft::SetRelay) -> Result<Outcome, Incompatible> {
     let unknown = Incompatible::UnknownValue { field: "stage", value: c.stage };
     let stage = Stage::try_from(c.stage).map_err(|_| unknown)?;

@@ -32,7 +32,8 @@ pub(super) fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms:
             *subtask.config == c.config
 && subtask.has_same_start_point(c)
 && (subtask.desired == Stage::Stopped) == (initial_stage(c, source) == Stage::Stopped)
-// A paused subtask has not been restarted yet.
+                // With `replaces`, the command also restarts a paused subtask, so it is not in effect until the
+                // subtask is running.
 && (!c.replaces || c.stopped || subtask.desired == Stage::Running)
         })
     };
@@ -48,12 +49,12 @@ pub(super) fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms:
         return refused(code::SUBTASK_EXISTS, message);
     }
 
-    // An undone or finished cutover describes a previous run.
+    // An undone or finished cutover describes a previous run of the task, so its record is removed.
     state.cutovers.retain(|task, cutover| *task != c.task || cutover.is_active());
     state.revision_counter += 1;
     let revision = state.revision_counter;
     let task = state.tasks.entry(c.task.clone()).or_default();
-    // The diff describes the previous tables and rules.
+    // The diff describes the previous tables and rules, so it is discarded.
     task.diff = None;
     task.had_full_diff = false;
 
@@ -171,13 +172,15 @@ pub(super) fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Ou
     });
     let changed = task.subtasks.len() != before;
     if changed {
-        // The remaining sources alone could report equal for a table that the removed source found different.
+        // The remaining sources alone could report equal for a table that the removed source found different, so the
+        // diff is discarded.
         task.diff = None;
     }
 
     grant_turns(task);
     if task.subtasks.is_empty() {
         state.tasks.remove(&c.task);
+        // The record of a completed switch outlives the task, so that the task cannot be started again by accident.
         state.cutovers.retain(|task, cutover| *task != c.task || cutover.record.ever_switched);
         if !state.cutovers.contains_key(&c.task) {
             state.unconfirmed_cutovers.remove(&c.task);
@@ -216,7 +219,7 @@ pub(super) fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, 
         subtask.adopts.clone_from(&c.adopts);
     }
     if meta == MetaStage::MetaCreated {
-        // The previous meta rows have been removed by this stage.
+        // The worker has removed the previous meta rows by this stage, so the request to remove them is fulfilled.
         state.meta_to_remove.remove(&(c.task.clone(), c.source_id.clone()));
     }
     state.record_bound_worker_format(&c.source_id);

@@ -42,7 +42,8 @@ pub(super) fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) ->
     };
 
     worker.checkpoint_format = c.checkpoint_format;
-    // The worker may already have sources that were bound before the cluster recorded formats.
+    // The worker may already have sources that were bound before the cluster recorded formats, so the format is also
+    // recorded for their subtasks.
     let sources: Vec<String> = state.sources_of(&c.name).map(|(id, _)| id.clone()).collect();
     for source_id in &sources {
         state.record_bound_worker_format(source_id);

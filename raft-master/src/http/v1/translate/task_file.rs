@@ -196,7 +196,8 @@ impl RuleSections {
         set_if_some(&mut meta, "binlog-name", conf.binlog_name.clone().filter(|t| !t.is_empty()));
         set_if_some(&mut meta, "binlog-pos", conf.binlog_pos);
         set_if_some(&mut meta, "binlog-gtid", conf.binlog_gtid.clone().filter(|t| !t.is_empty()));
-        // Clients send 0 or 4 for no position. The pre-check rejects any other position without a file.
+        // Clients send the offset 0 or 4 to mean no position, so it is dropped. Any other offset without a file is
+        // kept, so that the pre-check rejects it.
         if meta.contains_key("binlog-name") || meta.contains_key("binlog-gtid") || conf.binlog_pos > Some(4) {
             instance.insert("meta".into(), meta.into());
         }

@@ -38,7 +38,7 @@ pub(crate) fn patch_task_file(task: &Task, stored: &str) -> Result<String, Error
     let current = task_json(&config);
     let mut desired = Task { status_list: None, ..task.clone() };
     reconcile_on_duplicate(&current, &mut desired);
-    // DM's clients do not know these fields.
+    // DM's clients do not know these fields, so an omitted field keeps its stored value.
     desired.objects = desired.objects.or_else(|| current.objects.clone());
     desired.definers = desired.definers.or_else(|| current.definers.clone());
     desired.exclude_objects = desired.exclude_objects.or_else(|| current.exclude_objects.clone());
@@ -338,7 +338,7 @@ fn patch_unit_of_instance(
         patch_block(block, key, value);
     }
 
-    // The per-source setting would override the block.
+    // The source's own thread count would override the changed value in the block, so it is removed.
     if key == keys.block_threads
         && let Some(instance) = instance.as_object_mut()
     {
@@ -353,7 +353,8 @@ fn patch_block(block: &mut Value, key: &str, value: Option<&Value>) {
     let Some(block) = block.as_object_mut() else { return };
 
     match (block.get_mut(key), value) {
-        // JSON has only `--consistency`. The other arguments select tables and rows.
+        // JSON has only `--consistency`. The other stored arguments select tables and rows, so the new argument is
+        // appended instead of replacing them.
         (Some(Value::String(stored)), Some(Value::String(argument))) if key == "extra-args" => {
             if !stored.ends_with(argument) {
                 *stored = format!("{stored} {argument}");
