@@ -106,7 +106,7 @@ pub(crate) fn check_target_privileges(subtask: &SubtaskConfig, target: &ServerIn
     }
 
     let cannot_write = for_writes.iter().any(|name| !grants.has_anywhere(&[name]));
-    // A new account gets everything at once, which saves its administrator a second round.
+    // An account that cannot write yet is advised all privileges at once, which saves its administrator a second round.
     let is_new = missing.iter().any(|name| for_writes.contains(name));
     let advised = if is_new { target.privileges_for_all(&target_capabilities(subtask)) } else { missing };
     let failure = Failure::new(Code::CheckFailed, message)
@@ -154,7 +154,8 @@ pub(crate) fn anticipate_privileges(
             missing.require_on(Capability::ReadRows, &TableName::schema_only("mysql"));
         }
 
-        // An application usually has ALL on its database, and only a holder can pass that on.
+        // An application usually has ALL on its database. An account can grant only the privileges that it holds, so
+        // the task's account needs all of them, with GRANT OPTION.
         for schema in target_schemas(subtask) {
             if !target.grants.has_on_schema(&schema, &["GRANT OPTION"]) {
                 statements.push(grant_all_on_schema(source, target, &schema));

@@ -9,7 +9,7 @@ use dm_worker_db::{
 use mysql_async::{Conn, Error, Row};
 
 const RDS_SETTING: &str = "binlog retention hours";
-/// The maximum of RDS.
+/// The retention that is advised, which is the maximum that RDS allows.
 const ADVISED_HOURS: u64 = 168;
 
 /// When a binlog file is purged.
@@ -28,7 +28,7 @@ impl BinlogExpiry {
             return Ok(Self::from_variables(server));
         }
 
-        // The account may have either SELECT or EXECUTE.
+        // The account may have either SELECT on the table or EXECUTE on the procedure, so both are tried.
         for sql in ["SELECT name, value FROM mysql.rds_configuration", "CALL mysql.rds_show_configuration"] {
             let rows: Vec<Row> = match conn.query(sql).await {
                 Err(Error::Server(_)) => continue,

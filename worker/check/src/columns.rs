@@ -50,7 +50,7 @@ pub(crate) async fn check_columns(
     };
 
     if let Some(mut problem) = findings.unsupported.into_problem() {
-        // Without a load, the task stops only if such a table is written.
+        // Without a load, the task stops only when an unsupported table is written, so a warning is enough.
         if context.resumes || context.subtask.task_mode == TaskMode::Incremental {
             problem.tolerate();
             items.add(problem);
@@ -111,13 +111,14 @@ async fn compare_tables(
         let existing = definition_from_result(on_target)
             .map(|create| parse_definition(&create, &route.target, Scope::Downstream))
             .transpose()?;
-        // The load creates a missing table with the source's keys.
+        // The load creates a missing table with the source's keys, so the source's definition stands in for it.
         if existing.as_ref().unwrap_or(&model).identity_key().is_none() {
             findings.tables.keyless_on_target.push(route.target.to_string());
         }
 
         match existing {
-            // The binlog has the DDL that the source has run since the backup.
+            // The target was restored from a backup. The binlog has the DDL that the source has run since then, so the
+            // definitions may differ, and are not compared.
             Some(_) if subtask.is_restored => {}
             Some(existing) => {
                 findings.columns.compare(&model, &existing.renamed(route.target.clone()), &extracted)
@@ -272,7 +273,8 @@ impl ColumnFindings {
             unsupported_features(servers.target, model, servers.source.flavor, servers.profile);
         rejected.extend(lacking.rejected);
 
-        // Without a load, either the operator or a DDL statement in the binlog creates the table.
+        // Without a load, either the operator or a DDL statement in the binlog creates the table, so what the target
+        // would reject is only a warning.
         if mode == TaskMode::Incremental {
             self.warnings.extend(rejected);
         } else {

@@ -53,7 +53,8 @@ pub async fn find_deep_cascades(
     target: &ServerInfo,
     rules: &Rules,
 ) -> Result<Option<Problem>, Failure> {
-    // The target need not repeat a cascade that is in the binlog, and the application already lives with such a server.
+    // If the source logs its cascades, the target need not repeat them. The application then also runs on a server that
+    // cascades outside InnoDB already, so the migration changes nothing for it.
     if !target.cascades_outside_innodb() || source.logs_cascades() {
         return Ok(None);
     }

@@ -29,7 +29,8 @@ pub(crate) fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, it
         (kind == Consistency::Auto || kind == lock) && grants.has_anywhere(names)
     };
 
-    // A load in rounds needs a lock only for a busy table without a key, or on a server that hides its commits.
+    // A load in rounds needs a lock only for a busy table without a key, or on a server that hides its commits. On any
+    // other server, the item therefore passes without a privilege for locks.
     let shows_commits = identity.is_mysql_since([5, 7]) || identity.enforces_gtids();
     if subtask.task_mode == TaskMode::All
         && shows_commits

@@ -60,7 +60,8 @@ pub(crate) async fn estimate_migration(
             "{} for the copy and ",
             format_duration(duration_seconds(&tables, COPY_GIB_PER_HOUR, subtask))
         );
-        // The stream may wait for the snapshot or the indexes of one table.
+        // The stream may wait for the snapshot or the indexes of one table, so the binlog must also outlast the copy of
+        // the slowest table.
         retention += tables
             .chunks(1)
             .map(|table| duration_seconds(table, COPY_GIB_PER_HOUR, subtask))

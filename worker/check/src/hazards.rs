@@ -25,7 +25,8 @@ pub(crate) struct Side<'a> {
 /// Records the results of the checks.
 struct HazardReport<'a> {
     items: &'a mut CheckItems,
-    /// The task resumes, and was first started by a release without these checks.
+    /// Failures are reported as warnings, because the task resumes, and was first started by a release without these
+    /// checks.
     lenient: bool,
 }
 
@@ -124,9 +125,10 @@ async fn run_hazard_checks(
     let schemas = visibility::read_schemas(source.conn).await?;
     let copies = matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::Dump);
     match visibility::hidden_tables(grants, &schemas, subtask, rules) {
-        // The check of the privileges explains what such a task loses.
+        // The check of the privileges already explains what a task without SELECT loses, so nothing is added here.
         _ if !copies && grants.lacks_select() => {}
-        // The stream does not skip a hidden table: it stops at the table's first change.
+        // The stream does not skip a hidden table: it stops at the table's first change. No change is lost silently, so
+        // a warning is enough.
         Some(finding) if !copies => report.items.warn_about(visibility::ITEM, &finding),
         failure => report.add_result(visibility::ITEM, failure),
     }
@@ -173,7 +175,8 @@ async fn check_cascades(
         let target_keys = TargetKeys::read(target.conn, !target.info.is_tidb()).await?;
         let missing = target_keys.missing_cascades(&keys, rules);
         match Hazard::Cascades.failure(&cascades::describe_lost_cascades(&missing)) {
-            // The stream may still add the key. The running task checks again when it has caught up.
+            // The stream may still add the missing key, so this is only a warning. The running task checks again when
+            // it has caught up.
             Some(finding) if resumes => report.items.warn_about(Hazard::Cascades.item(), &finding),
             _ => lost.extend(missing),
         }
@@ -182,8 +185,8 @@ async fn check_cascades(
     Ok(())
 }
 
-/// Reports a hazard if the source is a replica or a Galera node that does not write replicated changes to its
-/// binlog. A stopped replica is only a warning.
+/// Reports a hazard if the source is a replica or a Galera node that does not write replicated changes to its binlog. A
+/// stopped replica is only a warning, and any other source passes.
 fn check_replica(source: &ServerInfo, report: &mut HazardReport<'_>) {
     let hazard = Hazard::UnloggedReplica;
     let reason = replica::unlogged_changes(source);

@@ -39,7 +39,8 @@ pub(crate) fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckI
     let covers = |item: &str| {
         let is_covered_by_alias =
             ITEM_ALIASES.iter().any(|(alias, covered)| *covered == item && ignored.contains(*alias));
-        // The task repeats this check when it starts, and only the item's own name confirms that the target has the rows.
+        // `all` does not cover the added tables. The task repeats that check when it starts, and accepts only the
+        // item's own name as the confirmation that the target has the rows.
         let is_covered_by_all = all && item != ADDED_TABLES;
         !MANDATORY_ITEMS.contains(&item)
             && (is_covered_by_all || is_covered_by_alias || ignored.contains(item))

@@ -35,7 +35,7 @@ const SAMPLE_ROWS: usize = 500;
 const MAX_DOCUMENT_BYTES: usize = 32 * 1024;
 /// The number of paths in a column whose types are queried.
 const MAX_PATHS: usize = 200;
-/// A long array of numbers must not use up the paths.
+/// Only this many elements of an array are examined, so that a long array of numbers does not use up the paths.
 const MAX_ARRAY_ELEMENTS: usize = 32;
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// No further column is sampled after this time.
@@ -69,7 +69,8 @@ pub async fn find_typed_json(
     target: &ServerInfo,
     tables: &[TableName],
 ) -> Result<Option<Problem>, Failure> {
-    // MariaDB stores documents as text, so it has no such values, and keeps the digits that MySQL prints.
+    // A MariaDB source stores documents as text, so it has no typed values. A MariaDB target keeps the digits that
+    // MySQL prints. Neither needs the check.
     if !source.is_mysql_since([5, 7]) || target.is_mariadb() {
         return Ok(None);
     }
@@ -95,7 +96,7 @@ pub async fn find_typed_json(
 async fn sample_columns(conn: &mut Conn, tables: &[TableName]) -> mysql_async::Result<Vec<String>> {
     let schemas = tables.iter().map(|table| table.schema.clone()).collect();
     let migrated = BTreeSet::from_iter(tables);
-    // The target computes generated columns itself.
+    // The target computes generated columns itself, so they lose nothing and are not sampled.
     let condition = "DATA_TYPE = 'json' AND GENERATION_EXPRESSION = ''";
     let mut columns = catalog::list_columns(conn, &schemas, condition).await?;
     columns.retain(|(table, _)| migrated.contains(table));
@@ -108,7 +109,8 @@ async fn sample_columns(conn: &mut Conn, tables: &[TableName]) -> mysql_async::R
             info!(sampled, total = columns.len(), "the time for sampling JSON columns is used up");
             break;
         }
-        // An account for incremental tasks needs no SELECT, and a table may be locked.
+        // An account for incremental tasks needs no SELECT, and a table may be locked, so a column is skipped after
+        // denied access or a timeout.
         let types = match none_if_denied(sample_types(conn, table, column).await) {
             Err(mysql_async::Error::Server(error)) if error.code == ER_QUERY_TIMEOUT => None,
             result => result?,
@@ -170,6 +172,7 @@ async fn sample_types(
 /// Returns the clause that reads a table from its end, if its primary key can do that without sorting.
 fn reverse_order(table: &TableModel) -> Option<String> {
     let key = table.primary_key()?;
+    // A key with a prefix or an expression cannot return the rows in order, so such a key gives `None`.
     table.full_key_columns(key)?;
     let first = key.parts.first()?;
     let direction = if first.descending { "ASC" } else { "DESC" };
@@ -192,10 +195,12 @@ fn collect_candidate_paths(value: &Json, path: &str, paths: &mut BTreeSet<String
                 collect_candidate_paths(element, &format!("{path}[{index}]"), paths);
             }
         }
-        // A DECIMAL without a fraction arrives as an integer with the same digits.
+        // Only a number with a fraction is a candidate. A DECIMAL without one arrives as an integer with the same
+        // digits.
         Json::Number(number) if number.is_f64() => {
             paths.insert(path.to_owned());
         }
+        // MySQL prints an opaque value as a string that begins with `base64:type`.
         Json::String(text) if may_be_temporal(text) || text.starts_with("base64:type") => {
             paths.insert(path.to_owned());
         }

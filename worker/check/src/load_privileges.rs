@@ -65,7 +65,8 @@ pub(crate) async fn check_load_privileges(
         .collect();
 
     if !tables.is_empty() {
-        // Whether a table needs the lock depends on its keys and on the target. The load stops before it copies a row.
+        // Whether a table needs the lock depends on its keys and on the target, so this is only a warning. If the lock
+        // is needed, the load stops before it copies a row.
         let names: Vec<String> = tables.iter().map(ToString::to_string).collect();
         let message = format!(
             "account {account} lacks LOCK TABLES on the source, which the load may need for these \

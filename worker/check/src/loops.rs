@@ -31,7 +31,8 @@ use crate::{
 };
 
 const ITEM: &str = "replication_loop";
-/// A server of another task that is down must not block this task. The stream still detects a loop through it.
+/// The timeout is short, because a server of another task that is down must not block this task. The stream still
+/// detects a loop through that server.
 const OTHER_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CONCURRENT_SERVERS: usize = 32;
 /// Represents the future tables of a task that has no table yet.
@@ -62,7 +63,7 @@ impl ReplicationLink {
     /// the table.
     fn target_of(&self, table: &TableName) -> Option<TableName> {
         match &self.task {
-            // A task stops at a table with an ambiguous route.
+            // A task stops at a table with an ambiguous route, so it does not pass that table's changes on.
             Some(task) => task.rules.target_of(table).ok().flatten(),
             None => Some(table.clone()),
         }

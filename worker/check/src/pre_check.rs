@@ -121,7 +121,7 @@ async fn check_task(
         target::reject_unwritable_target(&target.server.info, items);
     }
     if subtask.task_mode == TaskMode::Load {
-        // The tables in dump files need not exist on the source.
+        // The tables in dump files need not exist on the source, so only the target is checked.
         return hazards::check_load_from_files(subtask, &mut target.server.conn, items).await;
     }
 
@@ -336,7 +336,7 @@ async fn check_existing_state(
     format_error: Option<Failure>,
     items: &mut CheckItems,
 ) {
-    // A task that starts over deletes its checkpoint, whatever the format.
+    // A task that starts over deletes its checkpoint, so an unreadable format does not matter for it.
     if !context.request.begins_anew
         && let Some(failure) = format_error
     {

@@ -28,7 +28,7 @@ pub(crate) fn check_server_uuid(
         "the target has the source's server_uuid {uuid}, so a GTID can name different transactions on the two servers"
     );
 
-    // The check of the start position reports an invalid one.
+    // An invalid start position is ignored here, because the check of the start position reports it.
     let start = subtask.start.as_ref().and_then(|start| effective_start(start, config, source).ok());
     let starts_by_gtid = start.is_some_and(|start| start.gtid.is_some());
     if !(is_new && subtask.is_restored && starts_by_gtid) {

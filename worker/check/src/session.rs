@@ -41,7 +41,7 @@ async fn try_session_settings(
     items: &mut CheckItems,
 ) -> Result<Vec<Failure>, Failure> {
     let failed = |error, action: &str| from_mysql(&error, Scope::Downstream, format!("cannot {action}"));
-    // The deadline of the pre-check bounds these waits.
+    // These calls need no timeout of their own, because the deadline of the pre-check bounds them.
     let session = connection::open_session(&subtask.target).await;
     let dm_dial::Session { mut conn, unpinned, .. } =
         session.map_err(|e| failed(e, "connect to the target"))?;

@@ -39,7 +39,7 @@ pub(crate) async fn check_source_history(
     if let Some(fingerprint) = SourceFingerprint::parse(&stored)?
         && fingerprint.is_in_binlog(config, source).await?
     {
-        // The server has only started with a new identity.
+        // The source has the same binlog, so it is the same server, and has only restarted with a new identity.
         return Ok(Problem::passed(ITEM, ""));
     }
 
@@ -67,7 +67,8 @@ fn find_obstacle(applied: &AppliedState, source: &ServerInfo, gtids: &SourceGtid
             missing != *own
         }
         (ExecutedSet::MariaDb(own), SourceGtids::MariaDb { .. }) => {
-            // Unrelated servers often share the default server_id, and with it their GTIDs. A replica never does.
+            // Unrelated servers often share the default server_id, and with it their GTIDs. A replica never has the id
+            // of its primary, so outside a cluster, an equal id means that the servers are unrelated.
             let has_same_id = applied.source_identity.starts_with(&format!("mariadb:{}:", source.server_id));
             own.last().any(|gtid| gtids.contains(&gtid)) && (!has_same_id || source.cluster().is_some())
         }

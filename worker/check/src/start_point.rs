@@ -85,7 +85,7 @@ pub(crate) async fn check_relay_start_position(
     let relay = &source.relay;
     let gtid = relay.gtids.clone().filter(|set| !set.is_empty() || relay.file.is_none());
     let start = StartPosition { file: relay.file.clone(), pos: 4, gtid };
-    // With an empty GTID set, the relay log starts at the beginning of the binlog.
+    // With an empty GTID set, the relay log starts at the beginning of the binlog, so there is no position to check.
     let anywhere = start.file.is_none() && start.gtid.as_deref().is_none_or(str::is_empty);
     if !relay.enable || anywhere {
         return;

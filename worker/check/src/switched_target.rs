@@ -60,7 +60,7 @@ async fn find_seal(
     target: &mut Conn,
 ) -> mysql_async::Result<Option<String>> {
     let covers = |record: &SwitchedTables| {
-        // A seal of 91dfd19 lists no tables.
+        // A seal of release 0.2.0 lists no tables, so a seal under this task's own name always counts.
         (record.is_seal && record.task.eq_ignore_ascii_case(&subtask.task))
             || tables.iter().any(|table| record.contains(table))
     };

@@ -59,7 +59,8 @@ async fn check_account(
     check_target_privileges(subtask, &ServerInfo::of_target(conn).await?, items);
     apply_ignored_items(&subtask.ignore_checks, items);
 
-    // The grants alone do not show whether an account with roles or table privileges could take over.
+    // The grants alone do not show whether an account with roles or table privileges could take over the task, so the
+    // account also tries to read the checkpoint.
     let table = TableName::new(subtask.meta_schema.as_str(), MetaTable::SyncerCheckpoint.name(&subtask.task));
     let read = conn.query_drop(format!("SELECT 1 FROM {} LIMIT 0", table.quoted())).await;
     none_if_missing(read).map(drop).map_err(|error| {

@@ -35,7 +35,8 @@ pub(crate) async fn check_target_rows(context: &mut CheckContext<'_>, items: &mu
         Err(failure) => return items.warn_about(ITEM, &failure),
     };
 
-    // A table that cannot be read may be locked by the very application that must be protected.
+    // A table that cannot be read may be locked by the very application that must be protected. After an error, all
+    // existing tables therefore count as filled.
     let (filled, unreadable) = match tables_with_rows(&existing, context.target).await {
         Ok(filled) if filled.is_empty() => return items.pass(ITEM),
         Ok(filled) => (filled, None),
@@ -57,7 +58,7 @@ pub(crate) async fn check_target_rows(context: &mut CheckContext<'_>, items: &mu
     }
 
     let names = Vec::from_iter(filled.iter().map(TableName::quoted));
-    // A task that starts over overwrites the rows.
+    // A task that starts over overwrites the rows, even with `on-duplicate-logical: error`.
     let advice = match (subtask.loader.on_duplicate, context.request.begins_anew) {
         (OnDuplicate::Ignore, _) => {
             "With `on-duplicate-logical: ignore`, the load keeps these rows and skips the source rows that have their \

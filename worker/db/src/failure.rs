@@ -69,7 +69,8 @@ pub struct Failure {
     pub grants: Vec<MissingGrant>,
     /// Whether skipping the transaction would only lose its changes, because the next one would fail in the same way.
     pub forbids_skip: bool,
-    /// The cause that a statement can repair. That statement replaces the passage of the workaround with [`Mark::General`].
+    /// The cause of the failure, if a statement can repair it. That statement replaces the passage of the workaround
+    /// that is marked with `Mark::General`.
     pub repair: Option<Box<Repair>>,
     /// The source tables without which the task could continue, if they are known.
     pub tables: Option<Box<(TableFault, Vec<TableName>)>>,
@@ -114,7 +115,7 @@ pub enum Repair {
 pub enum TableDefect {
     /// The table or one of its columns does not exist.
     Missing,
-    /// A column cannot hold a value. The server's errors have no field for the column's name.
+    /// A column cannot hold a value. Its name is optional, because the server's errors have no field for it.
     Narrow(Option<String>),
     /// A column that only the target has requires a value.
     RequiredColumn,
@@ -197,12 +198,14 @@ impl Failure {
     /// Marks the failure as caused by the definition of the target table with the quoted name `target`.
     #[must_use]
     pub fn table_defect(mut self, target: String, defect: TableDefect) -> Self {
-        // The other defects affect only some rows, which the user may prefer to lose.
+        // Skipping is forbidden only for a missing table or column. The other defects affect only some rows, which the
+        // user may prefer to lose.
         self.forbids_skip |= defect == TableDefect::Missing;
         self.with_repair(Repair::Table { target, defect, tracked: None })
     }
 
-    /// Adds the source's definition to a [`Self::table_defect`]. The source may have altered the table since.
+    /// Adds the source's definition at the failed position to a [`Self::table_defect`]. It cannot be read later,
+    /// because the source may have altered the table since.
     #[must_use]
     pub fn with_source_definition(mut self, model: &TableModel) -> Self {
         if let Some(Repair::Table { tracked, .. }) = self.repair.as_deref_mut() {
@@ -396,7 +399,7 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<S
 
     failure.server_error = Some(rejection.code);
     failure.is_unclassified = is_unclassified_error(rejection.code, &rejection.message);
-    // The worker's own query has failed, and not a replicated transaction.
+    // The worker's own query has failed, and not a replicated transaction, so skipping a transaction would not help.
     failure.forbids_skip |= failure.is_unclassified;
 
     match login_workaround(rejection.code) {

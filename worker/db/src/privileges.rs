@@ -57,7 +57,7 @@ impl Grants {
             self.has_roles |= verb.is_word("GRANT");
             return;
         };
-        // Grants on routines and proxy grants have another shape.
+        // Grants on routines and proxy grants do not have the form `ON schema.table`, and are ignored.
         let [schema, dot, table, _, grantee @ ..] = &rest[on + 1..] else { return };
         if !dot.is_punct('.') {
             return;
@@ -264,7 +264,8 @@ impl NameMatching {
             return self.equal(pattern, schema).then_some(usize::MAX);
         }
 
-        // Comparing every account with every database is common, and nearly all such pairs differ at one end.
+        // This is only a shortcut. Comparing every account with every database is common, and nearly all such pairs
+        // differ in their first or last character.
         let differs = |wanted: Option<char>, actual: Option<char>| {
             wanted.zip(actual).is_some_and(|(wanted, actual)| {
                 wanted.is_ascii_alphanumeric() && actual.is_ascii() && !wanted.eq_ignore_ascii_case(&actual)

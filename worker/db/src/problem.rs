@@ -38,14 +38,15 @@ pub struct Problem {
     pub grants: Vec<MissingGrant>,
     /// The other statements that `dmctl migrate` adds to its script for a server.
     pub script: Vec<MissingGrant>,
-    /// The problem can be solved only after the copy, so it must not prevent that.
+    /// The problem can be solved only after the copy, so it must not prevent the copy.
     pub waits_for_copy: bool,
     pub error: Option<Box<Error>>,
     /// The server's error number, if the server has rejected a login or a statement.
     pub server_error: Option<u16>,
     /// The rule of the task that the result concerns.
     pub rule: String,
-    /// The result is about a view that cannot be created. Unlike a missing program, that changes the effect of no write.
+    /// The result is about a view that cannot be created. Unlike a missing program, a missing view does not change the
+    /// effect of any write.
     pub concerns_view: bool,
     /// The result describes how the application or a server behaves differently after a switch.
     pub is_consequence: bool,
@@ -162,7 +163,7 @@ impl From<Problem> for CheckItem {
         let (state, message) = match (problem.impact, &problem.error) {
             (Impact::None, _) => (CheckState::Success, &problem.message),
             (Impact::Warning, _) => (CheckState::Warning, &problem.message),
-            // The masters append the cause of a failure themselves.
+            // The masters append the cause of a failure themselves, so the message is sent without it.
             (Impact::Blocker, Some(error)) => (CheckState::Failure, &error.message),
             (Impact::Blocker, None) => (CheckState::Failure, &problem.message),
         };

@@ -3,14 +3,14 @@ use std::collections::BTreeSet;
 
 use dm_schema::{ExtractedColumn, TableModel, TableName, quote_identifier};
 
-/// Holds the name of any table, database or source.
+/// The minimum length of an advised column. It holds the name of any table, database or source.
 const NAME_CHARS: usize = 64;
 /// Limits the tables and columns that a workaround names.
 const MAX_STEPS: usize = 20;
 const CHANGE_COLUMNS: &str = "Change the columns on the target to the source's types or to wider types (ALTER TABLE ... \
                               MODIFY), or exclude the tables with block-allow-list.";
 
-/// Collects what the target lacks. All shards of a merged table need the same steps.
+/// Collects what the target lacks. All shards of a merged table need the same steps, so each step is kept only once.
 #[derive(Default)]
 pub(super) struct ColumnAdvice {
     steps: BTreeSet<String>,
@@ -32,7 +32,8 @@ impl ColumnAdvice {
             self.add(format!("Add column {name} to {table} on the target (ALTER TABLE ... ADD COLUMN)."));
         }
 
-        // A route's column that the source has too is another error.
+        // If the source has a column with the name of a route's column, adding it to the target would not help. That is
+        // reported as a separate error.
         let is_missing = |name: &str| target.column(name).is_none() && source.column(name).is_none();
         for column in extracted.iter().filter(|column| is_missing(&column.column)) {
             let name = quote_identifier(&column.column);

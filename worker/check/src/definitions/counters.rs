@@ -16,7 +16,8 @@ use super::routes::READ_BATCH_SIZE;
 use crate::{context::Route, items::CheckItems};
 
 const ITEM: &str = "auto_increment_ID";
-/// Two shards of one source already show that their values can collide.
+/// Only this many shards of a source are reported for each target table, because two already show that their values can
+/// collide.
 const SHARDS_PER_TABLE: usize = 2;
 /// Limits the size of the response.
 const MAX_COUNTERS: usize = 5000;
@@ -57,7 +58,8 @@ pub(super) async fn report_counters(
             let Some(own) = own else { continue };
             let Some(column) = own.columns.iter().find(|column| column.auto_increment) else { continue };
 
-            // The load creates a missing table like the shard. A key with further columns tells the shards apart.
+            // The load creates a missing table like the shard, so the shard's definition stands in for it. A key with
+            // further columns tells the shards apart, so only a unique key on this column alone is reported.
             let merged = merged.as_ref().unwrap_or(own);
             if merged.unique_keys().any(|key| key.parts.len() == 1 && key.has_column(&column.name)) {
                 items.counters.push(ShardCounter {

@@ -83,7 +83,7 @@ pub(crate) async fn connect_for_trial(
     profile: &Profile,
     resumes: bool,
 ) -> Option<Conn> {
-    // A task that resumes rarely has a table to create.
+    // A task that resumes rarely has a table to create, so no connection is opened in advance for it.
     if resumes || !is_tried(ITEM, subtask, profile) {
         return None;
     }
@@ -139,7 +139,8 @@ async fn try_definitions(
         }
     }
 
-    // The trial closes the channel after it has removed a meta schema that it created. The task must not start before.
+    // The trial closes the channel after it has removed a meta schema that it created. The task must not start before
+    // that, so the check waits for the channel to close.
     if let Some(Err(failure)) = next_verdict(&mut verdicts).await? {
         return Err(failure);
     }

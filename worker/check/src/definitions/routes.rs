@@ -35,7 +35,7 @@ pub(super) fn routed_tables(rules: &Rules, mut listed: Vec<TableName>) -> Result
 
     let mut routes = Vec::new();
     for source in listed {
-        // The user creates the tables to which a route adds columns.
+        // The user creates the tables to which a route adds columns, so they are left out.
         if let Some(target) = rules.target_of(&source)?
             && rules.extracted_columns(&source)?.is_empty()
         {

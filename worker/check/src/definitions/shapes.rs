@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::context::Route;
 
-/// No server rejects a comment of this length.
+/// No server rejects a comment of up to this length, so such comments do not distinguish definitions.
 const SHORT_COMMENT_BYTES: usize = 255;
 
 /// Tables whose definitions differ only in names, comments and the AUTO_INCREMENT counter.

@@ -39,7 +39,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The limits for one request.
 const MAX_BATCH_DEFINITIONS: usize = 8;
 const MAX_BATCH_BYTES: usize = 128 << 10;
-/// A target whose DDL is blocked, for example by a backup, causes a warning before the whole pre-check times out.
+/// The time that a trial may go without progress. It is short, so that a target whose DDL is blocked, for example by a
+/// backup, causes a warning before the whole pre-check times out.
 pub(super) const STALL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(15));
 /// After this time a trial closes its connection to a target that hangs.
 const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
@@ -83,7 +84,7 @@ pub(super) fn start_trial(
     candidates: Vec<String>,
 ) -> mpsc::Receiver<TrialResult> {
     let (results, receiver) = mpsc::channel(candidates.len() + 1);
-    // Each DDL job of TiDB takes about a second.
+    // Each DDL job of TiDB takes about a second, so its definitions are sent one at a time.
     let batch = if profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_DEFINITIONS };
     let trial = Trial {
         scratch: scratch_table(subtask),
@@ -100,7 +101,7 @@ pub(super) fn start_trial(
         let Err(failure) = outcome else { return };
 
         warn!(%failure, table = %trial.scratch, "the test of table definitions on the target ended early");
-        // The check may have ended already.
+        // The check may have ended already, in which case nobody needs the failure.
         let _ = trial.results.send(Err(failure)).await;
     };
     tokio::spawn(Box::pin(work).in_current_span());
@@ -113,7 +114,8 @@ pub fn print_on_target<'a>(
     sql: &'a str,
 ) -> BoxFuture<'a, Result<Result<String, ServerError>, Failure>> {
     Box::pin(async move {
-        // A pre-check, or a worker that has lost the source, may be using its own scratch table.
+        // A pre-check, or a worker that has lost the source, may be using its own scratch table, so this name also
+        // depends on the epoch.
         let id = xxh3_64(format!("{}\0{}\0{}", context.task, context.source_id, context.epoch).as_bytes());
         let scratch = TableName::new(context.subtask.meta_schema.as_str(), format!("trial_{id:016x}"));
         let drop_table = format!("DROP TABLE IF EXISTS {}", scratch.quoted());
@@ -122,7 +124,8 @@ pub fn print_on_target<'a>(
         let printing = async {
             let mut statements = trial_session(&context.subtask, &context.profile);
             statements.extend([format!("USE {}", quote_identifier(&scratch.schema)), drop_table.clone()]);
-            // The diff reads definitions in the same way. A conversion would damage binary defaults.
+            // A character set conversion would damage binary defaults, so it is turned off, as it is when the diff
+            // reads definitions.
             statements.push("SET character_set_results = NULL".to_owned());
             let setup = statements.len();
             statements.extend([
@@ -274,7 +277,8 @@ impl Trial {
             for replies in query_until_error(conn, &statements).await?.chunks(2) {
                 let rejection = match replies {
                     [Err(error)] if is_rejection(error) => Some(error.clone()),
-                    // The check of another source has ended, and has dropped the schema that it had created.
+                    // The check of another source has ended, and has dropped the meta schema that it had created. The
+                    // schema is created again, and this candidate is retried.
                     [.., Err(error)] if error.code == ER_BAD_DB_ERROR => {
                         created_schema |= self.schema.prepare(conn).await?;
                         break;
@@ -288,7 +292,7 @@ impl Trial {
             }
         }
 
-        // Once the check has ended, the task may be creating its tables in the schema.
+        // Once the check has ended, the task may be creating its tables in the schema, so the schema is then kept.
         if created_schema && !self.results.is_closed() {
             self.schema.drop_if_unused(conn).await?;
         }

@@ -16,7 +16,7 @@ use super::{findings::Findings, server::read_clock};
 const HOUR: u64 = 3600;
 /// With less retention left, the operator must act immediately.
 const CRITICAL_RETENTION_SECS: u64 = HOUR;
-/// A shorter retention does not cover a weekend.
+/// A shorter retention does not cover a weekend, so it causes a warning.
 const MIN_RETENTION_SECS: u64 = 72 * HOUR;
 
 /// Returns whether the task reads the binlog, now or after its load.

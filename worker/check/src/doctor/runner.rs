@@ -82,7 +82,7 @@ async fn diagnose_databases(
 
     let (mut target_findings, stored): (Vec<Findings>, Vec<_>) = targets.into_iter().unzip();
     for (at_target, hazards) in target_findings.iter_mut().zip(hazards) {
-        // A server that is down or hangs already has its finding.
+        // A server that is down or hangs already has its finding, which the checks of the hazards would only repeat.
         if source_findings.is_complete() && at_target.is_complete() {
             at_target.list.extend(hazards.list);
         }

@@ -40,7 +40,8 @@ pub(super) async fn diagnose_source(
     for subtask in subtasks {
         let mut items = CheckItems::default();
         connected = source::check_source(config, subtask, &mut items).await;
-        // A started task either has its snapshot already or needs none.
+        // A started task either has its snapshot already or needs none, so the item about the snapshot's lock is
+        // dropped.
         items.list_mut().retain(|item| item.name != dump_lock::ITEM);
         findings.add_items(items, subtask);
         if connected.is_none() {

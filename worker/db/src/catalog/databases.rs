@@ -9,7 +9,8 @@ const DATABASES_SQL: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA
 
 /// Lists the databases, including the system databases, sorted by name.
 pub async fn list_databases(conn: &mut Conn) -> Result<Vec<String>> {
-    // Servers list other subdirectories of the data directory, such as `lost+found`, with this prefix.
+    // Servers also list other subdirectories of the data directory, such as `lost+found`, with the prefix `#mysql50#`.
+    // They are no databases, so they are filtered out.
     conn.query(format!("{DATABASES_SQL} WHERE SCHEMA_NAME NOT LIKE '#mysql50#%' ORDER BY SCHEMA_NAME")).await
 }
 

@@ -127,7 +127,7 @@ pub async fn list_visible_foreign_key_rules(
 pub async fn list_foreign_key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<ForeignKeyRules>> {
     let references: Vec<(String, String, String, String)> =
         conn.query_rows(format!("{REFERENCES_SQL} AND {}", is_user_database("TABLE_SCHEMA"))).await?;
-    // MariaDB and MySQL 5.7 open every table for each of the two lists.
+    // MariaDB and MySQL 5.7 open every table for each of the two queries, so the second is skipped if there is no key.
     if references.is_empty() {
         return Ok(Vec::new());
     }

@@ -7,7 +7,7 @@ use mysql_async::Result;
 use super::tables::{query_each_database, user_tables_sql};
 use crate::connection::BatchQuery;
 
-/// The names of the objects that raft-dm creates for itself among the user's begin with this. They are never migrated.
+/// The prefix of the objects that raft-dm creates in the user's databases. Objects with this prefix are never migrated.
 pub const OWN_OBJECT_PREFIX: &str = "raft_dm_";
 
 /// A trigger with which a cutover closes a table.

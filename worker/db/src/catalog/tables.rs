@@ -15,7 +15,8 @@ pub(super) const SYSTEM_DATABASES: &str = "('mysql', 'information_schema', 'perf
 const NAMES: &str = "TABLE_SCHEMA, TABLE_NAME";
 
 /// Builds the condition that `column` names no system database. Their hundreds of tables and views are never migrated,
-/// and the server skips them without opening them. The column's collation would also ignore accents.
+/// and the server skips them without opening them. The comparison is binary, because the column's collation would also
+/// ignore accents.
 pub(super) fn is_user_database(column: &str) -> String {
     format!("CAST({column} AS BINARY) NOT IN {SYSTEM_DATABASES}")
 }
@@ -195,7 +196,8 @@ pub async fn query_each_table(
     let sql = tables_sql("LOWER(TABLE_SCHEMA), LOWER(TABLE_NAME)", &condition);
     let listed: HashSet<(String, String)> = server.query_rows(sql).await?.into_iter().collect();
 
-    // Only the server knows whether names are case-sensitive, and which non-ASCII letters are equal.
+    // Only the server knows whether names are case-sensitive, and which non-ASCII letters are equal. A table is
+    // therefore queried if its name is listed in any letter case, or is not ASCII.
     let may_exist = |t: &TableName| {
         !(t.schema.is_ascii() && t.table.is_ascii())
             || listed.contains(&(t.schema.to_ascii_lowercase(), t.table.to_ascii_lowercase()))

@@ -43,12 +43,13 @@ pub async fn connect(server: &Endpoint, scope: Scope, description: &str) -> Resu
 /// and with times in UTC. String literals in statements are UTF-8.
 pub async fn connect_for_scan(server: &Endpoint, scope: Scope, description: &str) -> Result<Conn, Failure> {
     let settings = [
-        // An invalid date can be the bound of a chunk. A session that has read its last chunk stays idle until the
-        // other sessions finish, and must keep its metadata locks until then.
+        // ALLOW_INVALID_DATES is set because an invalid date can be the bound of a chunk. `wait_timeout` is long
+        // because a session that has read its last chunk stays idle until the other sessions finish, and must keep its
+        // metadata locks until then.
         "SET SESSION character_set_results = NULL, time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES', \
          wait_timeout = 31536000, net_write_timeout = 3600",
         // To open a table, MariaDB would also lock three statistics tables, and for each lock search all locks of
-        // the session. Scans by key need no statistics.
+        // the session. Scans by key need no statistics, so those tables are not used.
         "SET SESSION autocommit = 1 /*M!100001 , SESSION use_stat_tables = 'NEVER' */",
         "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
     ];

@@ -9,7 +9,8 @@ use tokio::time::{Instant, timeout};
 
 use super::{BatchQuery, StatementRows, open};
 
-/// A slow login must not delay the queries that follow a blocked one.
+/// The longest wait for the busy connection. Without this limit, one slow login would make queries wait long behind a
+/// blocked query.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
 /// A lazily opened connection that all clones share. A clone that finds the connection busy waits for as long as

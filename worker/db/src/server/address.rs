@@ -20,7 +20,8 @@ use crate::{
 /// How often a long-running reader or writer checks its address.
 pub const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(4);
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A load balancer alternates between servers, so one connection to another server does not show a move.
+/// The number of connections that must all reach another server before an address counts as moved. One is not enough,
+/// because a load balancer alternates between servers.
 const SAMPLES: usize = 4;
 
 impl ServerInfo {
@@ -55,7 +56,8 @@ impl ServerInfo {
         Self::at(address, scope).await
     }
 
-    /// Returns whether this is the `expected` server. The nodes of a TiDB cluster are interchangeable.
+    /// Returns whether this is the `expected` server. The nodes of a TiDB cluster are interchangeable, so the result is
+    /// always true for TiDB.
     pub fn is(&self, expected: &ServerIdentity) -> bool {
         self.is_tidb() || self.server().text == expected.text
     }

@@ -183,8 +183,8 @@ impl<'a> MissingPrivileges<'a> {
         !missing.is_empty()
     }
 
-    /// Adds what stored programs of other definers would need, as far as it can be granted. SUPER is too much to ask on a
-    /// guess if a setting can replace it.
+    /// Adds the privileges that stored programs of other definers would need, as far as they can be granted. No such
+    /// program is known to exist yet, so the setting `log_bin_trust_function_creators` is advised instead of SUPER.
     pub fn anticipate_programs(&mut self) {
         for capability in [Capability::SetDefiner, Capability::ManageSystemUsers] {
             if !self.server.is_tidb() && self.server.can_obtain(capability) {

@@ -73,7 +73,7 @@ impl ServerInfo {
             let variables = replies.next().transpose()?.unwrap_or_default();
             let mut server = Self::from_variables(convert_rows(variables)?);
 
-            // A line may contain a password hash, which is not always valid UTF-8.
+            // A line may contain a password hash, which is not always valid UTF-8, so the lines are read as bytes.
             let lines: Vec<Vec<u8>> = match replies.next().transpose() {
                 // SHOW GRANTS fails under `skip-grant-tables`.
                 Err(error) if error.code == ER_OPTION_PREVENTS_STATEMENT => Vec::new(),
@@ -87,7 +87,8 @@ impl ServerInfo {
         })
     }
 
-    /// Reads every global variable. [`Self::read`] runs too often for that, also in the pause of a switch.
+    /// Reads every global variable. [`Self::read`] reads only a selection, because it runs often, even in the pause of
+    /// a switch.
     pub async fn read_all_variables(conn: &mut Conn) -> mysql_async::Result<BTreeMap<String, String>> {
         let rows: Vec<(String, Option<Vec<u8>>)> =
             conn.query_rows("SHOW GLOBAL VARIABLES".to_owned()).await?;

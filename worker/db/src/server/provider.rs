@@ -77,8 +77,10 @@ impl ServerInfo {
         }
     }
 
-    /// Returns whether a global capability is missing, and the administrator can be expected to grant it. Aiven's and
-    /// DigitalOcean's servers show only in their accounts, which a new account cannot list, and in this unusual default.
+    /// Returns whether a global capability is missing, and the administrator can be expected to grant it.
+    ///
+    /// A server of Aiven or DigitalOcean is recognised by its accounts, which a new account cannot list. The only other
+    /// sign is its unusual default of `sql_require_primary_key = ON`, so a server with that setting is treated as one.
     pub fn can_obtain(&self, capability: Capability) -> bool {
         let may_be_aiven = self.is_on("sql_require_primary_key") && self.provider().is_none();
         let provider_of_accounts =
@@ -93,7 +95,8 @@ impl ServerInfo {
         !self.variable("aurora_version").is_empty()
     }
 
-    /// Recognises a provider by its accounts. With SUPER, they are only the remains of a restored backup.
+    /// Recognises a provider by its accounts. If the connected account has SUPER, which no provider grants, those
+    /// accounts are only the remains of a restored backup, and are ignored.
     pub(super) async fn read_provider(&mut self, conn: &mut Conn) -> Result<()> {
         let sees_users = self.grants.has_on_table(&TableName::new("mysql", "user"), &["SELECT"]);
         if !sees_users || self.provider().is_some() || self.grants.has_global(&["SUPER"]) {

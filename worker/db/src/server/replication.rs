@@ -7,10 +7,10 @@ use mysql_async::{Conn, Result, Row};
 use super::{Capability, ServerInfo};
 use crate::connection::none_if_denied;
 
-/// These counters need no privilege.
+/// Reads the status variables about replication and clusters, which need no privilege.
 const STATUS_SQL: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'wsrep_cluster_size', \
     'wsrep_cluster_status', 'wsrep_cluster_state_uuid', 'group_replication_primary_member')";
-/// MySQL 8.3 has removed the status variable.
+/// Replaces the status variable `group_replication_primary_member`, which MySQL 8.3 has removed.
 const GROUP_PRIMARY_SQL: &str = "SELECT 'group_replication_primary_member', IFNULL(MAX(MEMBER_ID), '') \
     FROM performance_schema.replication_group_members WHERE MEMBER_ROLE = 'PRIMARY'";
 const FILTERS: [&str; 7] =
@@ -99,7 +99,8 @@ impl ServerInfo {
             Product::MySql if self.version_at_least([8, 0, 22]) => "SHOW REPLICA STATUS",
             Product::MySql => "SHOW SLAVE STATUS",
         };
-        // A task polls this, and a denied statement would fill the server's audit log.
+        // A task polls this, and a denied statement would fill the server's audit log, so the privilege is checked
+        // first.
         if self.can(Capability::ReadReplicaStatus) {
             let rows: Option<Vec<Row>> = none_if_denied(conn.query(sql).await)?;
             self.upstreams = rows.map(|rows| rows.iter().map(Upstream::from_row).collect());

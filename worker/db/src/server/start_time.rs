@@ -2,7 +2,8 @@
 
 use crate::connection::{BatchQuery, convert_rows};
 
-/// A reading is exact unless the server's clock passes a full second during it.
+/// A reading is exact unless the server's clock passes a full second during it, in which case it is repeated up to this
+/// limit.
 const MAX_READINGS: usize = 3;
 
 /// Returns the Unix time at which the server started, by its own clock, or `None` if it does not report its uptime.

@@ -19,7 +19,7 @@ use crate::{
 };
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// A connection that is silent for this many heartbeat intervals is considered half-open.
+/// A connection that is silent for this long, without even a heartbeat, is considered half-open.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The start of the range for our replica server ids. Real servers rarely have such high ids.
@@ -146,7 +146,8 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
     } else if error.code.is_some_and(|code| PRIVILEGE_ERRORS.contains(&code)) {
         failure.missing_privilege()
     } else if error.kind == ReplicationErrorKind::Auth {
-        // The servers report a missing REPLICATION SLAVE privilege like a wrong password.
+        // The servers report a missing REPLICATION SLAVE privilege like a wrong password, so a GRANT may be the repair
+        // too.
         failure
             .workaround(
                 "Check the user name, the password and the output of `SHOW CREATE USER` on the source. The \

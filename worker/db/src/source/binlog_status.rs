@@ -87,7 +87,7 @@ pub(super) async fn read_file_ends(
 ) -> mysql_async::Result<Vec<(String, FileEnd)>> {
     const MAX_EVENTS: usize = 1000;
     let mut names = Vec::from_iter(list_binlog_files(conn).await?.into_iter().map(|(name, _)| name));
-    // The last file is still open.
+    // The last file is still open, so it has no end yet.
     names.pop();
 
     let mut ends = Vec::new();

@@ -50,7 +50,7 @@ impl BinlogEndReader {
             return Ok(end);
         }
 
-        // The address may lead to another server by now.
+        // An old connection is replaced even if it works, because the address may lead to another server by now.
         self.connected_at = Instant::now();
         let mut conn = connect(&self.source).await?;
         let identity = ServerInfo::of_source(&mut conn).await?;

@@ -27,6 +27,8 @@ pub async fn gtids_at(
     {
         return Ok(gtids);
     }
+    // MariaDB returns no GTIDs for a position that does not exist, and also after an oversized event. Only in the
+    // second case can a scan of the binlog find them.
     if identity.flavor == Flavor::MariaDb && !has_position(source, position).await? {
         let message = format!("position {} does not exist in the binlog of the source", position.text());
         return Err(Failure::new(Code::PositionBeyondEnd, message));
@@ -67,7 +69,8 @@ pub async fn scan_gtids_up_to(
 ) -> Result<String, Failure> {
     let mut scan = BinlogScan::open(source, identity, StartAt::beginning_of_file(&position.file)).await?;
     let mut set = GtidSet::new(identity.flavor);
-    // Without `gtid_strict_mode`, the last GTID of a domain need not be its highest.
+    // Without `gtid_strict_mode`, the last GTID of a domain need not be its highest, so the last one is tracked
+    // separately and added to the set at the end.
     let mut last_gtids = BTreeMap::new();
     let with_domain = |gtid: &Gtid| match gtid {
         Gtid::MariaDb { domain, .. } => Some((*domain, gtid.clone())),

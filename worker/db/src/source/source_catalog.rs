@@ -103,7 +103,8 @@ impl SourceCatalog {
             let after = catalog::table_definition(&mut conn, name).await.map_err(failed)?;
             if before.as_deref().map(strip_auto_increment) == after.as_deref().map(strip_auto_increment) {
                 if let Some(create) = &mut before {
-                    // ENUM and SET members that remain unreadable are replicated by their index.
+                    // ENUM and SET members that remain unreadable are replicated by their index, so they are no error
+                    // here.
                     let message = format!(
                         "cannot read the ENUM and SET members and the defaults of table {name} from the source"
                     );

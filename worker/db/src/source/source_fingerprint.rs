@@ -119,8 +119,8 @@ impl SourceFingerprint {
 
     /// Returns whether the source has the applied event at its position, byte for byte, in a file that it has written itself.
     ///
-    /// A replica that was made from a copy of the disk has the file too, but another `server_id`. Its later positions are its
-    /// own, and it need not have logged what it has replicated.
+    /// A replica that was made from a copy of the disk has the file too, but another `server_id`. The result is false
+    /// for such a replica, because its later positions are its own, and it need not have logged what it has replicated.
     pub async fn is_in_binlog(&self, source: &SourceConfig, identity: &ServerInfo) -> Result<bool, Failure> {
         let Some(applied) = &self.applied else { return Ok(false) };
         let read = async |start, hashes_event| match read_stream_start(source, identity, start, hashes_event)
@@ -130,7 +130,8 @@ impl SourceFingerprint {
             response => Ok(response.ok()),
         };
 
-        // In another file the position may be inside an event, about which the server would log an error.
+        // The file's identity is checked first. In another file of the same name, the position may be inside an event,
+        // about which the server would log an error.
         let file = read(StartAt::beginning_of_file(&self.file), false).await?;
         if file.is_none_or(|file| file.created != self.created || file.server_id != Some(identity.server_id))
         {

@@ -124,8 +124,8 @@ impl SourceGtids {
             Self::MySql { .. } => Some(format!("SET GLOBAL gtid_purged = '+{missing}';")),
             Self::MariaDb { end, replicated, .. } => {
                 let mut all = MariaDbGtidPos::parse(missing).ok()?;
-                // In a domain that the server already has, a position would cover more than the missing
-                // transactions.
+                // In a domain that the server already has, a position would cover more than the missing transactions,
+                // so there is no exact statement.
                 let known = |gtid: &Gtid| {
                     matches!(gtid, Gtid::MariaDb { domain, .. }
                         if end.last_in_domain(*domain).or(replicated.last_in_domain(*domain)).is_some())

@@ -65,8 +65,8 @@ pub async fn check_binlog_available(
     let mut scan = BinlogScan::open(source, identity, at).await?;
     loop {
         let (_, event) = scan.next(|| "at the start position").await?;
-        // The server sends these events before it has checked the position. The ignorable event belongs to an
-        // encrypted binlog.
+        // The server sends these events before it has checked the position, so only a later event proves that the
+        // position is available. The ignorable event belongs to an encrypted binlog.
         if !matches!(event, Event::Rotate(_) | Event::Format(_) | Event::Unknown { ignorable: true, .. }) {
             break;
         }
