@@ -159,8 +159,8 @@ impl Healer<'_> {
             (suspect.suspicion.rows > RowEffect::None, suspect.table.estimated_rows())
         });
         tokio::select! {
-        next = self.verify_all(&verifier, &suspects) => next,
-        failure = verifier.throttle() => Err(failure),
+            next = self.verify_all(&verifier, &suspects) => next,
+            failure = verifier.throttle() => Err(failure),
         }
     }
 

@@ -153,11 +153,11 @@ impl Load<'_> {
         context.status.sync.restart(context.identity.unique_id());
 
         let end = tokio::select! {
-                    biased;
-        () = context.drain.cancelled() => Ok(Next::End(UnitEnd::Drained)),
-                    error = attachment.failed() => Err(target_error(context, &error)),
-                    end = Box::pin(self.run_without_stream(resume)) => end,
-                };
+            biased;
+            () = context.drain.cancelled() => Ok(Next::End(UnitEnd::Drained)),
+            error = attachment.failed() => Err(target_error(context, &error)),
+            end = Box::pin(self.run_without_stream(resume)) => end,
+        };
 
         let end = match end {
             Ok(Next::Rounds) => {

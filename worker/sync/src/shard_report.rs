@@ -71,8 +71,8 @@ fn staging_findings(task: &str, catalog: &SchemaTracker) -> Result<Vec<Failure>,
     }
 
     let findings = staged.into_iter().take(MAX_FINDINGS).map(|((target, staging), (shard, column))| {
-let staging = quote_identifier(staging);
-let column = quote_identifier(column);
+        let staging = quote_identifier(staging);
+        let column = quote_identifier(column);
         let message = format!(
             "shard {shard} has dropped column {column} and added it again; until all shards have done so, its new \
              values are in column {staging} of {target}, and the task is not synced"

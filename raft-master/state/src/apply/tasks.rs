@@ -30,11 +30,11 @@ pub(super) fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms:
     let is_as_requested = |source: &String| {
         existing.get(source).is_some_and(|subtask| {
             *subtask.config == c.config
-&& subtask.has_same_start_point(c)
-&& (subtask.desired == Stage::Stopped) == (initial_stage(c, source) == Stage::Stopped)
+                && subtask.has_same_start_point(c)
+                && (subtask.desired == Stage::Stopped) == (initial_stage(c, source) == Stage::Stopped)
                 // With `replaces`, the command also restarts a paused subtask, so it is not in effect until the
                 // subtask is running.
-&& (!c.replaces || c.stopped || subtask.desired == Stage::Running)
+                && (!c.replaces || c.stopped || subtask.desired == Stage::Running)
         })
     };
     let replaces_task = c.stopped && c.replaces;

@@ -200,12 +200,16 @@ impl LockMethod {
 
         match &result {
             Ok(()) => Ok(LockReply::Granted(conn)),
-            Err(mysql_async::Error::Server(e)) if matches!(e.code, ER_LOCK_WAIT_TIMEOUT | ER_LOCK_DEADLOCK) => Ok(LockReply::Busy),
-Err(error @ mysql_async::Error::Server(e)) if PRIVILEGE_ERRORS.contains(&e.code) => {
+            Err(mysql_async::Error::Server(e))
+                if matches!(e.code, ER_LOCK_WAIT_TIMEOUT | ER_LOCK_DEADLOCK) =>
+            {
+                Ok(LockReply::Busy)
+            }
+            Err(error @ mysql_async::Error::Server(e)) if PRIVILEGE_ERRORS.contains(&e.code) => {
                 Ok(LockReply::Denied(format_mysql_error(error)))
             }
+            // Percona XtraDB Cluster has no error number of its own for `pxc_strict_mode`.
             Err(error @ mysql_async::Error::Server(e))
-                // Percona XtraDB Cluster has no error number of its own for `pxc_strict_mode`.
                 if e.code == ER_UNKNOWN_ERROR && context.identity.forbids_explicit_locks() =>
             {
                 Ok(LockReply::Denied(format_mysql_error(error)))
