@@ -10,6 +10,10 @@ pub(crate) fn group_benchmarks(program: Command) -> Command {
     names.sort();
     let lines = Vec::from_iter(names.chunks(NAMES_PER_LINE).map(|names| format!("  {}", names.join(", "))));
     let section = format!("Benchmarks (`dm-chaos help NAME` describes one):\n{}", lines.join(",\n"));
-    let hide = |program: Command, name: &String| program.mut_subcommand(name, |command| command.hide(true));
-    names.iter().fold(program.after_help(section), hide)
+
+    let mut program = program.after_help(section);
+    for name in &names {
+        program = program.mut_subcommand(name, |command| command.hide(true));
+    }
+    program
 }

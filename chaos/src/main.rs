@@ -217,10 +217,16 @@ enum Command {
     Manual(dm_process::Manual),
 }
 
+fn parse_minutes(minutes: f64) -> anyhow::Result<Duration> {
+    Duration::try_from_secs_f64(minutes * 60.0)
+        .map_err(|error| anyhow::anyhow!("invalid --minutes {minutes}: {error}"))
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
     let matches = help::group_benchmarks(Args::command()).get_matches();
     let args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+
     let done = match args.command {
         Command::Manual(manual) => match manual.write(Args::command()) {
             Ok(()) => return ExitCode::SUCCESS,
@@ -242,8 +248,7 @@ async fn main() -> ExitCode {
             out,
         } => {
             let seed = seed.unwrap_or_else(rand::random);
-            let time = Duration::try_from_secs_f64(minutes * 60.0);
-            match time {
+            match parse_minutes(minutes) {
                 Ok(time) => {
                     dm_chaos::run::run(Options {
                         scenario,
@@ -261,35 +266,24 @@ async fn main() -> ExitCode {
                     })
                     .await
                 }
-                Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
+                Err(error) => Err(error),
             }
         }
-        Command::Attack {
-            file,
-            seed,
-            minutes,
-            each_once,
-            failover_timeout,
-            tps,
-            patience: recovery_timeout,
-            out,
-        } => {
+        Command::Attack { file, seed, minutes, each_once, failover_timeout, tps, patience, out } => {
             let seed = seed.unwrap_or_else(rand::random);
-            match Duration::try_from_secs_f64(minutes * 60.0) {
+            match parse_minutes(minutes) {
                 Ok(time) => {
-                    let recovery_timeout = Duration::from_secs(recovery_timeout.into());
-                    match Box::pin(attack::run(attack::Options {
+                    let options = attack::Options {
                         file,
                         seed,
                         time,
                         each_once,
                         failover_timeout: Duration::from_secs(failover_timeout.into()),
                         tps,
-                        recovery_timeout,
+                        recovery_timeout: Duration::from_secs(patience.into()),
                         out,
-                    }))
-                    .await
-                    {
+                    };
+                    match Box::pin(attack::run(options)).await {
                         Ok(Verdict::Unconfirmed) => {
                             println!(
                                 "UNCONFIRMED: nothing failed, but some faults are not shown to be survived; see above"
@@ -299,7 +293,7 @@ async fn main() -> ExitCode {
                         outcome => outcome.map(|verdict| verdict == Verdict::Ok),
                     }
                 }
-                Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
+                Err(error) => Err(error),
             }
         }
         Command::Load(options) => dm_chaos::load::run(&options).await.map(|()| true),
@@ -335,6 +329,7 @@ async fn main() -> ExitCode {
         }
         Command::BenchSync(options) => bench::sync::run(&options).await.map(|_| true),
     };
+
     match done {
         Ok(true) => {
             println!("OK");

@@ -54,6 +54,7 @@ impl Probe {
         let first: Option<u64> = within(QUERY_TIMEOUT, "probe: read the newest row", newest).await?;
         within(QUERY_TIMEOUT, "probe: close the source connection", conn.disconnect()).await?;
         let first = first.unwrap_or(0);
+
         let observed = Arc::new(Mutex::new(Observed::default()));
         let stop = CancellationToken::new();
         let writer = write_rows(source, table.clone(), first, Arc::clone(&observed), stop.clone());
@@ -70,15 +71,15 @@ impl Probe {
             if let Some(found) = lock(&self.observed).failover(fault) {
                 return Ok(found);
             }
+
             if self.writer.is_finished() || self.reader.is_finished() {
                 let reason = lock(&self.observed).last_error.take();
                 bail!("the failover probe stopped: {}", reason.unwrap_or_else(|| "unknown error".to_owned()));
             }
             if fault.elapsed() > timeout {
-                let reason = lock(&self.observed)
-                    .last_error
-                    .clone()
-                    .map_or_else(String::new, |w| format!(" (last probe error: {w})"));
+                let last_error = lock(&self.observed).last_error.clone();
+                let reason =
+                    last_error.map_or_else(String::new, |error| format!(" (last probe error: {error})"));
                 bail!("no row committed after the fault reached the target within {timeout:?}{reason}");
             }
             tokio::time::sleep(PROBE_INTERVAL).await;
@@ -143,9 +144,10 @@ impl Observed {
         if first_after == self.began.len() {
             return None;
         }
+
         let number = first_after as u64 + 1;
-        let at = self.seen.iter().find(|(highest, at)| *highest >= number && *at > fault)?.1;
-        Some(at - fault)
+        let (_, arrived) = self.seen.iter().find(|(highest, at)| *highest >= number && *at > fault)?;
+        Some(*arrived - fault)
     }
 
     fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
@@ -215,6 +217,7 @@ async fn poll_target(
         let newest = async |conn: &mut Conn| conn.query_first::<u64, _>(newest).await;
         let found = query_reconnecting(&mut conn, &target, newest).await;
         let now = Instant::now();
+
         match found {
             Ok(found) => {
                 let found = found.unwrap_or(0).saturating_sub(first);

@@ -45,9 +45,10 @@ impl Attempt {
         }
 
         let verdict = results.iter().map(|(verdict, _)| *verdict).max().unwrap_or(Verdict::Unconfirmed);
-        results.retain(|result| result.0 == verdict);
+        results.retain(|(own_verdict, _)| *own_verdict == verdict);
         results.dedup();
         let text = Vec::from_iter(results.into_iter().map(|(_, text)| text)).join("; ");
+
         let injected = Injected {
             effect: observed.effect,
             successor: observed.new_leader_after.map(|time| time.as_secs_f64()),

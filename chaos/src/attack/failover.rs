@@ -179,6 +179,7 @@ impl LeaderWatch {
         if let Some(result) = self.result {
             return result;
         }
+
         let responding = self.responding.unwrap_or_default();
         match (self.state, timeout) {
             (LeaderState::Leading(_), _) => Failover::NotNeeded,
@@ -255,8 +256,12 @@ impl OwnerWatch {
 
     /// `rows` are the counts when the response arrived.
     pub(super) fn observe_overview(&mut self, poll: &OverviewPoll, rows: RowCounts) {
-        let (None, Some(now)) = (&self.result, &poll.overview) else { return };
+        if self.result.is_some() {
+            return;
+        }
+        let Some(now) = &poll.overview else { return };
         let Some(subtask) = now.subtasks.iter().find(|subtask| subtask.source == self.source) else { return };
+
         let worker = now.workers.iter().find(|worker| worker.name == self.owner.name && worker.online);
         let is_owner = subtask.worker == self.owner.name;
         let report_age = Duration::from_millis(subtask.report_age_ms);
@@ -284,6 +289,7 @@ impl OwnerWatch {
             self.result = Some(Failover::Outage("the fault took all workers away".to_owned()));
             return;
         }
+
         let threshold = self.rows_before_successor.get_or_insert(rows.written);
         let is_running = matches!(subtask.state(), SubtaskState::Replicating | SubtaskState::Loading);
         let is_taken_over = !is_owner && !subtask.worker.is_empty() && is_running;
@@ -292,6 +298,7 @@ impl OwnerWatch {
             *threshold = rows.arrived.max(*threshold);
             self.successor = Some(subtask.worker.clone());
         }
+
         if let Some(successor) = &self.successor
             && rows.arrived > *threshold
         {
@@ -316,6 +323,7 @@ impl OwnerWatch {
         if self.rows_before_successor.is_none() {
             return Failover::NotNeeded;
         }
+
         let source = self.source;
         let owner = self.owner.name;
         let Some(timeout) = timeout else {

@@ -55,6 +55,7 @@ impl Attacker<'_> {
             if self.stop.is_cancelled() || (Instant::now() >= end && !must_continue) {
                 return Ok(());
             }
+
             if round.is_empty() {
                 round.extend(self.plan.faults.keys());
                 round.shuffle(random);
@@ -80,11 +81,13 @@ impl Attacker<'_> {
             }
 
             // Further faults would only add to the damage, and hide its cause.
-            let failure = (attempt.outcome.verdict == Verdict::Failed).then(|| attempt.outcome.text.clone());
-            attempts.push(attempt);
-            if let Some(failure) = failure {
+            if attempt.outcome.verdict == Verdict::Failed {
+                let failure = attempt.outcome.text.clone();
+                attempts.push(attempt);
                 bail!("{fault}: {failure}");
             }
+            attempts.push(attempt);
+
             let rest = Duration::from_millis(random.random_range(FAULT_INTERVAL_MS));
             self.stop.run_until_cancelled(sleep(rest)).await;
         }
@@ -119,6 +122,7 @@ impl Attacker<'_> {
             injection = inject_until_stopped => injection,
             () = watch.run(&direct, hold, || command_ended.get().copied()) => Ok(()),
         };
+
         let injected = Injected::from_command(fault, self.timeline.seconds(begun), 0.0);
         let mut attempt = Attempt::new(injected, watch.finish(), is_outage);
         if injection.is_ok() {

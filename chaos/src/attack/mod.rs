@@ -97,9 +97,11 @@ pub async fn run(options: Options) -> Result<Verdict> {
     let command = options.command();
     println!("==> {command}");
     Report::remove_previous(&options.out)?;
+
     for source in &plan.sources {
         within(OPERATION_TIMEOUT, &source.id, check_schema_is_dedicated(source)).await?;
     }
+
     let observer = Observer::new(&plan)?;
     let overview = wait_healthy(&observer, &Default::default(), options.recovery_timeout).await?;
     let inventory = describe_cluster(&plan, &overview).await?;
@@ -110,31 +112,11 @@ pub async fn run(options: Options) -> Result<Verdict> {
     }
 
     let timeline = Timeline::start();
-    let mut ledgers = Vec::new();
-    for (seed, source) in (1..).zip(&plan.sources) {
-        let load = WorkloadOptions {
-            schema: source.schema.clone(),
-            tps: options.tps,
-            seed,
-            heap_one_in: 10,
-            ..WorkloadOptions::default()
-        };
-        let workload = Workload::start(source.opts()?, load).await?;
-        let mut conn = within(OPERATION_TIMEOUT, &source.id, Conn::new(source.opts()?)).await?;
-        create_table(&mut conn, &source.schema).await?;
-        within(OPERATION_TIMEOUT, "close a connection", conn.disconnect()).await?;
-        let probe = Probe::start(source.opts()?, plan.target()?, &source.schema).await?;
-        ledgers.push(Ledger { source, workload, probe });
-    }
+    let ledgers = start_ledgers(&plan, options.tps).await?;
+
     let stop = CancellationToken::new();
-    let interrupted = stop.clone();
-    let mut signals = Signals::listen()?;
-    let signal_timeline = timeline.clone();
-    let _signal = AbortOnDropHandle::new(tokio::spawn(async move {
-        let name = signals.next().await;
-        signal_timeline.record(format!("{name}: healing the active fault, then comparing the rows"));
-        interrupted.cancel();
-    }));
+    let _signal = cancel_on_signal(stop.clone(), timeline.clone())?;
+
     let gauges = ledgers.iter().map(|ledger| ledger.probe.gauge()).collect();
     let watched = stop.child_token();
     let samples = samples::samples(gauges, timeline.clone(), watched.clone());
@@ -147,13 +129,14 @@ pub async fn run(options: Options) -> Result<Verdict> {
     let mut summary = Summary::default();
     let mut random = StdRng::seed_from_u64(options.seed);
     let operators = match start_operators(&plan, overview.failure_tolerance.is_some(), &mut random).await? {
-        Ok(operators) => Some(operators),
-        Err(reason) => {
+        OperatorStart::Started(operators) => Some(operators),
+        OperatorStart::Skipped { reason } => {
             println!("==> NOT TESTED: the masters' responses, because {reason}");
             warnings.push(format!("the masters' responses were not tested, because {reason}"));
             None
         }
     };
+
     let attacker = Attacker {
         plan: &plan,
         options: &options,
@@ -165,10 +148,12 @@ pub async fn run(options: Options) -> Result<Verdict> {
     if let Err(error) = Box::pin(attacker.run(&mut random, &mut attempts, &mut summary.health_checks)).await {
         findings.push(format!("{error:#}"));
     }
+
     summary.longest_pause = samples::longest_pause(ledgers.iter().map(|ledger| &ledger.probe), &timeline);
     watched.cancel();
     let samples = within(OPERATION_TIMEOUT, "stop the sampler", samples).await?;
     within(OPERATION_TIMEOUT, "stop the member monitor", members).await??;
+
     if let Some(operators) = operators {
         match operators.stop().await {
             Ok(history) => {
@@ -178,6 +163,7 @@ pub async fn run(options: Options) -> Result<Verdict> {
             Err(error) => findings.push(format!("cannot check the masters' responses: {error:#}")),
         }
     }
+
     timeline.record("stopping the writers".to_owned());
     let stopped = Instant::now();
     for ledger in ledgers {
@@ -190,6 +176,7 @@ pub async fn run(options: Options) -> Result<Verdict> {
     }
     summary.converged = stopped.elapsed().as_secs_f64();
     findings.append(&mut summary.findings);
+
     if !attempts.is_empty() && attempts.iter().all(|attempt| attempt.injected.effect.is_none()) {
         findings
             .push("no command in [faults] has had a visible effect, so no failover was tested".to_owned());
@@ -200,12 +187,46 @@ pub async fn run(options: Options) -> Result<Verdict> {
     let mut report = Report::new(title, &timeline, injected, samples, summary, findings);
     report.warnings = warnings;
     add_attempts(&mut report, &plan, attempts);
+
     // Write first, because printing fails if the reader of the output has exited.
     let written = report.write(&options.out);
     report.print();
     println!("==> {}", written?.display());
     println!("==> the ledger tables were kept; to remove them, drop their schema on each source");
     Ok(report.verdict())
+}
+
+/// Creates the test tables on each source, and starts their writers and probes.
+async fn start_ledgers(plan: &Plan, tps: u32) -> Result<Vec<Ledger<'_>>> {
+    let mut ledgers = Vec::new();
+    for (seed, source) in (1..).zip(&plan.sources) {
+        let load = WorkloadOptions {
+            schema: source.schema.clone(),
+            tps,
+            seed,
+            heap_one_in: 10,
+            ..WorkloadOptions::default()
+        };
+        let workload = Workload::start(source.opts()?, load).await?;
+
+        let mut conn = within(OPERATION_TIMEOUT, &source.id, Conn::new(source.opts()?)).await?;
+        create_table(&mut conn, &source.schema).await?;
+        within(OPERATION_TIMEOUT, "close a connection", conn.disconnect()).await?;
+        let probe = Probe::start(source.opts()?, plan.target()?, &source.schema).await?;
+
+        ledgers.push(Ledger { source, workload, probe });
+    }
+    Ok(ledgers)
+}
+
+/// Cancels `stop` at the first signal, for as long as the returned handle exists.
+fn cancel_on_signal(stop: CancellationToken, timeline: Timeline) -> Result<AbortOnDropHandle<()>> {
+    let mut signals = Signals::listen()?;
+    Ok(AbortOnDropHandle::new(tokio::spawn(async move {
+        let name = signals.next().await;
+        timeline.record(format!("{name}: healing the active fault, then comparing the rows"));
+        stop.cancel();
+    })))
 }
 
 /// Adds what the faults have confirmed, and what they have not.
@@ -245,6 +266,7 @@ async fn check_schema_is_dedicated(source: &Source) -> Result<()> {
         )
         .await?;
     conn.disconnect().await?;
+
     let foreign = tables.iter().find(|table| !LEDGER_TABLES.contains(&table.as_str()));
     if let Some(table) = foreign {
         bail!(
@@ -256,16 +278,21 @@ async fn check_schema_is_dedicated(source: &Source) -> Result<()> {
     Ok(())
 }
 
-/// Starts the clients that check the masters' responses. The inner error says why the user's role or the masters' version
-/// prevents that.
-async fn start_operators(
-    plan: &Plan,
-    is_supported: bool,
-    random: &mut StdRng,
-) -> Result<Result<Operators, String>> {
+enum OperatorStart {
+    Started(Operators),
+    /// The user's role or the masters' version prevents the check.
+    Skipped {
+        reason: String,
+    },
+}
+
+/// Starts the clients that check the masters' responses.
+async fn start_operators(plan: &Plan, is_supported: bool, random: &mut StdRng) -> Result<OperatorStart> {
     if !is_supported {
-        return Ok(Err("the requests would fill the audit log of this version".to_owned()));
+        let reason = "the requests would fill the audit log of this version".to_owned();
+        return Ok(OperatorStart::Skipped { reason });
     }
+
     let security = plan.security()?;
     // The documents of an interrupted or concurrent attack must not look like this one's.
     let prefix = format!("{:08x}", rand::random::<u32>());
@@ -275,6 +302,7 @@ async fn start_operators(
         name: prefix.clone(),
         ..Default::default()
     };
+
     let mut rejection = String::new();
     for mut master in masters::clients(&security, &plan.masters, OPERATION_TIMEOUT)? {
         match master.operate_document(request.clone()).await {
@@ -286,12 +314,12 @@ async fn start_operators(
                     &OperatorGate::default(),
                     random,
                 )
-                .map(Ok);
+                .map(OperatorStart::Started);
             }
             Err(status) => status.message().clone_into(&mut rejection),
         }
     }
-    Ok(Err(format!("they reject changes: {rejection}")))
+    Ok(OperatorStart::Skipped { reason: format!("they reject changes: {rejection}") })
 }
 
 /// Stops a source's writers, then checks that its ledger is complete and identical on the source and the
@@ -304,11 +332,15 @@ async fn stop_and_check_ledger(
 ) -> Result<()> {
     ledger.probe.stop().await?;
     summary.transactions += ledger.workload.stop().await?.transactions;
+
     let source = ledger.source;
-    let servers = (source.opts()?, plan.target()?);
+    let source_opts = source.opts()?;
+    let target_opts = plan.target()?;
     let schemas = [source.schema.as_str()];
-    let is_equal = || async { Ok(compare(servers.0.clone(), servers.1.clone(), &schemas).await?.is_equal()) };
+    let is_equal =
+        || async { Ok(compare(source_opts.clone(), target_opts.clone(), &schemas).await?.is_equal()) };
     // After a timeout, the comparison below reports the differences.
     let _ = wait_until(timeout, "the ledger to be equal", is_equal).await;
-    checks::check_ledger(&source.id, servers, &schemas, summary).await
+
+    checks::check_ledger(&source.id, (source_opts, target_opts), &schemas, summary).await
 }

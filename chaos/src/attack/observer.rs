@@ -90,7 +90,9 @@ impl<'a> Observer<'a> {
             ensure!(response.result, "{}", response.msg);
             Ok(response)
         };
-        Ok(select_ok(masters.map(|master| Box::pin(query(master.clone())))).await?.0)
+
+        let (response, _) = select_ok(masters.map(|master| Box::pin(query(master.clone())))).await?;
+        Ok(response)
     }
 
     /// Connects to each online master, at its advertised address or else at one that the file names.
@@ -107,6 +109,7 @@ impl<'a> Observer<'a> {
                 direct.entry(name).or_insert(client);
             }
         }
+
         if !online.iter().all(|master| direct.contains_key(&master.name)) {
             direct.clear();
         }
@@ -127,6 +130,7 @@ impl<'a> Observer<'a> {
                 .any(|m| m.name == master.name && m.online && (m.healthy || !master.healthy));
             ensure!(is_back, "master {} is offline or behind", master.name);
         }
+
         for worker in before.workers.iter().filter(|worker| worker.online) {
             ensure!(
                 now.workers.iter().any(|w| w.name == worker.name && w.online),
@@ -134,6 +138,7 @@ impl<'a> Observer<'a> {
                 worker.name
             );
         }
+
         for source in &self.plan.sources {
             let state = now
                 .subtasks
@@ -146,14 +151,12 @@ impl<'a> Observer<'a> {
                 None => bail!("the task has no source {}", source.id),
             }
         }
-        match now
-            .findings
-            .iter()
-            .find(|f| matches!(f.kind(), Some(FindingKind::HistoryLost | FindingKind::StateMismatch)))
-        {
-            Some(alarm) => bail!("{}", alarm.summary),
-            None => Ok(()),
+
+        let is_alarm = |kind| matches!(kind, Some(FindingKind::HistoryLost | FindingKind::StateMismatch));
+        if let Some(alarm) = now.findings.iter().find(|finding| is_alarm(finding.kind())) {
+            bail!("{}", alarm.summary);
         }
+        Ok(())
     }
 
     /// Describes how the cluster differs from its healthy state `before`, if it does.
@@ -170,9 +173,11 @@ impl<'a> Observer<'a> {
                 return Some(format!("worker {} has restarted", worker.name));
             }
         }
+
         if let Err(symptom) = self.check_healthy(before, now) {
             return Some(symptom.to_string());
         }
+
         let (moved, _) =
             now.subtasks.iter().zip(&before.subtasks).find(|(now, before)| now.worker != before.worker)?;
         Some(format!("{} has moved to {}", moved.source, moved.worker))
@@ -190,6 +195,7 @@ impl<'a> Observer<'a> {
                  {masters} online). `dmctl doctor` names the cause"
             ));
         }
+
         if let [only] = Vec::from_iter(overview.workers.iter().filter(|worker| worker.online)).as_slice() {
             warnings.push(format!(
                 "the cluster has no spare worker, so no source can leave {}. Start a dm-worker on another host",
@@ -220,6 +226,7 @@ impl<'a> Observer<'a> {
             ("DM_FOLLOWER", follower.map(|master| (&master.name, &master.address))),
             ("DM_OWNER", owners.choose(random).map(|worker| (&worker.name, &worker.address))),
         ];
+
         let mut variables = Vec::new();
         for (role, member) in roles {
             let (name, address) = member.map_or(("", ""), |(name, address)| (name, address));

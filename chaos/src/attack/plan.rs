@@ -88,6 +88,7 @@ impl Plan {
             let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
             anyhow::anyhow!("line {line}: {}", error.message().split('"').next().unwrap_or_default())
         })?;
+
         ensure!(
             !plan.sources.is_empty(),
             "no [[sources]]: add at least one source on which to write the test tables"
@@ -99,6 +100,7 @@ impl Plan {
         if let Some(name) = plan.outages.iter().find(|name| !plan.faults.contains_key(*name)) {
             bail!("`{name}` is listed in `outages` but not in [faults]");
         }
+
         for (n, source) in plan.sources.iter().enumerate() {
             let schema = &source.schema;
             let plain = schema.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
@@ -110,14 +112,19 @@ impl Plan {
             ensure!(!twice, "schema `{schema}` is used by two sources: give each source its own schema");
             source.opts()?;
         }
+
         plan.target()?;
         Ok(plan)
     }
 
     /// Returns the credentials for connections to the masters.
     pub(super) fn security(&self) -> Result<Security> {
-        let (ca, cert, key) = (self.ssl_ca.clone(), self.ssl_cert.clone(), self.ssl_key.clone());
-        let config = TlsConfig::from_keys(TlsKeys { ca, cert, key, ..TlsKeys::default() })?;
+        let config = TlsConfig::from_keys(TlsKeys {
+            ca: self.ssl_ca.clone(),
+            cert: self.ssl_cert.clone(),
+            key: self.ssl_key.clone(),
+            ..TlsKeys::default()
+        })?;
         let token =
             self.join_token_path.as_ref().map(|path| JoinTokenConfig { path: path.into(), optional: true });
         Ok(Security::for_client(config.as_ref())?.with_join_token(token.as_ref())?)

@@ -102,12 +102,11 @@ impl<'a> FaultWatch<'a> {
             sleep(POLL_INTERVAL).await;
             Observation::Overview(Box::new(observer.poll_overview(direct).await))
         });
-        let probes = stream::repeat(()).take(if direct.is_complete() { usize::MAX } else { 0 }).then(
-            |()| async move {
-                sleep(POLL_INTERVAL).await;
-                Observation::Masters(direct.probe().await)
-            },
-        );
+        let max_probes = if direct.is_complete() { usize::MAX } else { 0 };
+        let probes = stream::repeat(()).take(max_probes).then(|()| async move {
+            sleep(POLL_INTERVAL).await;
+            Observation::Masters(direct.probe().await)
+        });
         let mut observations = pin!(stream::select(overviews, probes));
 
         while let Some(observation) = observations.next().await {
@@ -153,6 +152,7 @@ impl<'a> FaultWatch<'a> {
         if now.leader != self.before.leader {
             self.new_leader_after.get_or_insert(poll.finished - self.begun);
         }
+
         if let Some(effect) = self.observer.find_effect(self.before, now) {
             self.record_effect(effect);
         } else if self.effect.is_none() && longest_pause(self.ledgers, self.begun) >= STALL {
@@ -188,6 +188,7 @@ impl<'a> FaultWatch<'a> {
         if self.leader.is_settled(since) && are_owners_settled {
             return true;
         }
+
         if since.elapsed() >= timeout {
             self.expired = Some(timeout);
         }

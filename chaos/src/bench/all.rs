@@ -33,6 +33,7 @@ fn backlog_options(name: &str, rows: u32, setting: Setting) -> sync::Options {
 pub async fn run_comparisons() -> Result<()> {
     let mut table = Table::default();
     measure_remote_target(&mut table).await?;
+
     let default_servers = Setting { distance: None, default_servers: true };
     for (what, shape, setting, goal) in [
         (
@@ -55,10 +56,12 @@ pub async fn run_comparisons() -> Result<()> {
             .context("no result from mydumper; check that mydumper and myloader are installed")?;
         table.add_speed_ratio(&format!("load, {what}"), ours.time, ("mydumper + myloader", *rival), goal);
     }
+
     goals::measure_backlog(&mut table, Servers::default(), "1 row of", 1.5, 1).await?;
     for case in Case::value_variants() {
         case.measure(&mut table, 1).await?;
     }
+
     table.print();
     diff::run(&diff::Options::default()).await
 }
@@ -72,22 +75,28 @@ async fn measure_remote_target(table: &mut Table) -> Result<()> {
     let ([near, far], [rival]) = (figures.ours.as_slice(), figures.rivals.as_slice()) else {
         anyhow::bail!("no result from mydumper; check that mydumper and myloader are installed")
     };
-    let start = [format!("{} round trips", far.start.1), format!("local {}", format_seconds(near.start.0))];
+
+    let start = [
+        format!("{} round trips", far.start.round_trips),
+        format!("local {}", format_seconds(near.start.time)),
+    ];
     table.add(
         &format!("{away}: seconds from `start-task` to the first rows"),
         start,
-        far.start.0.as_secs_f64(),
+        far.start.time.as_secs_f64(),
         Goal::AtMost(2.0),
     );
+
     let what = format!("{away}: load of 400,000 rows in four tables");
     table.add_speed_ratio(&what, far.time, ("mydumper + myloader", *rival), Goal::None);
     let what = format!("{away}: the same from the first rows on");
     table.add_speed_ratio(
         &what,
-        far.time - far.start.0,
-        ("local", near.time - near.start.0),
+        far.time - far.start.time,
+        ("local", near.time - near.start.time),
         Goal::AtLeast(0.9),
     );
+
     for name in ["1 row of", "at random"] {
         let [near, far] = &sync::run(&backlog_options(name, 1_000_000, REMOTE_TARGET)).await?[..] else {
             anyhow::bail!("the sync benchmark returned no result")
@@ -103,56 +112,65 @@ async fn measure_remote_target(table: &mut Table) -> Result<()> {
             Goal::AtLeast(0.9),
         );
     }
+
     let worst = failover::worst_worker_failover(KILLS, REMOTE_ROUND_TRIP_MS).await?.as_secs_f64();
     let what = format!("{away}: seconds from killing a worker to the next write");
     table.add(&what, [format!("the worst of {KILLS}"), String::new()], worst, Goal::AtMost(3.0));
     Ok(())
 }
 
+/// What one amount of work has cost.
+#[derive(Clone, Copy, Default)]
+struct Cost {
+    time: Duration,
+    peak_mib: u64,
+}
+
 /// Prints time and memory usage for a typical amount of work and for ten times as much.
 pub async fn run_scaling() -> Result<()> {
     let mut lines = Vec::new();
-    let mut add = |what: &str, [small, large]: [(Duration, u64); 2]| {
+    let mut add = |what: &str, [small, large]: [Cost; 2]| {
         let times = format!(
             "{} | {} | {:.1}",
-            format_seconds(small.0),
-            format_seconds(large.0),
-            large.0.div_duration_f64(small.0)
+            format_seconds(small.time),
+            format_seconds(large.time),
+            large.time.div_duration_f64(small.time)
         );
-        lines.push(format!("| {what} | {times} | {} MiB | {} MiB |", small.1, large.1));
+        lines.push(format!("| {what} | {times} | {} MiB | {} MiB |", small.peak_mib, large.peak_mib));
     };
+
     for (what, shape, tables, rows) in [
         ("10,000 tables", Shape::ManyTables, Some(1000), None),
         ("20 million rows in one table", Shape::OneTable, None, Some(2_000_000)),
         ("100 sources on one worker", Shape::ManySources, Some(10), None),
     ] {
-        let mut found = [(Duration::ZERO, 0); 2];
-        for (found, by) in found.iter_mut().zip([1, 10]) {
-            let (tables, rows) = (tables.map(|n| n * by), rows.map(|n| n * by));
+        let mut costs = [Cost::default(); 2];
+        for (cost, factor) in costs.iter_mut().zip([1, 10]) {
             let figures = load::run(&load::Options {
-                tables,
-                rows,
+                tables: tables.map(|count| count * factor),
+                rows: rows.map(|count| count * factor),
                 rivals: Vec::new(),
                 ..load::Options::for_shape(shape)
             })
             .await?;
-            *found = figures.ours.first().map(|ours| (ours.time, ours.peak_mib)).context("no load")?;
+            let ours = figures.ours.first().context("no load")?;
+            *cost = Cost { time: ours.time, peak_mib: ours.peak_mib };
         }
-        add(what, found);
+        add(what, costs);
     }
-    let mut found = [(Duration::ZERO, 0); 2];
-    for (found, rows) in found.iter_mut().zip([5_000_000, 50_000_000]) {
+
+    let mut costs = [Cost::default(); 2];
+    for (cost, rows) in costs.iter_mut().zip([5_000_000, 50_000_000]) {
         let figures = sync::run(&sync::Options {
             no_rivals: true,
             ..backlog_options("100 rows", rows, Setting::default())
         })
         .await?;
-        *found = figures
-            .first()
-            .map(|figures| (figures.times.ours, figures.times.peak_mib))
-            .context("the sync benchmark returned no result")?;
+        let times = &figures.first().context("the sync benchmark returned no result")?.times;
+        *cost = Cost { time: times.ours, peak_mib: times.peak_mib };
     }
-    add("a backlog of 50 million changes", found);
+    add("a backlog of 50 million changes", costs);
+
     println!(
         "\n| | time at a tenth | at full size | factor | worker's peak memory at a tenth | at full size |\n|---|---|---|---|---|---|\n{}",
         lines.join("\n")

@@ -77,8 +77,11 @@ where
     for address in masters.iter().cycle().take(clients) {
         connections.push(connect(address).await.with_context(|| address.clone())?);
     }
+
     let begun = Instant::now();
-    let (next, call) = (&next, &call);
+    // Each client's `async move` block must take references, not the values.
+    let next = &next;
+    let call = &call;
     try_join_all(connections.into_iter().map(|mut connection| async move {
         loop {
             let n = next.fetch_add(1, Ordering::Relaxed);

@@ -51,15 +51,18 @@ async fn measure(deployment: &Deployment, tables: u32) -> Result<[u64; 3]> {
         anyhow::Ok(())
     })
     .await?;
+
     let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]);
     // With very many tables, the pre-check warns that it has not compared them all.
     task.extra.push("ignore-checking-items: [all]".to_owned());
     deployment.run_task(&task).await?;
     deployment.wait_syncing(TIMEOUT).await?;
+
     let all = format!(
         "SELECT LENGTH(definition) FROM dm_meta.{TASK}_definition WHERE schema_name = '' AND table_name = 'all'"
     );
     let all = deployment.query_target::<u64>(&all).await?.context("no definitions")?;
+
     let row = |n: u32| format!("INSERT INTO {SCHEMA}.orders_0 (customer_id, name) VALUES ({n}, 'one')");
     // The first row of a table costs more than those after it.
     source.query_drop(row(0)).await?;
@@ -67,17 +70,17 @@ async fn measure(deployment: &Deployment, tables: u32) -> Result<[u64; 3]> {
     for (cost, ddl) in costs.iter_mut().zip([true, false]) {
         let before = settled_binlog_size(deployment).await?;
         for n in 0..SAMPLE_COUNT {
-            let sql = match ddl {
-                true => {
-                    format!("ALTER TABLE {SCHEMA}.orders_{} ADD COLUMN added_{n} INT", 1 + n % (tables - 1))
-                }
-                false => row(n),
+            let sql = if ddl {
+                format!("ALTER TABLE {SCHEMA}.orders_{} ADD COLUMN added_{n} INT", 1 + n % (tables - 1))
+            } else {
+                row(n)
             };
             source.query_drop(sql).await?;
             settled_binlog_size(deployment).await?;
         }
         *cost = (settled_binlog_size(deployment).await? - before) / u64::from(SAMPLE_COUNT);
     }
+
     source.disconnect().await?;
     Ok([all, costs[0], costs[1]])
 }

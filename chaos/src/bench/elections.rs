@@ -43,6 +43,7 @@ pub async fn run(fault_free_time: Duration, kills: u32, only: &str) -> Result<()
         "{:<18} {:>8} {:>8} {:>10} {:>8} {:>8} {:>8}",
         "", "changes", "failed", "elections", "p50", "p99", "max"
     );
+
     for setting in ENVIRONMENTS.iter().filter(|setting| setting.name.contains(only)) {
         let network = match setting.round_trip_ms {
             0 => None,
@@ -57,9 +58,11 @@ pub async fn run(fault_free_time: Duration, kills: u32, only: &str) -> Result<()
         };
         let servers = pairs::MARIADB_TO_MARIADB;
         let mut deployment = Deployment::start_cluster(servers, options, DatabaseOptions::default()).await?;
+
         deployment.source.run(&["CREATE DATABASE work", "CREATE TABLE work.t (id INT PRIMARY KEY)"]).await?;
         deployment.start_task(&["work"]).await?;
         deployment.wait_syncing(TIMEOUT).await?;
+
         if let Some(network) = network {
             network.set_round_trip(Duration::from_millis(setting.round_trip_ms));
         }
@@ -74,8 +77,10 @@ pub async fn run(fault_free_time: Duration, kills: u32, only: &str) -> Result<()
 /// Commits changes for `fault_free_time`, then kills the leader `kills` times. Returns the formatted results.
 async fn measure(cluster: &mut Cluster, fault_free_time: Duration, kills: u32) -> Result<String> {
     let mut master = clients::connect(&cluster.member(&cluster.leader().await?)?.addr()).await?;
-    let (begun, before) = (Instant::now(), count_elections(cluster)?);
-    let (mut changes, mut failed) = (0, 0);
+    let begun = Instant::now();
+    let before = count_elections(cluster)?;
+    let mut changes = 0;
+    let mut failed = 0;
     while begun.elapsed() < fault_free_time {
         changes += 1;
         failed += u32::from(clients::commit_change(&mut master, TASK, changes).await.is_err());
@@ -88,6 +93,7 @@ async fn measure(cluster: &mut Cluster, fault_free_time: Duration, kills: u32) -
         let leader = cluster.leader().await?;
         let others: Vec<String> = cluster.names(true).into_iter().filter(|name| *name != leader).collect();
         let master = clients::connect(&cluster.member(&others[n as usize % others.len()])?.addr()).await?;
+
         let begun = Instant::now();
         cluster.kill9(&leader)?;
         wait_until_value(TIMEOUT, "a change to be accepted", async || {
@@ -95,9 +101,11 @@ async fn measure(cluster: &mut Cluster, fault_free_time: Duration, kills: u32) -
         })
         .await?;
         times.push(begun.elapsed());
+
         cluster.restart(&leader)?;
         cluster.wait_ready().await?;
     }
+
     let ms = |percent| percentile(&times, percent).unwrap_or_default().as_millis();
     Ok(format!("{changes:>8} {failed:>8} {elections:>10} {:>8} {:>8} {:>8}", ms(50), ms(99), ms(100)))
 }

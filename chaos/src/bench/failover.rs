@@ -61,6 +61,7 @@ pub async fn run(servers: Servers, times: u32, tps: u32, distance: Option<u64>) 
         "failover times in milliseconds under write load: {LANES} lanes, {times} faults of each kind, default timeouts"
     );
     println!("{:<62} {:>8} {:>8} {:>8} {:>8}", "", "p50", "p99", "max", "goal max");
+
     let direct =
         [Fault::LeaderKilled, Fault::LeaderFrozen, Fault::WorkerKilled, Fault::WorkerFrozen].as_slice();
     // A proxy accepts connections even for a dead worker, which would hide the failure until the lease
@@ -92,9 +93,12 @@ impl Bench {
     async fn start(servers: Servers, proxies: bool, distance: Option<u64>) -> Result<Self> {
         let ports: Vec<u16> = (0..WORKERS).map(|_| free_port()).collect();
         let mut worker_proxies = Vec::new();
-        for port in ports.iter().filter(|_| proxies) {
-            worker_proxies.push(Proxy::start(*port).await?);
+        if proxies {
+            for port in &ports {
+                worker_proxies.push(Proxy::start(*port).await?);
+            }
         }
+
         let cluster = ClusterOptions {
             masters: 3,
             workers: WORKERS,
@@ -121,18 +125,22 @@ impl Bench {
         within(TIMEOUT, "create the schema", create).await?;
         probe::create_table(&mut conn, SCHEMA).await?;
         within(TIMEOUT, "close the connection", conn.disconnect()).await?;
+
         // Keep changes to the table without a key rare enough that all lanes stay busy.
         let options =
             WorkloadOptions { schema: SCHEMA.to_owned(), tps, heap_one_in: 20, ..WorkloadOptions::default() };
         let workload = Workload::start(deployment.source.opts(), options).await?;
+
         let task = TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]);
         deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
         deployment.start_on_lanes(&TaskFile { target_port: self.to_target.port(), ..task }).await?;
         deployment.wait_syncing(TIMEOUT).await?;
         deployment.wait_lanes(TIMEOUT).await?;
+
         let probe = Probe::start(deployment.source.opts(), deployment.target.opts(), SCHEMA).await?;
         probe.measure_failover(Instant::now(), TIMEOUT).await.context("before any fault")?;
-        let began = (Instant::now(), workload.committed());
+        let began = Instant::now();
+        let committed_before = workload.committed();
 
         let mut lines = Vec::new();
         for fault in faults {
@@ -143,12 +151,15 @@ impl Bench {
                 _ => lines.push(self.measure_worker_failover(*fault, times, &probe).await?),
             }
         }
-        let rate = (workload.committed() - began.1) as f64 / began.0.elapsed().as_secs_f64();
+
+        let rate = (workload.committed() - committed_before) as f64 / began.elapsed().as_secs_f64();
         probe.stop().await?;
         workload.stop().await?;
         let diff = self.deployment.wait_equal(&[SCHEMA]).await?;
 
-        lines.iter().for_each(Line::print);
+        for line in &lines {
+            line.print();
+        }
         print!("{rate:.0} transactions/s; after all faults: {diff}");
         ensure!(diff.is_equal(), "source and target differ");
         ensure!(
@@ -164,7 +175,7 @@ impl Bench {
         times: u32,
         probe: &Probe,
     ) -> Result<[Line; 3]> {
-        let mut lines = match fault {
+        let [mut first_row, mut first_change, mut longest_gap] = match fault {
             Fault::LeaderKilled => [
                 Line::new("leader killed: first new row on the target", "2000"),
                 Line::new("leader killed: first change accepted by another master", "500"),
@@ -179,6 +190,7 @@ impl Bench {
         let cluster = &mut self.deployment.cluster;
         for n in 0..times {
             let leader = cluster.leader().await?;
+
             let begun = Instant::now();
             match fault {
                 Fault::LeaderKilled => cluster.kill9(&leader)?,
@@ -190,10 +202,12 @@ impl Bench {
                 Ok(cluster.create_source(&file).await.is_ok())
             })
             .await?;
+
             let accepted = Instant::now();
-            lines[0].times.push(probe.measure_failover(begun, TIMEOUT).await?);
-            lines[1].times.push(accepted - begun);
-            lines[2].times.push(probe.longest_gap(begun, accepted));
+            first_row.times.push(probe.measure_failover(begun, TIMEOUT).await?);
+            first_change.times.push(accepted - begun);
+            longest_gap.times.push(probe.longest_gap(begun, accepted));
+
             match fault {
                 Fault::LeaderKilled => cluster.restart(&leader)?,
                 _ => cluster.thaw(&leader)?,
@@ -201,7 +215,7 @@ impl Bench {
             within(TIMEOUT, "every member to be ready", cluster.wait_ready()).await?;
             cluster.dmctl(&["operate-source", "stop", &file.id]).await?.success()?;
         }
-        Ok(lines)
+        Ok([first_row, first_change, longest_gap])
     }
 
     async fn measure_worker_failover(&mut self, fault: Fault, times: u32, probe: &Probe) -> Result<Line> {
@@ -218,6 +232,7 @@ impl Bench {
             let proxy = || proxy.with_context(|| format!("worker {worker} has no proxy"));
             let before = target_epoch(&self.deployment).await?;
             let cluster = &mut self.deployment.cluster;
+
             let begun = Instant::now();
             match fault {
                 Fault::WorkerKilled => cluster.kill9(&worker)?,
@@ -225,6 +240,7 @@ impl Bench {
                 Fault::WorkerApart => proxy()?.black_hole(),
                 _ => bail!("{fault:?} is not a worker fault"),
             }
+
             if matches!(fault, Fault::WorkerApart) {
                 // The partitioned worker keeps writing until its lease expires, so count only rows written
                 // after the takeover.
@@ -237,6 +253,7 @@ impl Bench {
             } else {
                 line.times.push(probe.measure_failover(begun, TIMEOUT).await?);
             }
+
             let cluster = &mut self.deployment.cluster;
             match fault {
                 Fault::WorkerKilled => cluster.restart(&worker)?,

@@ -73,10 +73,12 @@ async fn measure_table_scaling(table: &mut Table, tables: u32) -> Result<()> {
         };
         Box::pin(load::run(&options)).await?.ours.first().map(|ours| ours.time).context("no load")
     };
+
     // One short load depends too much on the machine's varying speed, so four of them surround the long one.
     let before = time(tables).await? + time(tables).await?;
     let many = time(tables * 10).await?;
     let few = (before + time(tables).await? + time(tables).await?) / 4;
+
     let times = [format_seconds(many), format!("{tables} tables {}", format_seconds(few))];
     let what = format!("load of {} tables, times as long", tables * 10);
     table.add(&what, times, many.div_duration_f64(few), Goal::AtMost(12.0));
@@ -138,12 +140,14 @@ pub(super) async fn measure_backlog(
     goal: f64,
     shrink: u32,
 ) -> Result<()> {
-    let (rows, only) = (1_000_000 / shrink, Some(name.to_owned()));
+    let rows = 1_000_000 / shrink;
+    let only = Some(name.to_owned());
     let options =
         sync::Options { rows, only, no_rivals: false, repeat: 1, servers, setting: Setting::default() };
     let figures = Box::pin(sync::run(&options)).await?;
     let figures = figures.first().context("the sync benchmark returned no result")?;
     let replica = *figures.times.native.last().context("no replica")?;
+
     let what = format!(
         "backlog into {}, {rows} updates in transactions of {}",
         servers.target,

@@ -31,9 +31,11 @@ pub(super) async fn measure(source: &Database, target: &Database, tps: u32, time
         .query_first(format!("SELECT COALESCE(MAX(id), 0) FROM {SCHEMA}.lag"))
         .await?
         .context("no highest id")?;
+
     let each = tps / WRITERS;
     let count = i64::from(each) * i64::try_from(time.as_secs())?;
     let last = first + count;
+
     let began = Instant::now();
     let writers = (0..WRITERS).map(|writer| async move {
         let mut conn = source.conn().await?;
@@ -54,6 +56,7 @@ pub(super) async fn measure(source: &Database, target: &Database, tps: u32, time
         poll_arrival_times(&mut reader, first, last, time + Duration::from_secs(60))
     )?;
     reader.disconnect().await?;
+
     let mut lags = Vec::new();
     for (row, at) in written.into_iter().flatten() {
         let visible = seen.get(&row).with_context(|| format!("row {row:?} was never seen"))?;
@@ -81,6 +84,7 @@ async fn poll_arrival_times(
             "timed out waiting for rows up to id {last} on the target; the writers' rows are complete up to \
          {complete:?}"
         );
+
         let wanted: Vec<String> = complete
             .iter()
             .enumerate()
@@ -92,6 +96,7 @@ async fn poll_arrival_times(
         for (writer, id) in rows {
             seen.entry((writer, id)).or_insert(now);
         }
+
         for (writer, complete) in (0..).zip(&mut complete) {
             while seen.contains_key(&(writer, *complete + 1)) {
                 *complete += 1;

@@ -20,19 +20,22 @@ pub(super) async fn gtid_position(conn: &mut Conn, timeout: Duration) -> Result<
 /// Starts replication from `source` to `replica` at the GTID position `at`.
 pub(super) async fn start_replica(source: &Database, replica: &Database, at: &str) -> Result<()> {
     let mut conn = replica.conn().await?;
-    let (port, password) = (source.port(), source.password());
-    let sql = match is_mariadb(&mut conn).await? {
+    let port = source.port();
+    let password = source.password();
+
+    let sql = if is_mariadb(&mut conn).await? {
         // Without RESET MASTER, the GTIDs that loading the copy generated would count as later than the source's.
-        true => format!(
+        format!(
             "RESET MASTER; SET GLOBAL gtid_slave_pos = '{at}'; CHANGE MASTER TO MASTER_HOST='127.0.0.1', \
              MASTER_PORT={port}, MASTER_USER='root', MASTER_PASSWORD='{password}', MASTER_USE_GTID=slave_pos"
-        ),
+        )
+    } else {
         // GTID_ONLY spares the replica from storing file positions with each transaction.
-        false => format!(
+        format!(
             "SET GLOBAL gtid_purged = '+{at}'; CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', \
              SOURCE_PORT={port}, SOURCE_USER='root', SOURCE_PASSWORD='{password}', GET_SOURCE_PUBLIC_KEY=1, \
              SOURCE_AUTO_POSITION=1, REQUIRE_ROW_FORMAT=1, GTID_ONLY=1"
-        ),
+        )
     };
     conn.query_drop(sql).await?;
     conn.query_drop("START REPLICA").await?;
@@ -48,12 +51,14 @@ pub(super) async fn time_catch_up(
     end: &str,
     timeout: Duration,
 ) -> Result<Duration> {
-    let settings = match is_mariadb(replica).await? {
-        true => format!("slave_parallel_threads = {threads}, GLOBAL slave_parallel_mode = 'optimistic'"),
+    let settings = if is_mariadb(replica).await? {
+        format!("slave_parallel_threads = {threads}, GLOBAL slave_parallel_mode = 'optimistic'")
+    } else {
         // raft-dm does not keep the commit order of independent transactions either.
-        false => format!("replica_parallel_workers = {threads}, GLOBAL replica_preserve_commit_order = OFF"),
+        format!("replica_parallel_workers = {threads}, GLOBAL replica_preserve_commit_order = OFF")
     };
     replica.query_drop(format!("SET GLOBAL {settings}")).await?;
+
     let began = Instant::now();
     replica.query_drop("START REPLICA").await?;
     wait_for_position(replica, end, timeout).await?;

@@ -54,7 +54,9 @@ impl ServerUsage {
             *count = conn.query_first(sql).await?.context(name)?;
         }
         conn.disconnect().await?;
-        let (source, target) = (ProcessUsage::for_pid(source.pid()?), ProcessUsage::for_pid(target.pid()?));
+
+        let source = ProcessUsage::for_pid(source.pid()?);
+        let target = ProcessUsage::for_pid(target.pid()?);
         Ok(Self {
             target: target.cpu()?,
             source: source.cpu()?,

@@ -25,6 +25,7 @@ impl Setting {
         let durable =
             DatabaseOptions { flush: Flush::Durable, ..options.clone() }.line("innodb-buffer-pool-size=128M");
         let sized = options.line(format!("innodb-buffer-pool-size={size}")).line("local-infile=ON");
+
         match (server.flavor(), self.default_servers) {
             (Flavor::MariaDb, true) => durable.line(server.redo_log_size("96M")).line("sync-binlog=0"),
             (Flavor::MySql, true) if server == Server::MySql57 => durable.line(server.redo_log_size("48M")),
@@ -64,7 +65,9 @@ impl ServerLink {
     }
 
     pub(super) fn set_distance(&self, milliseconds: u64) {
-        self.proxy.iter().for_each(|proxy| proxy.set_round_trip(Duration::from_millis(milliseconds)));
+        if let Some(proxy) = &self.proxy {
+            proxy.set_round_trip(Duration::from_millis(milliseconds));
+        }
     }
 
     /// See [`Proxy::round_trips`].

@@ -34,11 +34,13 @@ pub async fn run(rows: u32) -> Result<()> {
     let deployment = Deployment::start_with(pairs::MARIADB_TO_MARIADB, 3, 2, super::server_options()).await?;
     let logging = super::server_options().line("log-slave-updates=ON");
     let dump_target = Database::start(Flavor::MariaDb, logging).await?;
+
     let result = measure(&deployment, &dump_target, rows).await;
     if result.is_err() {
         deployment.cluster.keep();
     }
     let figures = result.with_context(|| deployment.cluster.log_tails())?;
+
     println!("{:<62} {:>10} {:>9} {:>12}", "", "rows", "seconds", "rows/s");
     for f in figures {
         let seconds = f.time.as_secs_f64();
@@ -89,6 +91,7 @@ async fn measure(deployment: &Deployment, replica: &Database, rows: u32) -> Resu
             rows: rows.into(),
             time: began.elapsed(),
         });
+
         let following = time_catch_up(&mut replica_conn, threads, &end, TIMEOUT);
         let time = within(2 * TIMEOUT, "MariaDB's replica", following).await?;
         let plural = if threads == 1 { "" } else { "s" };
@@ -98,6 +101,7 @@ async fn measure(deployment: &Deployment, replica: &Database, rows: u32) -> Resu
             time,
         });
     }
+
     for target in [&deployment.target, replica] {
         let compared = compare_databases(&deployment.source, target, &[SCHEMA]);
         let diff = within(TIMEOUT, "compare the databases", compared).await?;
@@ -164,6 +168,7 @@ pub async fn copy_with_mariadb_dump(source: &Database, target: &Database, schema
         .kill_on_drop(true)
         .spawn()
         .context("cannot run mariadb-dump")?;
+
     let out: Stdio = dump.stdout.take().context("no output of mariadb-dump")?.try_into()?;
     let mut load = Command::new("mariadb")
         .args(login(target))
@@ -172,6 +177,7 @@ pub async fn copy_with_mariadb_dump(source: &Database, target: &Database, schema
         .kill_on_drop(true)
         .spawn()
         .context("cannot run mariadb")?;
+
     let ended = tokio::time::timeout(TIMEOUT, async { anyhow::Ok((dump.wait().await?, load.wait().await?)) });
     let (dumped, loaded) = ended.await.context("mariadb-dump timed out")??;
     ensure!(dumped.success() && loaded.success(), "mariadb-dump exited with {dumped}, mariadb with {loaded}");

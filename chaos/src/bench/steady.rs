@@ -33,27 +33,33 @@ async fn observe(deployment: &Deployment, duration: Duration, tps: u32) -> Resul
     let workload = Workload::start(deployment.source.opts(), options).await?;
     deployment.start_task(&[SCHEMA]).await?;
     deployment.wait_syncing(TIMEOUT).await?;
+
     let cluster = &deployment.cluster;
-    let (leader, worker) = (cluster.member(&cluster.leader().await?)?, deployment.worker().await?);
+    let leader = cluster.member(&cluster.leader().await?)?;
+    let worker = deployment.worker().await?;
     let mut master = clients::connect(&leader.addr()).await?;
-    let (elections, bindings) = (count_elections(cluster)?, count_bindings(cluster).await?);
+    let elections_before = count_elections(cluster)?;
+    let bindings_before = count_bindings(cluster).await?;
 
     let competitors = BusyThreads::start();
-    let (started, committed, mut leases) = (Instant::now(), workload.committed(), Vec::new());
+    let started = Instant::now();
+    let committed = workload.committed();
+    let mut leases = Vec::new();
     while started.elapsed() < duration {
         clients::commit_change(&mut master, TASK, leases.len() as u64).await?;
         tokio::time::sleep(CHANGE_INTERVAL).await;
         leases.push(Duration::from_secs_f64(leader.metric("dm_master_worker_lease_seconds", &worker).await?));
     }
     let rate = (workload.committed() - committed) as f64 / started.elapsed().as_secs_f64();
-    let (elections, moves) =
-        (count_elections(cluster)? - elections, count_bindings(cluster).await? - bindings);
+    let elections = count_elections(cluster)? - elections_before;
+    let moves = count_bindings(cluster).await? - bindings_before;
     drop(competitors);
 
     let ms = |percent| percentile(&leases, percent).unwrap_or_default().as_millis();
     println!("{} s without a fault, {rate:.0} transactions/s, {} changes", duration.as_secs(), leases.len());
     println!("elections: {elections}; moves: {moves} (goal: none)");
     println!("the worker's lease in ms: median {}, p99 {}, longest {}", ms(50), ms(99), ms(100));
+
     workload.stop().await?;
     let diff = deployment.wait_equal(&[SCHEMA]).await?;
     ensure!(diff.is_equal(), "source and target differ: {diff}");

@@ -96,17 +96,20 @@ pub(super) async fn start_servers(
         count == 0 || (from.flavor() == to.flavor() && to != Server::MySql57),
         "the benchmark has no replica from {from} to {to}; use `bench-sync --no-rivals`"
     );
+
     let mut source = setting.server(from, size);
     let target = setting.server(to, size);
     if from == Server::MySql80 {
         // By default, a replica could apply only those transactions concurrently that committed together.
         source = source.line("binlog-transaction-dependency-tracking=WRITESET");
     }
+
     let deployment = Deployment {
         source: Database::start(from, source).await?,
         target: Database::start(to, target.clone()).await?,
         cluster: Cluster::start(1, 1).await?,
     };
+
     let mut replicas = Vec::new();
     for _ in 0..count {
         // The replicas write a binlog, as raft-dm's target does.
@@ -124,43 +127,34 @@ async fn measure(
     let mut conn = deployment.source.conn().await?;
     let at = gtid_position(&mut conn, TIMEOUT).await?;
     within(TIMEOUT, "fill the source", workload::create(&deployment.source)).await?;
+
     let link = ServerLink::open(&deployment.target, setting.distance.map(|_| 0)).await?;
     let task =
         TaskFile { target_port: link.port(), ..TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]) };
     deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
     deployment.start_on_lanes(&task).await?;
     deployment.wait_syncing(TIMEOUT).await?;
+
     let mut conns = Vec::new();
     for replica in replicas {
         within(TIMEOUT, "start a replica", start_replica(&deployment.source, replica, &at)).await?;
         conns.push(replica.conn().await?);
     }
+
     let end = gtid_position(&mut conn, TIMEOUT).await?;
     for conn in &mut conns {
         within(TIMEOUT, "a replica's copy", wait_for_position(conn, &end, TIMEOUT)).await?;
         conn.query_drop("STOP REPLICA").await?;
     }
-    println!(
-        "{:<8} {:<32} {:>4} {:>9} {:>6} {:>9} {:>9} {:>9} {:>11} {:>11} {:>11} {:>8}",
-        "flush",
-        "transactions of",
-        "RTT",
-        "rows",
-        "start",
-        "raft-dm",
-        "replica 1",
-        "replica 4",
-        "worker CPU",
-        "target CPU",
-        "replica CPU",
-        "peak"
-    );
-    println!("{:>46} {:>16} {:>29} {:>35}", "ms", "s", "thousand rows/s", "microseconds of CPU per row");
+
+    print_backlog_header();
+
     let flushes = match (setting.default_servers, replicas.is_empty()) {
         (true, _) => vec![("default", [1, u8::from(deployment.target.flavor() == Flavor::MySql)], rows)],
         (false, true) => vec![("relaxed", [2, 0], rows)],
         (false, false) => vec![("relaxed", [2, 0], rows), ("durable", [1, 1], rows / 10)],
     };
+
     let mut all = Vec::new();
     for (flush, settings, rows) in flushes {
         set_flush(deployment, replicas, settings).await?;
@@ -180,6 +174,7 @@ async fn measure(
             }
         }
     }
+
     if options.only.is_none() && !replicas.is_empty() {
         measure_lags(deployment, replicas, &mut conns).await?;
     }
@@ -191,6 +186,26 @@ async fn measure(
     Ok(all)
 }
 
+fn print_backlog_header() {
+    println!(
+        "{:<8} {:<32} {:>4} {:>9} {:>6} {:>9} {:>9} {:>9} {:>11} {:>11} {:>11} {:>8}",
+        "flush",
+        "transactions of",
+        "RTT",
+        "rows",
+        "start",
+        "raft-dm",
+        "replica 1",
+        "replica 4",
+        "worker CPU",
+        "target CPU",
+        "replica CPU",
+        "peak"
+    );
+    println!("{:>46} {:>16} {:>29} {:>35}", "ms", "s", "thousand rows/s", "microseconds of CPU per row");
+}
+
+/// Sets `innodb_flush_log_at_trx_commit` and `sync_binlog` on the target and on the replicas.
 async fn set_flush(deployment: &Deployment, replicas: &[Database], [log, binlog]: [u8; 2]) -> Result<()> {
     let set = format!("SET GLOBAL innodb_flush_log_at_trx_commit = {log}, GLOBAL sync_binlog = {binlog}");
     for database in replicas.iter().chain([&deployment.target]) {
@@ -224,6 +239,7 @@ pub(super) async fn time_backlog(deployment: &Deployment, replicas: &[(&Database
     let end = gtid_position(&mut conn, TIMEOUT).await?;
     let binlog_end = binlog_end(&mut conn).await?;
     conn.disconnect().await?;
+
     let servers: Vec<&Database> = replicas
         .iter()
         .map(|(replica, _)| *replica)
@@ -235,7 +251,8 @@ pub(super) async fn time_backlog(deployment: &Deployment, replicas: &[(&Database
     let target = ProcessUsage::for_pid(deployment.target.pid()?);
     let mut commits = CommitWatch::start(&deployment.target).await?;
     worker.reset_peak_memory()?;
-    let (worker_before, target_before) = (worker.cpu()?, target.cpu()?);
+    let worker_before = worker.cpu()?;
+    let target_before = target.cpu()?;
 
     let began = Instant::now();
     let is_applied = AtomicBool::new(false);
@@ -248,7 +265,8 @@ pub(super) async fn time_backlog(deployment: &Deployment, replicas: &[(&Database
     let ((), [first, last]) = tokio::try_join!(applying, commits.first_and_last(&is_applied))?;
     let start = first - began;
     let ours = last - began;
-    let (worker_cpu, target_cpu) = (worker.cpu()? - worker_before, target.cpu()? - target_before);
+    let worker_cpu = worker.cpu()? - worker_before;
+    let target_cpu = target.cpu()? - target_before;
     let peak_mib = worker.peak_mib()?;
 
     let mut native = Vec::new();
@@ -284,16 +302,20 @@ impl CommitWatch {
     async fn has_advanced(&mut self) -> Result<bool> {
         let sql = format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE stream = 0 AND lane >= 0");
         let commits = within(TIMEOUT, "read the lane rows", self.conn.query_first(sql)).await?;
-        Ok(std::mem::replace(&mut self.commits, commits) < commits)
+        let has_advanced = commits > self.commits;
+        self.commits = commits;
+        Ok(has_advanced)
     }
 
     /// Returns when the first and the last batch of rows were seen, once `is_applied` is set.
     async fn first_and_last(&mut self, is_applied: &AtomicBool) -> Result<[Instant; 2]> {
-        let mut seen = None;
+        let mut seen: Option<[Instant; 2]> = None;
         loop {
             let is_last_poll = is_applied.load(Ordering::Relaxed);
             if self.has_advanced().await? {
-                seen.get_or_insert([Instant::now(); 2])[1] = Instant::now();
+                let now = Instant::now();
+                let first = seen.map_or(now, |[first, _]| first);
+                seen = Some([first, now]);
             }
             if is_last_poll {
                 return seen.context("the backlog has no rows");
@@ -332,35 +354,41 @@ async fn measure_lags(deployment: &Deployment, replicas: &[Database], conns: &mu
     for (flush, settings) in [("durable", [1, 1]), ("relaxed", [2, 0])] {
         set_flush(deployment, replicas, settings).await?;
         print_lag(&format!("{flush}: raft-dm, 4 lanes"), &deployment.source, &deployment.target).await?;
+
         deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
         for (n, conn) in conns.iter_mut().enumerate() {
-            let mut source = deployment.source.conn().await?;
-            let end = gtid_position(&mut source, TIMEOUT).await?;
-            source.disconnect().await?;
+            let end = source_position(deployment).await?;
             within(2 * TIMEOUT, "the replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?;
             let label = format!("{flush}: replica, threads: {}", THREADS[n]);
             print_lag(&label, &deployment.source, &replicas[n]).await?;
         }
+
         for conn in conns.iter_mut() {
-            let mut source = deployment.source.conn().await?;
-            let end = gtid_position(&mut source, TIMEOUT).await?;
-            source.disconnect().await?;
+            let end = source_position(deployment).await?;
             within(TIMEOUT, "the replica", wait_for_position(conn, &end, TIMEOUT)).await?;
             conn.query_drop("STOP REPLICA").await?;
         }
+
         deployment.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
         let mut source = deployment.source.conn().await?;
         wait_applied(deployment, binlog_end(&mut source).await?).await?;
         source.disconnect().await?;
     }
+
     // Let every replica catch up before the final comparison.
-    let mut source = deployment.source.conn().await?;
-    let end = gtid_position(&mut source, TIMEOUT).await?;
-    source.disconnect().await?;
+    let end = source_position(deployment).await?;
     for (n, conn) in conns.iter_mut().enumerate() {
         within(TIMEOUT, "the replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?;
     }
     Ok(())
+}
+
+/// Returns the GTID position at the end of the source's binlog.
+async fn source_position(deployment: &Deployment) -> Result<String> {
+    let mut source = deployment.source.conn().await?;
+    let end = gtid_position(&mut source, TIMEOUT).await?;
+    source.disconnect().await?;
+    Ok(end)
 }
 
 /// Measures the lag of `target` several times, and prints the median of each percentile.
@@ -369,6 +397,7 @@ async fn print_lag(label: &str, source: &Database, target: &Database) -> Result<
     for _ in 0..LAG_RUNS {
         runs.push(within(TIMEOUT, label.to_owned(), lag::measure(source, target, TPS, LAG_TIME)).await?);
     }
+
     let [p50, p99] = [50, 99].map(|percent| {
         let lags = Vec::from_iter(runs.iter().map(|lags| lags.percentile(percent)));
         percentile(&lags, 50).unwrap_or_default().as_secs_f64() * 1000.0
@@ -384,8 +413,10 @@ pub(super) async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
     let query = conn.query_first(if is_renamed { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" });
     let row: Option<Row> = within(TIMEOUT, "read the binlog's end", query).await?;
     let row = row.context("the binlog is off")?;
-    let (file, pos): (Option<String>, Option<u64>) = (row.get(0), row.get(1));
+    let file: Option<String> = row.get(0);
+    let pos: Option<u64> = row.get(1);
     let (file, pos) = file.zip(pos).context("the source returned no binlog position")?;
+
     let number = file
         .rsplit('.')
         .next()

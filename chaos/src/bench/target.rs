@@ -29,6 +29,7 @@ pub async fn run(rows: u32) -> Result<()> {
         .line("innodb-buffer-pool-size=1G")
         .line("loose-innodb-redo-log-capacity=1G");
     let deployment = Deployment::start_with((Server::MariaDb, Server::MySql84), 1, 1, options).await?;
+
     println!("microseconds for an UPDATE and its guard\n{:<8} {:>8} {:>8}", "", "IF", "UNION");
     for server in [&deployment.target, &deployment.source] {
         let [branch, union] = within(TIMEOUT, "measure the guards", measure_guards(server)).await?;
@@ -47,6 +48,7 @@ async fn measure_guards(server: &Database) -> Result<[f64; 2]> {
             "INSERT INTO g.t VALUES (1, 0)",
         ])
         .await?;
+
     let mut conn = server.conn().await?;
     let mut times = [Vec::new(), Vec::new()];
     for turn in 0..200 {
@@ -55,6 +57,7 @@ async fn measure_guards(server: &Database) -> Result<[f64; 2]> {
         conn.query_drop(format!("BEGIN;{pairs}COMMIT")).await?;
         times[turn % 2].push(began.elapsed());
     }
+
     ensure!(
         conn.query_first("SELECT n FROM g.t").await? == Some(200 * PAIRS),
         "a guard statement aborted its request"
@@ -65,6 +68,7 @@ async fn measure_guards(server: &Database) -> Result<[f64; 2]> {
 
 async fn measure_backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
     let Deployment { source, target, cluster } = deployment;
+
     // The manual requires this privilege on TiDB.
     target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
     let tidb = StandIn::start(target.port(), &Switch::tidb_8()).await?;
@@ -72,21 +76,23 @@ async fn measure_backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
     tidb.set(Switch::ParseFirst, false);
     tidb.delay(Duration::from_millis(1));
     let distant: Opts = OptsBuilder::from_opts(target.opts()).tcp_port(tidb.port()).into();
+
     source.run(&["CREATE DATABASE bench"]).await?;
     for_tables(source, "CREATE TABLE ~ (id INT PRIMARY KEY, k INT NOT NULL, c CHAR(120) NOT NULL, pad CHAR(60) NOT NULL, KEY (k))").await?;
     let mut task = TaskFile { target_port: tidb.port(), ..TaskFile::new(TASK, SOURCE, target, &["bench"]) };
     task.instance.push(format!("syncer-thread: {LANES}"));
     deployment.run_task(&task).await?;
     deployment.wait_syncing(TIMEOUT).await?;
-    let (worker, server) = (
-        ProcessUsage::for_pid(cluster.member(&deployment.worker().await?)?.pid()?),
-        ProcessUsage::for_pid(target.pid()?),
-    );
+
+    let worker = ProcessUsage::for_pid(cluster.member(&deployment.worker().await?)?.pid()?);
+    let server = ProcessUsage::for_pid(target.pid()?);
+
     let all = f64::from(rows) * LANES as f64;
     println!(
         "\nthousand rows/s over {LANES} connections, 1 ms delay (microseconds of CPU per row: target, worker)"
     );
     println!("{:>22} {:>22} {:>22}", "INSERTs of 100 rows", "INSERTs of 1000 rows", "raft-dm");
+
     let values: Vec<String> = (0..u64::from(rows))
         .map(|id| format!("({id},{},'{id:0>120}','{id:0>60}')", id * 7919 % 100_003))
         .collect();
@@ -95,22 +101,28 @@ async fn measure_backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
         for_tables(source, "TRUNCATE TABLE ~").await?;
         insert(&source.opts(), &values, STATEMENT_ROWS[0]).await?;
         let end = binlog_end(&mut source.conn().await?).await?;
+
         for plain in STATEMENT_ROWS.map(Some).into_iter().chain([None]) {
             for_tables(target, "TRUNCATE TABLE ~").await?;
-            let (began, before) = (Instant::now(), [server.cpu()?, worker.cpu()?]);
+            let began = Instant::now();
+            let server_before = server.cpu()?;
+            let worker_before = worker.cpu()?;
             if let Some(statement_rows) = plain {
                 insert(&distant, &values, statement_rows).await?;
             } else {
                 cluster.dmctl(&["resume-task", TASK]).await?.success()?;
                 wait_applied(deployment, end).await?;
             }
+
             let speed = all / 1e3 / began.elapsed().as_secs_f64();
-            let [server, worker] = [server.cpu()? - before[0], worker.cpu()? - before[1]]
-                .map(|cpu| cpu.as_secs_f64() * 1e6 / all);
-            print!("{:>22} ", format!("{speed:.1} ({server:.1}, {worker:.1})"));
+            let micros_per_row = |cpu: Duration| cpu.as_secs_f64() * 1e6 / all;
+            let server_cpu = micros_per_row(server.cpu()? - server_before);
+            let worker_cpu = micros_per_row(worker.cpu()? - worker_before);
+            print!("{:>22} ", format!("{speed:.1} ({server_cpu:.1}, {worker_cpu:.1})"));
         }
         println!();
     }
+
     let diff = deployment.wait_equal(&["bench"]).await?;
     ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
     Ok(())

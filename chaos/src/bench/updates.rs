@@ -81,6 +81,7 @@ impl Bench {
             values.join(",")
         );
         self.conn.query_drop(create).await?;
+
         let query = format!("SELECT a, b, {} FROM t ORDER BY 3", self.number());
         let mut rows = self.conn.query_map(query, |(a, b, number)| Row { a, b, number }).await?;
         rows.dedup_by_key(|row| row.number);
@@ -116,6 +117,7 @@ impl Bench {
                 self.key_condition("n.a", "n.b")
             )
         };
+
         match form {
             Form::Case => {
                 let key = |row: &Row| self.key_condition(&row.a.to_string(), &format!("'{}'", row.b));
@@ -160,8 +162,11 @@ impl Bench {
             self.conn.query_drop("BEGIN").await?;
             if form == Form::Prepared {
                 let parameters = |row: &Row| -> Vec<mysql_async::Value> {
-                    let values = [(row.a + self.pass).into(), self.note(row).into(), row.a.into()];
-                    values.into_iter().chain(self.is_composite.then(|| row.b.as_str().into())).collect()
+                    let mut values = vec![(row.a + self.pass).into(), self.note(row).into(), row.a.into()];
+                    if self.is_composite {
+                        values.push(row.b.as_str().into());
+                    }
+                    values
                 };
                 let parameters: Vec<_> = batch.iter().map(parameters).collect();
                 self.conn.exec_batch(self.statement(form, batch), parameters).await?;
@@ -182,7 +187,9 @@ impl Bench {
         self.update_all(Form::Binlog, rows).await?;
         let base: String =
             self.conn.query_first("SELECT @@log_bin_basename").await?.context("the binlog is off")?;
-        let binlog = std::fs::read(format!("{base}.{:06}", binlog_end(&mut self.conn).await?.0))?;
+        let (file_number, _) = binlog_end(&mut self.conn).await?;
+        let binlog = std::fs::read(format!("{base}.{file_number:06}"))?;
+
         self.pass -= 1;
         self.update_all(Form::Binlog, rows).await?;
         self.pass += 1;
@@ -192,6 +199,7 @@ impl Bench {
     async fn measure(&mut self, usage: &ProcessUsage, form: Form, rows: &[Row]) -> Result<Duration> {
         self.pass += 1;
         let events = if form == Form::Binlog { self.record_events(rows).await? } else { Vec::new() };
+
         let before = usage.cpu()?;
         for sql in events {
             self.conn.query_drop(sql).await?;
@@ -200,6 +208,7 @@ impl Bench {
             self.update_all(form, rows).await?;
         }
         let time = usage.cpu()? - before;
+
         let count = format!("SELECT COUNT(*) FROM t WHERE k = a + {}", self.pass);
         ensure!(
             self.conn.query_first(count).await? == Some(rows.len()),
@@ -216,6 +225,7 @@ fn binlog_statements(binlog: &[u8]) -> Result<Vec<String>> {
     const TABLE_MAP: u8 = 19;
     const UPDATE_ROWS_V1: u8 = 24;
     const UPDATE_ROWS: u8 = 31;
+
     let statement = |events: &[u8]| format!("BINLOG '{}'", BASE64_STANDARD.encode(events));
     let mut requests = Vec::new();
     let mut updates: Vec<Vec<u8>> = Vec::new();
@@ -248,11 +258,13 @@ pub async fn run(server: Server) -> Result<()> {
     let target = Database::start(server, server_options()).await?;
     let usage = ProcessUsage::for_pid(target.pid()?);
     target.run(&["CREATE DATABASE bench CHARACTER SET utf8mb4"]).await?;
+
     println!(
         "| µs of CPU per row | {} |\n|{}",
         FORMS.map(|form| format!("{form:?}")).join(" | "),
         "---|".repeat(FORMS.len() + 1)
     );
+
     for (label, is_composite) in [("integers with gaps", false), ("scattered `(INT, CHAR(32))`", true)] {
         let mut bench = Bench { conn: target.conn().await?, flavor: server.flavor(), is_composite, pass: 0 };
         bench
@@ -262,6 +274,7 @@ pub async fn run(server: Server) -> Result<()> {
             )
             .await?;
         let rows = within(TIMEOUT, "fill the table", bench.create_table()).await?;
+
         let mut times = FORMS.map(|_| Vec::new());
         for _ in 0..ROUNDS {
             for (form, times) in FORMS.into_iter().zip(&mut times) {
@@ -271,6 +284,7 @@ pub async fn run(server: Server) -> Result<()> {
                 );
             }
         }
+
         let micros = |times: Vec<Duration>| {
             percentile(&times, 50).unwrap_or_default().as_secs_f64() * 1e6 / rows.len() as f64
         };

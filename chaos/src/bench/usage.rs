@@ -27,7 +27,9 @@ impl ProcessUsage {
                 .and_then(|f| f.parse::<u64>().ok())
                 .context("cannot parse the CPU time in /proc/PID/stat")
         };
-        Ok(ticks_to_duration(ticks(11)? + ticks(12)?))
+        let user_ticks = ticks(11)?;
+        let system_ticks = ticks(12)?;
+        Ok(ticks_to_duration(user_ticks + system_ticks))
     }
 
     /// Returns the bytes that the process has written to disk.

@@ -91,10 +91,12 @@ pub async fn create(source: &Database) -> Result<()> {
     let mut conn = source.conn().await?;
     conn.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
     conn.query_drop(format!("USE {SCHEMA}")).await?;
+
     // Only MariaDB has a sequence engine, and MySQL 5.7 has no recursive queries.
     let numbers: Vec<String> = (1..=ROWS).map(|n| format!("({n})")).collect();
     conn.query_drop("CREATE TEMPORARY TABLE numbers (seq INT PRIMARY KEY)").await?;
     conn.query_drop(format!("INSERT INTO numbers VALUES {}", numbers.join(","))).await?;
+
     let small = "(id INT NOT NULL PRIMARY KEY, k INT NOT NULL, c CHAR(120) NOT NULL, pad CHAR(60) NOT NULL, KEY k (k)) \
                  ENGINE=InnoDB DEFAULT CHARSET=latin1";
     for table in 0..WRITERS {
@@ -103,6 +105,7 @@ pub async fn create(source: &Database) -> Result<()> {
             "INSERT INTO t{table} SELECT seq, seq * 7 % 100003, REPEAT(MD5(seq), 3), MD5(seq + 1) FROM numbers"
         ))
         .await?;
+
         let columns: Vec<String> =
             (0..WIDE_COLUMNS).map(|n| format!("c{n} VARCHAR(64) NOT NULL DEFAULT ''")).collect();
         conn.query_drop(format!(
@@ -117,6 +120,7 @@ pub async fn create(source: &Database) -> Result<()> {
         ))
         .await?;
     }
+
     conn.query_drop(format!("CREATE TABLE hot {small}")).await?;
     conn.query_drop("INSERT INTO hot VALUES (1, 0, 'hot', 'hot')").await?;
     conn.query_drop(
@@ -138,6 +142,7 @@ pub async fn write(source: &Database, workload: Workload, rows: u32) -> Result<u
         let text = body.replace("UPDATE t ", "UPDATE bench.t# ").replace("FROM t ", "FROM bench.t# ");
         let text = text.replace("INTO t ", "INTO bench.t# ").replace("UPDATE wide ", "UPDATE bench.wide# ");
         let text = text.replace("UPDATE hot ", "UPDATE bench.hot ").replace('#', &writer.to_string());
+
         conn.query_drop("SET sql_log_bin = 0").await?;
         conn.query_drop("CREATE DATABASE IF NOT EXISTS tools").await?;
         conn.query_drop(format!("DROP PROCEDURE IF EXISTS tools.{name}{writer}")).await?;
@@ -145,6 +150,7 @@ pub async fn write(source: &Database, workload: Workload, rows: u32) -> Result<u
             "CREATE PROCEDURE tools.{name}{writer} (most INT) BEGIN DECLARE n INT DEFAULT 0; WHILE n < most DO {text} END WHILE; END"
         ))
         .await?;
+
         conn.query_drop("SET sql_log_bin = 1").await?;
         conn.query_drop(format!("CALL tools.{name}{writer}({each})")).await?;
         conn.disconnect().await?;

@@ -40,9 +40,9 @@ pub(super) async fn install(server: &Database) -> Result<()> {
             "CREATE TABLE orders (id BIGINT AUTO_INCREMENT PRIMARY KEY, token BIGINT UNIQUE)",
             "CREATE TABLE history (id BIGINT AUTO_INCREMENT PRIMARY KEY, order_id BIGINT NOT NULL, KEY (order_id))",
             "CREATE TABLE canary (id INT PRIMARY KEY)",
-// The task excludes these objects. They must stay on the source, and never appear on the target.
-"CREATE VIEW legacy AS SELECT id FROM orders",
-"CREATE PROCEDURE legacy() SELECT id FROM legacy",
+            // The task excludes these objects. They must stay on the source, and never appear on the target.
+            "CREATE VIEW legacy AS SELECT id FROM orders",
+            "CREATE PROCEDURE legacy() SELECT id FROM legacy",
             "CREATE TRIGGER record AFTER INSERT ON orders FOR EACH ROW INSERT INTO history (order_id) VALUES (NEW.id)",
             "CREATE PROCEDURE place(t BIGINT) INSERT INTO orders (token) VALUES (t)",
             "CREATE EVENT tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO orders (token) VALUES (NULL)",
@@ -133,8 +133,12 @@ pub(super) struct Application {
 impl Application {
     pub(super) fn start(deployment: &Deployment, ports: [u16; 2], uses_xa: bool) -> Self {
         let mut kinds = vec![WriteKind::Transaction, WriteKind::Procedure];
-        kinds.extend(uses_xa.then_some(WriteKind::Xa));
-        let (shared, mut writers) = (Arc::<Shared>::default(), JoinSet::new());
+        if uses_xa {
+            kinds.push(WriteKind::Xa);
+        }
+
+        let shared = Arc::<Shared>::default();
+        let mut writers = JoinSet::new();
         for (side, port) in Side::BOTH.into_iter().zip(ports) {
             let server = side.server(deployment);
             for &kind in &kinds {
@@ -213,6 +217,7 @@ impl Writer {
         // From MySQL 8.0, XA RECOVER needs a privilege that other servers lack.
         let mut root =
             if self.kind == WriteKind::Xa { Some(Conn::new(self.root.clone()).await?) } else { None };
+
         loop {
             self.started = Instant::now();
             if let Some(root) = &mut root {
@@ -244,6 +249,7 @@ impl Writer {
                 self.run_xa(conn, "PREPARE", token).await?;
             }
         }
+
         let Self { kind, side, started, .. } = *self;
         self.shared.writes.lock().push(Write { token, kind, side, started, acknowledged: Instant::now() });
         if kind == WriteKind::Xa {

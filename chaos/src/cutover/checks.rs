@@ -7,7 +7,7 @@ use dm_tests::{compare_databases, wait_until, within};
 use mysql_async::prelude::{FromRow, Queryable as _};
 
 use super::{
-    Run, STEP_TIMEOUT, Side,
+    Run, STEP_TIMEOUT, Side, WritableSide,
     application::{SCHEMA, Write},
 };
 
@@ -41,7 +41,9 @@ impl Findings {
     }
 
     fn add_error(&mut self, violation: Violation, outcome: Result<()>) {
-        self.0.extend(outcome.err().map(|error| (violation, format!("{error:#}"))));
+        if let Err(error) = outcome {
+            self.0.push((violation, format!("{error:#}")));
+        }
     }
 
     fn into_result(self) -> Result<()> {
@@ -74,15 +76,20 @@ impl Run {
     /// Checks the guarantees that hold between two switches, while the application writes. Violations are returned as
     /// an error of the type [`Findings`].
     pub async fn check(&mut self) -> Result<()> {
-        let (side, mut findings) = (Side::in_charge(&self.settled), Findings::default());
+        let side = Side::in_charge(&self.settled);
+        let mut findings = Findings::default();
+
         // A writer's next success shows that the XA branches among these writes are committed.
-        let (committed, since) = (self.application.writes(), Instant::now());
+        let committed = self.application.writes();
+        let since = Instant::now();
         findings.add_error(Violation::NoWritableSide, self.wait_for_writes(None).await);
+
         wait_until(STEP_TIMEOUT, "the writers to try the idle side", || async {
             Ok(self.application.has_tried(side.other(), since))
         })
         .await?;
         findings.add(Violation::TwoWritableSides, self.writes_on_idle_side(side));
+
         self.check_rows(side, &committed, &mut findings).await?;
         self.check_objects(side, &mut findings).await?;
         for (side, replicas) in &self.replicas {
@@ -91,6 +98,7 @@ impl Run {
                 replicas.check_bystander(side.server(&self.deployment)).await,
             );
         }
+
         let reported = self.operator.status().await?.foreign_writes;
         findings.add(Violation::ForeignWriteReported, reported.iter().filter(|write| !is_canary(write)));
         findings.into_result()
@@ -99,13 +107,15 @@ impl Run {
     /// Returns the writes that started on the other side after `side` had acknowledged its first write of this turn.
     fn writes_on_idle_side(&mut self, side: Side) -> Vec<Write> {
         let mut writes = self.application.writes();
-        let (previous, since) = self.writable;
-        if side != previous
-            && let Some(first) = writes.iter().find(|write| write.side == side && write.started > since)
+        let previous = self.writable;
+        if side != previous.side
+            && let Some(first) =
+                writes.iter().find(|write| write.side == side && write.started > previous.since)
         {
-            self.writable = (side, first.acknowledged);
+            self.writable = WritableSide { side, since: first.acknowledged };
         }
-        writes.retain(|write| write.side != self.writable.0 && write.started > self.writable.1);
+
+        writes.retain(|write| write.side != self.writable.side && write.started > self.writable.since);
         writes
     }
 
@@ -113,6 +123,7 @@ impl Run {
         let tokens = self.query(side, "SELECT token FROM shop.orders WHERE token IS NOT NULL").await?;
         let tokens: HashSet<u64> = tokens.into_iter().collect();
         findings.add(Violation::LostWrite, committed.iter().filter(|write| !tokens.contains(&write.token)));
+
         let sql = "SELECT o.id, COUNT(h.id) AS fired FROM shop.orders o LEFT JOIN shop.history h ON h.order_id = o.id \
                    GROUP BY o.id HAVING fired <> 1";
         let wrong: Vec<(u64, u64)> = self.query(side, sql).await?;
@@ -127,12 +138,14 @@ impl Run {
                    AND TRIGGER_NAME NOT LIKE 'raft_dm_%'), \
                    (SELECT COUNT(*) FROM information_schema.EVENTS WHERE EVENT_SCHEMA = 'shop' AND STATUS = 'ENABLED')";
         let restored_triggers = u32::from(self.settled.stage() == CutoverStage::CutoverFinished);
+
         for (side, expected) in [(in_charge, (1, 1)), (in_charge.other(), (restored_triggers, 0))] {
             let wrong =
                 self.query::<(u32, u32)>(side, sql).await?.into_iter().filter(|found| *found != expected);
             let describe =
                 |(triggers, events)| format!("{side} has {triggers} triggers and {events} enabled events");
             findings.add(Violation::MisplacedObject, wrong.map(describe));
+
             let excluded = "SELECT ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_NAME = 'legacy' \
                             UNION ALL SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_NAME = 'legacy'";
             let count = self.query::<String>(side, excluded).await?.len();
@@ -152,11 +165,14 @@ impl Run {
             let writes = self.operator.status().await?.foreign_writes;
             anyhow::Ok(writes.last().map(|write| write.found_at_ms))
         };
-        let (before, idle) = (last_report().await?, Side::in_charge(&self.settled).other());
+        let before = last_report().await?;
+
+        let idle = Side::in_charge(&self.settled).other();
         let canary = ["BEGIN", "INSERT INTO shop.canary VALUES (1)", "DELETE FROM shop.canary", "COMMIT"];
         // A write barrier lets only DDL pass.
         let canary = if self.replicas.is_empty() { &canary[..] } else { &["TRUNCATE shop.canary"] };
         idle.server(&self.deployment).run(canary).await?;
+
         wait_until(self.recovery_timeout, "the report of a foreign write", || async {
             Ok(last_report().await? > before)
         })
@@ -165,14 +181,15 @@ impl Run {
 
     /// Pauses the application and the event, and fails with [`Findings`] unless both sides become equal.
     pub async fn compare_sides(&self) -> Result<()> {
-        let (side, mut findings) = (Side::in_charge(&self.settled), Findings::default());
+        let side = Side::in_charge(&self.settled);
+        let mut findings = Findings::default();
         wait_until(STEP_TIMEOUT, "a row from the event", || async {
-            Ok(!self
-                .query::<u64>(side, "SELECT id FROM shop.orders WHERE token IS NULL LIMIT 1")
-                .await?
-                .is_empty())
+            let rows: Vec<u64> =
+                self.query(side, "SELECT id FROM shop.orders WHERE token IS NULL LIMIT 1").await?;
+            Ok(!rows.is_empty())
         })
         .await?;
+
         self.application.set_paused(true);
         side.server(&self.deployment).run(&["SET GLOBAL event_scheduler = OFF"]).await?;
         let equal = wait_until(self.recovery_timeout, "both sides to be equal", || async {
@@ -181,6 +198,7 @@ impl Run {
             Ok(true)
         });
         findings.add_error(Violation::SidesDiffer, equal.await);
+
         side.server(&self.deployment).run(&["SET GLOBAL event_scheduler = ON"]).await?;
         self.application.set_paused(false);
         findings.into_result()

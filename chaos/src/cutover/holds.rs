@@ -17,7 +17,9 @@ pub(super) struct Holds(Scratch);
 impl Holds {
     pub(super) fn new() -> Result<Self> {
         let scratch = Scratch::new("cutover-holds")?;
-        WORKERS.iter().try_for_each(|worker| fs::create_dir(scratch.path().join(worker)))?;
+        for worker in WORKERS {
+            fs::create_dir(scratch.path().join(worker))?;
+        }
         Ok(Self(scratch))
     }
 
@@ -28,7 +30,10 @@ impl Holds {
 
     /// Makes any worker stop at `point`.
     pub(super) fn arm(&self, point: &str) -> Result<()> {
-        Ok(WORKERS.iter().try_for_each(|worker| fs::write(self.file(worker, point), ""))?)
+        for worker in WORKERS {
+            fs::write(self.file(worker, point), "")?;
+        }
+        Ok(())
     }
 
     /// Returns the worker that has stopped at `point`, or `None` if `command` exits first.
@@ -36,14 +41,21 @@ impl Holds {
         wait_until_value(STEP_TIMEOUT, format!("the hold point {point}"), || async {
             let held =
                 WORKERS.into_iter().find(|worker| self.file(worker, point).with_extension("held").exists());
-            Ok((held.is_some() || command.has_exited()).then(|| held.map(str::to_owned)))
+            Ok(match held {
+                Some(worker) => Some(Some(worker.to_owned())),
+                // The wait ends without a worker.
+                None if command.has_exited() => Some(None),
+                None => None,
+            })
         })
         .await
     }
 
     pub(super) fn release_all(&self) -> Result<()> {
         for worker in WORKERS {
-            fs::read_dir(self.dir().join(worker))?.try_for_each(|entry| fs::remove_file(entry?.path()))?;
+            for entry in fs::read_dir(self.dir().join(worker))? {
+                fs::remove_file(entry?.path())?;
+            }
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use dm_tests::{wait_until, within};
 use tokio::time::sleep;
 
 use super::{
-    Run, STEP_TIMEOUT, Side,
+    Run, STEP_TIMEOUT, Side, StaleWorker,
     application::BALLAST_ROWS,
     operator::RunningCommand,
     schedule::{Action, Failover, Fault, Healing, Moment, Victim},
@@ -25,7 +25,10 @@ impl Run {
         self.holds.release_all()?;
         match moment {
             Moment::At(point) => self.holds.arm(point),
-            Moment::InUndo { point, .. } => self.holds.arm(UNDO_FROM).and_then(|()| self.holds.arm(point)),
+            Moment::InUndo { point, .. } => {
+                self.holds.arm(UNDO_FROM)?;
+                self.holds.arm(point)
+            }
             Moment::Random { .. } => Ok(()),
         }
     }
@@ -39,6 +42,8 @@ impl Run {
     ) -> Result<bool> {
         // Looking these up at the moment itself would delay the fault.
         let (leader, bound) = tokio::try_join!(self.deployment.cluster.leader(), self.deployment.worker())?;
+
+        // Dropping this command would kill its process, so it is kept until the fault is healed.
         let mut _undo = None;
         let coordinator = match fault.moment {
             Moment::At(point) => self.holds.wait(point, command).await?,
@@ -63,7 +68,11 @@ impl Run {
                 reached.then_some(bound)
             }
         };
-        let Some(coordinator) = coordinator else { return self.holds.release_all().map(|()| false) };
+        let Some(coordinator) = coordinator else {
+            self.holds.release_all()?;
+            return Ok(false);
+        };
+
         match (self.side_of(fault.victim), fault.action) {
             (Some(side), Action::FailOver(kind)) => {
                 self.fail_over(side, kind).await?;
@@ -97,8 +106,10 @@ impl Run {
         for side in Side::BOTH {
             self.fail_over(side, Failover::Detach).await?;
         }
+
         let loaded: Option<u32> = self.deployment.query_target("SELECT COUNT(*) FROM shop.ballast").await?;
         ensure!(loaded < Some(BALLAST_ROWS), "the load has ended before the failovers");
+
         self.replicas[&Side::Target].address.limit_bandwidth(FULL_MBIT);
         self.deployment.wait_syncing(STEP_TIMEOUT).await?;
         self.compare_sides().await?;
@@ -124,16 +135,19 @@ impl Run {
             Action::Freeze => self.deployment.cluster.freeze(&name)?,
         }
         self.holds.release_all()?;
+
         if let Healing::After(time) = fault.healing {
             sleep(time).await;
         } else {
             self.operator.wait_settled(self.recovery_timeout).await?;
             self.wait_for_writes(None).await?;
         }
+
         match fault.action {
             Action::Kill | Action::FailOver(_) => self.deployment.cluster.restart(&name),
             Action::Freeze if fault.healing == Healing::AfterLaterSwitch && self.stale_worker.is_none() => {
-                self.stale_worker = Some((name, self.operator.status().await?.id));
+                let switch_id = self.operator.status().await?.id;
+                self.stale_worker = Some(StaleWorker { name, switch_id });
                 Ok(())
             }
             Action::Freeze => self.deployment.cluster.thaw(&name),
@@ -149,6 +163,7 @@ impl Run {
             side.server(&self.deployment).freeze()?;
         }
         self.holds.release_all()?;
+
         if let Healing::After(time) = fault.healing {
             sleep(time).await;
         } else {
@@ -158,6 +173,7 @@ impl Run {
             }
             self.wait_for_writes(Some(side)).await?;
         }
+
         match fault.action {
             Action::Kill | Action::FailOver(_) => side.server_mut(&mut self.deployment).restart().await,
             Action::Freeze => side.server(&self.deployment).thaw(),
@@ -179,6 +195,9 @@ impl Run {
 
     /// Thaws the worker that has been frozen since an earlier switch, if there is one.
     pub(super) fn thaw_stale_worker(&mut self) -> Result<()> {
-        self.stale_worker.take().map_or(Ok(()), |(name, _)| self.deployment.cluster.thaw(&name))
+        if let Some(stale) = self.stale_worker.take() {
+            self.deployment.cluster.thaw(&stale.name)?;
+        }
+        Ok(())
     }
 }

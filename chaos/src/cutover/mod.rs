@@ -65,30 +65,36 @@ pub struct Options {
 pub async fn run(options: &Options) -> Result<()> {
     let seed = options.seed.unwrap_or_else(rand::random);
     println!("seed {seed}, between {} and {}", options.servers.source, options.servers.target);
-    let (mut random, mut faults) = (StdRng::seed_from_u64(seed), Vec::new());
+
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut faults = Vec::new();
     while faults.len() < options.switches {
         let pass = schedule::plan_pass(&mut random, faults.is_empty(), options.replicas);
         faults.extend(pass.into_iter().filter(|fault| fault.to_string().contains(&options.only)));
         ensure!(!faults.is_empty(), "no fault matches --only {:?}", options.only);
     }
     faults.truncate(options.switches);
+
     let mut run = if options.replicas {
         Box::pin(Run::start_with_replicas(options.servers, "")).await?
     } else {
         Box::pin(Run::start(options.servers, !options.no_xa)).await?
     };
-    let outcome =
-        Box::pin(run.switch_and_finish(&faults, schedule::plan_finish(&mut random, options.replicas))).await;
+    let last_fault = schedule::plan_finish(&mut random, options.replicas);
+    let outcome = Box::pin(run.switch_and_finish(&faults, last_fault)).await;
+
     let Totals { faults, switched, undone, refused, late_thaws, failovers } = run.totals;
     println!(
         "{faults} switches with a fault; all attempts: {switched} completed, {undone} undone, {refused} refused; \
          {late_thaws} workers thawed after a later switch; {failovers} failovers; {} acknowledged writes",
         run.application.writes().len()
     );
+
     let cluster = &run.deployment.cluster;
-    outcome
-        .inspect_err(|_| cluster.keep())
-        .with_context(|| format!("seed {seed}, logs in {}", cluster.dir().display()))
+    if outcome.is_err() {
+        cluster.keep();
+    }
+    outcome.with_context(|| format!("seed {seed}, logs in {}", cluster.dir().display()))
 }
 
 /// What a run has done so far.
@@ -116,10 +122,23 @@ pub struct Run {
     replicas: BTreeMap<Side, ReplicaSet>,
     /// The cutover after the last command.
     settled: Cutover,
-    /// The side that the application has last moved to, and when that side acknowledged its first write.
-    writable: (Side, Instant),
-    /// A frozen worker, and the switch that it was coordinating.
-    stale_worker: Option<(String, u64)>,
+    writable: WritableSide,
+    stale_worker: Option<StaleWorker>,
+}
+
+/// The side that the application has last moved to.
+#[derive(Clone, Copy)]
+struct WritableSide {
+    side: Side,
+    /// When that side acknowledged its first write.
+    since: Instant,
+}
+
+/// A worker that stays frozen until a later switch has completed.
+struct StaleWorker {
+    name: String,
+    /// The switch that the worker was coordinating.
+    switch_id: u64,
 }
 
 impl Run {
@@ -143,15 +162,18 @@ impl Run {
             set.prepare_failover(side.server(&deployment)).await?;
             replicas.insert(side, set);
         }
+
         application::install(&deployment.source).await?;
         application::adapt_to_replicas(&deployment.source).await?;
         replicas[&Side::Target].address.limit_bandwidth(2);
         let ports = Side::BOTH.map(|side| replicas[&side].address.port());
         let application = Application::start(&deployment, ports, false);
         let operator = Operator::start_load(&deployment, application::SCHEMA, ports).await?;
+
         let mut run = Self { replicas, ..Self::new(holds, deployment, operator, application) };
         let loaded = Box::pin(run.fail_over_during_load()).await;
-        run.deployment.cluster.attach_logs(loaded).map(|()| run)
+        run.deployment.cluster.attach_logs(loaded)?;
+        Ok(run)
     }
 
     async fn deploy(servers: Servers, broken: &str) -> Result<(Holds, Deployment)> {
@@ -171,7 +193,7 @@ impl Run {
             operator,
             application,
             replicas: BTreeMap::new(),
-            writable: (Side::Source, Instant::now()),
+            writable: WritableSide { side: Side::Source, since: Instant::now() },
             deployment,
             recovery_timeout: RECOVERY_TIMEOUT,
             totals: Totals::default(),
@@ -190,9 +212,11 @@ impl Run {
                 self.check_idle_side().await?;
             }
         }
+
         println!("without a fault");
         self.switch(None).await?;
         self.compare_sides().await?;
+
         println!("--finish: {last_fault}");
         self.finish(last_fault).await.context("--finish")
     }
@@ -204,19 +228,28 @@ impl Run {
         {
             replicas.prepare_failover(side.server(&self.deployment)).await?;
         }
-        let (deadline, mut timeout) = (Instant::now() + self.recovery_timeout, SWITCH_TIMEOUT);
+
+        let deadline = Instant::now() + self.recovery_timeout;
+        let mut timeout = SWITCH_TIMEOUT;
         loop {
             let started = Instant::now();
-            fault.map_or(Ok(()), |fault| self.arm(fault.moment))?;
+            if let Some(fault) = fault {
+                self.arm(fault.moment)?;
+            }
             let command = self.operator.start_switch(Side::in_charge(&self.settled), timeout)?;
             let is_injected = match fault {
                 Some(fault) => Box::pin(self.inject(fault, &command, timeout)).await?,
                 None => false,
             };
             self.totals.faults += usize::from(is_injected);
+
             let output = command.output().await?;
-            match Box::pin(self.conclude_attempt(&output, started)).await? {
-                _ if is_injected => return Ok(()),
+            let stage = Box::pin(self.conclude_attempt(&output, started)).await?;
+            if is_injected {
+                return Ok(());
+            }
+
+            match stage {
                 Some(CutoverStage::CutoverSwitched) => {
                     ensure!(
                         fault.is_none(),
@@ -240,23 +273,30 @@ impl Run {
     ) -> Result<Option<CutoverStage>> {
         let cutover = self.operator.wait_settled(self.recovery_timeout).await?;
         checks::check_exit_code(output.code, &self.settled, &cutover)?;
+
         if cutover.id == self.settled.id {
             println!("    refused: {}", output.json().unwrap_or_default()["msg"]);
             self.totals.refused += 1;
             return Ok(None);
         }
+
         println!("    {:.1?}, exit code {}: {}", started.elapsed(), output.code, describe_outcome(&cutover));
         self.totals.switched += usize::from(cutover.has_switched());
         self.totals.undone += usize::from(!cutover.has_switched());
-        if cutover.has_switched() && self.stale_worker.as_ref().is_some_and(|(_, id)| *id != cutover.id) {
+
+        if cutover.has_switched()
+            && self.stale_worker.as_ref().is_some_and(|stale| stale.switch_id != cutover.id)
+        {
             self.thaw_stale_worker()?;
             self.totals.late_thaws += 1;
         }
         if self.stale_worker.is_none() {
             self.deployment.cluster.wait_ready().await?;
         }
+
         self.settled = cutover;
-        self.check().await.map(|()| Some(self.settled.stage()))
+        self.check().await?;
+        Ok(Some(self.settled.stage()))
     }
 
     async fn check_idle_side(&mut self) -> Result<()> {
@@ -275,6 +315,7 @@ impl Run {
         let command = self.operator.start_command(&["--finish", "--allow=foreign-writes"])?;
         let is_injected = Box::pin(self.inject(fault, &command, SWITCH_TIMEOUT)).await?;
         let output = command.output().await?;
+
         self.settled = self.operator.wait_settled(self.recovery_timeout).await?;
         let is_finished = self.settled.stage() == CutoverStage::CutoverFinished;
         ensure!(is_injected && is_finished, "the cutover did not finish after the fault: {}", output.stdout);

@@ -90,10 +90,10 @@ pub(crate) struct Operator {
 impl Operator {
     /// Starts a task that migrates `schema` with all its objects, and waits until the task replicates.
     pub(crate) async fn start_task(deployment: &Deployment, schema: &str) -> Result<Self> {
-        let operator =
-            Self::start_load(deployment, schema, Side::BOTH.map(|side| side.server(deployment).port()))
-                .await?;
-        deployment.wait_syncing(STEP_TIMEOUT).await.map(|()| operator)
+        let ports = Side::BOTH.map(|side| side.server(deployment).port());
+        let operator = Self::start_load(deployment, schema, ports).await?;
+        deployment.wait_syncing(STEP_TIMEOUT).await?;
+        Ok(operator)
     }
 
     /// Starts that task with the source and the target at these ports.
@@ -105,6 +105,7 @@ impl Operator {
         for (server, user) in [(&deployment.source, SOURCE_USER), (&deployment.target, TARGET_USER)] {
             server.run(&[&format!("GRANT ALL ON *.* TO {user} WITH GRANT OPTION")]).await?;
         }
+
         let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &[schema]);
         task.extra.push("objects: [views, routines, triggers, events, accounts]".to_owned());
         let sql = format!(
@@ -112,11 +113,13 @@ impl Operator {
         );
         let excluded: Option<String> = deployment.source.conn().await?.query_first(sql).await?;
         task.extra.extend(excluded.map(|name| format!("exclude-objects: [{name}]")));
+
         deployment
             .cluster
             .create_source(&SourceFile { port, ..SourceFile::new(SOURCE, &deployment.source) })
             .await?;
         deployment.cluster.start_task(&TaskFile { target_port, ..task }).await?;
+
         let addresses = deployment.cluster.master_addrs();
         Ok(Self { masters: masters::clients(&Security::default(), &addresses, REQUEST_TIMEOUT)?, addresses })
     }
@@ -180,6 +183,8 @@ impl Operator {
                 Ok(response)
             })
         });
-        Ok(select_ok(calls).await?.0)
+
+        let (response, _) = select_ok(calls).await?;
+        Ok(response)
     }
 }

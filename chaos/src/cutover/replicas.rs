@@ -42,6 +42,7 @@ impl ReplicaSet {
                 "GRANT SELECT, UPDATE ON *.* TO crm",
             ])
             .await?;
+
         let replica = primary.start_replica().await?;
         let bystander = Arc::new(Mutex::new(Bystander { conn: login(primary).await?, error: None }));
         let mut writer = JoinSet::new();
@@ -76,6 +77,7 @@ impl ReplicaSet {
             self.address.cut();
         }
         primary.fail_over_to(&self.replica).await?;
+
         // Replicated events do not run until they are enabled on the promoted server.
         let enabled = "SELECT EVENT_NAME FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'";
         for event in primary.conn().await?.query::<String, _>(enabled).await? {
@@ -83,13 +85,16 @@ impl ReplicaSet {
                 .run(&["SET sql_log_bin = 0", &format!("ALTER DEFINER = owner EVENT shop.{event} ENABLE")])
                 .await?;
         }
+
         let promoted = std::mem::replace(&mut self.replica, self.spare.take().context("no spare replica")?);
-        let demoted = self.demoted.insert(std::mem::replace(primary, promoted));
+        let previous_primary = std::mem::replace(primary, promoted);
+        let demoted = self.demoted.insert(previous_primary);
         match kind {
             Failover::Crash => demoted.kill9()?,
             Failover::Swap => demoted.replicate_from(primary).await?,
             Failover::Detach => {}
         }
+
         self.address.redirect(primary.port());
         self.address.heal();
         bystander.conn = login(primary).await?;

@@ -25,6 +25,8 @@ pub const UNDO_POINTS: [&str; 2] = ["before_reopen", "reopened"];
 pub const FINISH_POINT: &str = "cleaned_up";
 /// The length of a successful switch's timeline.
 const TIMELINE_EVENTS: usize = 9;
+/// How many moments without a hold a pass has for each victim and action.
+const RANDOM_MOMENTS: usize = 3;
 const VICTIMS: [Victim; 4] = [Victim::Leader, Victim::Worker, Victim::OldSide, Victim::NewSide];
 
 /// When a fault begins.
@@ -97,16 +99,23 @@ pub fn plan_pass(random: &mut StdRng, is_first: bool, with_replicas: bool) -> Ve
         Victim::Worker => vec![Action::Kill],
         Victim::OldSide | Victim::NewSide => failovers.to_vec(),
     };
+    let combinations = VICTIMS
+        .into_iter()
+        .flat_map(|victim| actions(victim).into_iter().map(move |action| (victim, action)));
+
     let mut faults = Vec::new();
-    for (victim, action) in
-        VICTIMS.into_iter().flat_map(|v| actions(v).into_iter().map(move |action| (v, action)))
-    {
+    for (victim, action) in combinations {
         let mut moments = SWITCH_POINTS.map(Moment::At).to_vec();
-        moments.extend(UNDO_POINTS.map(|point| Moment::InUndo { point, after_restart: random.random() }));
-        moments.extend([(); 3].map(|()| Moment::Random {
-            events: random.random_range(1..=TIMELINE_EVENTS),
-            delay: Duration::from_millis(random.random_range(0..50)),
-        }));
+        for point in UNDO_POINTS {
+            moments.push(Moment::InUndo { point, after_restart: random.random() });
+        }
+        for _ in 0..RANDOM_MOMENTS {
+            moments.push(Moment::Random {
+                events: random.random_range(1..=TIMELINE_EVENTS),
+                delay: Duration::from_millis(random.random_range(0..50)),
+            });
+        }
+
         for moment in moments {
             // A running statement of the switch would ignore `read_only`, so such a failover would itself lose a commit.
             let action = match (action, moment) {
@@ -123,15 +132,18 @@ pub fn plan_pass(random: &mut StdRng, is_first: bool, with_replicas: bool) -> Ve
             faults.push(Fault { moment, victim, action, healing });
         }
     }
+
     faults.shuffle(random);
     faults
 }
 
 /// Returns the fault during `--finish`, which a run can do only once.
 pub fn plan_finish(random: &mut StdRng, with_replicas: bool) -> Fault {
+    // The victim is drawn even with replicas, so that the seed's next draw is the same.
+    let drawn = VICTIMS.choose(random).copied().unwrap_or(Victim::Worker);
     Fault {
         moment: Moment::At(FINISH_POINT),
-        victim: *VICTIMS.choose(random).filter(|_| !with_replicas).unwrap_or(&Victim::Worker),
+        victim: if with_replicas { Victim::Worker } else { drawn },
         action: if random.random() { Action::Kill } else { Action::Freeze },
         healing: Healing::AfterRecovery,
     }

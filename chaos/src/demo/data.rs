@@ -61,6 +61,7 @@ pub(super) async fn create(conn: &mut Conn, rows: u32) -> Result<()> {
     for table in TABLES {
         conn.query_drop(table).await.with_context(|| format!("create a sample table: {table}"))?;
     }
+
     let fill = [
         format!(
             "INSERT INTO shop.customer (id, email, name, credit, rating, born, tags, avatar)
@@ -88,11 +89,13 @@ pub(super) async fn create(conn: &mut Conn, rows: u32) -> Result<()> {
 /// Creates the application's account, grants the task's account the privileges for a cutover, and returns the
 /// application's connection options. The cutover unlocks the account on the target.
 pub(super) async fn create_accounts(server: &Database, is_target: bool) -> Result<Opts> {
-    let (password, lock) = (server.password(), if is_target { "LOCK" } else { "UNLOCK" });
+    let password = server.password();
+    let lock = if is_target { "LOCK" } else { "UNLOCK" };
     server.run(&[&format!("CREATE USER app IDENTIFIED BY '{password}' ACCOUNT {lock}")]).await?;
     for schema in SCHEMAS {
         server.run(&[&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.* TO app")]).await?;
     }
+
     let (used, unused) = if is_target { (TARGET_USER, SOURCE_USER) } else { (SOURCE_USER, TARGET_USER) };
     server
         .run(&[&format!("GRANT ALL ON *.* TO {used} WITH GRANT OPTION"), &format!("DROP USER {unused}")])

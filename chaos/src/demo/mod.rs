@@ -48,15 +48,20 @@ pub async fn run(rows: u32, keep: bool) -> Result<bool> {
         started = Deployment::start(pairs::MARIADB_TO_MARIADB, 3, 2) => started?,
         signal = signals.next() => bail!("interrupted by {signal}"),
     };
+
     let (outcome, interrupted) = tokio::select! {
         outcome = Box::pin(migrate_with_faults(&mut deployment, rows)) => (outcome, false),
         signal = signals.next() => (Err(anyhow!("interrupted by {signal}")), true),
     };
+
     let failed = !interrupted && !outcome.as_ref().is_ok_and(|equal| *equal);
-    let outcome = outcome.map_err(|e| match interrupted {
-        true => e,
-        false => anyhow!("{e:#}\nlast log lines:\n{}", deployment.cluster.log_tails()),
-    });
+    let outcome = match outcome {
+        Err(error) if !interrupted => {
+            Err(anyhow!("{error:#}\nlast log lines:\n{}", deployment.cluster.log_tails()))
+        }
+        outcome => outcome,
+    };
+
     if keep && !interrupted {
         match &outcome {
             Ok(true) => {}
@@ -67,6 +72,7 @@ pub async fn run(rows: u32, keep: bool) -> Result<bool> {
         let signal = signals.next().await;
         print_step(&format!("{signal}: shutting down"));
     }
+
     shutdown::close(deployment, failed)?;
     outcome
 }
@@ -97,6 +103,7 @@ async fn start_application(deployment: &Deployment, rows: u32) -> Result<Writers
         anyhow::Ok(conn.disconnect().await?)
     })
     .await?;
+
     let source = data::create_accounts(&deployment.source, false).await?;
     let target = data::create_accounts(&deployment.target, true).await?;
     start_writers(&[source, target], WRITES_PER_SECOND).await
@@ -156,12 +163,14 @@ async fn check_result(deployment: &Deployment, mut writers: Writers) -> Result<b
     // A writer's own error explains more than the timeout does.
     let acknowledged = writers.stop().await?;
     resumed?;
+
     let mut conn = deployment.target.conn().await?;
     let entries = conn.query::<(u64, u64), _>("SELECT writer, serial FROM audit.entry");
     let stored: HashSet<(u64, u64)> =
         within(FILL_TIMEOUT, "read audit.entry", entries).await?.into_iter().collect();
     let lost = acknowledged.iter().filter(|id| !stored.contains(&(id.writer, id.serial))).count();
     print_detail(&format!("{} transactions committed, {lost} lost", acknowledged.len()));
+
     let diff = deployment.wait_equal(&data::SCHEMAS).await?;
     print_detail(&diff.to_string());
     Ok(lost == 0 && diff.is_equal())

@@ -58,7 +58,9 @@ impl Screen {
             let _ = std::io::stdout().flush();
         } else if self.line_is_due(load_is_progressing(status)) {
             self.last_line = Some(Instant::now());
-            lines.iter().filter(|line| !self.printed.contains(line)).for_each(|line| print_detail(line));
+            for line in lines.iter().filter(|line| !self.printed.contains(line)) {
+                print_detail(line);
+            }
             self.printed = lines;
         }
     }

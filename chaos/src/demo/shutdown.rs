@@ -15,6 +15,7 @@ pub(super) fn print_instructions(deployment: &Deployment) -> Result<()> {
          processes and deletes the databases. To explore the cluster from another terminal:",
         std::process::id()
     ));
+
     println!("    export PATH={}:$PATH", shell_word(&path));
     println!("    export DM_MASTER_ADDR={}", deployment.cluster.master_addrs());
     println!("    dmctl list-member");
@@ -27,6 +28,7 @@ pub(super) fn print_instructions(deployment: &Deployment) -> Result<()> {
             break;
         }
     }
+
     for (what, database) in [("source", &deployment.source), ("target", &deployment.target)] {
         println!(
             "    mariadb -h 127.0.0.1 -P {} -u root -p{}    # the {what}",
@@ -44,10 +46,13 @@ pub(super) fn close(deployment: Deployment, failed: bool) -> Result<()> {
     let members = [deployment.cluster.names(true), deployment.cluster.names(false)].concat();
     deployment.cluster.keep();
     drop(deployment);
-    let data = members.iter().map(|name| dir.join(name)).filter(|data| data.is_dir());
-    for data in data.filter(|_| !failed) {
-        std::fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+
+    if !failed {
+        for data in members.iter().map(|name| dir.join(name)).filter(|data| data.is_dir()) {
+            std::fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+        }
     }
+
     print_step("the configuration files and logs are kept in");
     println!("    {}", dir.display());
     Ok(())

@@ -18,6 +18,7 @@ pub(super) fn compose(members: &Value, status: &Value, written: u64) -> Vec<Stri
         string_or_dash(&subtask["unit"]),
         string_or_dash(&subtask["stage"]),
     ));
+
     match subtask["unit"].as_str() {
         Some("Load") => lines.extend(load_lines(&subtask["load"])),
         Some("Sync") => {
@@ -31,6 +32,7 @@ pub(super) fn compose(members: &Value, status: &Value, written: u64) -> Vec<Stri
         }
         _ => {}
     }
+
     if let Some(error) = subtask["result"]["errors"][0]["Message"].as_str() {
         lines.push(format!("error    {error}"));
     }
@@ -75,15 +77,19 @@ fn load_lines(load: &Value) -> Vec<String> {
         sum("rowsTotal"),
         format_rate_and_eta(load)
     )];
+
     for table in tables.iter().filter(|table| number(&table["rowsTotal"]) > 0) {
-        let (done, total) = (number(&table["rowsDone"]), number(&table["rowsTotal"]));
+        let done = number(&table["rowsDone"]);
+        let total = number(&table["rowsTotal"]);
         let part = usize::try_from(done.saturating_mul(PROGRESS_BAR_WIDTH as u64) / total)
             .map_or(PROGRESS_BAR_WIDTH, |n| n.min(PROGRESS_BAR_WIDTH));
         // A finished table gets a full bar even if its total was overestimated.
-        let (filled, pace) = match table["finished"] == Value::Bool(true) {
-            true => (PROGRESS_BAR_WIDTH, format!("{} rows/s, done", number(&table["rowsPerSecond"]))),
-            false => (part, format_rate_and_eta(table)),
+        let (filled, pace) = if table["finished"] == Value::Bool(true) {
+            (PROGRESS_BAR_WIDTH, format!("{} rows/s, done", number(&table["rowsPerSecond"])))
+        } else {
+            (part, format_rate_and_eta(table))
         };
+
         lines.push(format!(
             "  {:<14} [{}{}] {done}/{} rows, {pace}",
             table["table"].as_str().unwrap_or("?").replace('`', ""),
@@ -97,9 +103,12 @@ fn load_lines(load: &Value) -> Vec<String> {
 
 /// Formats the rate and the remaining time. A table that is still queued has a remaining time but no rate.
 fn format_rate_and_eta(progress: &Value) -> String {
-    let (rate, left) = (number(&progress["rowsPerSecond"]), number(&progress["etaSeconds"]));
-    let rate = if rate > 0 { rate.to_string() } else { "-".to_owned() };
-    let left = if rate == "-" && left == 0 { "-".to_owned() } else { format!("{left} s") };
+    let rows_per_second = number(&progress["rowsPerSecond"]);
+    let seconds_left = number(&progress["etaSeconds"]);
+
+    let rate = if rows_per_second > 0 { rows_per_second.to_string() } else { "-".to_owned() };
+    let left =
+        if rows_per_second == 0 && seconds_left == 0 { "-".to_owned() } else { format!("{seconds_left} s") };
     format!("{rate} rows/s, ETA {left}")
 }
 

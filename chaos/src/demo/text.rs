@@ -21,7 +21,9 @@ pub(super) fn print_detail(text: &str) {
 fn wrap(line: &str) -> String {
     let head: String = line.chars().take(MAX_INDENT).collect();
     let indent = head.rfind("  ").map_or(INDENT.len(), |at| head[..at].chars().count() + 2);
-    let (mut out, mut column) = (String::new(), 0);
+
+    let mut out = String::new();
+    let mut column = 0;
     for word in line.split_inclusive(' ') {
         if column > indent && column + word.trim_end().chars().count() > WIDTH {
             out = format!("{}\n{}", out.trim_end(), " ".repeat(indent));

@@ -97,6 +97,7 @@ async fn commit_random_transaction(
             serial % 50
         )],
     };
+
     // Retry after a deadlock or a lock wait timeout, as an application would.
     loop {
         match try_transaction(conn, &statements, writer, serial).await {

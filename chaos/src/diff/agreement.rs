@@ -48,12 +48,14 @@ pub fn find_disagreements(checker: &Diff, report: &DiffReport, idle: IdleTask) -
     if idle == IdleTask::Paused {
         return found;
     }
+
     let listed: Vec<_> = tables.iter().map(|table| &table.table).collect();
     let expected = checker.tables_compared + checker.only_in_source.len();
     let mut damaged = checker.tables.iter().map(|table| &table.name).chain(&checker.only_in_source);
     if listed.len() != expected || damaged.any(|name| !listed.contains(&name)) {
         found.push(format!("dmctl diff lists the tables {listed:?}, but the checker finds: {checker}"));
     }
+
     if checker.is_equal() && report.rows != checker.rows_compared {
         found.push(format!(
             "dmctl diff counts {} rows, but the checker counts {}",
@@ -66,6 +68,7 @@ pub fn find_disagreements(checker: &Diff, report: &DiffReport, idle: IdleTask) -
 fn check_table(checker: &Diff, table: &TableReport, idle: IdleTask) -> Option<String> {
     let paused = idle == IdleTask::Paused;
     let noticed = table.state == TableState::Different || (paused && table.state == TableState::NotCompared);
+
     let (agree, finding) = match checker.tables.iter().find(|damage| damage.name == table.table) {
         Some(damage) if paused || damage.columns.is_some() => (noticed, damage.to_string()),
         Some(damage) => {
@@ -79,5 +82,6 @@ fn check_table(checker: &Diff, table: &TableReport, idle: IdleTask) -> Option<St
         }
         None => (!table.differs() && (paused || table.is_fully_compared()), "no difference".to_owned()),
     };
+
     (!agree).then(|| format!("dmctl diff reports {table}, but the checker finds {finding}"))
 }

@@ -67,10 +67,12 @@ pub struct TableReport {
 impl DiffReport {
     /// Returns the exit code that the manual specifies for a finished diff with these tables.
     fn expected_exit_code(&self) -> i32 {
-        if self.tables.iter().all(TableReport::is_fully_compared) {
-            i32::from(self.tables.iter().any(TableReport::differs))
-        } else {
+        if !self.tables.iter().all(TableReport::is_fully_compared) {
             2
+        } else if self.tables.iter().any(TableReport::differs) {
+            1
+        } else {
+            0
         }
     }
 }
@@ -139,6 +141,7 @@ impl DiffCommand {
             report.stage,
             report.msg
         );
+
         let expected = report.expected_exit_code();
         ensure!(
             output.status.code() == Some(expected),

@@ -23,20 +23,29 @@ impl Site<'_> {
             dns_names.push(dns_name);
         }
         self.commit_command().await?;
+
         let rejections = self.count_misdirected_requests()?;
-        masters.iter().try_for_each(|master| self.cluster.kill9(master))?;
+        for master in &masters {
+            self.cluster.kill9(master)?;
+        }
+        // Each name now leads to the next master.
         for (dns_name, other) in dns_names.iter().zip(addresses.iter().cycle().skip(1)) {
             dns_name.redirect_to((*other).into());
         }
-        masters.iter().try_for_each(|master| self.cluster.restart(master))?;
+        for master in &masters {
+            self.cluster.restart(master)?;
+        }
+
         wait_until(self.timeout, "every master to connect to a wrong peer", async || {
             Ok(self.count_misdirected_requests()?.iter().zip(&rejections).all(|(now, before)| now > before))
         })
         .await?;
+
         for (dns_name, own) in dns_names.iter().zip(&addresses) {
             dns_name.redirect_to((*own).into());
         }
         self.wait_ready("a leader after DNS has followed").await?;
+
         for (master, address) in masters.iter().zip(addresses) {
             self.advertise_peer(master, address).await?;
         }
@@ -88,6 +97,7 @@ impl Site<'_> {
             Ok(status["leader"]["name"].as_str().is_some_and(|name| name != self.leader))
         })
         .await?;
+
         self.wait_ready("the workers to follow the successor").await?;
         self.commit_command().await?;
         ensure!(self.count_handovers_by_followers()? == handovers, "the successor has handed over again");
@@ -111,6 +121,7 @@ impl Site<'_> {
         worker.set_flag("--join", format!("127.0.0.1:{}", free_port()));
         worker.start()?;
         worker.set_flag("--join", masters);
+
         let worker = &*worker;
         wait_until(self.timeout, "the worker to find the masters", async || {
             Ok(worker.http_status("/ready").await? == 200)

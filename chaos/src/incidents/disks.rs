@@ -17,6 +17,7 @@ impl Site<'_> {
         self.change_authority_attribute("+i")?;
         self.cluster.stop(&self.leader).await?;
         self.cluster.restart(&self.leader)?;
+
         // Only an online worker has this finding.
         wait_for_finding(self.cluster, self.timeout, FindingKind::WorkerStorage, &self.worker).await?;
         self.wait_ready("the worker to follow the new leader").await?;
@@ -38,6 +39,7 @@ impl Site<'_> {
         let backup = self.cluster.spare_host()?;
         backup.copy_from(self.cluster.member(follower)?)?;
         self.commit_command().await?;
+
         self.cluster.kill9(follower)?;
         backup.restore_to(self.cluster.member(follower)?)?;
         self.cluster.restart(follower)?;
@@ -50,6 +52,7 @@ impl Site<'_> {
         self.cluster.kill9(outdated)?;
         backup.copy_from(self.cluster.member(restored)?)?;
         self.commit_command().await?;
+
         self.cluster.kill9(&self.leader)?;
         self.cluster.kill9(restored)?;
         backup.restore_to(self.cluster.member(restored)?)?;
@@ -70,6 +73,7 @@ impl Site<'_> {
         for command in accepted.split('`').filter_map(|text| text.strip_prefix("dmctl resume-task ")) {
             self.dmctl(&["resume-task"].into_iter().chain(command.split(' ')).collect::<Vec<_>>()).await?;
         }
+
         self.cluster.lose_disk(&self.leader)?;
         self.cluster.replace_master(&self.leader).await
     }
@@ -80,6 +84,7 @@ impl Site<'_> {
             host.copy_from(self.cluster.member(name)?)?;
             self.expect_rejection(host.master(name)?, EXIT_REFUSED, "is already running").await?;
         }
+
         let original = self.cluster.member(&self.worker)?;
         host.copy_from(original)?;
         let mut worker = host.worker(&self.worker, &self.cluster.master_addrs());
@@ -93,6 +98,7 @@ impl Site<'_> {
             ready(copy.exit_status())
         })
         .await?;
+
         let log = copy.log_tail(20);
         ensure!(
             status.code() == Some(exit_code) && log.contains(message),

@@ -69,6 +69,7 @@ impl Incident {
         let followers: Vec<String> = cluster.names(true).into_iter().filter(|name| *name != leader).collect();
         let followers = followers.try_into().ok().context("an incident needs three masters")?;
         let mut site = Site { cluster, timeout, leader, followers, worker: worker.to_owned(), servers };
+
         match self {
             Self::AddressesSwapped => Box::pin(site.swap_addresses()).await,
             Self::WorkersFirewalled => Box::pin(site.firewall_workers()).await,
@@ -82,6 +83,7 @@ impl Incident {
             Self::LostMastersReturn => Box::pin(site.recover_and_start_lost_masters()).await,
             Self::OldSnapshot => Box::pin(site.restore_old_snapshot()).await,
         }?;
+
         site.wait_ready("all members to return").await?;
         site.cluster.wait_equal_states(timeout).await
     }
@@ -98,6 +100,7 @@ impl Site<'_> {
         let leader = self.cluster.leader().await?;
         self.cluster.dmctl_via(&[&leader], &["operate-leader", "cancel-evict"]).await?.success()?;
         let index = self.cluster.member(&leader)?.status().await?["applied_index"].as_u64();
+
         for name in [self.cluster.names(true), self.cluster.names(false)].concat() {
             let member = self.cluster.member(&name)?;
             let field = if member.is_master() { "applied_index" } else { "seen_index" };

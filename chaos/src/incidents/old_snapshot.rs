@@ -74,7 +74,9 @@ impl Site<'_> {
             let is_paused =
                 self.cluster.subtask(RETIRED, SOURCE).await?.unwrap_or_default()["stage"] == "Paused";
             let is_intact = !target.rows(&query).await?.is_empty();
-            Ok(((is_reported && is_paused) || !is_intact).then_some(is_intact))
+
+            let has_outcome = (is_reported && is_paused) || !is_intact;
+            Ok(has_outcome.then_some(is_intact))
         })
         .await?;
         ensure!(is_intact, "the stopped task has run again, and has dropped its database on the target");

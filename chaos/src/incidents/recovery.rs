@@ -41,6 +41,7 @@ impl Site<'_> {
         recovery_host.restore_to(self.cluster.member(&self.leader)?)?;
         self.cluster.restart(&self.leader)?;
         self.wait_ready("the workers to follow the recovered cluster").await?;
+
         let first = self.cluster.member(&self.leader)?.addr();
         for name in &self.followers {
             self.cluster.member_mut(name)?.join(&first);
@@ -108,12 +109,14 @@ impl Site<'_> {
         let moves = self.count_moves()?;
         let recovery_host = self.cluster.spare_host()?;
         self.restore_snapshot(&recovery_host, &self.leader).await?;
+
         let lost_host = self.cluster.spare_host()?;
         let mut lost = Vec::new();
         for name in self.cluster.names(true) {
             lost_host.copy_from(self.cluster.member(&name)?)?;
             lost.push(lost_host.master(&name)?);
         }
+
         let has_moved = self.replace_masters(&recovery_host).await? > moves;
         self.resume_moved_subtasks(has_moved, None).await?;
 
@@ -129,6 +132,7 @@ impl Site<'_> {
             Ok(output.code == 1 && has_code(&(output.stdout + &output.stderr), Code::ClusterRetired))
         })
         .await?;
+
         let both = format!("{lost_addresses},{}", self.cluster.master_addrs());
         let chosen = self.cluster.dmctl_with(&both, &["cluster", "status"]).await?.success()?;
         let recovered = self.cluster.member(&self.leader)?.status().await?;

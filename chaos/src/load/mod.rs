@@ -54,6 +54,7 @@ pub async fn run(options: &Options) -> Result<()> {
     let cluster = ClusterOptions { masters: 1, workers: 1, env, ..ClusterOptions::default() };
     let databases = DatabaseOptions { gtid: !options.positions, ..DatabaseOptions::default() };
     let mut deployment = Deployment::start_cluster(options.servers.pair(), cluster, databases).await?;
+
     deployment.source.run(&["GRANT LOCK TABLES ON *.* TO dm_source"]).await?;
     deployment
         .cluster
@@ -62,6 +63,7 @@ pub async fn run(options: &Options) -> Result<()> {
             ..SourceFile::new(SOURCE, &deployment.source)
         })
         .await?;
+
     let started = Instant::now();
     let mut counts = Counts::default();
     while counts.loads == 0 || started.elapsed().as_secs() < options.seconds {
@@ -75,6 +77,7 @@ pub async fn run(options: &Options) -> Result<()> {
         }
         counts.loads += 1;
     }
+
     let log = deployment.cluster.member("w1")?.log_text()?;
     let [rounds, resets] = ["snapshot opened", "copying a table again"].map(|text| log.matches(text).count());
     let (source, target) = options.servers.pair();
@@ -97,6 +100,7 @@ async fn load_once(
     create_tables(source, &name).await?;
     let shared = format!("shared{seed}");
     shared_tables::create(source, &shared).await?;
+
     let mut task = TaskFile::new(&name, SOURCE, target, &[&name, &shared]);
     shared_tables::add_filter(&mut task, &shared);
     task.instance.push("loader-thread: 4".to_owned());
@@ -107,6 +111,7 @@ async fn load_once(
         task.extra.push("diff: {auto-repair: true}".to_owned());
     }
     cluster.start_task(&task).await?;
+
     let stop = CancellationToken::new();
     let third = [Client::Rows, Client::Xa, Client::MinimalImages][(seed % 3) as usize];
     let clients = (seed * 4..).zip([Client::Rows, Client::Ddl, third]).map(async |(seed, client)| {
@@ -116,6 +121,7 @@ async fn load_once(
         }
         run_client(source, &name, client, seed, &stop).await
     });
+
     let faults = async {
         let _stop = stop.drop_guard_ref();
         within(LOAD_TIMEOUT, "the load", inject_faults(cluster, source, &name, seed, counts)).await?;
@@ -126,6 +132,7 @@ async fn load_once(
     };
     let (statements, ()) = tokio::try_join!(try_join_all(clients), faults)?;
     counts.statements += statements.iter().sum::<u64>();
+
     let diff = deployment.wait_equal(&[&name]).await?;
     ensure!(diff.is_equal(), "{diff}");
     // A later change could have hidden a wrong row from the comparison.
@@ -133,8 +140,10 @@ async fn load_once(
         !deployment.cluster.member("w1")?.log_text()?.contains("did not match the expected rows"),
         "a change has missed its row"
     );
+
     within(LOAD_TIMEOUT, "the reload", shared_tables::reload_and_check(deployment, &name, &shared, seed))
         .await?;
+
     deployment.cluster.dmctl(&["stop-task", &name]).await?.success()?;
     let drops = format!("DROP DATABASE {name}; DROP DATABASE {shared}");
     deployment.source.run(&[&drops]).await?;
@@ -160,6 +169,7 @@ async fn inject_faults(
         if status["unit"] == "Sync" {
             return Ok(());
         }
+
         let position = status["load"]["metaBinlog"].as_str().unwrap_or_default();
         let Some((file, _)) = position.trim_start_matches('(').split_once(',') else { continue };
         if round_files.last().is_none_or(|last| last.as_str() < file) {
@@ -174,6 +184,7 @@ async fn inject_faults(
                 }
             }
         }
+
         if status["stage"] != "Running" || faults == MAX_FAULTS {
             continue;
         }
@@ -191,16 +202,18 @@ async fn inject_faults(
                 );
                 for id in conn.query::<u64, _>(sql).await? {
                     // The connection may have closed meanwhile.
-                    counts.killed_connections +=
-                        u32::from(conn.query_drop(format!("KILL {id}")).await.is_ok());
+                    if conn.query_drop(format!("KILL {id}")).await.is_ok() {
+                        counts.killed_connections += 1;
+                    }
                 }
             }
             3 => {
                 // The command fails if the workload has just dropped the table.
                 let table = format!("{task}.{}", random_table(&mut random));
-                counts.reloads += u32::from(
-                    cluster.dmctl(&["reload", task, "--tables", &table, "--yes"]).await?.success().is_ok(),
-                );
+                let output = cluster.dmctl(&["reload", task, "--tables", &table, "--yes"]).await?;
+                if output.success().is_ok() {
+                    counts.reloads += 1;
+                }
             }
             _ => {}
         }

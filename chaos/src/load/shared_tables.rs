@@ -70,6 +70,7 @@ pub(super) async fn reload_and_check(
     cluster.dmctl(&["limit-load", task, "--rows", "2"]).await?.success()?;
     cluster.dmctl(&["reload", task, "--tables", &format!("{schema}.orders"), "--yes"]).await?.success()?;
     wait_for_unit(deployment, task, "Load").await?;
+
     let mut changes = CHANGES;
     changes.shuffle(&mut random);
     for sql in &changes[..random.random_range(3..=CHANGES.len())] {
@@ -81,6 +82,7 @@ pub(super) async fn reload_and_check(
             deployment.cluster.restart("w1")?;
         }
     }
+
     wait_for_stream(deployment, schema, "during").await?;
     deployment.cluster.dmctl(&["limit-load", task]).await?.success()?;
     let status = wait_for_unit(deployment, task, "Sync").await?;
@@ -90,16 +92,17 @@ pub(super) async fn reload_and_check(
         let found: Option<u8> = target.query_first(format!("SELECT 1 FROM {schema}.{rows}")).await?;
         ensure!(found.is_some(), "the target has lost {schema}.{rows} after {changes:?}");
     }
+
     let mut source = deployment.source.conn().await?;
     for table in ["orders", "log", "notes", "users", "visits"] {
         let rows = format!("SELECT k, v FROM {schema}.{table} WHERE k > 0 AND COALESCE(v, 0) >= 0");
         let expected = BTreeSet::from_iter(source.query::<(i32, Option<i32>), _>(&rows).await?);
         let found = BTreeSet::from_iter(target.query(&rows).await?);
-        let is_named = table != "orders"
-            && ["may have missed cascades", "another client may have inserted"]
-                .iter()
-                .any(|reason| status.contains(reason))
-            && status.contains(&format!("{schema}.{table}"));
+
+        let has_warning = ["may have missed cascades", "another client may have inserted"]
+            .iter()
+            .any(|reason| status.contains(reason));
+        let is_named = table != "orders" && has_warning && status.contains(&format!("{schema}.{table}"));
         ensure!(
             found == expected || is_named,
             "{schema}.{table} has {found:?} for {expected:?} after {changes:?}"

@@ -68,7 +68,8 @@ pub(super) enum Client {
 }
 
 pub(super) fn random_table(random: &mut StdRng) -> &'static str {
-    TABLES[random.random_range(0..TABLES.len())].0
+    let (name, _, _) = TABLES[random.random_range(0..TABLES.len())];
+    name
 }
 
 pub(super) async fn create_tables(source: &Database, schema: &str) -> Result<()> {
@@ -87,13 +88,39 @@ pub(super) async fn create_tables(source: &Database, schema: &str) -> Result<()>
 /// Returns a change of one of the first `tables` tables.
 fn random_change(random: &mut StdRng, tables: usize) -> String {
     let (name, _, key) = TABLES[random.random_range(0..tables)];
-    let [old, new] = [(); 2].map(|()| key.replace('#', &random.random_range(0..KEYS).to_string()));
+    let mut random_key = || key.replace('#', &random.random_range(0..KEYS).to_string());
+    let old = random_key();
+    let new = random_key();
     let value = random.random_range(0..KEYS);
+
     match random.random_range(0..8) {
         0..3 => format!("INSERT INTO {name} (k, v) VALUES ({new}, {value})"),
         3..5 => format!("UPDATE {name} SET v = {value} WHERE k = {old}"),
         5..7 => format!("UPDATE {name} SET k = {new} WHERE k = {old}"),
         _ => format!("DELETE FROM {name} WHERE k = {old}"),
+    }
+}
+
+/// Returns the statements of a client's next step. The MyISAM table is the last of [`TABLES`].
+fn random_statements(client: Client, random: &mut StdRng) -> Vec<String> {
+    let innodb_tables = TABLES.len() - 1;
+    let mut innodb_change = || random_change(random, innodb_tables);
+    let changes = [innodb_change(), innodb_change(), innodb_change()];
+
+    match client {
+        Client::Ddl => vec![DDL[random.random_range(0..DDL.len())].to_owned()],
+        Client::Xa => {
+            let end = ["XA END 'x'", "XA PREPARE 'x'", "DO SLEEP(0.2)", "XA COMMIT 'x'"].map(str::to_owned);
+            [&["XA START 'x'".to_owned()], &changes[..], &end].concat()
+        }
+        _ if random.random_ratio(1, 4) => {
+            [&["BEGIN".to_owned()], &changes[..], &["COMMIT".to_owned()]].concat()
+        }
+        // A change of the MyISAM table delays its next round, so such changes are rarer.
+        _ => {
+            let tables = if random.random_ratio(4, 5) { innodb_tables } else { TABLES.len() };
+            vec![random_change(random, tables)]
+        }
     }
 }
 
@@ -111,6 +138,7 @@ pub(super) async fn run_client(
     if client == Client::MinimalImages {
         conn.query_drop("SET binlog_row_image = MINIMAL").await?;
     }
+
     let interval = Duration::from_millis(match client {
         Client::Rows => 15,
         Client::MinimalImages => 50,
@@ -118,25 +146,7 @@ pub(super) async fn run_client(
     });
     let mut succeeded = 0;
     while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-        let mut innodb_change = || random_change(&mut random, TABLES.len() - 1);
-        let changes = [innodb_change(), innodb_change(), innodb_change()];
-        let statements = match client {
-            Client::Ddl => vec![DDL[random.random_range(0..DDL.len())].to_owned()],
-            Client::Xa => {
-                let end =
-                    ["XA END 'x'", "XA PREPARE 'x'", "DO SLEEP(0.2)", "XA COMMIT 'x'"].map(str::to_owned);
-                [&["XA START 'x'".to_owned()], &changes[..], &end].concat()
-            }
-            _ if random.random_ratio(1, 4) => {
-                [&["BEGIN".to_owned()], &changes[..], &["COMMIT".to_owned()]].concat()
-            }
-            // A change of the MyISAM table delays its next round, so such changes are rarer.
-            _ => {
-                let tables = TABLES.len() - usize::from(random.random_ratio(4, 5));
-                vec![random_change(&mut random, tables)]
-            }
-        };
-        for sql in statements {
+        for sql in random_statements(client, &mut random) {
             match conn.query_drop(&sql).await {
                 Ok(()) => succeeded += 1,
                 // A deadlock has rolled the XA transaction back.

@@ -42,6 +42,7 @@ pub(super) async fn audit_binlog(target: &Database) -> Result<Audit> {
         .kill_on_drop(true)
         .spawn()
         .with_context(|| format!("cannot run {program}"))?;
+
     let mut lines = BufReader::new(child.stdout.take().context("no output")?).split(b'\n');
     let mut lanes = LaneAuditor::default();
     let reading = async {
@@ -54,6 +55,7 @@ pub(super) async fn audit_binlog(target: &Database) -> Result<Audit> {
         anyhow::Ok(())
     };
     within(READ_BINLOG_TIMEOUT, "read the target's binlog", reading).await?;
+
     Ok(lanes.audit)
 }
 
@@ -104,6 +106,7 @@ impl LaneAuditor {
             self.end_row();
             return;
         };
+
         if let Some((verb, table)) = ["INSERT INTO ", "UPDATE ", "DELETE FROM "]
             .iter()
             .find_map(|verb| Some((verb.trim(), text.strip_prefix(verb)?)))
@@ -114,9 +117,11 @@ impl LaneAuditor {
             }
             return;
         }
+
         if self.verb.is_empty() {
             return;
         }
+
         match text.trim() {
             "WHERE" => self.part = RowImageClause::Where,
             "SET" => self.part = RowImageClause::Set,
@@ -137,55 +142,67 @@ impl LaneAuditor {
     /// violation.
     fn end_row(&mut self) {
         let verb = std::mem::take(&mut self.verb);
-        let (before, after) = (std::mem::take(&mut self.before), std::mem::take(&mut self.after));
+        let before = std::mem::take(&mut self.before);
+        let after = std::mem::take(&mut self.after);
         self.part = RowImageClause::Other;
         if verb.is_empty() {
             return;
         }
+
         self.audit.writes += 1;
+        let has_before = verb != "INSERT INTO";
+        let has_after = verb != "DELETE FROM";
+        let key_image = if has_after { &after } else { &before };
+        let old = if has_before { parse_lane_state(&before) } else { None };
+        let new = if has_after { parse_lane_state(&after) } else { None };
+
         // An unreadable row image is a finding, because skipping it could hide a violation.
-        let images = (verb != "INSERT INTO", verb != "DELETE FROM");
-        let read =
-            |present: bool, image| if present { parse_lane_state(image).map(Some) } else { Some(None) };
-        let image = if images.1 { &after } else { &before };
-        let (Some(key), Some(old), Some(new)) =
-            (parse_lane_key(image), read(images.0, &before), read(images.1, &after))
-        else {
+        let are_states_readable = old.is_some() == has_before && new.is_some() == has_after;
+        let key = if are_states_readable { parse_lane_key(key_image) } else { None };
+        let Some(key) = key else {
             self.audit
                 .findings
                 .push(format!("cannot parse a lane row in the target's binlog: {verb} {before:?} {after:?}"));
             return;
         };
+
         let known = self.known.get(&key).copied();
-        let name = format!("lane {} of {} (stream {})", key.2, key.0, key.1);
+        let (source, stream, lane) = &key;
+        let name = format!("lane {lane} of {source} (stream {stream})");
         let findings = &mut self.audit.findings;
         let mut report = |what: String| findings.push(format!("{name}: {what}"));
+
         if known.is_some() && old.is_some() && known != old {
             report(format!(
                 "the last write left (epoch, attempt, seq) at {known:?}, but the next change started from \
              {old:?}"
             ));
         }
-        match (known.or(old), new) {
-            (Some(old), Some(new)) => {
-                if new.0 < old.0 {
-                    report(format!("epoch went back from {} to {}", old.0, new.0));
-                }
-                // Each takeover has its own random attempt id.
-                if new.1 != old.1 && !self.seen_attempts.insert((key.clone(), new.1)) {
-                    report(format!("attempt {} of epoch {} reappeared", new.1, new.0));
-                }
-                // A takeover changes only the epoch and the attempt. Clearing `low` and `done` changes none
-                // of the three.
-                let steps = if (new.0, new.1) == (old.0, old.1) { old.2..=old.2 + 1 } else { old.2..=old.2 };
-                if verb == "UPDATE" && !steps.contains(&new.2) {
-                    report(format!("seq went from {} to {}", old.2, new.2));
-                }
-                self.known.insert(key, new);
+
+        let Some(new) = new else {
+            self.known.remove(&key);
+            return;
+        };
+        if let Some((old_epoch, old_attempt, old_seq)) = known.or(old) {
+            let (epoch, attempt, seq) = new;
+            if epoch < old_epoch {
+                report(format!("epoch went back from {old_epoch} to {epoch}"));
             }
-            (_, Some(new)) => drop(self.known.insert(key, new)),
-            (_, None) => drop(self.known.remove(&key)),
+
+            // Each takeover has its own random attempt id.
+            if attempt != old_attempt && !self.seen_attempts.insert((key.clone(), attempt)) {
+                report(format!("attempt {attempt} of epoch {epoch} reappeared"));
+            }
+
+            // A takeover changes only the epoch and the attempt. Clearing `low` and `done` changes none
+            // of the three.
+            let has_same_owner = epoch == old_epoch && attempt == old_attempt;
+            let max_seq = if has_same_owner { old_seq + 1 } else { old_seq };
+            if verb == "UPDATE" && !(old_seq..=max_seq).contains(&seq) {
+                report(format!("seq went from {old_seq} to {seq}"));
+            }
         }
+        self.known.insert(key, new);
     }
 }
 

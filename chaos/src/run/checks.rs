@@ -98,27 +98,33 @@ impl Checks<'_> {
         for shards in load.shards {
             shards.stop().await?;
         }
-        for definer in load.ddl_writers {
-            summary.ddls += definer.stop().await?;
+        for ddl_writer in load.ddl_writers {
+            summary.ddls += ddl_writer.stop().await?;
         }
         for writers in load.writers {
             summary.transactions += writers.stop().await?.transactions;
         }
+
         let results = tasks.stop().await?;
-        (summary.silences, summary.transfers) = (results.silences, results.transfers);
+        summary.silences = results.silences;
+        summary.transfers = results.transfers;
         summary.findings.extend(results.findings);
+
         let stopped = Instant::now();
         if let Err(error) = self.system.wait_healthy(self.timeout).await {
             summary.findings.push(format!("stuck: {error:#}"));
             self.check_diffs(summary).await;
             return Ok(());
         }
+
         self.compare_data(summary).await?;
         summary.converged = stopped.elapsed().as_secs_f64();
         self.timeline.record(format!("compared: {} rows", summary.rows));
+
         let history = operators.stop().await?;
         summary.operations = history.counts();
         summary.findings.extend(history.findings());
+
         let audit = audit::audit_binlog(&self.system.target).await?;
         summary.lane_writes = audit.writes;
         if audit.writes == 0 {
@@ -128,6 +134,7 @@ impl Checks<'_> {
         }
         summary.findings.extend(audit.findings);
         self.timeline.record(format!("audited: {} writes of lane rows", summary.lane_writes));
+
         self.check_diffs(summary).await;
         self.check_leaks(summary).await
     }
@@ -146,19 +153,25 @@ impl Checks<'_> {
             summary.comparison.is_damaged |= !differences.is_empty();
             summary.findings.extend(differences);
         }
+
         for origin in &self.system.sources {
-            let (tasks, schemas): (&[&str], &[&str]) = match origin.id == self.system.sources[0].id {
-                true => (&[TASK, SIDE_TASK], &[&origin.schema, &origin.altered_schema, SIDE_TASK]),
-                false => (&[TASK], &[&origin.schema, &origin.altered_schema]),
-            };
+            let mut tasks = vec![TASK];
+            let mut schemas = vec![origin.schema.as_str(), origin.altered_schema.as_str()];
+            // Only the first source has the side task, whose schema has the task's name.
+            if origin.id == self.system.sources[0].id {
+                tasks.push(SIDE_TASK);
+                schemas.push(SIDE_TASK);
+            }
+
             // A difference that remains when a task reports `synced` is a finding, so one comparison is enough.
             for task in tasks {
                 if let Err(error) = self.wait_synced(task, &origin.id).await {
                     summary.findings.push(format!("stuck: {error:#}"));
                 }
             }
+
             let servers = (origin.database.opts(), self.system.target.opts());
-            check_ledger(&origin.id, servers, schemas, summary).await?;
+            check_ledger(&origin.id, servers, &schemas, summary).await?;
         }
         Ok(())
     }
@@ -195,16 +208,17 @@ impl Checks<'_> {
 /// Compares these schemas of a source with the target, and checks that the ledger in the first schema is complete.
 pub(crate) async fn check_ledger(
     source: &str,
-    servers: (Opts, Opts),
+    (source_opts, target_opts): (Opts, Opts),
     schemas: &[&str],
     summary: &mut Summary,
 ) -> Result<()> {
     let diff = within(
         HEALTHY_TIMEOUT,
         "the last comparison",
-        compare(servers.0.clone(), servers.1.clone(), schemas),
+        compare(source_opts.clone(), target_opts.clone(), schemas),
     )
     .await?;
+
     summary.rows += diff.rows_compared;
     for table in &diff.tables {
         summary.comparison.rows_only_on_source += table.only_in_source;
@@ -214,12 +228,16 @@ pub(crate) async fn check_ledger(
         summary.comparison.is_damaged = true;
         summary.findings.push(format!("{source}: {diff}"));
     }
+
     let schema = schemas.first().context("no schema")?;
-    for (side, opts) in [("source", &servers.0), ("target", &servers.1)] {
+    for (side, opts) in [("source", &source_opts), ("target", &target_opts)] {
         let violations = check_workload(opts.clone(), schema).await?;
         summary.comparison.is_damaged |= !violations.is_empty();
-        summary.findings.extend(violations.into_iter().map(|w| format!("{source} on the {side}: {w}")));
+        for violation in violations {
+            summary.findings.push(format!("{source} on the {side}: {violation}"));
+        }
     }
+
     summary.comparison.sources += 1;
     Ok(())
 }

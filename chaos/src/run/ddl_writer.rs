@@ -63,6 +63,7 @@ async fn run_ddl_writer(
         if paused.load(Ordering::Relaxed) {
             continue;
         }
+
         serial += 1;
         // A fault may interrupt a statement and leave its outcome unknown, so every step reads the current
         // table definition.
@@ -73,13 +74,14 @@ async fn run_ddl_writer(
                 Err(_) => continue,
             },
         };
+
         let step = run_random_statement(&mut used, &schema, &mut random, serial);
         match tokio::time::timeout(QUERY_TIMEOUT, step)
             .await
             .context("a statement timed out on the source")?
         {
-            Ok(ddl) => {
-                ddls += u64::from(ddl);
+            Ok(was_ddl) => {
+                ddls += u64::from(was_ddl);
                 conn = Some(used);
             }
             Err(mysql_async::Error::Server(error))
@@ -90,6 +92,7 @@ async fn run_ddl_writer(
             Err(_) => {}
         }
     }
+
     if let Some(conn) = conn {
         within(QUERY_TIMEOUT, "close a connection", conn.disconnect()).await?;
     }
@@ -112,6 +115,7 @@ async fn run_random_statement(
             (schema, &name),
         )
         .await?;
+
     // Added numeric columns are named `c_...`, and text columns `t_...`.
     let added: Vec<&String> = columns.iter().filter(|c| c.starts_with("c_")).collect();
     let sql = if columns.is_empty() {

@@ -71,6 +71,7 @@ impl DiffMonitor {
             timeline.record("NOT TESTED: dmctl diff, because these programs do not have it".to_owned());
             return Ok(None);
         }
+
         let mut history = DiffHistory {
             command,
             timeline,
@@ -78,6 +79,7 @@ impl DiffMonitor {
             last_ended: None,
             differences: BTreeMap::new(),
         };
+
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let task = tokio::spawn(async move {
@@ -110,8 +112,10 @@ impl DiffHistory {
         let outcome = self.command.run(TASK).await;
         let interrupted = outcome.is_err();
         self.record_outcome(outcome);
+
         let is_turn_of_background = !interrupted && self.summary.finished.is_multiple_of(2);
         tokio::time::sleep(if is_turn_of_background { BACKGROUND_INTERVAL } else { DIFF_INTERVAL }).await;
+
         if interrupted {
             // The diff may have ended without its `dmctl`, and the next diff would replace the result.
             self.record_outcome(self.command.status(TASK).await);
@@ -138,8 +142,11 @@ impl DiffHistory {
                     .or_insert_with(|| format!("diff {id} reported {table}"));
             }
         }
-        if matches!(report.stage, Stage::Finished | Stage::Failed) && self.last_ended.replace(id) != Some(id)
-        {
+
+        // Both `dmctl diff` and a later query of its status may report the same diff, which counts once.
+        let has_ended = matches!(report.stage, Stage::Finished | Stage::Failed);
+        if has_ended && self.last_ended != Some(id) {
+            self.last_ended = Some(id);
             let count = |state| report.tables.iter().filter(|table| table.state == state).count();
             self.summary.finished += usize::from(report.stage == Stage::Finished);
             self.summary.failed += usize::from(report.stage == Stage::Failed);
@@ -167,6 +174,7 @@ impl DiffHistory {
                 self.timeline.record(message);
             }
         }
+
         match system.cluster.background_log() {
             Ok(log) => {
                 self.summary.background_passes = log.passes;
@@ -176,6 +184,7 @@ impl DiffHistory {
                 self.summary.disagreements.push(format!("cannot read the workers' logs: {error:#}"))
             }
         }
+
         // In a run with real damage, a later write may have removed a difference that a diff rightly reported.
         if clean {
             let describe = |text| format!("{text} under writes, but the checker finds no difference");
@@ -195,11 +204,13 @@ impl DiffHistory {
         if task == TASK {
             // Otherwise the final diff would attach to a diff that has read older rows.
             let ended = wait_until_value(timeout, "the last diff under writes to end", || async {
-                Ok(Some(self.command.status(task).await?).filter(|report| report.stage != Stage::Running))
+                let report = self.command.status(task).await?;
+                Ok(if report.stage == Stage::Running { None } else { Some(report) })
             })
             .await?;
             self.record_report(&ended);
         }
+
         let checking = within(HEALTHY_TIMEOUT, "run the checker", Box::pin(run_checker(system, task)));
         let (checker, report) = tokio::try_join!(checking, self.command.run(task))?;
         self.summary.final_tables += report.tables.len();
@@ -214,6 +225,7 @@ async fn run_checker(system: &System, task: &str) -> Result<Diff> {
     if task == SIDE_TASK {
         return compare_databases(&system.sources[0].database, &system.target, &[SIDE_TASK]).await;
     }
+
     let sources = system.sources.iter().map(|source| source.database.opts()).collect();
     let mut all = shards::compare(sources, system.target.opts()).await?;
     for source in &system.sources {

@@ -9,6 +9,7 @@ use rand::{RngExt as _, seq::IndexedRandom};
 use super::{
     fault::Fault,
     nemesis::{Injected, Nemesis},
+    promises::wait_for_other_workers,
     system::{System, TASK, WriteLoad},
     timeouts::HEALTHY_TIMEOUT,
 };
@@ -51,12 +52,17 @@ impl Nemesis {
             if let Err(broken_promise) = self.kill_worker(system, load, worker).await {
                 // The final checks need a working cluster.
                 system.to_target.heal();
-                others[..killed].iter().try_for_each(|worker| system.cluster.restart(worker))?;
+                for worker in &others[..killed] {
+                    system.cluster.restart(worker)?;
+                }
                 return Err(broken_promise);
             }
         }
         wait_for_errors_on(system, &excluded).await?;
-        others.iter().try_for_each(|worker| system.cluster.restart(worker))?;
+
+        for worker in &others {
+            system.cluster.restart(worker)?;
+        }
         let restarted = Instant::now();
         wait_for_other_workers(system, load, &excluded).await?;
         self.injected[position].healed = self.timeline.seconds(restarted);
@@ -81,18 +87,6 @@ impl Nemesis {
     }
 }
 
-/// Waits until every source replicates on another worker than `excluded`.
-pub(super) async fn wait_for_other_workers(system: &System, load: &WriteLoad, excluded: &str) -> Result<()> {
-    for source in &system.sources {
-        let expectation = format!("{} to leave {excluded}", source.id);
-        wait_until(HEALTHY_TIMEOUT, &expectation, async || {
-            Ok(system.cluster.bound_worker(&source.id).await?.is_some_and(|worker| worker != excluded))
-        })
-        .await?;
-    }
-    load.wait_for_replication(Instant::now()).await.map(drop)
-}
-
 /// Transfers the sources of `excluded` to `permitted`. Their connections are still open, so nothing else moves them.
 async fn empty_worker(system: &System, permitted: &str, excluded: &str) -> Result<()> {
     for source in &system.sources {
@@ -112,12 +106,14 @@ async fn expect_refused_transfer(system: &System, permitted: &str, excluded: &st
     let source = &system.sources[0].id;
     let refusal = format!("code={}", Code::WorkerLacksTarget.number());
     let mut accepted = 0;
+
     poll(HEALTHY_TIMEOUT, "a transfer to the worker without access to be refused", async || {
         empty_worker(system, permitted, excluded).await?;
         let response = match system.cluster.dmctl(&["transfer-source", source, excluded]).await {
             Ok(response) => response,
             Err(error) => return Ok(Progress::PendingBecause(error)),
         };
+
         if response.stdout.contains(&refusal) {
             return Ok(Progress::Done(()));
         }

@@ -6,7 +6,6 @@ use clap::ValueEnum;
 use dm_proto::FindingKind;
 use serde::Serialize;
 
-use super::maintenance::Procedure;
 use crate::incidents::Incident;
 
 /// A kind of fault. Its duration is chosen at random when it is injected.
@@ -265,28 +264,86 @@ impl Fault {
     /// Returns whether both faults may be active at once: they affect different components, and neither needs
     /// what the other breaks.
     pub fn can_overlap(self, other: Self) -> bool {
-        use Fault::{DiskFullMaster, DiskFullWorker, DiskHungMaster, DiskHungWorker};
-        let part = |fault: Self| match fault {
-            // The cluster is not expected to survive the loss of two of three masters.
-            DiskFullMaster | DiskHungMaster => "masters".to_owned(),
-            DiskFullWorker | DiskHungWorker => "worker".to_owned(),
-            fault => match fault.component() {
-                part if part == "leader" => "masters".to_owned(),
-                part => part,
-            },
-        };
-        let members = |fault: Self| matches!(part(fault).as_str(), "masters" | "worker" | "rolling");
-        let both = |one, two| (self, other) == (one, two) || (self, other) == (two, one);
         // A restored target needs binlogs that the source would have purged as already applied.
-        if both(Self::TargetPutBack, Self::SourcePurged) {
+        let pair = [self, other];
+        if pair.contains(&Self::TargetPutBack) && pair.contains(&Self::SourcePurged) {
             return false;
         }
         if self.is_procedure() || other.is_procedure() {
             return false;
         }
-        let rolls = self == Self::RollingRestart || other == Self::RollingRestart;
-        part(self) != part(other) && !(rolls && members(self) && members(other))
+
+        // A rolling restart disturbs both the masters and the workers.
+        let affects_members =
+            |fault: Self| matches!(fault.disturbed_part().as_str(), "masters" | "worker" | "rolling");
+        if pair.contains(&Self::RollingRestart) && affects_members(self) && affects_members(other) {
+            return false;
+        }
+
+        self.disturbed_part() != other.disturbed_part()
     }
+
+    /// Returns the part of the system that takes only one fault at a time. The cluster is not expected to survive
+    /// the loss of two of three masters, so their processes, links and disks are one part.
+    fn disturbed_part(self) -> String {
+        match self {
+            Self::DiskFullMaster | Self::DiskHungMaster => "masters".to_owned(),
+            Self::DiskFullWorker | Self::DiskHungWorker => "worker".to_owned(),
+            _ if self.component() == "leader" => "masters".to_owned(),
+            _ => self.component(),
+        }
+    }
+}
+
+/// The procedure of a `maintenance-…` fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Procedure {
+    RestartSources(Change),
+    RestartTarget(Change),
+    LateReplica,
+    PurgeRelayed,
+    FailOverRelayed,
+    DamageRelay(RelayDamage),
+    SchemaChange,
+}
+
+impl Procedure {
+    pub(super) fn of(fault: Fault) -> Option<Self> {
+        Some(match fault {
+            Fault::MaintenanceSourcePort => Self::RestartSources(Change::Port),
+            Fault::MaintenanceSourceBinlogName => Self::RestartSources(Change::BinlogName),
+            Fault::MaintenanceSourceUuid => Self::RestartSources(Change::Identity),
+            Fault::MaintenanceTargetPort => Self::RestartTarget(Change::Port),
+            Fault::MaintenanceTargetBinlogName => Self::RestartTarget(Change::BinlogName),
+            Fault::MaintenanceTargetUuid => Self::RestartTarget(Change::Identity),
+            Fault::MaintenanceLateReplica => Self::LateReplica,
+            Fault::MaintenanceRelayedPurge => Self::PurgeRelayed,
+            Fault::MaintenanceRelayedFailover => Self::FailOverRelayed,
+            Fault::MaintenanceRelayRemoved => Self::DamageRelay(RelayDamage::Removed),
+            Fault::MaintenanceRelayTruncated => Self::DamageRelay(RelayDamage::Truncated),
+            Fault::MaintenanceRelayChanged => Self::DamageRelay(RelayDamage::ChangedByte),
+            Fault::MaintenanceSchemaChange => Self::SchemaChange,
+            _ => return None,
+        })
+    }
+}
+
+/// The setting that a restart changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    /// The address of the workers leads to the new port, as the mapped port of a container does.
+    Port,
+    BinlogName,
+    /// The `server_uuid` of MySQL, or the `server_id` of MariaDB.
+    Identity,
+}
+
+/// The damage to one closed file of the relay log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RelayDamage {
+    Removed,
+    Truncated,
+    ChangedByte,
 }
 
 /// The faults that a run chooses from: all (`mixed`), those of one component (`leader`, `masters`, `worker`,

@@ -14,17 +14,18 @@ pub(super) async fn force_duplicate(system: &System) -> Result<()> {
     system.target.wait_for_row(&has_rows(1)).await?;
 
     let worker = system.cluster.bound_worker(&source.id).await?.context("the source has no worker")?;
-    let (_, session) = system.sessions.iter().find(|(name, _)| *name == worker).context("no such worker")?;
+    let session =
+        system.sessions.iter().find(|session| session.worker == worker).context("no such worker")?;
     let hold = system.cluster.hold_at(&worker, "before_send")?;
     source.database.run(&[&insert]).await?;
     hold.wait().await?;
-    session.black_hole();
+    session.proxy.black_hole();
     system.cluster.freeze(&worker)?;
     system.target.wait_for_row(&has_rows(2)).await.context("no worker has taken over")?;
 
     hold.release()?;
     system.cluster.thaw(&worker)?;
     system.target.wait_for_row(&has_rows(3)).await.context("the target has rejected the stale request")?;
-    session.heal();
+    session.proxy.heal();
     Ok(())
 }

@@ -60,7 +60,7 @@ impl Victim {
     pub(super) fn name(&self, system: &System) -> String {
         match self {
             Self::Member(name) => name.clone(),
-            Self::Session(n) => system.sessions[*n].0.clone(),
+            Self::Session(n) => system.sessions[*n].worker.clone(),
             Self::Target => "the target".to_owned(),
             Self::Source(n) | Self::Binlogs(n, _) => system.sources[*n].id.clone(),
             Self::Links(masters) => masters.join(", "),
@@ -83,81 +83,15 @@ pub(super) async fn inject(
             Ok(HealAction::ResetClock(name))
         }
         Victim::Member(name) => inject_into_member(system, name, fault).await,
-        Victim::Session(n) => {
-            let proxy = &system.sessions[n].1;
-            match fault {
-                Fault::WorkerAsleep => {
-                    proxy.black_hole();
-                    system.cluster.freeze(&system.sessions[n].0)?;
-                    return Ok(HealAction::Wake(n));
-                }
-                Fault::WorkerMute => proxy.black_hole_to_client(),
-                Fault::WorkerDeaf => proxy.black_hole_to_server(),
-                _ => proxy.black_hole(),
-            }
-            Ok(HealAction::HealSession(n))
-        }
-        Victim::Source(n) => {
-            let origin = &mut system.sources[n];
-            match fault {
-                Fault::SourceKill => {
-                    source_crash::kill_source(&mut origin.database)?;
-                    return Ok(HealAction::StartSource(n));
-                }
-                Fault::SourceStop => {
-                    origin.database.stop().await?;
-                    return Ok(HealAction::StartSource(n));
-                }
-                Fault::SourceFreeze => {
-                    origin.database.freeze()?;
-                    return Ok(HealAction::ThawSource(n));
-                }
-                Fault::SourceSwitched => {
-                    source_failover::promote_replica(origin).await?;
-                    return Ok(HealAction::Nothing);
-                }
-                Fault::SourceSlow => origin.proxy.delay(Duration::from_millis(random.random_range(DELAY_MS))),
-                Fault::SourceCut => origin.proxy.cut(),
-                _ => origin.proxy.black_hole(),
-            }
-            Ok(HealAction::HealSource(n))
-        }
+        Victim::Session(n) => inject_into_session(system, n, fault),
+        Victim::Source(n) => inject_into_source(system, n, fault, random).await,
         Victim::Binlogs(n, first) => {
             let origin = &system.sources[n];
             origin.database.run(&[&format!("PURGE BINARY LOGS TO '{first}'")]).await?;
             origin.proxy.reset_connections();
             Ok(HealAction::Nothing)
         }
-        Victim::Target => {
-            let proxy = &system.to_target;
-            match fault {
-                Fault::TargetKill => {
-                    system.target.kill9()?;
-                    return Ok(HealAction::StartTarget);
-                }
-                Fault::TargetStop => {
-                    system.target.stop().await?;
-                    return Ok(HealAction::StartTarget);
-                }
-                Fault::TargetPutBack => {
-                    let copy = tokio::task::block_in_place(|| system.target.copy_datadir())?;
-                    return Ok(HealAction::RestoreTarget(copy));
-                }
-                Fault::TargetFreeze => {
-                    system.target.freeze()?;
-                    return Ok(HealAction::ThawTarget);
-                }
-                Fault::ConnectionsKilled => {
-                    kill_connections(system).await?;
-                    return Ok(HealAction::Nothing);
-                }
-                Fault::TargetCut => proxy.cut(),
-                Fault::TargetMute => proxy.black_hole_to_client(),
-                Fault::TargetSlow => proxy.delay(Duration::from_millis(random.random_range(DELAY_MS))),
-                _ => proxy.black_hole(),
-            }
-            Ok(HealAction::HealTarget)
-        }
+        Victim::Target => inject_into_target(system, fault, random).await,
         Victim::Links(masters) if fault == Fault::MastersOneWay => {
             let [from, to] = masters.as_slice() else { anyhow::bail!("{masters:?} are no pair") };
             let port = system.cluster.member(to)?.peer_addr().port();
@@ -183,6 +117,86 @@ pub(super) async fn inject(
     }
 }
 
+/// Breaks the connection from the masters to the worker with the index `n`.
+fn inject_into_session(system: &System, n: usize, fault: Fault) -> Result<HealAction> {
+    let session = &system.sessions[n];
+    match fault {
+        Fault::WorkerAsleep => {
+            session.proxy.black_hole();
+            system.cluster.freeze(&session.worker)?;
+            return Ok(HealAction::Wake(n));
+        }
+        Fault::WorkerMute => session.proxy.black_hole_to_client(),
+        Fault::WorkerDeaf => session.proxy.black_hole_to_server(),
+        _ => session.proxy.black_hole(),
+    }
+    Ok(HealAction::HealSession(n))
+}
+
+/// Disturbs the server of the source with the index `n`, or the workers' connections to that server.
+async fn inject_into_source(
+    system: &mut System,
+    n: usize,
+    fault: Fault,
+    random: &mut StdRng,
+) -> Result<HealAction> {
+    let origin = &mut system.sources[n];
+    match fault {
+        Fault::SourceKill => {
+            source_crash::kill_source(&mut origin.database)?;
+            return Ok(HealAction::StartSource(n));
+        }
+        Fault::SourceStop => {
+            origin.database.stop().await?;
+            return Ok(HealAction::StartSource(n));
+        }
+        Fault::SourceFreeze => {
+            origin.database.freeze()?;
+            return Ok(HealAction::ThawSource(n));
+        }
+        Fault::SourceSwitched => {
+            source_failover::promote_replica(origin).await?;
+            return Ok(HealAction::Nothing);
+        }
+        Fault::SourceSlow => origin.proxy.delay(Duration::from_millis(random.random_range(DELAY_MS))),
+        Fault::SourceCut => origin.proxy.cut(),
+        _ => origin.proxy.black_hole(),
+    }
+    Ok(HealAction::HealSource(n))
+}
+
+/// Disturbs the target's server, or the workers' connections to that server.
+async fn inject_into_target(system: &mut System, fault: Fault, random: &mut StdRng) -> Result<HealAction> {
+    let proxy = &system.to_target;
+    match fault {
+        Fault::TargetKill => {
+            system.target.kill9()?;
+            return Ok(HealAction::StartTarget);
+        }
+        Fault::TargetStop => {
+            system.target.stop().await?;
+            return Ok(HealAction::StartTarget);
+        }
+        Fault::TargetPutBack => {
+            let copy = tokio::task::block_in_place(|| system.target.copy_datadir())?;
+            return Ok(HealAction::RestoreTarget(copy));
+        }
+        Fault::TargetFreeze => {
+            system.target.freeze()?;
+            return Ok(HealAction::ThawTarget);
+        }
+        Fault::ConnectionsKilled => {
+            kill_connections(system).await?;
+            return Ok(HealAction::Nothing);
+        }
+        Fault::TargetCut => proxy.cut(),
+        Fault::TargetMute => proxy.black_hole_to_client(),
+        Fault::TargetSlow => proxy.delay(Duration::from_millis(random.random_range(DELAY_MS))),
+        _ => proxy.black_hole(),
+    }
+    Ok(HealAction::HealTarget)
+}
+
 /// Breaks the links of one master, or those between several.
 fn break_links(network: &Network, fault: Fault, masters: &[String], random: &mut StdRng) -> Result<()> {
     use Fault::{MastersHalfOpen, MastersLeaderDeaf, MastersLeaderMute, MastersLossy, MastersSlow};
@@ -197,6 +211,7 @@ fn break_links(network: &Network, fault: Fault, masters: &[String], random: &mut
         }
         return Ok(());
     }
+
     let link = match fault {
         MastersSlow => {
             Link { delay: Duration::from_millis(random.random_range(DELAY_MS)), ..Link::default() }
@@ -268,7 +283,7 @@ pub(super) async fn heal(system: &mut System, action: HealAction) -> Result<()> 
             Ok(())
         }
         HealAction::HealSession(n) => {
-            system.sessions[n].1.heal();
+            system.sessions[n].proxy.heal();
             Ok(())
         }
         HealAction::HealNetwork => {
@@ -276,11 +291,11 @@ pub(super) async fn heal(system: &mut System, action: HealAction) -> Result<()> 
             Ok(())
         }
         HealAction::Wake(n) => {
-            let (name, proxy) = &system.sessions[n];
-            system.cluster.thaw(name)?;
+            let session = &system.sessions[n];
+            system.cluster.thaw(&session.worker)?;
             // During this time, the worker does not know that it has lost its source.
             tokio::time::sleep(PARTITION_AFTER_THAW).await;
-            proxy.heal();
+            session.proxy.heal();
             Ok(())
         }
         HealAction::ResetClock(name) => system.cluster.move_clock(&name, 0),
@@ -301,6 +316,7 @@ async fn kill_connections(system: &System) -> Result<()> {
         conn.query("SELECT id, command FROM information_schema.processlist"),
     )
     .await?;
+
     for (id, command) in all {
         if Some(id) == own_id || command == "Daemon" {
             continue;
@@ -312,5 +328,6 @@ async fn kill_connections(system: &System) -> Result<()> {
             Err(e) => return Err(e),
         }
     }
+
     within(HEALTHY_TIMEOUT, "close a connection", conn.disconnect()).await
 }

@@ -42,6 +42,7 @@ pub(super) fn watch(
         Some(Log { master, path, read })
     });
     let mut logs: Vec<Log> = logs.collect();
+
     async move {
         let mut leaders = Vec::new();
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
@@ -71,11 +72,15 @@ impl Log {
         if length == self.read {
             return Ok(String::new());
         }
+
         // A shorter file means that the log was rotated.
-        self.read = if length < self.read { 0 } else { self.read };
+        if length < self.read {
+            self.read = 0;
+        }
         file.seek(SeekFrom::Start(self.read))?;
         let mut bytes = Vec::new();
         file.take(length - self.read).read_to_end(&mut bytes)?;
+
         let complete = bytes.iter().rposition(|b| *b == b'\n').map_or(0, |end| end + 1);
         bytes.truncate(complete);
         self.read += u64::try_from(complete).unwrap_or_default();

@@ -51,34 +51,35 @@ pub(super) async fn find_after_stop_task(system: &mut System) -> Result<Vec<Stri
             found.push(format!("{error:#}"));
         }
     }
+
     for masters in [true, false] {
         let names = system.cluster.names(masters);
-        let (new, others) = names.split_last().context("no members")?;
+        let (baseline, others) = names.split_last().context("no members")?;
+
         // Check this member before restarting it as the baseline, which would hide its own leaks.
-        let pid = system.cluster.member(new)?.pid()?;
+        let pid = system.cluster.member(baseline)?.pid()?;
         let other = others.first().context("no other member")?;
         let held = Held::for_pid(system.cluster.member(other)?.pid()?)?;
-        found.extend(
-            wait_resources_released(new, pid, (other, held)).await.err().map(|error| format!("{error:#}")),
-        );
-        system.cluster.stop(new).await?;
-        system.cluster.restart(new)?;
+        if let Err(error) = wait_resources_released(baseline, pid, (other, held)).await {
+            found.push(format!("{error:#}"));
+        }
+
+        system.cluster.stop(baseline).await?;
+        system.cluster.restart(baseline)?;
         within(HEALTHY_TIMEOUT, "every member to be ready", system.cluster.wait_ready()).await?;
         // The leader may still list the previous process, while the new one has yet to open its files.
-        let restarted = system.cluster.member(new)?;
-        wait_until(HEALTHY_TIMEOUT, &format!("{new} to serve"), async || {
+        let restarted = system.cluster.member(baseline)?;
+        wait_until(HEALTHY_TIMEOUT, &format!("{baseline} to serve"), async || {
             Ok(restarted.http_status("/health").await? == 200)
         })
         .await?;
+
         let fresh = Held::for_pid(restarted.pid()?)?;
         for name in others {
             let pid = system.cluster.member(name)?.pid()?;
-            found.extend(
-                wait_resources_released(name, pid, (new, fresh))
-                    .await
-                    .err()
-                    .map(|error| format!("{error:#}")),
-            );
+            if let Err(error) = wait_resources_released(name, pid, (baseline, fresh)).await {
+                found.push(format!("{error:#}"));
+            }
         }
     }
     Ok(found)
@@ -105,6 +106,7 @@ async fn wait_no_connections(name: &str, database: &Database) -> Result<()> {
     const OPEN: &str =
         "SELECT COUNT(*) FROM information_schema.innodb_trx WHERE trx_mysql_thread_id <> CONNECTION_ID()";
     let conn = tokio::sync::Mutex::new(database.conn().await?);
+
     wait_until(HEALTHY_TIMEOUT, &format!("no connection to be left at {name} after stop-task"), async || {
         let mut conn = conn.lock().await;
         let others: Option<u64> = conn.query_first(OTHERS).await?;
@@ -118,12 +120,15 @@ async fn wait_no_connections(name: &str, database: &Database) -> Result<()> {
 
 /// Returns a finding if child processes, or mounts below `dir`, remain after shutdown.
 pub(super) async fn find_after_shutdown(dir: &Path) -> Vec<String> {
-    let none = wait_until(REAP_TIMEOUT, "every process and mount to be gone", async || {
+    let all_gone = wait_until(REAP_TIMEOUT, "every process and mount to be gone", async || {
         let left = [child_processes()?, mounts_below(dir)?].concat();
         ensure!(left.is_empty(), "still present: {}", left.join(", "));
         Ok(true)
     });
-    none.await.err().map(|error| format!("{error:#}")).into_iter().collect()
+    match all_gone.await {
+        Ok(()) => Vec::new(),
+        Err(error) => vec![format!("{error:#}")],
+    }
 }
 
 fn child_processes() -> io::Result<Vec<String>> {

@@ -1,8 +1,5 @@
 //! Tracks the members and the source bindings by polling `list-member`.
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
 use dm_net::Security;
@@ -40,6 +37,7 @@ pub(crate) async fn watch(
             masters.rotate_left(1);
             continue;
         };
+
         let now = MemberSnapshot::from_response(response.get_ref());
         if let Some(before) = &before {
             before.record_changes(&now, &timeline);
@@ -66,13 +64,14 @@ impl MemberSnapshot {
                 Member::Leader(leader) => known.leader.clone_from(&leader.name),
                 Member::Worker(list) => {
                     for worker in &list.workers {
-                        known
-                            .offline
-                            .insert(worker.name.clone(), worker.stage() == Some(WorkerStage::Offline));
-                        let sources: BTreeSet<&str> =
-                            worker.source.split(", ").filter(|s| !s.is_empty()).collect();
-                        for source in sources.into_iter().filter(|s| !is_operator_source(s)) {
-                            if worker.stage() == Some(WorkerStage::Bound) {
+                        let stage = worker.stage();
+                        known.offline.insert(worker.name.clone(), stage == Some(WorkerStage::Offline));
+                        if stage != Some(WorkerStage::Bound) {
+                            continue;
+                        }
+
+                        for source in worker.source.split(", ") {
+                            if !source.is_empty() && !is_operator_source(source) {
                                 known.owners.insert(source.to_owned(), worker.name.clone());
                             }
                         }
@@ -88,13 +87,18 @@ impl MemberSnapshot {
         if now.leader != self.leader && !now.leader.is_empty() {
             timeline.record_as(Kind::Detected, format!("{} is reported as the leader", now.leader));
         }
-        for (worker, missed) in &now.offline {
-            if self.offline.get(worker).is_some_and(|before| before != missed) {
-                let (kind, what) =
-                    if *missed { (Kind::Detected, "is offline") } else { (Kind::Other, "is online") };
-                timeline.record_as(kind, format!("{worker} {what}"));
+
+        for (worker, is_offline) in &now.offline {
+            if self.offline.get(worker).is_none_or(|was_offline| was_offline == is_offline) {
+                continue;
+            }
+            if *is_offline {
+                timeline.record_as(Kind::Detected, format!("{worker} is offline"));
+            } else {
+                timeline.record_as(Kind::Other, format!("{worker} is online"));
             }
         }
+
         for (source, owner) in &now.owners {
             if self.owners.get(source) != Some(owner) {
                 timeline.record_as(Kind::Reassigned, format!("{source} is assigned to {owner}"));

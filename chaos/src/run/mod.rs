@@ -1,5 +1,6 @@
 //! `dm-chaos run` injects seeded random faults under write load, checks the data and writes a report.
 mod address;
+mod altered_table;
 mod audit;
 mod background;
 mod binlogs;
@@ -23,10 +24,12 @@ mod page;
 mod promises;
 pub(crate) mod properties;
 pub(crate) mod report;
+mod report_files;
 pub(crate) mod samples;
 mod shards;
 mod source_crash;
 mod source_failover;
+mod source_server;
 mod system;
 mod throttle;
 pub(crate) mod timeline;
@@ -38,7 +41,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use dm_net::Security;
 use dm_proto::pb::GetOverviewRequest;
-use dm_tests::{SourceFile, within};
+use dm_tests::{Network, SourceFile, within};
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use self::{
@@ -70,44 +73,79 @@ pub async fn run(mut options: Options) -> Result<bool> {
     println!("==> {}", options.command());
     options.check_servers_are_installed()?;
     Report::remove_previous(&options.out)?;
+
     let mut warnings = Vec::from_iter(options.skip_faults_without_tools());
-    let mut network = None;
+
     if options.target == Target::TidbStandIn {
         options.scenario = options.scenario.behind_stand_in()?;
     }
-    if options.scenario.needs_network() || !options.distances.is_empty() {
-        match within(SETUP_TIMEOUT, "start a network", System::network(options.seed)).await {
-            Ok(made) => network = Some(made),
-            Err(error) if !options.distances.is_empty() => {
-                return Err(error.context("--distances needs network namespaces for the masters"));
-            }
-            Err(error) => {
-                options.scenario =
-                    options.scenario.without_network().with_context(|| format!("{error:#}"))?;
-                warnings.push(format!(
-                    "skipping faults between masters: cannot create network namespaces: {error:#}"
-                ));
-            }
-        }
-    }
+    let network = start_network(&mut options, &mut warnings).await?;
+
     let mut system = within(SETUP_TIMEOUT, "start everything", System::start(network, &options)).await?;
     let outcome = Box::pin(inject_and_check(&options, &mut system, warnings)).await;
     if !outcome.as_ref().is_ok_and(|report| report.verdict() == Verdict::Ok) {
         system.cluster.keep();
         // Only the binlogs and error logs show whether a server itself has lost a transaction.
-        system.sources.iter().for_each(|source| source.database.keep());
+        for source in &system.sources {
+            source.database.keep();
+        }
         system.target.keep();
         println!("==> the logs are kept in {}", system.cluster.dir().display());
     }
+
     let dir = system.cluster.dir().to_owned();
     drop(system);
     let leaked = leaks::find_after_shutdown(&dir).await;
 
-    let mut report = outcome.inspect_err(|_| leaked.iter().for_each(|leak| println!("FOUND: {leak}")))?;
+    if outcome.is_err() {
+        // There will be no report that lists the leaks.
+        for leak in &leaked {
+            println!("FOUND: {leak}");
+        }
+    }
+    let mut report = outcome?;
     report.findings.extend(leaked);
     report.print();
     println!("==> {}", report.write(&options.out)?.display());
     Ok(report.verdict() == Verdict::Ok)
+}
+
+/// Creates the virtual network between the masters, if the run needs one. On a machine that cannot create it, removes
+/// the faults between masters from the scenario.
+async fn start_network(options: &mut Options, warnings: &mut Vec<String>) -> Result<Option<Network>> {
+    if !options.scenario.needs_network() && options.distances.is_empty() {
+        return Ok(None);
+    }
+
+    let error = match within(SETUP_TIMEOUT, "start a network", System::network(options.seed)).await {
+        Ok(network) => return Ok(Some(network)),
+        Err(error) => error,
+    };
+    if !options.distances.is_empty() {
+        return Err(error.context("--distances needs network namespaces for the masters"));
+    }
+
+    options.scenario = options.scenario.clone().without_network().with_context(|| format!("{error:#}"))?;
+    warnings.push(format!("skipping faults between masters: cannot create network namespaces: {error:#}"));
+    Ok(None)
+}
+
+/// Returns the faults of the scenario that this machine and these programs support, and warns about the others.
+fn supported_faults(scenario: &Scenario, system: &System, warnings: &mut Vec<String>) -> Vec<Fault> {
+    let is_supported = |fault: &Fault| match fault.component().as_str() {
+        "disk" => system.disks,
+        "clock" => system.clocks,
+        "ops" => system.reports_digests && (system.disks || *fault != Fault::OpsWorkerReadOnly),
+        _ => true,
+    };
+    let (supported, unsupported): (Vec<Fault>, Vec<Fault>) =
+        scenario.faults.iter().copied().partition(is_supported);
+
+    if !unsupported.is_empty() {
+        let names = Vec::from_iter(unsupported.iter().map(|fault| fault.name()));
+        warnings.push(format!("skipping faults that this machine or release lacks: {}", names.join(", ")));
+    }
+    supported
 }
 
 /// Lists the members and the database servers for the report.
@@ -135,13 +173,16 @@ async fn inject_and_check(
     for warning in &warnings {
         timeline.record(warning.clone());
     }
+
     if options.force_duplicate {
         forced_duplicate::force_duplicate(system).await?;
         system.wait_healthy(HEALTHY_TIMEOUT).await?;
     }
+
     let load = within(SETUP_TIMEOUT, "start the writers", system.start_writers()).await?;
-    let watch = Monitors::start(system, &load, timeline.clone());
+    let monitors = Monitors::start(system, &load, timeline.clone());
     let diffs = DiffMonitor::start(system, timeline.clone()).await?;
+
     let mut nemesis = Nemesis {
         random: StdRng::seed_from_u64(options.seed),
         timeline: timeline.clone(),
@@ -150,6 +191,7 @@ async fn inject_and_check(
         health_checks: Default::default(),
         promises: Promises::start(system, &options.scenario.faults, options.seed, timeline.clone())?,
     };
+
     let first = &system.sources[0];
     let register =
         Register::Source(SourceFile { port: first.proxy.port(), ..SourceFile::new("", &first.database) });
@@ -162,35 +204,29 @@ async fn inject_and_check(
         &mut nemesis.random,
     )?;
     let tasks = system.start_operators(&mut nemesis.random)?;
-    let faults = options.scenario.faults.iter().copied();
-    let possible = |fault: &Fault| match fault.component().as_str() {
-        "disk" => system.disks,
-        "clock" => system.clocks,
-        "ops" => system.reports_digests && (system.disks || *fault != Fault::OpsWorkerReadOnly),
-        _ => true,
-    };
-    let (faults, impossible): (Vec<Fault>, Vec<Fault>) = faults.partition(possible);
-    if !impossible.is_empty() {
-        let names = Vec::from_iter(impossible.iter().map(|fault| fault.name()));
-        warnings.push(format!("skipping faults that this machine or release lacks: {}", names.join(", ")));
-    }
+
+    let faults = supported_faults(&options.scenario, system, &mut warnings);
     if options.each_once {
         nemesis.scheduled.clone_from(&faults);
         nemesis.scheduled.shuffle(&mut nemesis.random);
     }
+
     let begun = tokio::time::Instant::now();
-    let (mut findings, mut timeout, mut distance) = (Vec::new(), HEALTHY_TIMEOUT, None);
+    let mut findings = Vec::new();
+    let mut timeout = HEALTHY_TIMEOUT;
+    let mut current_distance = None;
     while begun.elapsed() < options.time
         || nemesis.injected.len() < options.faults
         || !nemesis.scheduled.is_empty()
     {
-        if let Some(now) =
-            options.distance_at(begun.elapsed(), nemesis.injected.len()).filter(|now| distance != Some(*now))
+        if let Some(distance) = options.distance_at(begun.elapsed(), nemesis.injected.len())
+            && current_distance != Some(distance)
         {
-            distance = Some(now);
-            system.cluster.network()?.set_round_trip(Duration::from_millis(now));
-            timeline.record(format!("the masters are {now} ms apart"));
+            current_distance = Some(distance);
+            system.cluster.network()?.set_round_trip(Duration::from_millis(distance));
+            timeline.record(format!("the masters are {distance} ms apart"));
         }
+
         // Stop at the first failure to recover, because further faults would hide it.
         if let Err(error) = nemesis.run_fault_cycle(system, &load, &faults).await {
             findings.push(format!("after {}: {error:#}", nemesis.describe_last_fault()));
@@ -198,8 +234,9 @@ async fn inject_and_check(
             break;
         }
     }
+
     let longest_pause = samples::longest_pause(load.probes.iter(), &timeline);
-    let (series, leaders) = watch.stop().await?;
+    let (series, leaders) = monitors.stop().await?;
     nemesis.record_successors(&leaders);
     nemesis.health_checks.spare_masters_tested = nemesis.promises.kept_by_masters;
     nemesis.health_checks.standby_workers_tested = nemesis.promises.kept_by_workers;
@@ -208,6 +245,7 @@ async fn inject_and_check(
         Some(monitor) => Some(monitor.stop().await?),
         None => None,
     };
+
     let checks = Checks { system, timeline: &timeline, timeout, diffs };
     let mut summary =
         checks::Summary { health_checks: nemesis.health_checks, longest_pause, ..Default::default() };
@@ -216,6 +254,7 @@ async fn inject_and_check(
         findings.push(format!("cannot complete the checks: {error:#}"));
     }
     findings.append(&mut summary.findings);
+
     let title = RunIdentity {
         command: options.command(),
         scenario: options.scenario.name.clone(),

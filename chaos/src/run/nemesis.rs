@@ -13,10 +13,10 @@ use serde::Serialize;
 use super::{
     binlogs::needed_files,
     checks::HealthChecks,
-    fault::Fault,
-    inject::{Victim, heal, inject},
+    fault::{Fault, Procedure},
+    inject::{HealAction, Victim, heal, inject},
     leaders::NewLeader,
-    maintenance::{Maintenance, Procedure},
+    maintenance::Maintenance,
     promises::{Promises, Trial},
     system::{RELAYED_SOURCE, System, WriteLoad},
     timeline::{Kind, Timeline},
@@ -85,6 +85,14 @@ impl Injected {
     }
 }
 
+/// A fault that has been injected and not yet healed.
+struct ActiveFault {
+    /// The index of its record in [`Nemesis::injected`].
+    position: usize,
+    injected_at: Instant,
+    action: HealAction,
+}
+
 /// Chooses and injects random faults, and records their effects.
 pub(crate) struct Nemesis {
     pub random: StdRng,
@@ -105,10 +113,12 @@ impl Nemesis {
     /// Records, for each fault of the leader, how soon another master became the leader, if one did before
     /// the next fault.
     pub(crate) fn record_successors(&mut self, leaders: &[NewLeader]) {
-        let begun: Vec<f64> = self.injected.iter().map(|i| i.injected).collect();
-        for entry in self.injected.iter_mut().filter(|i| i.meets_leader) {
-            let end = begun.iter().copied().find(|at| *at > entry.healed).unwrap_or(f64::INFINITY);
-            let next = leaders.iter().find(|o| o.at > entry.injected && o.at < end && o.master != entry.whom);
+        let starts: Vec<f64> = self.injected.iter().map(|entry| entry.injected).collect();
+        for entry in self.injected.iter_mut().filter(|entry| entry.meets_leader) {
+            let next_fault = starts.iter().copied().find(|at| *at > entry.healed).unwrap_or(f64::INFINITY);
+            let next = leaders.iter().find(|leader| {
+                leader.at > entry.injected && leader.at < next_fault && leader.master != entry.whom
+            });
             entry.successor = next.map(|leader| leader.at - entry.injected);
         }
     }
@@ -123,6 +133,7 @@ impl Nemesis {
     ) -> Result<()> {
         let first = self.scheduled.pop().or_else(|| faults.choose(&mut self.random).copied());
         let first = first.context("this machine supports none of the scenario's faults")?;
+
         let alarms = system.cluster.count_alarms()?;
         if let Some(incident) = first.incident() {
             Box::pin(self.run_incident(system, load, first, incident)).await?;
@@ -134,6 +145,7 @@ impl Nemesis {
             Box::pin(self.inject_and_heal(system, load, first, faults)).await?;
         }
         self.health_checks.members_returned += 1;
+
         if system.reports_digests {
             system.cluster.wait_equal_states(HEALTHY_TIMEOUT).await?;
             self.health_checks.states_equal += 1;
@@ -157,11 +169,14 @@ impl Nemesis {
         let gate = system.operator_gate.clone();
         let _operators_wait = if incident.loses_commands() { Some(gate.write().await) } else { None };
         let worker = self.random_bound_worker(system).await?;
+
         self.timeline.record(fault.name());
         let position = self.injected.len();
         self.injected.push(Injected::from_command(&fault.name(), self.timeline.seconds(Instant::now()), 0.0));
+
         let servers = [&system.sources[RELAYED_SOURCE].database, &system.target];
         incident.run(&mut system.cluster, &worker, Some(servers), HEALTHY_TIMEOUT).await?;
+
         let healed = Instant::now();
         self.timeline.record(format!("healed: {}", fault.name()));
         self.injected[position].healed = self.timeline.seconds(healed);
@@ -206,21 +221,25 @@ impl Nemesis {
         first: Fault,
         faults: &[Fault],
     ) -> Result<()> {
-        let second = faults.choose(&mut self.random).copied();
-        let two = self.random.random_ratio(1, 4);
+        // All four values are drawn even if they are not used, and their order determines what a seed does.
+        let candidate = faults.choose(&mut self.random).copied();
+        let wants_second = self.random.random_ratio(1, 4);
         let hold = Duration::from_millis(self.random.random_range(FAULT_DURATION_MS));
         let pause = Duration::from_millis(self.random.random_range(FAULT_INTERVAL_MS));
+
         // The freeze must outlast the lease, but after ten seconds the target would close the worker's
         // connections.
         let hold = if first == Fault::WorkerAsleep { hold.max(MIN_ASLEEP_DURATION) } else { hold };
-        let second = second.filter(|s| two && first.can_overlap(*s));
+        let second = candidate.filter(|candidate| wants_second && first.can_overlap(*candidate));
         let trial = self.promises.plan_trial(&Vec::from_iter([first].into_iter().chain(second))).await?;
+
         // Choose both victims first, because the leader and the bindings cannot be queried during a
         // partition.
         let mut chosen = vec![(first, self.choose_victim(system, first).await?)];
         if let Some(second) = second {
             chosen.push((second, self.choose_victim(system, second).await?));
         }
+
         let is_diagnosed = hold >= LASTING_FAULT && second.is_none() && system.reports_digests;
         let expected_finding = if is_diagnosed { first.expected_finding() } else { None };
         let affected_member = match &chosen[0].1 {
@@ -231,35 +250,28 @@ impl Nemesis {
             [(fault, Victim::Links(pair))] if fault.separates_pair() => pair.clone(),
             _ => Vec::new(),
         };
-        let mut open = Vec::new();
+
+        let mut active = Vec::new();
         for (fault, victim) in chosen {
             let whom = victim.name(system);
             self.timeline.record(format!("{} of {whom}", fault.name()));
             let at = Instant::now();
             let action = inject(system, fault, victim, &mut self.random).await?;
             self.injected.push(Injected {
-                fault: fault.name(),
                 meets_leader: fault.affects_leader(),
                 whom,
                 mixed: second.is_some(),
-                injected: self.timeline.seconds(at),
-                healed: 0.0,
-                first_row: None,
-                detected: None,
-                reassigned: None,
-                fence: None,
-                successor: None,
-                effect: None,
                 counted_from: if fault.replication_continues() && second.is_none() {
                     "injection"
                 } else {
                     "healing"
                 },
+                ..Injected::from_command(&fault.name(), self.timeline.seconds(at), 0.0)
             });
-            open.push((self.injected.len() - 1, at, action));
+            active.push(ActiveFault { position: self.injected.len() - 1, injected_at: at, action });
         }
-        let alone = second.is_none() && first.replication_continues();
-        let begun = open.first().map_or_else(Instant::now, |(_, at, _)| *at);
+
+        let begun = active.first().map_or_else(Instant::now, |fault| fault.injected_at);
         let timeline = self.timeline.clone();
         let injected = &mut self.injected;
         let healing = async {
@@ -268,6 +280,7 @@ impl Nemesis {
                 health::wait_for_finding(&system.cluster, HEALTHY_TIMEOUT, kind, &affected_member).await?;
                 self.health_checks.doctor_named_fault += 1;
             }
+
             let has_added_failure = match trial {
                 Some(Trial::MasterFault) => self.promises.require_commit("this fault").await.map(|()| false),
                 Some(Trial::WorkerFault) => {
@@ -278,13 +291,15 @@ impl Nemesis {
                 }
                 None => Ok(false),
             };
+
             if has_added_failure.is_ok() && !separated.is_empty() {
                 health::wait_for_separation(&system.cluster, HEALTHY_TIMEOUT, &separated).await?;
                 self.health_checks.doctor_named_fault += 1;
             }
-            for (n, _, action) in open {
-                heal(system, action).await?;
-                if let Some(entry) = injected.get_mut(n) {
+
+            for fault in active {
+                heal(system, fault.action).await?;
+                if let Some(entry) = injected.get_mut(fault.position) {
                     entry.mixed |= matches!(has_added_failure, Ok(true));
                     entry.healed = timeline.seconds(Instant::now());
                     timeline.record(format!("healed: {} of {}", entry.fault, entry.whom));
@@ -294,7 +309,9 @@ impl Nemesis {
             has_added_failure?;
             anyhow::Ok(Instant::now())
         };
-        let first_row = if alone {
+
+        let replication_continues = second.is_none() && first.replication_continues();
+        let first_row = if replication_continues {
             let (rows, healed) = tokio::join!(load.wait_for_replication(begun), healing);
             healed?;
             rows?
@@ -302,23 +319,31 @@ impl Nemesis {
             let healed = healing.await?;
             load.wait_for_replication(healed).await?
         };
-        let fresh = if second.is_some() { 2 } else { 1 };
-        for entry in self.injected.iter_mut().rev().take(fresh) {
+
+        let fault_count = if second.is_some() { 2 } else { 1 };
+        for entry in self.injected.iter_mut().rev().take(fault_count) {
             entry.first_row = Some(first_row.as_secs_f64());
         }
         system.wait_healthy(HEALTHY_TIMEOUT).await?;
-        let events = self.timeline.events();
-        for entry in self.injected.iter_mut().rev().take(fresh) {
-            let first = |kind| {
-                let later = events.iter().find(|e| e.kind == kind && e.at >= entry.injected);
-                later.map(|e| e.at - entry.injected)
-            };
-            (entry.detected, entry.reassigned, entry.fence) =
-                (first(Kind::Detected), first(Kind::Reassigned), first(Kind::Fence));
-        }
+        self.record_failover_steps(fault_count);
+
         self.timeline.record(format!("recovered; replication resumed after {} ms", first_row.as_millis()));
         tokio::time::sleep(pause).await;
         Ok(())
+    }
+
+    /// Records, for the last `fault_count` faults, how soon each step of a failover has followed.
+    fn record_failover_steps(&mut self, fault_count: usize) {
+        let events = self.timeline.events();
+        for entry in self.injected.iter_mut().rev().take(fault_count) {
+            let seconds_until = |kind| {
+                let event = events.iter().find(|event| event.kind == kind && event.at >= entry.injected)?;
+                Some(event.at - entry.injected)
+            };
+            entry.detected = seconds_until(Kind::Detected);
+            entry.reassigned = seconds_until(Kind::Reassigned);
+            entry.fence = seconds_until(Kind::Fence);
+        }
     }
 
     /// Chooses the process, server or link that `fault` affects.
@@ -368,7 +393,7 @@ impl Nemesis {
             WorkerKill | WorkerStop | WorkerFreeze => Victim::Member(self.random_bound_worker(system).await?),
             WorkerAlone | WorkerAsleep | WorkerMute | WorkerDeaf => {
                 let name = self.random_bound_worker(system).await?;
-                let n = system.sessions.iter().position(|(worker, _)| *worker == name);
+                let n = system.sessions.iter().position(|session| session.worker == name);
                 Victim::Session(n.context("no such worker")?)
             }
             SourceKill | SourceStop | SourceFreeze | SourceSlow | SourceCut | SourceSilent => {

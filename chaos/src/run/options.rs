@@ -5,8 +5,8 @@ use anyhow::{Error, Result, bail};
 use dm_tests::{Server, find_program};
 
 use super::{
+    altered_table,
     fault::{Fault, Scenario},
-    maintenance::schema_change,
 };
 
 /// The servers of the two sources.
@@ -154,7 +154,7 @@ impl Options {
         if self.scenario.name != "mixed" {
             return None;
         }
-        let missing = find_program(schema_change::TOOL).err()?;
+        let missing = find_program(altered_table::TOOL).err()?;
         self.scenario.faults.retain(|fault| *fault != Fault::MaintenanceSchemaChange);
         Some(format!("skipping {}: {missing:#}", Fault::MaintenanceSchemaChange.name()))
     }
@@ -166,6 +166,8 @@ impl Options {
         let by_time = (elapsed.as_millis() * shares).checked_div(self.time.as_millis());
         let by_faults = (injected as u128 * shares).checked_div(self.faults as u128);
         let share = by_time.into_iter().chain(by_faults).min().unwrap_or(0);
-        usize::try_from(share).ok().and_then(|n| self.distances.get(n)).or(self.distances.last()).copied()
+
+        let distance = usize::try_from(share).ok().and_then(|index| self.distances.get(index));
+        distance.or(self.distances.last()).copied()
     }
 }

@@ -18,7 +18,6 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 
 use super::{
-    excluded_worker::wait_for_other_workers,
     fault::Fault,
     inject::{Victim, heal, inject},
     masters::clients,
@@ -161,6 +160,7 @@ impl Promises {
         within(SURVIVAL_TIMEOUT, "wait for the rows of a successor", taking_over).await.with_context(
             || format!("the status promised a standby worker, but none has taken over from {failed}"),
         )?;
+
         self.kept_by_workers += 1;
         self.timeline.record(format!("the promise is kept: other workers deliver the rows of {failed}"));
         Ok(())
@@ -226,6 +226,7 @@ impl Promises {
             text: format!("at: {}\n", self.timeline.seconds(Instant::now())),
             overwrite: false,
         };
+
         let committed = wait_until(SURVIVAL_TIMEOUT, "a leader to commit a change", async || {
             // A frozen or isolated master would delay the requests to the others.
             let attempts =
@@ -238,10 +239,23 @@ impl Promises {
                 "the status promised to tolerate a master failure, but the cluster did not survive {failure}"
             )
         })?;
+
         self.kept_by_masters += 1;
         self.timeline.record("the promise is kept: a leader has committed a change".to_owned());
         Ok(())
     }
+}
+
+/// Waits until every source replicates on another worker than `excluded`.
+pub(super) async fn wait_for_other_workers(system: &System, load: &WriteLoad, excluded: &str) -> Result<()> {
+    for source in &system.sources {
+        let expectation = format!("{} to leave {excluded}", source.id);
+        wait_until(HEALTHY_TIMEOUT, &expectation, async || {
+            Ok(system.cluster.bound_worker(&source.id).await?.is_some_and(|worker| worker != excluded))
+        })
+        .await?;
+    }
+    load.wait_for_replication(Instant::now()).await.map(drop)
 }
 
 async fn commit(mut master: MasterClient<Channel>, request: OperateDocumentRequest) -> Result<()> {

@@ -1,10 +1,6 @@
 //! The report of a run, as terminal output, JSON and HTML.
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result};
 use chrono::SecondsFormat;
 use serde::Serialize;
 
@@ -12,14 +8,10 @@ use super::{
     checks::Summary,
     inventory::Inventory,
     nemesis::Injected,
-    page::page,
     properties::{Property, count_properties},
     samples::Sample,
     timeline::{Event, Timeline},
 };
-
-const JSON_FILE: &str = "report.json";
-const HTML_FILE: &str = "report.html";
 
 /// The result of a run or of one fault, from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -195,6 +187,7 @@ impl Report {
         if let Some(diffs) = &self.summary.diffs {
             println!("{diffs}");
         }
+
         for (what, figures) in
             [("first new row on the target", &self.figures), ("new leader elected", &self.successors)]
         {
@@ -209,6 +202,7 @@ impl Report {
                 );
             }
         }
+
         println!("checked:");
         for Property { name, count, unit } in &self.properties {
             println!("  {name:<48} {count:>9} {unit}");
@@ -216,6 +210,7 @@ impl Report {
         if !self.not_checked.is_empty() {
             println!("not checked: {} other properties, which the report lists", self.not_checked.len());
         }
+
         println!("{}", self.conclusion());
         for finding in &self.findings {
             println!("FOUND: {finding}");
@@ -223,38 +218,6 @@ impl Report {
         for line in &self.unconfirmed {
             println!("UNCONFIRMED: {line}");
         }
-    }
-
-    /// Writes `report.json` and `report.html` into the directory `out`, and returns the path of the HTML
-    /// file.
-    pub(crate) fn write(&self, out: &Path) -> Result<PathBuf> {
-        #[derive(Serialize)]
-        struct JsonFile<'a> {
-            verdict: Verdict,
-            conclusion: String,
-            #[serde(flatten)]
-            report: &'a Report,
-        }
-        let json = JsonFile { verdict: self.verdict(), conclusion: self.conclusion(), report: self };
-        let json = serde_json::to_vec_pretty(&json)?;
-
-        let path = out.join(HTML_FILE);
-        std::fs::create_dir_all(out)
-            .and_then(|()| std::fs::write(out.join(JSON_FILE), json))
-            .and_then(|()| std::fs::write(&path, page(self)))
-            .with_context(|| format!("cannot write the report to {}", out.display()))?;
-        Ok(path)
-    }
-
-    /// Removes the report of an earlier run, which would pass for that of a run that fails before it writes one.
-    pub(crate) fn remove_previous(out: &Path) -> Result<()> {
-        for file in [JSON_FILE, HTML_FILE].map(|name| out.join(name)) {
-            if file.exists() {
-                std::fs::remove_file(&file)
-                    .with_context(|| format!("cannot replace {}; choose another --out", file.display()))?;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -303,6 +266,7 @@ fn figures(
             of_kind.push((seconds * 1000.0).round() as u64);
         }
     }
+
     let figures = times.into_iter().map(|(fault, (counted_from, mut times))| {
         times.sort_unstable();
         // Use the nearest-rank percentile.

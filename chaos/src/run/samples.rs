@@ -38,6 +38,13 @@ pub(crate) fn longest_pause<'a>(
     Some(Pause { at: timeline.seconds(began), seconds: length.as_secs_f64() })
 }
 
+/// The counters of a probe at the previous sample.
+struct Reading {
+    written: u64,
+    seen: u64,
+    at: Instant,
+}
+
 /// Samples the probes until `stop` is cancelled, and returns one series per probe.
 pub(crate) async fn samples(
     gauges: Vec<Gauge>,
@@ -45,21 +52,26 @@ pub(crate) async fn samples(
     stop: CancellationToken,
 ) -> Vec<Vec<Sample>> {
     let mut samples = vec![Vec::new(); gauges.len()];
-    let mut before: Vec<(u64, u64, Instant)> =
-        gauges.iter().map(|g| (g.written(), g.seen(), Instant::now())).collect();
+    let mut before: Vec<Reading> = gauges
+        .iter()
+        .map(|gauge| Reading { written: gauge.written(), seen: gauge.seen(), at: Instant::now() })
+        .collect();
+
     while stop.run_until_cancelled(tokio::time::sleep(SAMPLE_INTERVAL)).await.is_some() {
         for ((gauge, samples), before) in gauges.iter().zip(&mut samples).zip(&mut before) {
             let now = Instant::now();
-            let (written, seen) = (gauge.written(), gauge.seen());
-            let seconds = (now - before.2).as_secs_f64();
+            let written = gauge.written();
+            let seen = gauge.seen();
+
+            let seconds = (now - before.at).as_secs_f64();
             let rate = |new: u64, old: u64| new.saturating_sub(old) as f64 / seconds;
             samples.push(Sample {
                 at: timeline.seconds(now),
                 lag: gauge.lag(now).as_secs_f64(),
-                written: rate(written, before.0),
-                arrived: rate(seen, before.1),
+                written: rate(written, before.written),
+                arrived: rate(seen, before.seen),
             });
-            *before = (written, seen, now);
+            *before = Reading { written, seen, at: now };
         }
     }
     samples

@@ -66,6 +66,7 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
         if stop.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
             break;
         }
+
         let mut used = match conn.take() {
             Some(conn) => conn,
             None => match within(QUERY_TIMEOUT, "connect to the source", Conn::new(source.clone())).await {
@@ -74,6 +75,7 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
                 Err(_) => continue,
             },
         };
+
         serial += 1;
         let shard = random.random_range(0..SHARDS);
         let table = format!("{SCHEMA}.orders_{shard}");
@@ -85,6 +87,7 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
             ),
             _ => format!("INSERT INTO {table} VALUES ({id}, 'o-{id}', {serial}.25)"),
         };
+
         let written = tokio::time::timeout(QUERY_TIMEOUT, used.query_drop(sql));
         match written.await.context("a statement timed out on the source")? {
             Ok(()) => conn = Some(used),
@@ -96,6 +99,7 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
             Err(_) => {}
         }
     }
+
     if let Some(conn) = conn {
         within(QUERY_TIMEOUT, "close a connection", conn.disconnect()).await?;
     }
@@ -133,22 +137,22 @@ async fn read_shards_and_merged(sources: Vec<Opts>, target: Opts) -> Result<(Ord
 /// Counts the rows that differ between all shards and the merged table. The writers must be stopped.
 pub(super) async fn compare(sources: Vec<Opts>, target: Opts) -> Result<Diff> {
     let (wanted, found) = read_shards_and_merged(sources, target).await?;
-    let rows = (wanted.len() as u64, found.len() as u64);
-    let equal = wanted.iter().filter(|(id, order)| found.get(id) == Some(order)).count() as u64;
-    let damage = (wanted != found).then(|| TableDiff {
-        name: MERGED.to_owned(),
-        rows,
-        columns: None,
-        only_in_source: rows.0 - equal,
-        only_in_target: rows.1 - equal,
-        sample_rows: Vec::new(),
-    });
-    Ok(Diff {
-        tables: damage.into_iter().collect(),
-        tables_compared: 1,
-        rows_compared: rows.0,
-        ..Diff::default()
-    })
+    let source_rows = wanted.len() as u64;
+    let target_rows = found.len() as u64;
+
+    let mut diff = Diff { tables_compared: 1, rows_compared: source_rows, ..Diff::default() };
+    if wanted != found {
+        let equal = wanted.iter().filter(|(id, order)| found.get(id) == Some(order)).count() as u64;
+        diff.tables.push(TableDiff {
+            name: MERGED.to_owned(),
+            rows: (source_rows, target_rows),
+            columns: None,
+            only_in_source: source_rows - equal,
+            only_in_target: target_rows - equal,
+            sample_rows: Vec::new(),
+        });
+    }
+    Ok(diff)
 }
 
 /// Returns the rows that differ between all shards and the merged table. The writers must be stopped.

@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_tests::{Database, within};
 use mysql_async::{Conn, ServerError, prelude::Queryable};
 
-use super::{system::SourceServer, timeouts::HEALTHY_TIMEOUT};
+use super::{source_server::SourceServer, timeouts::HEALTHY_TIMEOUT};
 
 /// MySQL's `ER_LOCK_WAIT_TIMEOUT`.
 const LOCK_WAIT_TIMEOUT: u16 = 1205;

@@ -18,12 +18,12 @@ use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use super::{
     address::ClientAddress,
+    altered_table,
     ddl_writer::DdlWriter,
     history::{self, OperatorGate, SIDE_TASK, TaskOperators},
-    maintenance::schema_change,
     options::{Options, Target},
-    shards,
-    shards::ShardWriter,
+    shards::{self, ShardWriter},
+    source_server::SourceServer,
     timeouts::HEALTHY_TIMEOUT,
 };
 use crate::probe::{Probe, create_table};
@@ -42,16 +42,9 @@ const DISK_MIB: u64 = 256;
 /// The transactions per second that each source's writers aim for.
 const TPS: u32 = 200;
 
-/// One source.
-pub(crate) struct SourceServer {
-    pub id: String,
-    pub schema: String,
-    /// The schema with the one table that pt-online-schema-change alters.
-    pub altered_schema: String,
-    pub database: Database,
-    pub has_gtids: bool,
-    pub address: ClientAddress,
-    /// The proxy through which workers reach the source.
+/// The connection from the masters to one worker.
+pub(crate) struct WorkerSession {
+    pub worker: String,
     pub proxy: Proxy,
 }
 
@@ -66,8 +59,7 @@ pub(crate) struct System {
     pub to_target: Proxy,
     /// The TiDB stand-in between `to_target` and the target.
     _stand_in: Option<StandIn>,
-    /// Each worker's name, and the proxy through which the masters reach it.
-    pub sessions: Vec<(String, Proxy)>,
+    pub sessions: Vec<WorkerSession>,
     /// Whether each member's data directory is a separate file system.
     pub disks: bool,
     /// Whether each member's clock can be changed.
@@ -107,9 +99,9 @@ impl System {
     /// Starts the databases, the cluster and the tasks, and waits until they replicate. Without `network`,
     /// the masters connect directly.
     pub(crate) async fn start(network: Option<Network>, options: &Options) -> Result<Self> {
-        let kind = options.target;
         let network = network.map(Arc::new);
         let host = network.as_ref().map_or(Ipv4Addr::LOCALHOST, |network| network.host());
+
         let disks = match Disk::check_mount_permitted() {
             Ok(()) => true,
             Err(error) => {
@@ -121,16 +113,21 @@ impl System {
         if !clocks {
             println!("==> NOT TESTED: clock faults, because libfaketime is not installed");
         }
+
         let ports: Vec<u16> = (0..WORKERS).map(|_| free_port()).collect();
         let mut sessions = Vec::new();
         for (n, port) in ports.iter().enumerate() {
-            sessions.push((format!("w{}", n + 1), Proxy::start_on(host, *port).await?));
+            sessions.push(WorkerSession {
+                worker: format!("w{}", n + 1),
+                proxy: Proxy::start_on(host, *port).await?,
+            });
         }
-        let target = Database::start(kind.server(), DatabaseOptions::default().surviving_kills())
+
+        let target = Database::start(options.target.server(), DatabaseOptions::default().surviving_kills())
             .await
             .context("cannot start the target")?;
         let switches = [Switch::tidb_8(), vec![Switch::CommitConflicts]].concat();
-        let stand_in = if kind == Target::TidbStandIn {
+        let stand_in = if options.target == Target::TidbStandIn {
             // The manual requires this privilege on TiDB.
             target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
             Some(StandIn::start(target.port(), &switches).await?)
@@ -141,37 +138,20 @@ impl System {
         if let Some(distance) = options.target_distance {
             to_target.set_round_trip(Duration::from_millis(distance));
         }
+
         let mut sources = Vec::new();
         for (n, server) in options.sources.0.into_iter().enumerate() {
             let has_gtids = n == RELAYED_SOURCE || !options.by_position;
-            let options = DatabaseOptions { gtid: has_gtids, ..DatabaseOptions::default() };
-            // Small binlog files ensure that there is always one to purge.
-            let options = options.surviving_kills().line("max-binlog-size=1M");
-            let options = match server {
-                Server::MySql80 | Server::MySql84 | Server::MySql97 => options,
-                // A replica can take the source's place only if it logs what it applies. MySQL does so by default since 8.0.
-                _ => options.line("log-slave-updates=1"),
-            };
-            let database = Database::start(server, options).await.context("cannot start a source")?;
-            let (id, schema) = (format!("source-{}", n + 1), format!("work{}", n + 1));
-            let mut conn = database.conn().await?;
-            conn.query_drop(format!("CREATE DATABASE {schema}")).await?;
-            create_table(&mut conn, &schema).await?;
-            shards::create(&mut conn).await?;
-            let altered_schema = format!("altered{}", n + 1);
-            schema_change::create_table(&mut conn, &altered_schema).await?;
-            if n == 0 {
-                history::create_table(&mut conn).await?;
-            }
-            conn.disconnect().await?;
-            let proxy = Proxy::start(database.port()).await?;
-            let address = ClientAddress::new(&database)?;
-            sources.push(SourceServer { id, schema, altered_schema, database, has_gtids, address, proxy });
+            sources.push(start_source(n, server, has_gtids).await?);
         }
+
         let options = ClusterOptions {
             masters: MASTERS,
             workers: WORKERS,
-            worker_ports: ports.into_iter().zip(sessions.iter().map(|(_, s)| s.port())).collect(),
+            worker_ports: ports
+                .into_iter()
+                .zip(sessions.iter().map(|session| session.proxy.port()))
+                .collect(),
             disks: disks.then_some(DISK_MIB),
             clocks,
             holds: options.force_duplicate,
@@ -180,6 +160,7 @@ impl System {
             ..ClusterOptions::default()
         };
         let cluster = Cluster::start_with(options).await.context("cannot start the cluster")?;
+
         let system = Self {
             reports_digests: cluster.reports_digests().await?,
             operator_gate: OperatorGate::default(),
@@ -203,8 +184,9 @@ impl System {
         // would be rejected because other sources might feed the same table.
         let mut task = TaskFile::new(TASK, "", &self.target, &[]);
         task.extra.push(shards::ROUTES.to_owned());
-        task.sources = self.sources.iter().map(|o| o.id.clone()).collect();
+        task.sources = self.sources.iter().map(|source| source.id.clone()).collect();
         task.target_port = self.to_target.port();
+
         for (n, source) in self.sources.iter().enumerate() {
             let mut file = SourceFile::new(&source.id, &source.database);
             file.port = source.proxy.port();
@@ -212,41 +194,48 @@ impl System {
             file.extra.push(format!("enable-relay: {}", n == RELAYED_SOURCE));
             self.cluster.create_source(&file).await?;
         }
-        let mut yaml = task.yaml();
-        for source in &self.sources {
-            let list = "    block-allow-list: \"ours\"\n";
-            let own = format!(
-                "    block-allow-list: \"{}\"\n    route-rules: [\"shards\"]\n    syncer-thread: {LANES}\n",
-                source.id
-            );
-            yaml = yaml.replacen(list, &own, 1);
-            let lists = "block-allow-list:\n";
-            let tables = [
-                (&*source.schema, "*"),
-                (shards::SCHEMA, "*"),
-                (&*source.altered_schema, schema_change::TABLE),
-            ];
-            let own = format!(
-                "{lists}  {}:\n    do-dbs: [{}]\n    do-tables: [{}]\n",
-                source.id,
-                tables.map(|(schema, _)| schema).join(", "),
-                tables
-                    .map(|(schema, table)| format!("{{db-name: {schema}, tbl-name: \"{table}\"}}"))
-                    .join(", ")
-            );
-            yaml = yaml.replacen(&format!("\n{lists}"), &format!("\n{own}"), 1);
-        }
-        let yaml = yaml.replace("  ours:\n    do-dbs: []\n", "");
+
+        let yaml = self.add_rules_per_source(task.yaml());
+
         let file = self.cluster.write(&format!("{TASK}.yaml"), &yaml)?;
         self.cluster.dmctl(&["start-task", &file.display().to_string()]).await?.success()?;
         for source in &self.sources {
             self.cluster.wait_subtask(HEALTHY_TIMEOUT, (TASK, &source.id), ("Running", "Sync")).await?;
         }
+
         self.cluster.start_task(&self.side_task()).await?;
         self.cluster
             .wait_subtask(HEALTHY_TIMEOUT, (SIDE_TASK, &self.sources[0].id), ("Running", "Sync"))
             .await?;
         Ok(())
+    }
+
+    /// Replaces the shared block-allow list of the task file with one list per source, and adds each source's routes
+    /// and lanes.
+    fn add_rules_per_source(&self, mut yaml: String) -> String {
+        for source in &self.sources {
+            let shared_reference = "    block-allow-list: \"ours\"\n";
+            let own_reference = format!(
+                "    block-allow-list: \"{}\"\n    route-rules: [\"shards\"]\n    syncer-thread: {LANES}\n",
+                source.id
+            );
+            yaml = yaml.replacen(shared_reference, &own_reference, 1);
+
+            let tables = [
+                (&*source.schema, "*"),
+                (shards::SCHEMA, "*"),
+                (&*source.altered_schema, altered_table::TABLE),
+            ];
+            let do_dbs = tables.map(|(schema, _)| schema).join(", ");
+            let do_tables = tables
+                .map(|(schema, table)| format!("{{db-name: {schema}, tbl-name: \"{table}\"}}"))
+                .join(", ");
+            let heading = "block-allow-list:\n";
+            let own_list =
+                format!("  {}:\n    do-dbs: [{do_dbs}]\n    do-tables: [{do_tables}]\n", source.id);
+            yaml = yaml.replacen(&format!("\n{heading}"), &format!("\n{heading}{own_list}"), 1);
+        }
+        yaml.replace("  ours:\n    do-dbs: []\n", "")
     }
 
     /// Returns the configuration of the side task on the first source, which an operator stops and starts.
@@ -280,6 +269,7 @@ impl System {
             ddl_writers: Vec::new(),
             shards: Vec::new(),
         };
+
         for (seed, source) in (1..).zip(&self.sources) {
             let options = WorkloadOptions {
                 schema: source.schema.clone(),
@@ -353,4 +343,34 @@ impl System {
         }
         Ok(())
     }
+}
+
+/// Starts the server of the source with the index `n`, and creates its schemas.
+async fn start_source(n: usize, server: Server, has_gtids: bool) -> Result<SourceServer> {
+    let options = DatabaseOptions { gtid: has_gtids, ..DatabaseOptions::default() };
+    // Small binlog files ensure that there is always one to purge.
+    let options = options.surviving_kills().line("max-binlog-size=1M");
+    let options = match server {
+        Server::MySql80 | Server::MySql84 | Server::MySql97 => options,
+        // A replica can take the source's place only if it logs what it applies. MySQL does so by default since 8.0.
+        _ => options.line("log-slave-updates=1"),
+    };
+    let database = Database::start(server, options).await.context("cannot start a source")?;
+
+    let id = format!("source-{}", n + 1);
+    let schema = format!("work{}", n + 1);
+    let altered_schema = format!("altered{}", n + 1);
+    let mut conn = database.conn().await?;
+    conn.query_drop(format!("CREATE DATABASE {schema}")).await?;
+    create_table(&mut conn, &schema).await?;
+    shards::create(&mut conn).await?;
+    altered_table::create_table(&mut conn, &altered_schema).await?;
+    if n == 0 {
+        history::create_table(&mut conn).await?;
+    }
+    conn.disconnect().await?;
+
+    let proxy = Proxy::start(database.port()).await?;
+    let address = ClientAddress::new(&database)?;
+    Ok(SourceServer { id, schema, altered_schema, database, has_gtids, address, proxy })
 }

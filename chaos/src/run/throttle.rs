@@ -27,11 +27,13 @@ pub(super) fn throttle_writers(
         .zip(&load.writers)
         .map(|(probe, writers)| (probe.gauge(), writers.pause_flag()))
         .collect();
+
     async move {
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             for (n, (gauge, held)) in (1..).zip(&sources) {
                 let was_held = held.load(Ordering::Relaxed);
-                let behind = gauge.lag(Instant::now()) > if was_held { CAUGHT_UP } else { FAR_BEHIND };
+                let max_lag = if was_held { CAUGHT_UP } else { FAR_BEHIND };
+                let behind = gauge.lag(Instant::now()) > max_lag;
                 if behind != was_held {
                     held.store(behind, Ordering::Relaxed);
                     let what = if behind { "wait for the target" } else { "resume" };

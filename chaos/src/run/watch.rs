@@ -41,6 +41,7 @@ impl Monitors {
         let leaders = leaders::watch(&system.cluster, timeline.clone(), stop.clone());
         let pace = throttle::throttle_writers(load, timeline.clone(), stop.clone());
         let samples = samples(gauges, timeline, stop.clone());
+
         Self {
             stop,
             owners: AbortOnDropHandle::new(tokio::spawn(owners)),
@@ -58,10 +59,12 @@ impl Monitors {
         within(2 * QUERY_TIMEOUT, "stop the takeover monitor", self.owners).await?;
         within(2 * QUERY_TIMEOUT, "stop the member monitor", self.members).await??;
         let leaders = within(2 * QUERY_TIMEOUT, "stop the leader monitor", self.leaders).await?;
-        Ok((within(2 * QUERY_TIMEOUT, "stop the sampler", self.samples).await?, leaders))
+        let samples = within(2 * QUERY_TIMEOUT, "stop the sampler", self.samples).await?;
+        Ok((samples, leaders))
     }
 }
 
+/// The source, the epoch and the attempt in a lane row.
 type Owner = (String, u64, u64);
 
 /// Polls the target's lane table and records every takeover in the timeline, until `stop` is cancelled.
@@ -69,6 +72,7 @@ async fn watch_takeovers(target: Opts, timeline: Timeline, stop: CancellationTok
     let sql = format!("SELECT source_id, epoch, attempt FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1");
     let mut conn: Option<Conn> = None;
     let mut known: HashMap<String, (u64, u64)> = HashMap::new();
+
     while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
         // Ignore errors, because a fault may have stopped the target.
         let polled = within(QUERY_TIMEOUT, "read the lane table", async {
@@ -81,6 +85,7 @@ async fn watch_takeovers(target: Opts, timeline: Timeline, stop: CancellationTok
             anyhow::Ok(rows)
         })
         .await;
+
         for (source, epoch, attempt) in polled.unwrap_or_default() {
             if known.insert(source.clone(), (epoch, attempt)) != Some((epoch, attempt)) {
                 timeline.record_as(

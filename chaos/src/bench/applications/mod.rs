@@ -1,5 +1,6 @@
 //! Compares sync with the target's own replica on the schemas and transactions of typical applications.
 mod order_entry;
+mod sql;
 mod workloads;
 
 use std::time::Duration;
@@ -72,6 +73,7 @@ impl Bench<'_> {
             if !self.options.only.is_empty() && !self.options.only.contains(&application) {
                 continue;
             }
+
             let median = self.measure_application(&mut source, application).await?;
             let label = format!("{}, into {}", application.description(), self.options.servers.target);
             match (median.native.first(), small_delete) {
@@ -88,6 +90,7 @@ impl Bench<'_> {
                 small_delete = Some(median.ours);
             }
         }
+
         let Deployment { source, target, .. } = self.deployment;
         let diff = within(TIMEOUT, "compare", compare_databases(source, target, &[SCHEMA])).await?;
         ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
@@ -100,13 +103,15 @@ impl Bench<'_> {
         start_replica(&self.deployment.source, self.replica, &gtid_position(&mut source, TIMEOUT).await?)
             .await?;
         self.replica.run(&["STOP REPLICA"]).await?;
+
         source.query_drop(format!("CREATE DATABASE {SCHEMA} CHARACTER SET utf8mb4; USE {SCHEMA}")).await?;
         source.query_drop("CREATE TABLE settings (id INT PRIMARY KEY)").await?;
         source.query_drop("CREATE TEMPORARY TABLE numbers (i INT PRIMARY KEY)").await?;
         for first in (0..workloads::MAX_ROWS / self.options.shrink).step_by(20_000) {
-            let numbers = workloads::list(first..first + 20_000, |i| format!("({i})"));
+            let numbers = sql::list(first..first + 20_000, |i| format!("({i})"));
             source.query_drop(format!("INSERT INTO numbers VALUES {numbers}")).await?;
         }
+
         let mut task = TaskFile::new(TASK, SOURCE, &self.deployment.target, &[SCHEMA]);
         task.instance.push(format!("syncer-thread: {REPLICA_THREADS}"));
         self.deployment.run_task(&task).await?;
@@ -127,6 +132,7 @@ impl Bench<'_> {
             }
             time_backlog(self.deployment, &replicas).await
         };
+
         apply(application.schema(shrink)).await?;
         let mut runs = Vec::new();
         for round in 0..repeat {
@@ -138,6 +144,7 @@ impl Bench<'_> {
             );
             runs.push(run);
         }
+
         let ratio =
             |run: &CatchUp| run.native.first().map_or(1.0, Duration::as_secs_f64) / run.ours.as_secs_f64();
         runs.sort_by(|a, b| ratio(a).total_cmp(&ratio(b)));

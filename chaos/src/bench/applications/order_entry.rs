@@ -1,7 +1,7 @@
 //! The writes of a TPC-C-like mix: new orders, payments and deliveries, with hot rows and composite keys.
 use rand::{RngExt as _, rngs::StdRng};
 
-use super::workloads::{filled_table, list};
+use super::sql::{filled_table, list};
 
 const WAREHOUSES: u32 = 4;
 const DISTRICTS: u32 = 10;
@@ -46,6 +46,7 @@ pub(super) fn transaction(step: u32, items: u32, rng: &mut StdRng) -> String {
     let w = rng.random_range(0..WAREHOUSES);
     let d = rng.random_range(0..DISTRICTS);
     let c = rng.random_range(0..CUSTOMERS);
+
     // TPC-C's other 8% of transactions only read.
     let statements = match rng.random_range(0..92) {
         0..45 => format!(

@@ -1,9 +1,10 @@
 //! The tables and the transactions of each workload.
-use std::ops::Range;
-
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
-use super::order_entry;
+use super::{
+    order_entry,
+    sql::{filled_table, list},
+};
 use crate::bench::table::Goal;
 
 /// The rows of the largest table.
@@ -26,18 +27,6 @@ pub enum Application {
     Ddl,
     // This workload is the last, because the replica does not apply it.
     KeylessTenTimes,
-}
-
-/// Joins the texts of `numbers` with commas.
-pub(super) fn list(numbers: Range<u32>, text: impl FnMut(u32) -> String) -> String {
-    numbers.map(text).collect::<Vec<_>>().join(",")
-}
-
-/// Returns the statements that create a table, and fill it with `values` for each `i` below `rows`.
-pub(super) fn filled_table(name: &str, columns: &str, values: &str, rows: u32) -> String {
-    format!(
-        "CREATE TABLE {name} ({columns}); INSERT INTO {name} SELECT {values} FROM numbers WHERE i < {rows}"
-    )
 }
 
 fn random_document() -> String {
@@ -164,6 +153,7 @@ impl Application {
         let (rows, steps) = self.size(shrink);
         let mut rng = StdRng::seed_from_u64(round.into());
         let numbers = round * steps..(round + 1) * steps;
+
         // A backlog is timed until its last row, which therefore has to follow the last DDL statement.
         let last_row = (self == Self::Ddl).then(|| format!("DELETE FROM t{} WHERE id = 1", numbers.end - 1));
         numbers.map(|step| self.step(step, rows, &mut rng)).chain(last_row).collect()
@@ -173,6 +163,7 @@ impl Application {
         let table = self.table();
         let new_id = rows + step;
         let mut random_row = || rng.random_range(0..rows);
+
         match self {
             Self::SingleRows => {
                 format!("UPDATE {table} SET hits = hits + 1, note = MD5(note) WHERE id = {}", random_row())

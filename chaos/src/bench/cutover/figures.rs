@@ -47,12 +47,14 @@ impl Figures {
             let rate = self.writes as f64 / self.writing_time.as_secs_f64();
             println!("{rate:.0} of {tps} transactions/s during the switches, excluding the pauses");
         }
+
         println!("\n| milliseconds | count | median | worst |\n|---|---|---|---|");
         print_row("pause that the application saw", &self.observed_pauses, PAUSE_GOALS);
         print_row("pause that dmctl reported", &self.reported_pauses, PAUSE_GOALS);
         print_row("the whole command", &self.commands, NO_GOALS);
         print_row("from a failed statement to the next write", &self.after_failure, FAILURE_GOALS);
         print_row("from killing the worker to the next write", &self.after_kill, KILL_GOALS);
+
         println!("\n| milliseconds since the previous step | count | median | worst |\n|---|---|---|---|");
         for (label, times) in &self.steps {
             print_row(label, times, NO_GOALS);

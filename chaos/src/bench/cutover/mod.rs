@@ -58,13 +58,17 @@ pub async fn run(options: Options) -> Result<()> {
         options.triggers > 0 || options.failures == 0,
         "a failed attempt needs a trigger; add `--failures 0` to `--triggers 0`"
     );
+
     let deployment = Deployment::start_with(options.servers.pair(), 3, 2, server_options()).await?;
     writers::install(&deployment.source, &options).await?;
-    for side in Side::BOTH.into_iter().filter(|_| options.shared) {
-        side.server(&deployment)
-            .run(&["CREATE DATABASE crm", "CREATE TABLE crm.visits (id INT PRIMARY KEY)"])
-            .await?;
+    if options.shared {
+        for side in Side::BOTH {
+            side.server(&deployment)
+                .run(&["CREATE DATABASE crm", "CREATE TABLE crm.visits (id INT PRIMARY KEY)"])
+                .await?;
+        }
     }
+
     let operator = deployment.cluster.attach_logs(Operator::start_task(&deployment, SCHEMA).await)?;
     let writers = writers::start(&deployment, &options).await?;
     let mut bench = Bench {
@@ -75,6 +79,7 @@ pub async fn run(options: Options) -> Result<()> {
         in_charge: Side::Source,
         figures: Figures::default(),
     };
+
     let outcome = Box::pin(bench.measure()).await;
     bench.figures.print(&options);
     bench.deployment.cluster.attach_logs(outcome)
@@ -105,6 +110,7 @@ impl Bench {
             self.figures.after_failure.push(failed);
             self.figures.after_kill.push(killed);
         }
+
         let acknowledged = self.writers.stop().await?;
         writers::verify(self.in_charge.server(&self.deployment), &self.options, &acknowledged).await?;
         let diff = self.deployment.wait_equal(&[SCHEMA]).await?;
@@ -125,14 +131,18 @@ impl Bench {
 
     async fn measure_switch(&mut self, number: u32) -> Result<()> {
         self.wait_ready().await?;
-        let (started, first) = (Instant::now(), self.writers.count());
+
+        let started = Instant::now();
+        let first = self.writers.count();
         let report =
             self.operator.start_switch(self.in_charge, DEFAULT_TIMEOUT)?.output().await?.success()?;
         self.figures.commands.push(started.elapsed());
         self.in_charge = self.in_charge.other();
+
         self.writers.wait_for_write(self.writers.count()).await?;
         let observed = self.writers.longest_gap(first);
         let reported = report["pauseMs"].as_u64().context("dmctl has reported no pause")?;
+
         self.figures.writes += self.writers.count() - first;
         self.figures.writing_time += started.elapsed().saturating_sub(observed);
         self.figures.observed_pauses.push(observed);
@@ -151,9 +161,11 @@ impl Bench {
     async fn measure_recovery(&mut self, interruption: Interruption) -> Result<Duration> {
         self.wait_ready().await?;
         let worker = self.deployment.worker().await?;
+
         let mut reader = self.in_charge.other().server(&self.deployment).conn().await?;
         reader.query_drop("BEGIN").await?;
         reader.query_drop(format!("SELECT * FROM {SCHEMA}.{IDLE_TABLE}")).await?;
+
         let command = self.operator.start_switch(self.in_charge, DEFAULT_TIMEOUT)?;
         let blocked = wait_until_value(STEP_TIMEOUT, "a blocked CREATE TRIGGER", || async {
             Ok(if command.has_exited() { Some(None) } else { self.blocked_session().await?.map(Some) })
@@ -161,19 +173,24 @@ impl Bench {
         let Some(session) = blocked.await? else {
             anyhow::bail!("the switch ended before it was interrupted: {}", command.output().await?.stdout);
         };
-        let (interrupted, next) = (Instant::now(), self.writers.count());
+
+        let interrupted = Instant::now();
+        let next = self.writers.count();
         match interruption {
             Interruption::FailedStatement => reader.query_drop(format!("KILL QUERY {session}")).await?,
             Interruption::KilledWorker => self.deployment.cluster.kill9(&worker)?,
         }
         let resumed = self.writers.wait_for_write(next).await?;
+
         reader.disconnect().await?;
-        let (output, cutover) = (command.output().await?, self.operator.wait_settled(STEP_TIMEOUT).await?);
+        let output = command.output().await?;
+        let cutover = self.operator.wait_settled(STEP_TIMEOUT).await?;
         ensure!(
             cutover.stage() == CutoverStage::CutoverUndone,
             "the switch was not undone: {}",
             output.stdout
         );
+
         if matches!(interruption, Interruption::KilledWorker) {
             self.deployment.cluster.restart(&worker)?;
             self.deployment.cluster.wait_ready().await?;

@@ -27,6 +27,7 @@ pub(super) async fn install(server: &Database, options: &Options) -> Result<()> 
         format!("CREATE USER app IDENTIFIED BY '{}'", server.password()),
         format!("GRANT SELECT, INSERT ON {SCHEMA}.* TO app"),
     ];
+
     let tables = std::iter::once(IDLE_TABLE.to_owned()).chain((0..options.tables).map(|n| format!("t{n}")));
     let columns = "id BIGINT AUTO_INCREMENT PRIMARY KEY, token BIGINT NOT NULL, fired INT NOT NULL DEFAULT 0";
     statements.extend(tables.clone().map(|table| format!("CREATE TABLE {table} ({columns})")));
@@ -53,10 +54,12 @@ pub(super) async fn start(deployment: &Deployment, options: &Options) -> Result<
 
 /// Fails unless `server` has every acknowledged write.
 pub(super) async fn verify(server: &Database, options: &Options, acknowledged: &[WriteId]) -> Result<()> {
-    let (mut conn, mut found) = (server.conn().await?, HashSet::new());
+    let mut conn = server.conn().await?;
+    let mut found = HashSet::new();
     for table in 0..options.tables {
         found.extend(conn.query::<u64, _>(format!("SELECT token FROM {SCHEMA}.t{table}")).await?);
     }
+
     let lost = acknowledged.iter().filter(|id| !found.contains(&token(**id))).count();
     ensure!(lost == 0, "{lost} acknowledged writes are missing on the side in charge");
     Ok(())
@@ -84,6 +87,7 @@ impl Writer for RowWriter {
         if self.conn.query_drop(insert).await.is_ok() {
             return Ok(true);
         }
+
         loop {
             self.servers.reverse();
             tokio::time::sleep(RECONNECT_DELAY).await;

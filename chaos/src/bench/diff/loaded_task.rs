@@ -60,6 +60,7 @@ impl LoadedTask {
         servers.target.1 = setting.server(to, "2G");
         let tables = Shape::FourTables.tables(Some(count), Some(rows));
         let mut migration = Migration::prepare(servers, TASK, &[SOURCE], &schemas(&tables)).await?;
+
         let source = &migration.source;
         for schema in schemas(&tables) {
             // The rows bypass the binlog. This statement gives the source a GTID, as every real source has.
@@ -75,6 +76,7 @@ impl LoadedTask {
                     .await?;
             }
         }
+
         migration
             .task
             .extra
@@ -99,6 +101,7 @@ impl LoadedTask {
         cluster.stop(WORKER).await?;
         cluster.restart(WORKER)?;
         cluster.wait_ready().await?;
+
         self.migration.bound_worker().await?;
         self.migration.cluster.start_task(&self.migration.task).await?;
         self.wait_replicating().await?;
@@ -143,10 +146,14 @@ impl LoadedTask {
         let pid = cluster.member(WORKER)?.pid()?;
         let worker = ProcessUsage::for_pid(pid);
         worker.reset_peak_memory()?;
-        let (cpu, began) = (self.cpu_times(pid)?, Instant::now());
+
+        let cpu = self.cpu_times(pid)?;
+        let began = Instant::now();
         let report = cluster.attach_logs(command.run(TASK).await)?;
-        let (time, peak_mib) = (began.elapsed(), worker.peak_mib()?);
+        let time = began.elapsed();
+        let peak_mib = worker.peak_mib()?;
         cluster.attach_logs(self.check_report(&report, damage))?;
+
         let checksum_percent = 100.0 * report.checksum_rows as f64 / report.rows as f64;
         let cpu = self.describe_cpu(pid, cpu)?;
         println!("  {label}: diff {time:.2?}; {cpu}; {peak_mib} MiB, {checksum_percent:.0}% by checksum");
@@ -166,10 +173,13 @@ impl LoadedTask {
     }
 
     fn check_report(&self, report: &DiffReport, damage: Damage) -> Result<()> {
-        let (listed, count) = (report.tables.len(), self.tables.len());
+        let listed = report.tables.len();
+        let count = self.tables.len();
         ensure!(listed == count, "the diff lists {listed} of {count} tables");
+
         for (n, table) in self.tables.iter().enumerate() {
-            let (name, rows) = (table.qualified_name(), u64::from(table.rows));
+            let name = table.qualified_name();
+            let rows = u64::from(table.rows);
             let found = report.tables.iter().find(|found| found.table == name);
             let found = found.with_context(|| format!("the diff does not list {name}"))?;
             let planted = if n == 0 { damage } else { NO_DAMAGE };

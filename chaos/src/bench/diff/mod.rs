@@ -71,10 +71,8 @@ struct Bench<'a> {
 impl Bench<'_> {
     async fn measure_cases(&mut self) -> Result<()> {
         let options = self.options;
-        if [Case::Nearby, Case::Rows, Case::Distant, Case::ThinLink]
-            .into_iter()
-            .any(|case| options.includes(case))
-        {
+        let large_table_cases = [Case::Nearby, Case::Rows, Case::Distant, Case::ThinLink];
+        if large_table_cases.into_iter().any(|case| options.includes(case)) {
             Box::pin(self.measure_large_tables()).await?;
         }
         if options.includes(Case::Tables) {
@@ -82,6 +80,7 @@ impl Bench<'_> {
             let large = self.load(options.tables, ROWS_PER_SMALL_TABLE, Keys::Kept).await?;
             self.measure_growth(options.tables, "tables", [&small, &large]).await?;
         }
+
         if let Some(peak) = self.peak_mib {
             self.table.add(
                 "the worker's peak MiB in these cases",
@@ -90,6 +89,7 @@ impl Bench<'_> {
                 MEMORY_GOAL_MIB,
             );
         }
+
         for (case, keys) in [(Case::DifferentKeyed, Keys::Kept), (Case::DifferentKeyless, Keys::Dropped)] {
             if options.includes(case) {
                 self.measure_all_different(keys).await?;
@@ -114,6 +114,7 @@ impl Bench<'_> {
             let small = self.load(LARGE_TABLES, rows / 10, Keys::Kept).await?;
             self.measure_growth(self.options.rows, "rows", [&small, &large]).await?;
         }
+
         let proxy = large.start_proxy().await?;
         if self.options.includes(Case::Distant) {
             large.connect_through(&proxy).await?;
@@ -125,8 +126,8 @@ impl Bench<'_> {
             let series =
                 self.measure_series(&format!("{THIN_LINK_MBIT} Mbit/s to the target"), &large).await?;
             let (diff, select) = self.summarise(&series)?;
-            let (label, speed) =
-                (format!("{}: speed ratio", series.label), select.div_duration_f64(diff.time));
+            let label = format!("{}: speed ratio", series.label);
+            let speed = select.div_duration_f64(diff.time);
             self.table.add(&label, [format_diff(diff), format_select(select)], speed, Goal::AtLeast(3.0));
         }
         Ok(())
@@ -144,15 +145,18 @@ impl Bench<'_> {
     /// The nearby diffs also use the proxy, so that both distances pay its CPU cost.
     async fn measure_distant(&mut self, migration: &LoadedTask, proxy: &Proxy) -> Result<()> {
         let away = format!("{} ms round trip", DISTANT_ROUND_TRIP.as_millis());
-        let (mut near, mut far) = (Series::new("proxy without a delay"), Series::new(&away));
+        let mut near = Series::new("proxy without a delay");
+        let mut far = Series::new(&away);
         proxy.set_round_trip(DISTANT_ROUND_TRIP);
         migration.warm_up().await?;
+
         for _ in 0..self.options.repetitions {
             for (series, round_trip) in [(&mut far, DISTANT_ROUND_TRIP), (&mut near, Duration::ZERO)] {
                 proxy.set_round_trip(round_trip);
                 series.add_repetition(migration).await?;
             }
         }
+
         let near = self.add_duration_ratio(&near, Goal::None)?;
         let far = self.add_duration_ratio(&far, Goal::None)?;
         self.table.add_speed_ratio(
@@ -170,11 +174,13 @@ impl Bench<'_> {
         for migration in migrations {
             migration.warm_up().await?;
         }
+
         for _ in 0..self.options.repetitions {
             for (series, migration) in series.iter_mut().zip(migrations) {
                 series.add_repetition(migration).await?;
             }
         }
+
         let small = self.add_duration_ratio(&series[0], Goal::None)?;
         let large = self.add_duration_ratio(&series[1], Goal::None)?;
         let cells =
@@ -189,6 +195,7 @@ impl Bench<'_> {
         let rows = self.options.rows / 2;
         let migration = self.load(1, rows, keys).await?;
         migration.toggle_rows("TRUE").await?;
+
         let (kind, damage) = match keys {
             Keys::Kept => ("with a key", [0, 0, rows]),
             Keys::Dropped => ("without a key", [rows, rows, 0]),

@@ -106,6 +106,7 @@ pub struct Options {
 pub async fn run(options: &Options) -> Result<()> {
     let (deployment, replica) = Box::pin(start_servers(options.server)).await?;
     let Deployment { cluster, source, target } = &deployment;
+
     let mut table = Table::default();
     let mut serials = 1..;
     for &shape in
@@ -123,6 +124,7 @@ pub async fn run(options: &Options) -> Result<()> {
                 .map(|serial| format!("BEGIN; {}; COMMIT", shape.statements(serial)));
             let backlog = Vec::from_iter([format!("USE {SCHEMA}")].into_iter().chain(transactions));
             source.run(&Vec::from_iter(backlog.iter().map(String::as_str))).await?;
+
             let before = target.page_read_time()?;
             let run = time_backlog(&deployment, &[(&replica, THREADS)]).await?;
             let reads = (target.page_read_time()? - before).div_duration_f64(run.ours);
@@ -132,6 +134,7 @@ pub async fn run(options: &Options) -> Result<()> {
             );
             runs.push((run, reads));
         }
+
         let (run, reads) = median_run(runs, |(run, _)| run.ours);
         table.add_speed_ratio(
             &format!("{shape:?}"),
@@ -142,6 +145,7 @@ pub async fn run(options: &Options) -> Result<()> {
         table.add("page reads in progress", Default::default(), reads, Goal::AtLeast(7.0));
     }
     table.print();
+
     target.delay_page_reads(Duration::ZERO)?;
     let diff = compare_databases(source, target, &[SCHEMA]).await?;
     ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
@@ -158,6 +162,7 @@ async fn start_servers(server: Server) -> Result<(Deployment, Database)> {
     .await?;
     let target = Database::start(server, cold.clone()).await?;
     let replica = Database::start(server, cold).await?;
+
     try_join_all([&source, &target, &replica].map(async |server| {
         for (name, columns, values) in TABLES {
             fill_table(server, name, columns, values, ROWS).await?;
@@ -165,8 +170,10 @@ async fn start_servers(server: Server) -> Result<(Deployment, Database)> {
         fill_table(server, "counters", "id INT PRIMARY KEY, n INT", "i, 0", 1000).await
     }))
     .await?;
+
     start_replica(&source, &replica, &gtid_position(&mut source.conn().await?, TIMEOUT).await?).await?;
     replica.run(&["STOP REPLICA"]).await?;
+
     let deployment = Deployment { cluster: Cluster::start(1, 1).await?, source, target };
     deployment
         .run_task(&TaskFile {
@@ -178,6 +185,7 @@ async fn start_servers(server: Server) -> Result<(Deployment, Database)> {
         .target
         .wait_for_row(&format!("SELECT 1 FROM dm_meta.{TASK}_checkpoint WHERE stream = 0"))
         .await?;
+
     deployment.target.delay_page_reads(READ_DELAY)?;
     replica.delay_page_reads(READ_DELAY)?;
     Ok((deployment, replica))

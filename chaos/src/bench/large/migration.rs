@@ -65,6 +65,7 @@ pub async fn run(options: &Options) -> Result<()> {
         "{} has {free} GiB free, and the benchmark needs {needed}",
         cache_dir().display()
     );
+
     let durable = DatabaseOptions { flush: Flush::Durable, ..DatabaseOptions::default() };
     let lines = [
         "innodb-buffer-pool-size=1G",
@@ -79,6 +80,7 @@ pub async fn run(options: &Options) -> Result<()> {
         lines.into_iter().fold(durable, DatabaseOptions::line),
     )
     .await?;
+
     let outcome =
         within(TIMEOUT, "the migration", Box::pin(measure(&mut deployment, options.gib * CUSTOMERS_PER_GIB)))
             .await;
@@ -88,29 +90,40 @@ pub async fn run(options: &Options) -> Result<()> {
 async fn measure(deployment: &mut Deployment, customers: u64) -> Result<()> {
     let gib = prepare(deployment, customers).await?;
     println!("{gib:.1} GiB of tables and indexes");
+
     let application = tokio::spawn(write_until_locked(deployment.source.opts_for("app", "app"), customers));
     let mut migrate = Migrate::start(deployment, deployment.target.port(), &["--cutover", "--yes"])?;
     let mut started = Instant::now();
     let mut end_phase = |name: &str| {
-        let seconds = std::mem::replace(&mut started, Instant::now()).elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
+        started = Instant::now();
         println!("{name}: {seconds:.0} s, {:.0} GiB/h", gib * 3600.0 / seconds);
     };
     let peak =
         |deployment: &Deployment| ProcessUsage::for_pid(deployment.cluster.member("w1")?.pid()?).peak_mib();
+
     migrate.wait_for("Watch ").await?;
     end_phase("check");
-    while !migrate.poll("Copied ").await?
-        && deployment.cluster.member("w1")?.metric("dm_loader_progress", "").await.unwrap_or(0.0) < 0.3
-    {}
+
+    // Kill the worker when the copy has reached 30%, or has ended.
+    while !migrate.poll("Copied ").await? {
+        let worker = deployment.cluster.member("w1")?;
+        let is_early = worker.metric("dm_loader_progress", "").await.unwrap_or(0.0) < 0.3;
+        if !is_early {
+            break;
+        }
+    }
     let first_peak = peak(deployment)?;
     deployment.cluster.kill9("w1")?;
     deployment.cluster.restart("w1")?;
+
     for (text, phase) in
         [("Copied ", "copy and indexes"), ("Caught up ", "catch-up"), ("Verified ", "verification")]
     {
         migrate.wait_for(text).await?;
         end_phase(phase);
     }
+
     ensure!(
         !application.is_finished(),
         "the application has stopped before the switch: {:?}",
@@ -118,6 +131,7 @@ async fn measure(deployment: &mut Deployment, customers: u64) -> Result<()> {
     );
     let output = migrate.finish().await?;
     end_phase("switch");
+
     let (transactions, error) = application.await??;
     let records: Option<u64> =
         deployment.query_target(&format!("SELECT COUNT(*) FROM dm_meta.{SCHEMA}_load")).await?;
@@ -127,6 +141,7 @@ async fn measure(deployment: &mut Deployment, customers: u64) -> Result<()> {
         first_peak.max(peak(deployment)?),
         records.unwrap_or(0)
     );
+
     let (source, target) = tokio::try_join!(checksums(&deployment.source), checksums(&deployment.target))?;
     ensure!(source == target, "the tables differ: {source:?}, {target:?}");
     Ok(())
@@ -148,6 +163,7 @@ async fn prepare(Deployment { source, target, .. }: &Deployment, customers: u64)
             ])
             .await?;
     }
+
     // The target's binlog would be a third copy.
     target.run(&["SET GLOBAL binlog_expire_logs_seconds = 1, GLOBAL max_binlog_size = 268435456"]).await?;
     let sql = format!(

@@ -56,6 +56,7 @@ async fn measure(options: &Options, tables: u64, table: &mut Table) -> Result<()
         )
         .await?;
     }
+
     let proxy = Proxy::start(deployment.target.port()).await?;
     proxy.limit_each_connection(MBIT_PER_SECOND);
     let flag = options.threads.map(|threads| format!("--threads={threads}"));
@@ -64,6 +65,7 @@ async fn measure(options: &Options, tables: u64, table: &mut Table) -> Result<()
         proxy.port(),
         &Vec::from_iter(flag.as_deref().into_iter().chain(["--once"])),
     )?;
+
     let mut samples = Vec::new();
     while !migrate.poll("Copied ").await? {
         samples.push((Instant::now(), proxy.forwarded_bytes()[0]));
@@ -81,6 +83,7 @@ async fn measure(options: &Options, tables: u64, table: &mut Table) -> Result<()
         writers,
         goal,
     );
+
     let peak = ProcessUsage::for_pid(deployment.cluster.member("w1")?.pid()?).peak_mib()?;
     table.add("the worker's peak memory in MiB", Default::default(), peak as f64, Goal::AtMost(1024.0));
     Ok(())
@@ -88,8 +91,9 @@ async fn measure(options: &Options, tables: u64, table: &mut Table) -> Result<()
 
 /// Returns the time and the bytes from 1% to 99% of the traffic, which excludes the checks and the last index build.
 fn central_span(samples: &[(Instant, u64)]) -> Option<(Duration, u64)> {
-    let total = samples.last()?.1;
+    let (_, total) = samples.last()?;
     let at = |percent: u64| samples.iter().find(|(_, bytes)| bytes * 100 >= total * percent);
-    let (first, last) = at(1).zip(at(99))?;
-    Some((last.0 - first.0, last.1 - first.1))
+    let (start, bytes_at_start) = at(1)?;
+    let (end, bytes_at_end) = at(99)?;
+    Some((*end - *start, bytes_at_end - bytes_at_start))
 }

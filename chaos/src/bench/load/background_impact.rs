@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     TIMEOUT,
-    impact::{CLIENTS, Options, run_client, start_source},
+    impact_setup::{CLIENTS, Options, run_client, start_source},
     rivals::run_command,
     wait_for_load_record,
 };
@@ -29,6 +29,7 @@ pub(super) async fn run(options: &Options) -> Result<()> {
     let cluster =
         Cluster::start_with(ClusterOptions { masters: 1, workers: 1, env, ..ClusterOptions::default() })
             .await?;
+
     cluster.create_source(&SourceFile::new("sbtest", &source)).await?;
     let task = TaskFile::new("sbtest", "sbtest", &target, &["sbtest"]);
     let mut migration = Migration { cluster, source, extra_sources: Vec::new(), target, task };
@@ -81,6 +82,7 @@ async fn measure_turn(migration: &mut Migration, share: &str, duration: Duration
     migration.command(&["stop-task", "sbtest"]).await?;
     migration.task.extra = vec![format!("diff: {{background: {share}}}")];
     migration.start_task().await?;
+
     let wanted = if share == "off" { "off" } else { "comparing" };
     wait_until(TIMEOUT, "the state of the verification", async || {
         let status = migration.cluster.subtask("sbtest", "sbtest").await?.unwrap_or_default();
@@ -95,7 +97,8 @@ async fn measure_turn(migration: &mut Migration, share: &str, duration: Duration
         tokio::time::sleep(duration).await;
         stop.cancel();
     };
-    Ok(tokio::join!(clients, timer).0?.concat())
+    let (latencies, ()) = tokio::join!(clients, timer);
+    Ok(latencies?.concat())
 }
 
 /// Prints one row of results, and returns its p99 latency.
@@ -104,6 +107,7 @@ fn print_row(label: &str, mut latencies: Vec<Duration>) -> Result<Duration> {
     let longest = latencies.last().context("the application has run no statement")?;
     let median = latencies[latencies.len() / 2];
     let p99 = latencies[latencies.len() * 99 / 100];
+
     println!("| {label} | {} | {median:.2?} | {p99:.2?} | {longest:.1?} |", latencies.len());
     Ok(p99)
 }

@@ -1,6 +1,7 @@
 //! Compares the full load with other tools on the same data. Every copy goes into a new server.
 mod background_impact;
 pub mod impact;
+mod impact_setup;
 mod rivals;
 pub(super) mod shape;
 
@@ -75,11 +76,18 @@ impl Options {
     }
 }
 
+/// The time from `start-task` until the first rows are committed.
+#[derive(Debug, Clone, Copy)]
+pub struct LoadStart {
+    pub time: Duration,
+    /// The round trips to the target in that time.
+    pub round_trips: u64,
+}
+
 /// The measurements of one load by raft-dm.
 #[derive(Debug, Clone, Copy)]
 pub struct LoadMeasurement {
-    /// From `start-task` until the first rows are committed, and the round trips to the target in that time.
-    pub start: (Duration, u64),
+    pub start: LoadStart,
     /// From `start-task` until the load is recorded as finished.
     pub time: Duration,
     /// The worker's peak resident memory.
@@ -100,6 +108,7 @@ pub async fn run(options: &Options) -> Result<LoadResults> {
     let rows: u64 = tables.iter().map(|table| u64::from(table.rows)).sum();
     let (from, to) = options.servers.pair();
     println!("{:?}, {from} to {to}: {rows} rows in {} tables", options.shape, tables.len());
+
     let source = Database::start(from, options.setting.server(from, "2G")).await?;
     within(TIMEOUT, "fill the source", fill(&source, &tables)).await?;
     let bench = Bench { options, source, tables };
@@ -133,6 +142,7 @@ impl Bench<'_> {
         let mut our_runs = vec![Vec::new(); distances.len()];
         let mut baseline_runs = vec![Vec::new(); distances.len()];
         let mut rival_runs = vec![Vec::new(); rivals.len()];
+
         for _ in 0..(*repeat).max(1) {
             for (index, &distance) in distances.iter().enumerate() {
                 our_runs[index].push(self.measure_raft_dm(connections, distance, None).await?);
@@ -146,6 +156,7 @@ impl Bench<'_> {
                 runs.extend(self.measure_rival(rival, connections).await?);
             }
         }
+
         let rival_times = Vec::from_iter(rival_runs.iter().map(|runs| percentile(runs, 50)));
         for ((runs, baseline_runs), distance) in our_runs.into_iter().zip(baseline_runs).zip(distances) {
             let ours = median_run(runs, |run| run.time);
@@ -153,9 +164,10 @@ impl Bench<'_> {
                 "median of raft-dm, {}: {:.2?}, first rows after {:.2?}, {} MiB",
                 format_conditions(connections, distance),
                 ours.time,
-                ours.start.0,
+                ours.start.time,
                 ours.peak_mib
             );
+
             // The rivals run only at the full distance.
             let rivals = if distance == setting.distance { rivals.as_slice() } else { &[] };
             let others = rivals.iter().map(|rival| format!("{rival:?}")).zip(rival_times.iter().copied());
@@ -187,6 +199,7 @@ impl Bench<'_> {
             ..ClusterOptions::default()
         })
         .await?;
+
         let copied = self.copy(&cluster, &target, connections, distance).await;
         if copied.is_err() {
             cluster.keep();
@@ -208,11 +221,14 @@ impl Bench<'_> {
         for name in &names {
             cluster.create_source(&SourceFile::new(name, &self.source)).await?;
         }
+
         let way = ServerLink::open(target, distance).await?;
         let worker = ProcessUsage::for_pid(cluster.member("w1")?.pid()?);
         let mut conn = target.conn().await?;
         worker.reset_peak_memory()?;
-        let (before, worker_before) = (ServerUsage::now(&self.source, target).await?, worker.cpu()?);
+        let before = ServerUsage::now(&self.source, target).await?;
+        let worker_before = worker.cpu()?;
+
         let began = Instant::now();
         let starting = async {
             for name in &names {
@@ -229,27 +245,28 @@ impl Bench<'_> {
             let mut start = None;
             for name in &names {
                 wait_for_load_record(&mut conn, name, "chunk >= 0 AND pieces > 0").await?;
-                start.get_or_insert((began.elapsed(), way.round_trips()));
+                start.get_or_insert(LoadStart { time: began.elapsed(), round_trips: way.round_trips() });
                 wait_for_load_record(&mut conn, name, "chunk = -1 AND state = 'finished'").await?;
             }
             start.context("no table")
         };
         let ((), start) = tokio::try_join!(starting, within(TIMEOUT, "the load", loading))?;
+
         let ours = LoadMeasurement { start, time: began.elapsed(), peak_mib: worker.peak_mib()? };
-        let (spent, cpu) =
-            (ServerUsage::now(&self.source, target).await?.since(before), worker.cpu()? - worker_before);
-        let trips = distance
-            .filter(|ms| *ms > 0)
-            .map(|_| format!(" and {} round trips", start.1))
-            .unwrap_or_default();
+        let spent = ServerUsage::now(&self.source, target).await?.since(before);
+        let cpu = worker.cpu()? - worker_before;
+        let is_distant = distance.is_some_and(|ms| ms > 0);
+        let trips =
+            if is_distant { format!(" and {} round trips", start.round_trips) } else { String::new() };
         println!(
             "  raft-dm, {}: {:.1} s, first rows after {:.2} s{trips}; worker: {:.1} s of CPU, {} MiB\n    {spent}",
             format_conditions(connections, distance),
             ours.time.as_secs_f64(),
-            start.0.as_secs_f64(),
+            start.time.as_secs_f64(),
             cpu.as_secs_f64(),
             ours.peak_mib,
         );
+
         for name in &names {
             cluster.wait_subtask(TIMEOUT, (name, name), ("Running", "Sync")).await?;
         }
@@ -259,20 +276,25 @@ impl Bench<'_> {
     /// Times a copy by another tool. Returns `None` if the tool fails, because not every tool supports every
     /// server.
     async fn measure_rival(&self, rival: Rival, connections: u32) -> Result<Option<Duration>> {
-        let (target, scratch) = (self.start_target().await?, Scratch::new("bench-load")?);
-        let distance = self.options.setting.distance.filter(|_| rival != Rival::MariadbDump);
+        let target = self.start_target().await?;
+        let scratch = Scratch::new("bench-load")?;
+        let distance = if rival == Rival::MariadbDump { None } else { self.options.setting.distance };
         let way = ServerLink::open(&target, distance).await?;
-        let (source, tables) = (&self.source, self.tables.as_slice());
+        let source = &self.source;
+        let tables = self.tables.as_slice();
         let copy =
             RivalCopy { source, target: &target, port: way.port(), tables, connections, dir: scratch.path() };
         copy.prepare(rival).await?;
+
         let before = ServerUsage::now(source, &target).await?;
         let began = Instant::now();
         if let Err(error) = copy.run(rival).await {
             println!("  {rival:?} cannot copy the tables: {error:#}");
             return Ok(None);
         }
-        let (time, spent) = (began.elapsed(), ServerUsage::now(source, &target).await?.since(before));
+        let time = began.elapsed();
+        let spent = ServerUsage::now(source, &target).await?.since(before);
+
         let last = tables.last().context("no table")?;
         let copied_rows: Option<u32> = target
             .conn()
@@ -285,6 +307,7 @@ impl Bench<'_> {
             last.rows,
             last.name
         );
+
         println!(
             "  {rival:?}, {}: {:.1} s\n    {spent}",
             format_conditions(connections, distance),
@@ -301,6 +324,7 @@ impl Bench<'_> {
             ensure!(diff.is_equal(), "source and target differ after the benchmark: {diff}");
             return Ok(());
         }
+
         let names: Vec<String> = self.tables.iter().map(Table::qualified_name).collect();
         let sums = async |server: &Database| {
             let sql = format!("CHECKSUM TABLE {}", names.join(", "));

@@ -41,7 +41,11 @@ pub(super) struct RivalCopy<'a> {
 impl RivalCopy<'_> {
     /// Exports the input files if `rival` needs them. This step is not timed.
     pub(super) async fn prepare(&self, rival: Rival) -> Result<()> {
-        for (table, from, file) in self.files().filter(|_| rival == Rival::PreparedFiles) {
+        if rival != Rival::PreparedFiles {
+            return Ok(());
+        }
+
+        for (table, from, file) in self.files() {
             let sql = format!(
                 "SELECT * FROM {} WHERE id > {from} AND id <= {}",
                 table.qualified_name(),
@@ -84,6 +88,7 @@ impl RivalCopy<'_> {
             table.create(&mut conn).await?;
         }
         conn.disconnect().await?;
+
         let connections = self.connections as usize;
         let parts = (0..connections).map(async |part| {
             let load = |(table, _, file): (&Table, u32, PathBuf)| {
@@ -98,6 +103,7 @@ impl RivalCopy<'_> {
                 &script,
                 self.files().skip(part).step_by(connections).map(load).collect::<String>(),
             )?;
+
             let mut client = mariadb_client(self.target, self.port);
             client.arg("--local-infile=1").stdin(std::fs::File::open(script)?);
             run_command(client, "load the prepared files").await
@@ -115,6 +121,7 @@ impl RivalCopy<'_> {
             dumper.args(["--rows", "50000"]);
         }
         run_command(dumper, "mydumper").await?;
+
         let mut loader = login("myloader", self.target, self.port);
         // By default, myloader disables binary logging.
         loader.args(["--enable-binlog", "-d"]).arg(&out);

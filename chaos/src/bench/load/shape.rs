@@ -77,7 +77,8 @@ impl Table {
 
     pub(crate) async fn create(&self, conn: &mut Conn) -> Result<()> {
         conn.query_drop(format!("CREATE DATABASE IF NOT EXISTS {}", self.schema)).await?;
-        let (name, columns) = (self.qualified_name(), self.kind.0);
+        let name = self.qualified_name();
+        let (columns, _) = self.kind;
         Ok(conn
             .query_drop(format!("CREATE TABLE {name} ({columns}) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4"))
             .await?)
@@ -90,14 +91,17 @@ impl Table {
         self.create(&mut conn).await?;
         // MySQL needs a default database for the temporary table of the CTE.
         conn.query_drop(format!("USE {}", self.schema)).await?;
+
+        let (_, values) = self.kind;
         for before in (0..self.rows).step_by(ROWS_PER_INSERT as usize) {
-            let (first, last) = (before + 1, self.rows.min(before + ROWS_PER_INSERT));
+            let first = before + 1;
+            let last = self.rows.min(before + ROWS_PER_INSERT);
             let numbers = format!(
                 "WITH RECURSIVE n AS (SELECT {first} AS i UNION ALL SELECT i + 1 FROM n WHERE i < {last})"
             );
-            conn.query_drop(format!("INSERT INTO {} {numbers} SELECT {} FROM n", self.name, self.kind.1))
-                .await?;
+            conn.query_drop(format!("INSERT INTO {} {numbers} SELECT {values} FROM n", self.name)).await?;
         }
+
         conn.query_drop(format!("ANALYZE TABLE {}", self.name)).await?;
         Ok(conn.disconnect().await?)
     }
@@ -117,6 +121,7 @@ impl Shape {
             Self::FiveKeys => (1, 750_000, KEYED),
             Self::ManySources => (10, 10_000, NARROW),
         };
+
         let rows = rows.unwrap_or(usual_rows);
         let schema = |n| if self == Self::ManySources { format!("sbtest{n}") } else { "sbtest".to_owned() };
         let table = |n| Table { schema: schema(n), name: format!("sbtest{n}"), rows, kind };

@@ -45,6 +45,7 @@ pub(super) async fn run(others: &[PathBuf]) -> Result<()> {
 async fn measure(programs: Option<PathBuf>, sources: usize) -> Result<Vec<f64>> {
     let bench = Bench::start(programs, sources).await?;
     bench.cluster.attach_logs(bench.measure_setup().await)?;
+
     let mut runs = Vec::new();
     for _ in 0..REPETITIONS {
         let change = time_requests(&bench, async |master, n| {
@@ -63,6 +64,7 @@ async fn measure(programs: Option<PathBuf>, sources: usize) -> Result<Vec<f64>> 
         .await?;
         runs.push([&change[..], &pause, &status, &[idle_cpu_ms / idle_ms * 100.0]].concat());
     }
+
     let median = |row: usize| {
         let mut values: Vec<f64> = runs.iter().map(|run| run[row]).collect();
         values.sort_by(f64::total_cmp);
@@ -91,6 +93,7 @@ async fn time_requests(
 ) -> Result<[f64; 2]> {
     let (leader, usage) = bench.leader().await?;
     let mut master = clients::connect(&bench.cluster.member(&leader)?.addr()).await?;
+
     let cpu = usage.cpu()?;
     let begun = Instant::now();
     let mut count = 0;

@@ -176,6 +176,7 @@ impl Bench {
         .await?;
         self.wait_all_bound().await?;
         let bound = begun.elapsed();
+
         let begun = Instant::now();
         let tasks = self.tasks();
         clients::measure_throughput(&masters, 16, tasks as u64, async |c, n| {
@@ -189,10 +190,14 @@ impl Bench {
     async fn measure_idle(&self) -> Result<()> {
         let (_, usage) = self.leader().await?;
         let read = |n: &std::sync::atomic::AtomicU64| n.load(Ordering::Relaxed);
-        let (cpu, bytes, messages) = (usage.cpu()?, read(&self.traffic.bytes), read(&self.traffic.messages));
+        let cpu = usage.cpu()?;
+        let bytes = read(&self.traffic.bytes);
+        let messages = read(&self.traffic.messages);
+
         let begun = Instant::now();
         tokio::time::sleep(IDLE_PERIOD).await;
         let seconds = begun.elapsed().as_secs_f64();
+
         let share = (usage.cpu()? - cpu).as_secs_f64() / seconds * 100.0;
         print_row("leader's CPU when idle", format!("{share:.1} % of a core"));
         let kib = (read(&self.traffic.bytes) - bytes) as f64 / 1024.0 / seconds;
@@ -215,6 +220,7 @@ impl Bench {
             times.push(begun.elapsed());
             self.start_workers(&names).await?;
         }
+
         let worst = percentile(&times, 100).unwrap_or_default().as_millis();
         let median = percentile(&times, 50).unwrap_or_default().as_millis();
         print_row(
@@ -229,6 +235,7 @@ impl Bench {
         let sources: Vec<String> = (0..500_usize.div_ceil(TASKS_PER_SOURCE)).map(source_id).collect();
         let frozen = self.workers.first().context("no worker")?;
         let mut times = Vec::new();
+
         frozen.freeze(true);
         for address in self.masters() {
             let mut master = clients::connect(&address).await?;
@@ -240,6 +247,7 @@ impl Bench {
             }
         }
         frozen.freeze(false);
+
         let ms = |percent| percentile(&times, percent).unwrap_or_default().as_secs_f64() * 1000.0;
         print_row(
             "query-status of 500 subtasks, a worker frozen, any master (goal 300 ms)",
@@ -256,6 +264,7 @@ impl Bench {
             });
             print_row(&format!("changes committed, {clients} clients"), format!("{:.0}/s", rate.await?));
         }
+
         for (clients, calls) in [(1, 1000), (16, 16000), (64, 32000)] {
             let rate = clients::measure_throughput(&masters, clients, calls, async |c, n| {
                 clients::count_subtasks(c, &[source_id(n as usize % SOURCES)]).await.map(drop)
@@ -298,6 +307,7 @@ impl Bench {
                 self.cluster.names(true).into_iter().filter(|name| *name != leader).collect();
             let other = self.cluster.member(&others[n as usize % others.len()])?.addr();
             let mut master = clients::connect(&other).await?;
+
             let begun = Instant::now();
             self.cluster.kill9(&leader)?;
             wait_until_value(TIMEOUT, "a change to be accepted", || {
@@ -309,10 +319,12 @@ impl Bench {
             })
             .await?;
             times.push(begun.elapsed());
+
             clients::count_subtasks(&mut master, &[source_id(0)]).await?;
             self.cluster.restart(&leader)?;
             self.cluster.wait_ready().await?;
         }
+
         let ms = |percent| percentile(&times, percent).unwrap_or_default().as_millis();
         print_row(
             &format!("leader killed {kills} times: first change accepted by another master"),

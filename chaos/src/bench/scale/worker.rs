@@ -80,6 +80,7 @@ impl Worker {
             state: Arc::default(),
             traffic,
         };
+
         let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?.to_string();
@@ -152,6 +153,7 @@ impl Service {
             self.traffic.count(&message);
             up.send(Ok(message)).await.context("the leader disconnected")
         };
+
         let seen = Some(self.state().authority.clone());
         send(up::Body::Hello(Hello {
             worker: self.name.clone(),
@@ -162,6 +164,7 @@ impl Service {
             ..Hello::default()
         }))
         .await?;
+
         let mut tick = tokio::time::interval(REPORT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -175,6 +178,7 @@ impl Service {
             if let Some(message) = &message {
                 self.traffic.count(message);
             }
+
             match message.map(|m| (m.authority.unwrap_or_default(), m.body)) {
                 Some((_, Some(down::Body::Ping(ping)))) => {
                     send(up::Body::Pong(Pong { id: ping.id })).await?;
@@ -182,7 +186,8 @@ impl Service {
                 }
                 Some((authority, Some(down::Body::Assignment(assignment)))) => {
                     let mut state = self.state();
-                    (state.authority, state.assignment) = (authority, assignment);
+                    state.authority = authority;
+                    state.assignment = assignment;
                 }
                 Some((_, Some(down::Body::Question(question)))) => self.state().question = question.id,
                 _ => {}

@@ -104,6 +104,7 @@ impl Client {
         let Some(master) = self.masters.choose(&mut self.random).cloned() else {
             return RequestOutcome::NoResponse;
         };
+
         let begun = self.shared.now();
         let response = tokio::time::timeout(REQUEST_TIMEOUT, self.register.send(master, number, op)).await;
         let ended = self.shared.now();
@@ -111,6 +112,7 @@ impl Client {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) | Err(_) => RequestOutcome::NoResponse,
         };
+
         let action = match (op, &outcome) {
             (_, RequestOutcome::Exists(exists)) => Some((Action::Saw(*exists), Some(ended))),
             (SourceOp::StartSource, RequestOutcome::Done) => Some((Action::Set(true), Some(ended))),
@@ -157,6 +159,7 @@ impl Register {
                     text: "exists: true\n".to_owned(),
                     overwrite: false,
                 };
+
                 let response = master.operate_document(request).await?.into_inner();
                 Ok(match op {
                     DocumentOp::ListDocuments if response.result => {

@@ -20,23 +20,29 @@ pub(super) struct Operation {
 /// Returns whether the operations have a valid order in which each takes effect between its start and its
 /// end. The register is initially false.
 pub(super) fn is_linearizable(operations: &[Operation]) -> bool {
-    let mut tried = HashSet::new();
-    let mut open = vec![(vec![false; operations.len()], false)];
-    while let Some((done, register)) = open.pop() {
-        let waiting = || operations.iter().zip(&done).enumerate().filter(|(_, (_, done))| !**done);
-        // An operation cannot precede one that ended before it started.
-        let first_end = waiting().filter_map(|(_, (op, _))| op.ended).min();
+    // A state of the search is the set of operations that have taken effect, and the register's value.
+    let mut visited = HashSet::new();
+    let mut to_visit = vec![(vec![false; operations.len()], false)];
+
+    while let Some((done, register)) = to_visit.pop() {
+        let waiting = || operations.iter().enumerate().filter(|(index, _)| !done[*index]);
+
+        // Operations without a response need not take effect at all.
+        let first_end = waiting().filter_map(|(_, operation)| operation.ended).min();
         let Some(first_end) = first_end else { return true };
-        for (n, (op, _)) in waiting().filter(|(_, (op, _))| op.begun <= first_end) {
-            let after = match op.action {
+
+        // An operation cannot precede one that ended before it started.
+        for (index, operation) in waiting().filter(|(_, operation)| operation.begun <= first_end) {
+            let after = match operation.action {
                 Action::Set(value) => value,
                 Action::Saw(value) if value == register => register,
                 Action::Saw(_) => continue,
             };
+
             let mut next = done.clone();
-            next[n] = true;
-            if tried.insert((next.clone(), after)) {
-                open.push((next, after));
+            next[index] = true;
+            if visited.insert((next.clone(), after)) {
+                to_visit.push((next, after));
             }
         }
     }
@@ -46,19 +52,29 @@ pub(super) fn is_linearizable(operations: &[Operation]) -> bool {
 /// Returns the last `limit` operations of the shortest prefix of the history that is not linearizable,
 /// ordered by response time.
 pub(super) fn last_before_contradiction(operations: &[Operation], limit: usize) -> Vec<Operation> {
-    let mut answers: Vec<u64> = operations.iter().filter_map(|o| o.ended).collect();
-    answers.sort_unstable();
-    // Reconstruct the history at `moment`, when later responses were still pending.
-    let until = |moment: u64| {
-        let begun = operations.iter().filter(move |o| o.begun <= moment);
-        let open = |o: &Operation| Operation { ended: o.ended.filter(|end| *end <= moment), ..*o };
-        let seen = begun.map(open).filter(|o| o.ended.is_some() || matches!(o.action, Action::Set(_)));
-        seen.collect::<Vec<_>>()
-    };
-    let contradiction = answers.partition_point(|moment| is_linearizable(&until(*moment)));
-    let mut history = answers.get(contradiction).map(|moment| until(*moment)).unwrap_or_default();
-    history.sort_by_key(|o| o.ended.unwrap_or(u64::MAX));
+    let mut response_times: Vec<u64> = operations.iter().filter_map(|operation| operation.ended).collect();
+    response_times.sort_unstable();
+
+    let contradiction =
+        response_times.partition_point(|moment| is_linearizable(&history_at(operations, *moment)));
+    let Some(&moment) = response_times.get(contradiction) else { return Vec::new() };
+
+    let mut history = history_at(operations, moment);
+    history.sort_by_key(|operation| operation.ended.unwrap_or(u64::MAX));
     history.split_off(history.len().saturating_sub(limit))
+}
+
+/// Reconstructs the history at `moment`, when later responses were still pending.
+fn history_at(operations: &[Operation], moment: u64) -> Vec<Operation> {
+    let mut history = Vec::new();
+    for operation in operations.iter().filter(|operation| operation.begun <= moment) {
+        let ended = operation.ended.filter(|end| *end <= moment);
+        // A pending write may have taken effect, but a pending read shows nothing.
+        if ended.is_some() || matches!(operation.action, Action::Set(_)) {
+            history.push(Operation { ended, ..*operation });
+        }
+    }
+    history
 }
 
 #[cfg(test)]

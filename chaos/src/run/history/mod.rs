@@ -70,6 +70,7 @@ impl Operators {
             operations: Mutex::default(),
         });
         let stop = CancellationToken::new();
+
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
             let gate = gate.clone();
@@ -97,6 +98,7 @@ impl Operators {
                 within(HEALTHY_TIMEOUT, "remove an operator's source", client.remove_source(number)).await?;
             }
         }
+
         let operations = std::mem::take(&mut *self.shared.operations.lock());
         Ok(History { operations })
     }

@@ -3,9 +3,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use dm_net::Security;
-use dm_proto::pb::{
-    CommonWorkerResponse, OperateTaskRequest, StartTaskRequest, TaskOp, master_client::MasterClient,
-};
+use dm_proto::pb::{OperateTaskRequest, StartTaskRequest, TaskOp, master_client::MasterClient};
 use dm_tests::{wait_until, within};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
@@ -76,6 +74,7 @@ impl TaskOperators {
             in_doubt_since: None,
             results: OperatorResults::default(),
         };
+
         Ok(Self {
             operator: AbortOnDropHandle::new(tokio::spawn(operator.work(gate, stop.clone()))),
             writer: AbortOnDropHandle::new(tokio::spawn(write(source, stop.clone()))),
@@ -121,6 +120,7 @@ impl Operator {
             }
             self.send_operation(TaskOp::Start).await;
         }
+
         let operator = tokio::sync::Mutex::new(self);
         wait_until(HEALTHY_TIMEOUT, "the operator's task to run again", async || {
             let mut operator = operator.lock().await;
@@ -145,6 +145,7 @@ impl Operator {
     /// true if every worker confirmed it without a warning.
     async fn send_operation(&mut self, op: TaskOp) -> bool {
         let Some(mut master) = self.masters.choose(&mut self.random).cloned() else { return false };
+
         let response = tokio::time::timeout(REQUEST_TIMEOUT, async {
             if op == TaskOp::Start {
                 let request = StartTaskRequest { task: self.yaml.clone(), ..StartTaskRequest::default() };
@@ -156,32 +157,33 @@ impl Operator {
             let response = master.operate_task(request).await?.into_inner();
             Ok((response.result, response.msg, response.sources))
         });
-        let changed = match op {
+
+        let exists_after_success = match op {
             TaskOp::Start => Some(true),
             TaskOp::Stop => Some(false),
             _ => None,
         };
-        let (seen, done) = match response.await {
+        let mut is_confirmed = false;
+        let seen_to_exist = match response.await {
             Ok(Ok((true, _, sources))) => {
-                self.task_exists = changed.or(self.task_exists);
+                self.task_exists = exists_after_success.or(self.task_exists);
+                is_confirmed = sources.iter().all(|source| source.result && source.msg.is_empty());
                 // A successful pause or resume shows that the task exists.
-                (
-                    changed.or(Some(true)),
-                    sources.iter().all(|s: &CommonWorkerResponse| s.result && s.msg.is_empty()),
-                )
+                Some(exists_after_success.unwrap_or(true))
             }
-            Ok(Ok((false, message, _))) if message.contains("already exist") => (Some(true), false),
-            Ok(Ok((false, message, _))) if message.contains("not exist") => (Some(false), false),
+            Ok(Ok((false, message, _))) if message.contains("already exist") => Some(true),
+            Ok(Ok((false, message, _))) if message.contains("not exist") => Some(false),
             // A request that is rejected for another reason changes nothing.
-            Ok(Ok(_)) => (None, false),
+            Ok(Ok(_)) => None,
             Ok(Err(_)) | Err(_) => {
                 self.in_doubt_since = Some(Instant::now());
-                (None, false)
+                None
             }
         };
+
         if self.is_in_doubt() {
             self.task_exists = None;
-        } else if let Some(seen) = seen {
+        } else if let Some(seen) = seen_to_exist {
             if self.task_exists.is_some_and(|exists| exists != seen) {
                 let was = if seen { "stopped, but existed" } else { "existing, but was missing" };
                 self.results.findings.push(format!(
@@ -191,7 +193,7 @@ impl Operator {
             }
             self.task_exists = Some(seen);
         }
-        done
+        is_confirmed
     }
 
     /// Watches the target briefly, and records a finding if the paused or stopped task writes a row.
@@ -199,9 +201,11 @@ impl Operator {
         if self.is_in_doubt() {
             return;
         }
+
         let before = max_target_id(&self.target).await;
         self.sleep_randomly().await;
         let after = max_target_id(&self.target).await;
+
         // A fault may stop or restore the target between the two reads.
         if let (Ok(before), Ok(after)) = (before, after) {
             self.results.silences += 1;

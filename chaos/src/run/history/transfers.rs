@@ -70,9 +70,11 @@ impl Operator {
     /// Requests one random transfer. Returns false if it is rejected or times out, which is expected during a
     /// fault.
     async fn transfer(&mut self) -> bool {
-        let (masters, random) = (&self.masters, &mut self.random);
-        let choice = (masters.choose(random), self.sources.choose(random), self.workers.choose(random));
-        let (Some(master), Some(source), Some(worker)) = choice else { return false };
+        let master = self.masters.choose(&mut self.random);
+        let source = self.sources.choose(&mut self.random);
+        let worker = self.workers.choose(&mut self.random);
+        let (Some(master), Some(source), Some(worker)) = (master, source, worker) else { return false };
+
         let request = TransferSourceRequest { source: source.clone(), worker: worker.clone() };
         let response = tokio::time::timeout(TRANSFER_TIMEOUT, master.clone().transfer_source(request)).await;
         matches!(response, Ok(Ok(response)) if response.get_ref().result)

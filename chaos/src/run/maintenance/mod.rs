@@ -2,7 +2,7 @@
 mod late_replica;
 mod relay;
 mod restarts;
-pub(super) mod schema_change;
+mod schema_change;
 
 use std::time::{Duration, Instant};
 
@@ -11,9 +11,8 @@ use dm_proto::FindingKind;
 use rand::{RngExt as _, rngs::StdRng};
 use serde_json::Value as Json;
 
-use self::{relay::RelayDamage, restarts::Change};
 use super::{
-    fault::Fault,
+    fault::Procedure,
     system::{System, TASK, WriteLoad},
     timeline::Timeline,
     timeouts::HEALTHY_TIMEOUT,
@@ -21,39 +20,6 @@ use super::{
 use crate::health::doctor_findings;
 
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The procedure of a `maintenance-…` fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Procedure {
-    RestartSources(Change),
-    RestartTarget(Change),
-    LateReplica,
-    PurgeRelayed,
-    FailOverRelayed,
-    DamageRelay(RelayDamage),
-    SchemaChange,
-}
-
-impl Procedure {
-    pub(super) fn of(fault: Fault) -> Option<Self> {
-        Some(match fault {
-            Fault::MaintenanceSourcePort => Self::RestartSources(Change::Port),
-            Fault::MaintenanceSourceBinlogName => Self::RestartSources(Change::BinlogName),
-            Fault::MaintenanceSourceUuid => Self::RestartSources(Change::Identity),
-            Fault::MaintenanceTargetPort => Self::RestartTarget(Change::Port),
-            Fault::MaintenanceTargetBinlogName => Self::RestartTarget(Change::BinlogName),
-            Fault::MaintenanceTargetUuid => Self::RestartTarget(Change::Identity),
-            Fault::MaintenanceLateReplica => Self::LateReplica,
-            Fault::MaintenanceRelayedPurge => Self::PurgeRelayed,
-            Fault::MaintenanceRelayedFailover => Self::FailOverRelayed,
-            Fault::MaintenanceRelayRemoved => Self::DamageRelay(RelayDamage::Removed),
-            Fault::MaintenanceRelayTruncated => Self::DamageRelay(RelayDamage::Truncated),
-            Fault::MaintenanceRelayChanged => Self::DamageRelay(RelayDamage::ChangedByte),
-            Fault::MaintenanceSchemaChange => Self::SchemaChange,
-            _ => return None,
-        })
-    }
-}
 
 /// Runs one procedure on the system under test.
 pub(super) struct Maintenance<'a> {

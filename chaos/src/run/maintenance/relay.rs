@@ -5,25 +5,19 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{wait_until, wait_until_value};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use super::{Maintenance, Procedure, Recovery};
+use super::{Maintenance, Recovery};
 use crate::run::{
     binlogs::{file_of, needed_files, purge_before, rotate},
+    fault::{Procedure, RelayDamage},
     source_failover::{Promotion, start_replica},
-    system::{RELAYED_SOURCE, SourceServer, TASK},
+    source_server::SourceServer,
+    system::{RELAYED_SOURCE, TASK},
     timeouts::HEALTHY_TIMEOUT,
 };
 
 /// The backlog has at least this many files, each with this many rows of the probe.
 const BACKLOG_FILES: usize = 3;
 const ROWS_PER_FILE: u64 = 20;
-
-/// The damage to one closed file of the relay log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RelayDamage {
-    Removed,
-    Truncated,
-    ChangedByte,
-}
 
 /// The binlog files that the paused task still needs.
 struct Backlog {

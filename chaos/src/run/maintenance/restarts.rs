@@ -4,17 +4,7 @@ use dm_tests::{Database, Flavor, Proxy};
 use rand::{RngExt as _, rngs::StdRng};
 
 use super::Maintenance;
-use crate::run::binlogs::tasks_of;
-
-/// The setting that a restart changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Change {
-    /// The address of the workers leads to the new port, as the mapped port of a container does.
-    Port,
-    BinlogName,
-    /// The `server_uuid` of MySQL, or the `server_id` of MariaDB.
-    Identity,
-}
+use crate::run::{binlogs::tasks_of, fault::Change};
 
 impl Maintenance<'_> {
     /// Restarts one source after the other.

@@ -5,31 +5,20 @@ use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_tests::{ChildProcess, Database, Program, Progress, Scratch, poll};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::prelude::Queryable;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use super::Maintenance;
-use crate::run::{system::SourceServer, timeouts::HEALTHY_TIMEOUT};
+use crate::run::{
+    altered_table::{ROWS, TABLE, TOOL},
+    source_server::SourceServer,
+    timeouts::HEALTHY_TIMEOUT,
+};
 
-pub(crate) const TABLE: &str = "products";
-
-pub(crate) const TOOL: &str = "pt-online-schema-change";
 const OUTPUT_FILE: &str = "output";
-const ROWS: u32 = 1000;
 const MAX_INTERRUPTIONS: usize = 2;
 /// MySQL's `ER_LOCK_DEADLOCK`.
 const DEADLOCK: u16 = 1213;
-
-/// Creates the schema with its one table.
-pub(crate) async fn create_table(source: &mut Conn, schema: &str) -> Result<()> {
-    let rows = Vec::from_iter((0..ROWS).map(|id| format!("({id}, 0)"))).join(", ");
-    let sql = format!(
-        "CREATE DATABASE {schema}; \
-         CREATE TABLE {schema}.{TABLE} (id INT PRIMARY KEY, stock INT NOT NULL, added_0 INT NOT NULL DEFAULT 0); \
-         INSERT INTO {schema}.{TABLE} (id, stock) VALUES {rows}"
-    );
-    Ok(source.query_drop(sql).await?)
-}
 
 impl Maintenance<'_> {
     pub(super) async fn change_schema(&mut self) -> Result<()> {

@@ -64,6 +64,7 @@ pub(super) fn charts(report: &Report) -> String {
     let sources = report.inventory.components.iter().filter(|component| component.role == "source");
     let mut lags = Vec::new();
     let mut rates = Vec::new();
+
     for (source, (samples, server)) in report.samples.iter().zip(sources).enumerate() {
         let size = samples.len().div_ceil(MAX_POINTS).max(1);
         let points = |size: usize, value: fn(&[Sample]) -> f64| {
@@ -116,6 +117,7 @@ fn chart(report: &Report, title: &str, unit: &str, series: &[Series]) -> String 
             Vec::from_iter(line.points.iter().map(position)).join(" ")
         );
     }
+
     format!(
         "<h3>{title}</h3>{}<div class=scroll><svg viewBox='0 0 {WIDTH} {HEIGHT}' role=img aria-label='{title}'>{svg}</svg></div>",
         legend(report, series)

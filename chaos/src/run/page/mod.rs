@@ -36,6 +36,7 @@ pub(super) fn page(report: &Report) -> String {
     } else {
         format!("Temporary cluster, scenario {}", report.scenario)
     };
+
     let sections = [
         notes("What failed", Verdict::Failed, &report.findings),
         notes("What is unconfirmed", Verdict::Unconfirmed, &report.unconfirmed),
@@ -46,6 +47,7 @@ pub(super) fn page(report: &Report) -> String {
         cluster(report),
         details(report),
     ];
+
     format!(
         "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
          <title>{word}: raft-dm failover test, {date}</title><style>{STYLE}</style>\n\
@@ -149,6 +151,7 @@ fn run_faults(report: &Report) -> String {
             table(&["Fault", "Counted from", "Runs", "Median", "p99", "Longest"], rows)
         )
     };
+
     format!(
         "<h2>Faults</h2><p class=muted>Faults that overlapped with another are listed only in the details.</p>{}{}",
         percentiles("Time until a new row reached the target", &report.figures),
@@ -161,6 +164,7 @@ fn properties(report: &Report) -> String {
         let unit = if property.count == 1 { singular(property.unit) } else { property.unit };
         vec![text(property.name), Cell::Number(format!("{} {unit}", format_number(property.count)))]
     });
+
     let result = if report.findings.is_empty() {
         "Each of these properties held."
     } else {
@@ -171,6 +175,7 @@ fn properties(report: &Report) -> String {
     } else {
         "The run gave no occasion to check these."
     };
+
     format!(
         "<div class=columns><section><h2>Checked</h2><p class=muted>{result}</p>{}</section>\
          <section><h2>Not checked</h2><p class=muted>{scope}</p>{}</section></div>",
@@ -251,6 +256,7 @@ fn table(headings: &[&str], rows: impl Iterator<Item = Vec<Cell>>) -> String {
             html += &format!("<th{class}>{heading}");
         }
     }
+
     for row in rows {
         html += "\n<tr>";
         for cell in row {
