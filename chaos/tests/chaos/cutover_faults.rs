@@ -14,6 +14,7 @@ use dm_chaos::{
         },
     },
 };
+use dm_failpoints::Failpoint;
 use dm_tests::{Program, Scratch, bin_dir};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(480);
@@ -131,13 +132,10 @@ async fn exit_code_0_after_an_undo_is_detected() -> Result<()> {
 }
 
 #[test]
-fn the_schedule_has_every_hold_point() -> Result<()> {
-    let protocol =
-        fs::read_to_string(std::env::var("CARGO_MANIFEST_DIR")? + "/../worker/cutover/src/protocol.rs")?;
+fn the_schedule_has_every_hold_point() {
     let points: BTreeSet<&str> =
-        protocol.split("hold(\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+        Failpoint::ALL.iter().filter_map(|point| point.short_name().strip_prefix("cutover_")).collect();
     assert_eq!(points, SWITCH_POINTS.into_iter().chain(UNDO_POINTS).chain([FINISH_POINT]).collect());
-    Ok(())
 }
 
 mod extended {
