@@ -96,7 +96,7 @@ impl TableFault {
     }
 }
 
-/// A cause of a failure for which [`dm_worker::advice`] can build the statement that removes it.
+/// A cause of a failure for which the worker's module `advice` can build the statement that removes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Repair {
     /// The account on the server in the error's scope lacks a privilege.

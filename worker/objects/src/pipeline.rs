@@ -15,7 +15,7 @@ const MAX_REQUEST_SCRIPTS: usize = 64;
 /// Separates the statements of a request. It begins with a newline, because a body can end in a line comment.
 const SEPARATOR: &[u8] = b"\n;";
 
-/// The encoded statements that change one object. They may change the variables of [`Settings`].
+/// The encoded statements that change one object. They may change the variables of `Settings`.
 #[derive(Clone)]
 pub struct DdlScript {
     pub(crate) statements: Vec<Vec<u8>>,

@@ -33,7 +33,7 @@ pub(crate) async fn lock_definition(conn: &mut Conn, source: &TableName, rows: u
     open_table(conn, source, &rows.to_string()).await.map(drop)
 }
 
-/// Takes a table's metadata lock like [`lock_definition`], and returns whether the table has more than `rows`
+/// Takes a table's metadata lock like `lock_definition`, and returns whether the table has more than `rows`
 /// rows in the snapshot.
 pub async fn lock_and_probe_size(conn: &mut Conn, source: &TableName, rows: u64) -> Result<bool, Failure> {
     open_table(conn, source, &format!("1 OFFSET {rows}")).await

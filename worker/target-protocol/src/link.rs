@@ -94,7 +94,7 @@ impl Link {
         Self { tolerates_errors: true, ..self }
     }
 
-    /// Connects for [`crate::probe`].
+    /// Connects for [`crate::probe()`].
     pub(crate) async fn open_for_probe(
         address: &TargetAddress,
         time_limit: Duration,

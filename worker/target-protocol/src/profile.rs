@@ -1,4 +1,4 @@
-//! The features of a target server, as detected by [`crate::probe`]. Code that writes relies on them, never
+//! The features of a target server, as detected by [`crate::probe()`]. Code that writes relies on them, never
 //! on the server's name.
 
 use std::collections::BTreeMap;

@@ -242,7 +242,7 @@ impl Attachment {
     }
 
     /// Decides whether a DDL statement with an unknown outcome must run again, from the server's DDL jobs,
-    /// its [`DdlClass`], or a comparison of `SHOW CREATE` with the recorded definitions. Returns `None` if
+    /// its [`crate::DdlClass`], or a comparison of `SHOW CREATE` with the recorded definitions. Returns `None` if
     /// the operator must decide.
     pub async fn decide_ddl(&self, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
         self.shared.decide_ddl(record).await

@@ -131,7 +131,7 @@ fn migrate_rule(
     }
 }
 
-/// Adds `filter` to `filter_rules` and returns its name there. The numeric suffix from [`super::task_file`]
+/// Adds `filter` to `filter_rules` and returns its name there. The numeric suffix from [`super::task_file()`]
 /// is removed unless that causes a name clash.
 fn register_filter(
     filter: &FilterConfig,
