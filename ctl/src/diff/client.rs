@@ -19,6 +19,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long requests may fail before dmctl gives up, unless `--rpc-timeout` is shorter.
 const MAX_OUTAGE: Duration = Duration::from_secs(120);
 
+/// How much of a diff a request fetches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DiffDetail {
+    Summary,
+    /// The response also has the tables and their differing rows.
+    TablesAndRows,
+}
+
 /// Sends the requests of a diff to the masters.
 pub(crate) struct DiffClient {
     masters: ClusterClient,
@@ -78,24 +86,25 @@ impl DiffClient {
         if response.result { Ok(response) } else { Err(Failure::message(response.msg)) }
     }
 
-    /// Fetches the running or the last diff. `details` includes its tables and their differing rows.
+    /// Fetches the running or the last diff.
     pub(crate) async fn fetch(
         &mut self,
         scope: &DiffScope,
-        details: bool,
+        detail: DiffDetail,
     ) -> Result<GetDiffResponse, Failure> {
-        let response = self.get_diff(scope, details, 0).await?;
+        let response = self.get_diff(scope, detail, 0).await?;
         if response.result { Ok(response) } else { Err(Failure::message(response.msg)) }
     }
 
     async fn get_diff(
         &mut self,
         scope: &DiffScope,
-        details: bool,
+        detail: DiffDetail,
         wait_ms: u32,
     ) -> Result<GetDiffResponse, Failure> {
         let DiffScope { task, sources, .. } = scope.clone();
-        let request = GetDiffRequest { task, sources, tables: details, samples: details, wait_ms };
+        let has_details = detail == DiffDetail::TablesAndRows;
+        let request = GetDiffRequest { task, sources, tables: has_details, samples: has_details, wait_ms };
         let call = self
             .masters
             .call(request, self.options(), async |mut c, r| none_if_unimplemented(c.get_diff(r).await));
@@ -133,13 +142,15 @@ impl DiffClient {
 
     /// Fetches the progress. The tables are fetched only at the end, because there may be thousands.
     async fn poll(&mut self, scope: &DiffScope) -> PollOutcome {
-        let fetched = match self.get_diff(scope, false, PROGRESS_WAIT_MS).await {
+        let fetched = match self.get_diff(scope, DiffDetail::Summary, PROGRESS_WAIT_MS).await {
             Ok(response) if !response.result => return PollOutcome::Rejected(Failure::message(response.msg)),
-            Ok(response) if response.stage() == DiffStage::DiffFinished => self.fetch(scope, true).await,
+            Ok(response) if response.stage() == DiffStage::DiffFinished => {
+                self.fetch(scope, DiffDetail::TablesAndRows).await
+            }
             // The stage is the outcome of a stopped or failed diff, so its partial results are not worth a
             // wait.
             Ok(response) if response.stage() != DiffStage::DiffRunning => {
-                Ok(self.fetch(scope, true).await.unwrap_or(response))
+                Ok(self.fetch(scope, DiffDetail::TablesAndRows).await.unwrap_or(response))
             }
             other => other,
         };
@@ -193,7 +204,7 @@ impl DiffClient {
                 Err(failure) => failure,
             };
 
-            if self.get_diff(scope, false, 0).await.is_ok_and(|current| current.id != id) {
+            if self.get_diff(scope, DiffDetail::Summary, 0).await.is_ok_and(|current| current.id != id) {
                 return Err(replaced_error(scope, id));
             }
             self.delay_retry(scope, &failure).await?;

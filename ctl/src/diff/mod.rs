@@ -6,7 +6,7 @@ mod meter;
 mod report;
 mod script;
 
-pub(crate) use client::DiffClient;
+pub(crate) use client::{DiffClient, DiffDetail};
 pub(crate) use json::format_report;
 pub(crate) use meter::DiffRate;
 pub(crate) use report::{DiffReport, object_state_name, percent_read, state_name, waiting_reason};

@@ -22,7 +22,7 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Whether the data on the target allows a switch.
 #[derive(PartialEq, Eq)]
-enum Verdict {
+enum SwitchReadiness {
     Ready,
     NotReady(String),
 }
@@ -60,7 +60,7 @@ impl Migration {
         mut readiness: Readiness,
         shown_switch: &mut u64,
     ) -> Result<Infallible, Failure> {
-        let mut shown_verdict: Option<Verdict> = None;
+        let mut shown_verdict: Option<SwitchReadiness> = None;
         let mut checked: Option<CheckedSwitch> = None;
         loop {
             let status = self.next_status().await?;
@@ -90,11 +90,11 @@ impl Migration {
                 && (obstacle.is_none() || obstacle == self.replica_obstacle());
 
             if !cutover.target_in_charge() {
-                let verdict = obstacle.map_or(Verdict::Ready, Verdict::NotReady);
-                let is_ready = verdict == Verdict::Ready;
+                let verdict = obstacle.map_or(SwitchReadiness::Ready, SwitchReadiness::NotReady);
+                let is_ready = verdict == SwitchReadiness::Ready;
                 if shown_verdict.as_ref() != Some(&verdict) {
                     self.print_new_findings(&status, !is_ready);
-                    if let Verdict::NotReady(obstacle) = &verdict {
+                    if let SwitchReadiness::NotReady(obstacle) = &verdict {
                         self.console.entry(Tone::Warning, "Not ready", &format!("because {obstacle}."));
                     }
                     shown_verdict = Some(verdict);

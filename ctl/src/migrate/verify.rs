@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::terminal::{Tone, pluralise};
 use crate::view::render_diff;
 use crate::{
-    diff::{DiffClient, DiffRate, DiffReport, DiffScope, format_report, waiting_reason},
+    diff::{DiffClient, DiffDetail, DiffRate, DiffReport, DiffScope, format_report, waiting_reason},
     terminal::format_duration,
 };
 use dm_proto::pb::{DiffMode, DiffStage};
@@ -69,7 +69,7 @@ impl Migration {
         client: &mut DiffClient,
         scope: &DiffScope,
     ) -> Result<(u64, Option<Duration>), Failure> {
-        let last = client.fetch(scope, false).await?;
+        let last = client.fetch(scope, DiffDetail::Summary).await?;
         let is_complete = last.selected_tables.is_empty() && last.mode() == DiffMode::DiffCompare;
         let max_age = self.plan.args.large.max_verification_age;
         if let Some(max_age) = max_age

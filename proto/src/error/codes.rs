@@ -93,7 +93,7 @@ codes! {
     SyncerTwice 20017 "config" Internal Medium NeedsPerson,
         "An entry of `mysql-instances` has both `syncer-config-name` and `syncer`.",
         "Remove either `syncer-config-name` or `syncer`.";
-    TaskNameMissing 20019 "config" Internal Medium NeedsPerson,
+    TaskNameInvalid 20019 "config" Internal Medium NeedsPerson,
         "The task name is missing or invalid.",
         "Set `name` to at most 53 characters, without control characters.";
     TaskModeInvalid 20020 "config" Internal Medium NeedsPerson,

@@ -5,13 +5,22 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use dm_failpoints::{Failpoint, hold};
+use dm_failpoints::Failpoint;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use crate::{StartError, disk, later_version::LaterVersion, ownership::check_access, store::Sentinel};
 
-const MEMBER_FILE: &str = "member.json";
+pub(crate) const MEMBER_FILE: &str = "member.json";
+/// The file that a running member locks, so that no second process uses the directory.
+const LOCK_FILE: &str = "lock";
+/// The file by which the member detects that its Raft log has lost entries.
+pub(crate) const SENTINEL_FILE: &str = "sentinel";
+pub(crate) const LOG_DIR: &str = "log";
+pub(crate) const SNAPSHOT_DIR: &str = "snapshots";
+/// The subdirectory in which a recovery builds the new contents of the data directory.
+pub(crate) const RECOVERY_DIR: &str = "recovering";
+
 const FORMAT: u32 = 1;
 /// The workaround for a data directory that must not be used.
 pub(crate) const REJOIN_ADVICE: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, and restart \
@@ -66,8 +75,8 @@ impl DataDir {
         };
 
         disk::create_private_dir(path).map_err(io("cannot create the data directory"))?;
-        check_access(path, &["lock", MEMBER_FILE, "sentinel", "log", "snapshots"])?;
-        let lock = File::create(path.join("lock")).map_err(io("cannot lock the data directory"))?;
+        check_access(path, &[LOCK_FILE, MEMBER_FILE, SENTINEL_FILE, LOG_DIR, SNAPSHOT_DIR])?;
+        let lock = File::create(path.join(LOCK_FILE)).map_err(io("cannot lock the data directory"))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| StartError::InUse(path.display().to_string()))?;
         if let Err(error) = disk::make_private(path) {
@@ -86,12 +95,12 @@ impl DataDir {
             ));
         }
 
-        for part in ["sentinel", "log/db", "snapshots"] {
+        for part in [SENTINEL_FILE, "log/db", SNAPSHOT_DIR] {
             if !path.join(part).try_exists().map_err(io("cannot read the data directory"))? {
                 return Err(refused(path, &format!("`{part}` is missing")));
             }
         }
-        for part in ["log", "snapshots"] {
+        for part in [LOG_DIR, SNAPSHOT_DIR] {
             disk::make_private(&path.join(part))
                 .map_err(io("cannot restrict the permissions of a subdirectory of"))?;
         }
@@ -104,7 +113,7 @@ impl DataDir {
         let member = fs::read(path.join(MEMBER_FILE)).map_err(io)?;
         LaterVersion::check_json(MEMBER_FILE, &member, FORMAT).map_err(|later| io(later.into()))?;
         let member = serde_json::from_slice(&member).map_err(|error| io(error.into()))?;
-        let lock = File::open(path.join("lock")).map_err(io)?;
+        let lock = File::open(path.join(LOCK_FILE)).map_err(io)?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| StartError::InUse(path.display().to_string()))?;
         Ok(Self { path: path.to_owned(), member, lock: Some(lock) })
@@ -129,9 +138,9 @@ impl DataDir {
         write_member_file(path, &member)?;
 
         for (part, remove) in [
-            ("sentinel", fs::remove_file as fn(PathBuf) -> io::Result<()>),
-            ("log", fs::remove_dir_all),
-            ("snapshots", fs::remove_dir_all),
+            (SENTINEL_FILE, fs::remove_file as fn(PathBuf) -> io::Result<()>),
+            (LOG_DIR, fs::remove_dir_all),
+            (SNAPSHOT_DIR, fs::remove_dir_all),
         ] {
             match remove(path.join(part)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -139,11 +148,11 @@ impl DataDir {
             }
         }
 
-        fs::create_dir(path.join("snapshots"))?;
-        Sentinel::create(&path.join("sentinel"), node_id)?;
-        create_log(&path.join("log"))?;
+        fs::create_dir(path.join(SNAPSHOT_DIR))?;
+        Sentinel::create(&path.join(SENTINEL_FILE), node_id)?;
+        create_log(&path.join(LOG_DIR))?;
         disk::sync_dir(path)?;
-        hold(Failpoint::HalfMade);
+        dm_failpoints::hold(Failpoint::HalfMade);
 
         member.ready = true;
         write_member_file(path, &member)?;
@@ -207,7 +216,7 @@ fn read_ready_member(path: &Path) -> Result<Option<MemberFile>, StartError> {
     let text = match fs::read(path.join(MEMBER_FILE)) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let parts = ["sentinel", "log", "snapshots", "recovering"];
+            let parts = [SENTINEL_FILE, LOG_DIR, SNAPSHOT_DIR, RECOVERY_DIR];
             return match parts.iter().find(|part| path.join(part).exists()) {
                 Some(part) => Err(refused(path, &format!("`{part}` exists but there is no member.json"))),
                 None => Ok(None),
@@ -233,9 +242,9 @@ fn read_ready_member(path: &Path) -> Result<Option<MemberFile>, StartError> {
 
 fn write_member_file(path: &Path, member: &MemberFile) -> io::Result<()> {
     let text = serde_json::to_vec_pretty(member).map_err(io::Error::other)?;
-    hold(Failpoint::BeforeMemberFile);
+    dm_failpoints::hold(Failpoint::BeforeMemberFile);
     disk::replace_atomically(path, MEMBER_FILE, &[&text, b"\n"])?;
-    hold(Failpoint::AfterMemberFile);
+    dm_failpoints::hold(Failpoint::AfterMemberFile);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use openraft::EntryPayload;
 
 use crate::{
     ConsensusConfig, Machine, StartError,
-    data_dir::DataDir,
+    data_dir::{DataDir, LOG_DIR, MEMBER_FILE, RECOVERY_DIR, SENTINEL_FILE, SNAPSHOT_DIR},
     disk,
     later_version::LaterVersion,
     ownership::Owner,
@@ -77,12 +77,12 @@ pub(crate) fn replay<M: Machine>(
     let io = |what: &'static str| move |error| StartError::io(format!("{what} of {}", path.display()), error);
     let refused = |what: String| StartError::Refused(format!("cannot read {}: {what}", path.display()));
 
-    let acknowledged = match Sentinel::open_read_only(&path.join("sentinel")) {
+    let acknowledged = match Sentinel::open_read_only(&path.join(SENTINEL_FILE)) {
         Err(error) if LaterVersion::is_cause_of(&error) => return Err(refused(error.to_string())),
         sentinel => sentinel.map(|sentinel| sentinel.tail()),
     };
 
-    let snapshots = SnapshotDir::new(path.join("snapshots"));
+    let snapshots = SnapshotDir::new(path.join(SNAPSHOT_DIR));
     let (stored, mut problems) = snapshots.newest().map_err(io("cannot read the snapshots"))?;
     let mut last = None;
     if let Some(stored) = stored {
@@ -91,10 +91,10 @@ pub(crate) fn replay<M: Machine>(
     }
 
     // Opening sled's files changes them, so the log is read from a copy.
-    copy_dir(&path.join("log"), &scratch.join("log")).map_err(io("cannot copy the Raft log"))?;
+    copy_dir(&path.join(LOG_DIR), &scratch.join(LOG_DIR)).map_err(io("cannot copy the Raft log"))?;
     let mut unknown = None;
     let tail = acknowledged.as_ref().ok().copied().flatten();
-    let read = entries_after(&scratch.join("log"), last, tail, |entry| {
+    let read = entries_after(&scratch.join(LOG_DIR), last, tail, |entry| {
         if let EntryPayload::Normal(command) = &entry.payload
             && let Err(error) = machine.apply(entry.log_id.index, &command.0)
         {
@@ -157,7 +157,7 @@ pub fn create_recovered<M: Machine>(
         return Err(StartError::Refused(message));
     }
 
-    let unfinished = path.join("recovering");
+    let unfinished = path.join(RECOVERY_DIR);
     disk::remove_dir(&unfinished).map_err(io)?;
     let mut dir = DataDir::open(&unfinished, &config.name)?;
     let id = dir.member().node_id;
@@ -167,7 +167,7 @@ pub fn create_recovered<M: Machine>(
     let alone = Membership::new(vec![[id].into()], BTreeMap::from([(id, node)]))
         .map_err(|error| StartError::Engine(error.to_string()))?;
     let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, alone) };
-    SnapshotDir::new(unfinished.join("snapshots"))
+    SnapshotDir::new(unfinished.join(SNAPSHOT_DIR))
         .write(&meta, cluster_id, &machine.snapshot())
         .map_err(io)?;
 
@@ -186,7 +186,7 @@ pub fn create_recovered<M: Machine>(
 }
 
 /// The parts of a data directory; `member.json` comes last.
-const DATA_DIR_ENTRIES: [&str; 4] = ["log", "snapshots", "sentinel", "member.json"];
+const DATA_DIR_ENTRIES: [&str; 4] = [LOG_DIR, SNAPSHOT_DIR, SENTINEL_FILE, MEMBER_FILE];
 
 fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     disk::create_private_dir(to)?;

@@ -54,7 +54,7 @@ pub struct StreamContinuity {
 impl StreamContinuity {
     /// Creates the check for a stream that has asked the server to omit these transactions.
     pub fn after_gtids(omitted: &GtidSet) -> Self {
-        let start = BinlogPosition::new("", 4);
+        let start = BinlogPosition::first_event("");
         Self { omitted_gtids: Some(omitted.clone()), ..Self::at_position(omitted.flavor(), &start) }
     }
 

@@ -62,7 +62,7 @@ pub use header::{EventHeader, HEADER_LEN, header_flags, type_code};
 pub use jsonb::{jsonb_to_text, push_json_double};
 pub use jsonb_diff::changed_json_to_text;
 pub use payload_parts::PayloadParts;
-pub use position::{BinlogLocation, BinlogPosition, file_number, split_file_name};
+pub use position::{BinlogLocation, BinlogPosition, FIRST_EVENT_POS, file_number, split_file_name};
 pub use position64::{LAST_32_BIT_POSITION, position_after, position_before};
 pub use rows::{RowsEvent, RowsKind};
 pub use rows_cursor::{ColumnHint, Row, RowCursor};

@@ -3,6 +3,9 @@ use std::{cmp::Ordering, fmt};
 
 use serde::{Deserialize, Serialize};
 
+/// The offset of the first event in a binlog file, which starts with a magic number of four bytes.
+pub const FIRST_EVENT_POS: u64 = 4;
+
 /// A binlog file name and an offset in the file. The field names are part of stored formats.
 ///
 /// Positions of one server are ordered by the file's sequence number (`bin.999999` precedes `bin.1000000`),
@@ -40,6 +43,11 @@ pub fn file_number(file: &str) -> u64 {
 impl BinlogPosition {
     pub fn new(file: impl Into<String>, pos: u64) -> Self {
         Self { file: file.into(), pos }
+    }
+
+    /// Returns the position of the first event in `file`.
+    pub fn first_event(file: impl Into<String>) -> Self {
+        Self::new(file, FIRST_EVENT_POS)
     }
 
     /// Returns whether the file name is empty, which means "no position".

@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::error::Scope;
-use dm_worker_core::guards::{Hazard, binlog_filters::unlogged_databases};
+use dm_worker_core::guards::{Hazard, unlogged_databases};
 use dm_worker_db::source::read_binlog_status;
 use mysql_async::Conn;
 

@@ -416,5 +416,5 @@ pub fn describe_full_text_change(name: &str, tables: &[String]) -> Option<Proble
         format_name_list(tables)
     );
     let advice = "Test the searches. Each column list in a MATCH needs its own FULLTEXT index.";
-    Some(Problem::warning(name, message, advice).into_consequence())
+    Some(Problem::warning(name, message, advice).shown_before_switch())
 }

@@ -2,8 +2,7 @@
 use dm_proto::config::{SubtaskConfig, TaskMode};
 use dm_worker_core::{
     guards::{
-        Hazard, MigratedTables,
-        automation::{Offenders, TriggersAndEvents},
+        Hazard, MigratedTables, Offenders, TriggersAndEvents,
         cascades::{self, TargetKeys},
         replica, visibility,
     },
@@ -45,6 +44,13 @@ impl HazardReport<'_> {
         self.add_result(hazard.item(), hazard.failure(objects));
     }
 
+    /// Warns of a hazard if there are offending `objects`.
+    fn warn_of_hazard(&mut self, hazard: Hazard, objects: &[String]) {
+        if let Some(failure) = hazard.failure(objects) {
+            self.items.warn_about(hazard.item(), &failure);
+        }
+    }
+
     fn add_triggers_and_events(&mut self, offenders: &Offenders) {
         self.add_hazard(Hazard::Triggers, &offenders.triggers);
         self.add_hazard(Hazard::Events, &offenders.events);
@@ -79,7 +85,9 @@ pub(crate) async fn check_hazards_of_dump(
     items: &mut CheckItems,
 ) {
     let source = Side { conn: &mut source.conn, info: &source.info };
-    check_hazards(subtask, false, source, &CatalogCache::default(), None, items).await;
+    let resumes = false;
+    let target = None;
+    check_hazards(subtask, resumes, source, &CatalogCache::default(), target, items).await;
 }
 
 /// Checks the target for triggers and events, for a task that only loads dump files.
@@ -90,8 +98,8 @@ pub(crate) async fn check_load_from_files(
 ) {
     let Ok(rules) = Rules::new(subtask) else { return };
     match TriggersAndEvents::read(target, subtask).await {
-        Ok(automation) => HazardReport { items, lenient: false }
-            .add_triggers_and_events(&automation.affecting_rules(&rules)),
+        Ok(triggers_and_events) => HazardReport { items, lenient: false }
+            .add_triggers_and_events(&triggers_and_events.affecting_rules(&rules)),
         Err(failure) => items.fail(Hazard::Triggers.item(), &failure),
     }
 }
@@ -112,35 +120,39 @@ async fn run_hazard_checks(
     let mut report = HazardReport { items, lenient: false };
 
     if let Some(target) = &mut target {
-        let automation = TriggersAndEvents::read(&mut *target.conn, subtask).await?;
-        report.lenient = resumes && automation.legacy_task;
-        report.add_triggers_and_events(&automation.affecting_tables(&migrated));
+        let triggers_and_events = TriggersAndEvents::read(&mut *target.conn, subtask).await?;
+        report.lenient = resumes && triggers_and_events.legacy_task;
+        report.add_triggers_and_events(&triggers_and_events.affecting_tables(&migrated));
 
-        for finding in visibility::hidden_triggers_and_events(&target.info.grants, &migrated) {
-            report.items.warn_about(visibility::ITEM, &finding);
+        for failure in visibility::hidden_triggers_and_events(&target.info.grants, &migrated) {
+            report.items.warn_about(visibility::ITEM, &failure);
         }
     }
 
     let grants = &source.info.grants;
     let schemas = visibility::read_schemas(source.conn).await?;
-    let copies = matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::Dump);
-    match visibility::hidden_tables(grants, &schemas, subtask, rules) {
-        // The check of the privileges already explains what a task without SELECT loses, so nothing is added here.
-        _ if !copies && grants.lacks_select() => {}
+    let copies_rows = matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::Dump);
+    let hidden_tables = visibility::hidden_tables(grants, &schemas, subtask, rules);
+    if copies_rows {
+        report.add_result(visibility::ITEM, hidden_tables);
+    } else if grants.lacks_select() {
+        // The check of the privileges already explains what an incremental task loses without SELECT.
+    } else if let Some(failure) = hidden_tables {
         // The stream does not skip a hidden table: it stops at the table's first change. No change is lost silently, so
         // a warning is enough.
-        Some(finding) if !copies => report.items.warn_about(visibility::ITEM, &finding),
-        failure => report.add_result(visibility::ITEM, failure),
+        report.items.warn_about(visibility::ITEM, &failure);
+    } else {
+        report.items.pass(visibility::ITEM);
     }
-    if copies && let Some(finding) = visibility::hidden_databases(grants, subtask) {
-        report.items.warn_about(visibility::ITEM, &finding);
+    if copies_rows && let Some(failure) = visibility::hidden_databases(grants, subtask) {
+        report.items.warn_about(visibility::ITEM, &failure);
     }
 
     let target_conn = target.as_mut().map(|target| &mut *target.conn);
     let visible = other_objects::VisibleCatalog { grants, schemas: &schemas, migrated: &migrated };
     other_objects::check_unmigrated_objects(subtask, rules, visible, source.conn, target_conn, report.items)
         .await;
-    if copies && !resumes {
+    if copies_rows && !resumes {
         load_privileges::check_load_privileges(subtask, rules, source.info, source.conn, report.items)
             .await?;
     }
@@ -172,13 +184,15 @@ async fn check_cascades(
 
     let mut lost = cascades::lost_to_filters(&keys, subtask, rules);
     if !keys.is_empty() {
-        let target_keys = TargetKeys::read(target.conn, !target.info.is_tidb()).await?;
+        let parent_schemas_are_reliable = !target.info.is_tidb();
+        let target_keys = TargetKeys::read(target.conn, parent_schemas_are_reliable).await?;
         let missing = target_keys.missing_cascades(&keys, rules);
-        match Hazard::Cascades.failure(&cascades::describe_lost_cascades(&missing)) {
-            // The stream may still add the missing key, so this is only a warning. The running task checks again when
-            // it has caught up.
-            Some(finding) if resumes => report.items.warn_about(Hazard::Cascades.item(), &finding),
-            _ => lost.extend(missing),
+        if resumes {
+            // The stream may still add the key, so this is only a warning. The running task checks again when it has
+            // caught up.
+            report.warn_of_hazard(Hazard::Cascades, &cascades::describe_lost_cascades(&missing));
+        } else {
+            lost.extend(missing);
         }
     }
     report.add_hazard(Hazard::Cascades, &cascades::describe_lost_cascades(&lost));
@@ -189,11 +203,11 @@ async fn check_cascades(
 /// stopped replica is only a warning, and any other source passes.
 fn check_replica(source: &ServerInfo, report: &mut HazardReport<'_>) {
     let hazard = Hazard::UnloggedReplica;
-    let reason = replica::unlogged_changes(source);
-    if reason.is_some() || !replica::may_resume_unlogged(source) {
-        report.add_hazard(hazard, reason.as_slice());
-    } else if let Some(finding) = hazard.failure(&["the source is or was a replica, now stopped".to_owned()])
-    {
-        report.items.warn_about(hazard.item(), &finding);
+    if let Some(reason) = replica::unlogged_changes(source) {
+        report.add_hazard(hazard, &[reason]);
+    } else if replica::may_resume_unlogged(source) {
+        report.warn_of_hazard(hazard, &["the source is or was a replica, now stopped".to_owned()]);
+    } else {
+        report.items.pass(hazard.item());
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct CheckItems {
 impl CheckItems {
     /// Records that the item `name` has passed.
     pub(crate) fn pass(&mut self, name: &str) {
-        self.add(Problem::passed(name, ""));
+        self.add(Problem::passed_without_message(name));
     }
 
     pub(crate) fn add(&mut self, problem: Problem) {

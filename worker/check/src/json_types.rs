@@ -89,7 +89,7 @@ pub async fn find_typed_json(
     );
     let advice = "Check that the application depends neither on these types nor on trailing zeros. A number keeps its \
                   digits if it is stored as a string, as in JSON_OBJECT('price', CAST(price AS CHAR)).";
-    Ok(Some(Problem::warning(ITEM, message, advice).into_consequence()))
+    Ok(Some(Problem::warning(ITEM, message, advice).shown_before_switch()))
 }
 
 /// Describes each column in whose sample there are SQL types.

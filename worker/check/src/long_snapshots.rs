@@ -8,17 +8,18 @@ use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, from_mysql},
 };
-use dm_worker_scan::{SHORT_SNAPSHOT_BYTES, TableGraph, single_snapshot_reason};
+use dm_worker_scan::{MAX_SHORT_SNAPSHOT_BYTES, TableGraph, single_snapshot_reason};
 
 use crate::{context::CheckContext, items::CheckItems};
 
 pub(crate) const ITEM: &str = "long_snapshot";
 /// In a throttled load, this many rows may outlast a round even if they are short.
-const SHORT_SNAPSHOT_ROWS: u64 = 100_000;
+const MAX_SHORT_SNAPSHOT_ROWS: u64 = 100_000;
 
 /// Returns whether the copy of a table may need more than a short snapshot.
 pub(crate) fn may_outlast_a_round(table: &TableSize) -> bool {
-    table.rows > SHORT_SNAPSHOT_ROWS || table.rows.saturating_mul(table.row_bytes) > SHORT_SNAPSHOT_BYTES
+    table.rows > MAX_SHORT_SNAPSHOT_ROWS
+        || table.rows.saturating_mul(table.row_bytes) > MAX_SHORT_SNAPSHOT_BYTES
 }
 
 /// Warns about the large tables that cannot be copied in key ranges.

@@ -28,9 +28,9 @@ pub(crate) async fn check_source_history(
     let applied = read_applied_state(target, subtask).await;
     let applied =
         applied.map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint"))?;
-    let Some(applied) = applied else { return Ok(Problem::passed(ITEM, "")) };
+    let Some(applied) = applied else { return Ok(Problem::passed_without_message(ITEM)) };
     if applied.source_identity.is_empty() || applied.source_identity == source.unique_id() {
-        return Ok(Problem::passed(ITEM, ""));
+        return Ok(Problem::passed_without_message(ITEM));
     }
 
     let stored = read_source_fingerprint(target, subtask).await;
@@ -40,11 +40,13 @@ pub(crate) async fn check_source_history(
         && fingerprint.is_in_binlog(config, source).await?
     {
         // The source has the same binlog, so it is the same server, and has only restarted with a new identity.
-        return Ok(Problem::passed(ITEM, ""));
+        return Ok(Problem::passed_without_message(ITEM));
     }
 
     let gtids = SourceGtids::read(config, source).await?;
-    let Some(reason) = find_obstacle(&applied, source, &gtids) else { return Ok(Problem::passed(ITEM, "")) };
+    let Some(reason) = find_obstacle(&applied, source, &gtids) else {
+        return Ok(Problem::passed_without_message(ITEM));
+    };
 
     let message = format!(
         "the task cannot move from server {} to {}: {reason}",

@@ -1,4 +1,5 @@
 //! Pre-check of the position at which replication starts.
+use dm_binlog::FIRST_EVENT_POS;
 use dm_proto::{
     config::{SourceConfig, StartPosition, TaskMode},
     worker::CheckRequest,
@@ -84,7 +85,7 @@ pub(crate) async fn check_relay_start_position(
 ) {
     let relay = &source.relay;
     let gtid = relay.gtids.clone().filter(|set| !set.is_empty() || relay.file.is_none());
-    let start = StartPosition { file: relay.file.clone(), pos: 4, gtid };
+    let start = StartPosition { file: relay.file.clone(), pos: FIRST_EVENT_POS, gtid };
     // With an empty GTID set, the relay log starts at the beginning of the binlog, so there is no position to check.
     let anywhere = start.file.is_none() && start.gtid.as_deref().is_none_or(str::is_empty);
     if !relay.enable || anywhere {

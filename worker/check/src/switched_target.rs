@@ -8,7 +8,7 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::TableName;
-use dm_worker_core::guards::{MigratedTables, switched_tables::SwitchedTables};
+use dm_worker_core::guards::{MigratedTables, SwitchedTables};
 use dm_worker_db::{
     catalog,
     failure::{Failure, from_mysql},

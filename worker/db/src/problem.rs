@@ -63,6 +63,10 @@ impl Problem {
         Self { name: name.to_owned(), message: message.into(), ..Self::default() }
     }
 
+    pub fn passed_without_message(name: &str) -> Self {
+        Self::passed(name, "")
+    }
+
     pub fn warning(name: &str, message: impl Into<String>, advice: impl Into<Advice>) -> Self {
         Self { impact: Impact::Warning, advice: advice.into(), ..Self::passed(name, message) }
     }
@@ -83,7 +87,7 @@ impl Problem {
 
     /// Marks the result as one that the operator reads last before confirming a switch.
     #[must_use]
-    pub fn into_consequence(self) -> Self {
+    pub fn shown_before_switch(self) -> Self {
         Self { is_consequence: true, ..self }
     }
 

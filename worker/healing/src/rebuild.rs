@@ -277,7 +277,8 @@ async fn find_own_work(
 
     let Some(create) = registry.servers.target.read_definition(target).await? else { return Ok(None) };
     let found = parse_definition(&create, target)?;
-    Ok(foreign_column(&tracked, &found).map(|column| Obstacle::ForeignColumn(quote_identifier(&column.name))))
+    Ok(foreign_column(&tracked, &found)
+        .map(|column| Obstacle::TargetOnlyColumn(quote_identifier(&column.name))))
 }
 
 /// Finds an index that the user may have added to a table that no load has created. The task has taken the definition of

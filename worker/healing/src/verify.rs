@@ -11,7 +11,7 @@ use dm_table_state::{
 use dm_worker_core::{
     checkpoint::{StoredTable, StoredTables},
     context::{Backoff, SubtaskContext},
-    guards::idle_side::has_no_foreign_write,
+    guards::has_no_foreign_write,
     metrics::HealingAction,
     tables::{
         TableRegistry, compare_definition, foreign_column, parse_definition, printed_definition,

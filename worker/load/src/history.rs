@@ -7,7 +7,7 @@ use dm_target::{MetaTable, RULES_ROW};
 use dm_worker_core::{
     checkpoint::{StoredRules, checkpoint_tables_sql},
     context::SubtaskContext,
-    guards::switched_tables::SwitchedTables,
+    guards::SwitchedTables,
     rules::{Rules, parse_rules_text},
     tables::OtherSources,
 };

@@ -21,7 +21,7 @@ use dm_worker_db::{
     source::{connect_for_scan, read_binlog_status},
 };
 use dm_worker_scan::{
-    QUERY_TIMEOUT, ReadLock, SHORT_SNAPSHOT_BYTES, Snapshot, SnapshotGuard, end_of_binlog,
+    MAX_SHORT_SNAPSHOT_BYTES, QUERY_TIMEOUT, ReadLock, Snapshot, SnapshotGuard, end_of_binlog,
     list_nontransactional_tables, list_tables, may_flush_behind_hidden_statement, show_create,
 };
 use mysql_async::Conn;
@@ -175,7 +175,7 @@ async fn copy_tables(
         let copier = Copier { created_tables, ..load.copier(&lock, &ending) };
         let idle = tokio::select! {
             idle = guard.run(copier.run(snapshot.conns, &plan)) => idle?,
-            () = load.throttle.wait_for_long_history(), if bytes > SHORT_SNAPSHOT_BYTES => None,
+            () = load.throttle.wait_for_long_history(), if bytes > MAX_SHORT_SNAPSHOT_BYTES => None,
         };
         guard.close(idle.unwrap_or_default()).await?;
         copied.cancel();

@@ -19,8 +19,8 @@ use super::{
     lost_clauses::compare_headers,
     need::{Need, PendingWrite},
     pipeline::run_scripts,
-    privileges::unreadable,
-    problem::{OBJECTS, Rejection, from_failure, untranslatable},
+    privileges::unreadable_object_problem,
+    problem::{OBJECTS, Rejection, from_failure, untranslatable_problem},
     read::{list_objects, show_definitions},
     records::{Record, create_table, delete_record, store_records},
     replace::{drop_object, replace_object},
@@ -283,16 +283,21 @@ impl<'a> ObjectWriter<'a> {
                         Need::Nothing(write.record)
                     }
                 }
-                Err(reason) => {
-                    Need::Access(unreadable(&comparison.target, Scope::Downstream, &object.key, &reason))
-                }
+                Err(reason) => Need::Access(unreadable_object_problem(
+                    &comparison.target,
+                    Scope::Downstream,
+                    &object.key,
+                    &reason,
+                )),
             };
             results.push((object.key, need));
         }
 
         for key in written.into_keys() {
-            let problem =
-                untranslatable(&key, "the target dropped it at once, as it does with an expired event");
+            let problem = untranslatable_problem(
+                &key,
+                "the target dropped it at once, as it does with an expired event",
+            );
             results.push((key, Need::Attention(problem)));
         }
         Ok(results)

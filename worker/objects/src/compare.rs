@@ -15,15 +15,15 @@ use super::{
     definition::{Definition, ObjectKey},
     kind::ObjectKind,
     need::{ComparedObject, MigratedObject, Need, PendingWrite},
-    privileges::{check_creation, hidden_on_source, unreadable},
-    problem::{Rejection, occupied, untranslatable},
+    privileges::{check_creation, hidden_on_source, unreadable_object_problem},
+    problem::{Rejection, occupied, untranslatable_problem},
     read::{ListedObject, ShownDefinition, list_objects, show_definitions},
     records::{Record, read_opposite_records, read_records},
     server::{SOURCE_ERROR, SOURCE_TIMEOUT, TARGET_ERROR, TARGET_TIMEOUT},
     source_objects::SourceObjects,
     substitutes::{recognise_substitutes, substituted},
     translate::{SourceDefaults, Translator},
-    verdict::{History, Verdict},
+    verdict::{History, ObjectVerdict},
 };
 
 pub(crate) const FOREIGN_ORIGIN: &str = "was not created by the task";
@@ -268,9 +268,12 @@ impl Comparer<'_> {
         for (listed, shown) in shown {
             let key = self.source.target_key(&listed.key, self.facts);
             let need = match shown {
-                Err(reason) => {
-                    Need::Access(unreadable(&self.source.facts, Scope::Upstream, &listed.key, reason))
-                }
+                Err(reason) => Need::Access(unreadable_object_problem(
+                    &self.source.facts,
+                    Scope::Upstream,
+                    &listed.key,
+                    reason,
+                )),
                 Ok(original) => {
                     let wanted = self.translate(listed, original, &key);
                     let fingerprint = wanted.as_ref().ok().map(Definition::fingerprint);
@@ -279,7 +282,7 @@ impl Comparer<'_> {
                         Some(previous) if previous == fingerprint => continue,
                         Some(_) => {
                             let reason = format!("routes also lead a different definition to {}", key.name);
-                            Need::Attention(untranslatable(&listed.key, &reason))
+                            Need::Attention(untranslatable_problem(&listed.key, &reason))
                         }
                         None => self.compare_one(original, &key, wanted, &mut result),
                     }
@@ -335,7 +338,7 @@ impl Comparer<'_> {
         if actual.is_empty() || is_copy {
             return Need::Attention(Problem {
                 rejected_sql: original.client_script(),
-                ..untranslatable(key, reason)
+                ..untranslatable_problem(key, reason)
             });
         }
 
@@ -368,21 +371,23 @@ impl Comparer<'_> {
             (None, _) => Vec::new(),
             // An outdated view can be unreadable because its tables have changed, so it is replaced instead of being
             // reported.
-            (Some(Err(_)), Verdict::Outdated) if attempt.is_none_or(|own| own.rejection.is_some()) => {
+            (Some(Err(_)), ObjectVerdict::Outdated) if attempt.is_none_or(|own| own.rejection.is_some()) => {
                 vec!["definition"]
             }
             (Some(Err(reason)), _) => {
-                return Need::Access(unreadable(self.facts, Scope::Downstream, key, reason));
+                return Need::Access(unreadable_object_problem(self.facts, Scope::Downstream, key, reason));
             }
-            (Some(Ok(actual)), Verdict::Outdated) => wanted.differences(actual),
-            (_, Verdict::Current) => return Need::Nothing(record),
-            (_, Verdict::Substituted) => {
+            (Some(Ok(actual)), ObjectVerdict::Outdated) => wanted.differences(actual),
+            (_, ObjectVerdict::Current) => return Need::Nothing(record),
+            (_, ObjectVerdict::Substituted) => {
                 let rejection =
                     history.own.or(history.opposite).and_then(|earlier| earlier.rejection.clone());
                 return Need::Substitute(Record { target_hash: String::new(), rejection, ..record });
             }
-            (_, Verdict::Contested) => return Need::Attention(occupied(key, "comes from another source")),
-            (_, Verdict::Foreign) => {
+            (_, ObjectVerdict::Contested) => {
+                return Need::Attention(occupied(key, "comes from another source"));
+            }
+            (_, ObjectVerdict::Foreign) => {
                 return Need::Occupied(Box::new(PendingWrite { wanted, record, differences: Vec::new() }));
             }
         };

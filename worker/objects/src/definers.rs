@@ -18,7 +18,7 @@ use mysql_async::{Conn, Result};
 use super::{
     account::Account,
     definition::definer_sql,
-    problem::{OBJECTS, PRIVILEGES, lacking},
+    problem::{OBJECTS, PRIVILEGES, missing_privileges_problem},
 };
 
 /// Applies the task's `definers`.
@@ -136,7 +136,11 @@ impl TargetAccounts {
                 advise_mapping(problem, definers, &self.own).with_code(Code::CheckFailed)
             }
             None => {
-                let problem = lacking(Scope::Downstream, &what, [target.grants.grant_globally(&missing)]);
+                let problem = missing_privileges_problem(
+                    Scope::Downstream,
+                    &what,
+                    [target.grants.grant_globally(&missing)],
+                );
                 let problem = Problem {
                     advice: Advice::from("Otherwise run this SQL on the target.")
                         .or_with_script("Otherwise run the script on the target."),
@@ -163,7 +167,11 @@ impl TargetAccounts {
         }
         if self.existing.is_none() {
             let grant = format!("GRANT SELECT (User, Host) ON mysql.user TO {}", target.grants.account());
-            return Some(lacking(Scope::Downstream, "check that the definers exist", [grant]));
+            return Some(missing_privileges_problem(
+                Scope::Downstream,
+                "check that the definers exist",
+                [grant],
+            ));
         }
 
         let message =

@@ -19,7 +19,7 @@ use super::{
     definers::TargetAccounts,
     definition::{Definition, ObjectKey},
     kind::ObjectKind,
-    problem::{PRIVILEGES, lacking, untranslatable},
+    problem::{PRIVILEGES, missing_privileges_problem, untranslatable_problem},
     routes::Routes,
 };
 
@@ -39,16 +39,28 @@ fn read_grant(server: &ServerInfo, group: ObjectGroup, schema: &str) -> String {
 }
 
 /// Describes an object that is listed, but whose definition the server did not return.
-pub(crate) fn unreadable(server: &ServerInfo, scope: Scope, key: &ObjectKey, reason: &str) -> Problem {
+pub(crate) fn unreadable_object_problem(
+    server: &ServerInfo,
+    scope: Scope,
+    key: &ObjectKey,
+    reason: &str,
+) -> Problem {
     // The account already has the privileges to read this view, so advising a GRANT would not help. The view is broken,
     // or uses tables of a database that the account cannot see.
     if scope == Scope::Upstream
         && key.kind == ObjectKind::View
         && server.missing_on(Capability::ReadViews, &key.name).is_empty()
     {
-        return untranslatable(key, &format!("the source does not show it to the task's account: {reason}"));
+        return untranslatable_problem(
+            key,
+            &format!("the source does not show it to the task's account: {reason}"),
+        );
     }
-    lacking(scope, &format!("read {key}: {reason}"), [read_grant(server, key.kind.group(), &key.name.schema)])
+    missing_privileges_problem(
+        scope,
+        &format!("read {key}: {reason}"),
+        [read_grant(server, key.kind.group(), &key.name.schema)],
+    )
 }
 
 /// Returns a problem unless the grants prove that the source lists all migrated objects of a group.
@@ -79,7 +91,7 @@ pub(crate) fn hidden_on_source(source: &ServerInfo, routes: &Routes, group: Obje
     let statements: BTreeSet<String> =
         hidden.iter().map(|schema| read_grant(source, group, schema)).collect();
     let what = format!("see all {} of {}", group.as_str(), format_name_list(&names));
-    Some(lacking(Scope::Upstream, &what, statements))
+    Some(missing_privileges_problem(Scope::Upstream, &what, statements))
 }
 
 /// Returns what the target's account lacks to create these objects and to read them back.
@@ -90,22 +102,28 @@ pub(crate) fn check_creation(
     objects: &[&Definition],
 ) -> Vec<Problem> {
     let mut statements = missing_database_grants(target, subtask, objects);
-    let foreign: Vec<_> = objects.iter().filter(|object| object.definer != accounts.own).collect();
-    if foreign.iter().any(|object| object.key.kind.group() == ObjectGroup::Routines)
+    let with_other_definer: Vec<_> = objects.iter().filter(|object| object.definer != accounts.own).collect();
+    if with_other_definer.iter().any(|object| object.key.kind.group() == ObjectGroup::Routines)
         && !target.reads_routine_bodies()
     {
-        statements.push(read_grant(target, ObjectGroup::Routines, ""));
+        statements.push(target.grant_routine_bodies());
     }
 
     let mut problems = Vec::new();
     if !statements.is_empty() {
-        problems.push(lacking(Scope::Downstream, "create and read the migrated objects", statements));
+        problems.push(missing_privileges_problem(
+            Scope::Downstream,
+            "create and read the migrated objects",
+            statements,
+        ));
     }
-    problems.extend(accounts.check_privilege(target, foreign.iter().map(|object| &object.definer).collect()));
+    problems.extend(
+        accounts.check_privilege(target, with_other_definer.iter().map(|object| &object.definer).collect()),
+    );
 
-    let is_restricted =
+    let needs_binlog_trust =
         |object: &&Definition| matches!(object.key.kind, ObjectKind::Function | ObjectKind::Trigger);
-    if !target.can(Capability::LogPrograms) && objects.iter().any(is_restricted) {
+    if !target.can(Capability::CreateProgramsWithBinlog) && objects.iter().any(needs_binlog_trust) {
         let message =
             "the target has a binlog, and does not trust the task's account to create functions and triggers";
         let statement = target.setting_statement("log_bin_trust_function_creators", "ON");

@@ -138,7 +138,7 @@ fn ignorable(key: &ObjectKey, message: String, advice: impl Fn(Advice) -> Advice
     Problem { flag_advice, ..Problem::blocker(OBJECTS, message, advice(ignore_advice())) }
 }
 
-pub(crate) fn untranslatable(key: &ObjectKey, reason: &str) -> Problem {
+pub(crate) fn untranslatable_problem(key: &ObjectKey, reason: &str) -> Problem {
     needs_manual_work(key, format!("{key} cannot be migrated: {reason}"))
 }
 
@@ -152,7 +152,11 @@ pub(crate) fn occupied(key: &ObjectKey, origin: &str) -> Problem {
 }
 
 /// Describes missing privileges, with the statements that grant them.
-pub(crate) fn lacking(scope: Scope, what: &str, grants: impl IntoIterator<Item = String>) -> Problem {
+pub(crate) fn missing_privileges_problem(
+    scope: Scope,
+    what: &str,
+    grants: impl IntoIterator<Item = String>,
+) -> Problem {
     let server = server_role(scope);
     let message = format!("the task's account on the {server} cannot {what}");
     Problem::blocker(PRIVILEGES, message, Advice::pointing_to_sql(format!("Run this SQL on the {server}.")))

@@ -70,5 +70,5 @@ pub(crate) async fn recognise_substitutes(
 pub(crate) fn substituted(key: &ObjectKey) -> Problem {
     let message =
         format!("{key} cannot be copied, and the target has a substitute that the task has not created");
-    Problem::warning(OBJECTS, message, "Check that it does the same as the source's.").into_consequence()
+    Problem::warning(OBJECTS, message, "Check that it does the same as the source's.").shown_before_switch()
 }

@@ -262,7 +262,7 @@ pub(crate) async fn review_selected(
         let names = format_name_list(&Vec::from_iter(comparison.excluded.iter().map(ToString::to_string)));
         problems.push(
             Problem::passed(OBJECTS, format!("these objects are excluded, and stay behind: {names}"))
-                .into_consequence(),
+                .shown_before_switch(),
         );
     }
     problems.extend(comparison.caveats);

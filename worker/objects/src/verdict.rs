@@ -3,7 +3,7 @@ use super::records::Record;
 
 /// The relation between the source's object and the object of the same name on the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ObjectVerdict {
     Current,
     /// The target has an earlier or modified copy, which the task may replace.
     Outdated,
@@ -32,23 +32,23 @@ impl History<'_> {
     }
 
     /// Compares the fingerprints of the source's definition, of its translation, and of the target's definition.
-    pub(crate) fn judge(&self, source: &str, wanted: &str, actual: &str) -> Verdict {
+    pub(crate) fn judge(&self, source: &str, wanted: &str, actual: &str) -> ObjectVerdict {
         let created = |record: &Record| record.rejection.is_none() && record.target_hash == actual;
         let is_copy = self.own.iter().chain(&self.others).any(|r| created(r) && r.wanted_hash == wanted);
         let is_original = self.opposite.is_some_and(|r| r.rejection.is_none() && r.target_hash == source);
         let has_changed = self.own.is_some_and(|own| own.wanted_hash != wanted || own.target_hash.is_empty());
 
         if wanted == actual || is_copy || is_original {
-            Verdict::Current
+            ObjectVerdict::Current
         } else if self.others.iter().any(|other| created(other)) && !has_changed {
             // Only a change on a source replaces a shared object. Otherwise the sources would take turns forever.
-            Verdict::Contested
+            ObjectVerdict::Contested
         } else if self.owns(actual) {
-            Verdict::Outdated
+            ObjectVerdict::Outdated
         } else if self.own.is_some_and(|own| own.wanted_hash == wanted) || self.opposite.is_some() {
-            Verdict::Substituted
+            ObjectVerdict::Substituted
         } else {
-            Verdict::Foreign
+            ObjectVerdict::Foreign
         }
     }
 }

@@ -12,8 +12,6 @@ const MAX_UNSPLIT_BYTES: usize = 16 << 20;
 const PART_BYTES: usize = 64 << 10;
 /// The largest `max_allowed_packet`, plus a margin for headers.
 const MAX_EVENT_BYTES: usize = (1 << 30) + (1 << 20);
-/// The offset of the first event in a binlog file.
-pub(crate) const FIRST_EVENT_POS: u64 = 4;
 
 /// A buffered reader of the events in one binlog file.
 #[derive(Debug)]

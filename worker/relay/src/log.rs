@@ -6,18 +6,14 @@ use std::{
 };
 
 use dm_binlog::{
-    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHasher, EventHeader, Flavor, GtidSet, hash_event,
+    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHasher, EventHeader, FIRST_EVENT_POS, Flavor,
+    GtidSet, hash_event,
 };
 use dm_replication::StartAt;
 use tokio::sync::watch;
 use tracing::Span;
 
-use crate::{
-    directory::RelayDir,
-    error::RelayError,
-    file_reader::{BinlogFileReader, FIRST_EVENT_POS},
-    meta::RelayMeta,
-};
+use crate::{directory::RelayDir, error::RelayError, file_reader::BinlogFileReader, meta::RelayMeta};
 
 /// Whether the relay log can serve readers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

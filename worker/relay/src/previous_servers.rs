@@ -5,7 +5,6 @@ use dm_binlog::{BinlogPosition, GtidSet};
 
 use crate::{
     error::RelayError,
-    file_reader::FIRST_EVENT_POS,
     log::{RelayAvailability, RelayHead, RelayLog, run_blocking},
     meta::RelayMeta,
     reader::RelayReader,
@@ -37,7 +36,7 @@ impl RelayLog {
                 return Ok(None);
             };
             let server = head.server.clone();
-            let reader = RelayReader::open_finished(log, head, &BinlogPosition::new(file, FIRST_EVENT_POS))?;
+            let reader = RelayReader::open_finished(log, head, &BinlogPosition::first_event(file))?;
             Ok(Some((server, reader)))
         })
         .await

@@ -2,14 +2,14 @@
 use std::{collections::VecDeque, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dm_binlog::{BinlogPosition, ChecksumAlgorithm, Decoder};
+use dm_binlog::{BinlogPosition, ChecksumAlgorithm, Decoder, FIRST_EVENT_POS};
 use dm_replication::StartAt;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
     artificial,
     error::RelayError,
-    file_reader::{BinlogFileReader, FIRST_EVENT_POS},
+    file_reader::BinlogFileReader,
     log::{RelayAvailability, RelayHead, RelayLog, run_blocking},
     name,
     verifier::EventVerifier,
@@ -39,9 +39,7 @@ impl RelayLog {
         run_blocking(move || {
             let position = match at {
                 StartAt::Position(position) => Some(position),
-                StartAt::Gtid(set) => log
-                    .start_file_for_gtids(&head, &set)?
-                    .map(|file| BinlogPosition::new(file, FIRST_EVENT_POS)),
+                StartAt::Gtid(set) => log.start_file_for_gtids(&head, &set)?.map(BinlogPosition::first_event),
             };
             let Some(at) = position else { return Ok(None) };
             if !log.can_start_at(&head, &at)? {

@@ -1,16 +1,12 @@
 //! Recovers the end of the relay log after a shutdown or a crash.
 use std::{fs::OpenOptions, path::Path};
 
-use dm_binlog::{Decoder, Flavor, GtidTracker, type_code};
+use dm_binlog::{Decoder, FIRST_EVENT_POS, Flavor, GtidTracker, type_code};
 use tracing::warn;
 
 use crate::{
-    artificial::is_filler,
-    directory::list_binlog_files,
-    durable::fsync_path,
-    error::RelayError,
-    file_reader::{BinlogFileReader, FIRST_EVENT_POS},
-    verifier::EventVerifier,
+    artificial::is_filler, directory::list_binlog_files, durable::fsync_path, error::RelayError,
+    file_reader::BinlogFileReader, verifier::EventVerifier,
 };
 
 /// The last stored event. After a reconnection, the source must send it again before anything is appended.

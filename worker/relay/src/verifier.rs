@@ -1,7 +1,7 @@
 //! Verifies and hashes the events of a stream in which a large compressed transaction arrives in parts.
-use dm_binlog::{DecodeError, Decoder, EventHeader, PayloadParts, hash_event};
+use dm_binlog::{DecodeError, Decoder, EventHeader, FIRST_EVENT_POS, PayloadParts, hash_event};
 
-use crate::{error::RelayError, file_reader::FIRST_EVENT_POS};
+use crate::error::RelayError;
 
 /// The state of an event whose parts are arriving.
 #[derive(Debug, Default)]

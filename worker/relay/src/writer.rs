@@ -13,8 +13,8 @@ use std::{
 
 use bytes::Bytes;
 use dm_binlog::{
-    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, GtidSet, GtidTracker, hash_event,
-    type_code as code,
+    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, FIRST_EVENT_POS, GtidSet, GtidTracker,
+    hash_event, type_code as code,
 };
 use dm_failpoints::{Failpoint, hold};
 use dm_replication::StartAt;
@@ -24,7 +24,6 @@ use crate::{
     artificial,
     durable::fsync_path,
     error::RelayError,
-    file_reader::FIRST_EVENT_POS,
     log::{RelayAvailability, RelayLog},
     meta::RelayMeta,
     name,

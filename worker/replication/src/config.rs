@@ -48,13 +48,15 @@ pub enum StartAt {
     Position(BinlogPosition),
 }
 
-/// The offset of the first event in a binlog file.
-const FIRST_EVENT_POS: u64 = 4;
-
 impl StartAt {
     /// Starts at the first event of a binlog file. An empty name selects the oldest file.
     pub fn beginning_of_file(name: &str) -> Self {
-        Self::Position(BinlogPosition::new(name, FIRST_EVENT_POS))
+        Self::Position(BinlogPosition::first_event(name))
+    }
+
+    /// Starts at the first event of the oldest binlog file.
+    pub fn beginning_of_oldest_file() -> Self {
+        Self::beginning_of_file("")
     }
 
     /// Starts at `position`, or at the beginning of its file if the offset exceeds the protocol's 32 bits. In

@@ -1,6 +1,6 @@
 //! Requests the binlog stream: sets session variables, registers as a replica and sends the dump command.
 
-use dm_binlog::{BinlogPosition, Flavor, GtidSet};
+use dm_binlog::{BinlogPosition, FIRST_EVENT_POS, Flavor, GtidSet};
 
 use crate::config::{ReplicationConfig, StartAt};
 use crate::connection::Connection;
@@ -13,8 +13,6 @@ const COM_BINLOG_DUMP_GTID: u8 = 0x1E;
 const SEND_ANNOTATE_ROWS: u16 = 0x2;
 /// The MySQL flag that announces a GTID set in the command.
 const THROUGH_GTID: u16 = 0x4;
-/// Position of a file's first event.
-const FIRST_EVENT_POS: u32 = 4;
 
 /// Sets the replica's session variables, registers it and sends the dump command. The source then starts to
 /// send events.
@@ -90,14 +88,17 @@ fn dump_command(config: &ReplicationConfig) -> Result<Vec<u8>, ReplicationError>
             ),
         )),
         // MariaDB reads the GTID position from `@slave_connect_state`.
-        StartAt::Gtid(GtidSet::MariaDb(_)) => Ok(position_dump_command(config, flags, "", FIRST_EVENT_POS)),
+        StartAt::Gtid(GtidSet::MariaDb(_)) => {
+            let no_file = "";
+            Ok(position_dump_command(config, flags, no_file, FIRST_EVENT_POS as u32))
+        }
         StartAt::Gtid(GtidSet::MySql(set)) => {
             let mut out = vec![COM_BINLOG_DUMP_GTID];
             out.extend_from_slice(&THROUGH_GTID.to_le_bytes());
             out.extend_from_slice(&config.server_id.to_le_bytes());
             // The file name is empty.
             out.extend_from_slice(&0u32.to_le_bytes());
-            out.extend_from_slice(&u64::from(FIRST_EVENT_POS).to_le_bytes());
+            out.extend_from_slice(&FIRST_EVENT_POS.to_le_bytes());
 
             let mut encoded = Vec::new();
             set.encode(&mut encoded);

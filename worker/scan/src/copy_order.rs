@@ -7,8 +7,8 @@ use dm_worker_core::rules::Rules;
 
 use super::key_range::SplitKey;
 
-/// A table that needs a single snapshot fits into an ordinary round up to this estimated size.
-pub const SHORT_SNAPSHOT_BYTES: u64 = 64 << 20;
+/// The largest estimated size of a single-snapshot table that is copied in an ordinary round.
+pub const MAX_SHORT_SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// Returns why a table cannot be copied in key ranges from several snapshots, apart from its foreign keys.
 pub fn single_snapshot_reason(name: &TableName, model: &TableModel, rules: &Rules) -> Option<&'static str> {
@@ -23,7 +23,8 @@ pub fn single_snapshot_reason(name: &TableName, model: &TableModel, rules: &Rule
     }
 }
 
-/// Foreign keys as a directed graph. Names are compared, and returned, in lower case.
+/// Foreign keys as a directed graph. The caller chooses whether the edges lead from child to parent or the reverse.
+/// Names are compared, and returned, in lower case.
 #[derive(Debug, Default)]
 pub struct TableGraph(BTreeMap<TableName, Vec<TableName>>);
 

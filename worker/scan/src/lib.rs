@@ -24,7 +24,7 @@ use dm_worker_db::connection::QueryTimeout;
 
 pub use self::{
     chunks::{CHUNK_BYTES, ChunkPlan, ChunkSize, MIN_CHUNK_ROWS},
-    copy_order::{SHORT_SNAPSHOT_BYTES, TableGraph, single_snapshot_reason},
+    copy_order::{MAX_SHORT_SNAPSHOT_BYTES, TableGraph, single_snapshot_reason},
     definitions::{DatabaseList, TableDefinition},
     key_order::KeyComparer,
     key_range::{KeyRange, SplitKey},

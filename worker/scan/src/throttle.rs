@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::{
-    QUERY_TIMEOUT, ReaderCount, SHORT_SNAPSHOT_BYTES,
+    MAX_SHORT_SNAPSHOT_BYTES, QUERY_TIMEOUT, ReaderCount,
     overload::{Overload, OverloadProbe},
 };
 
@@ -211,8 +211,8 @@ impl Throttle {
 
     /// Runs `pause` before a batch of `bytes` that needs an open snapshot. The pause is skipped while the history list
     /// is too long, because only closing the snapshot can shorten that list. `overdraft` sums the bytes of the batches
-    /// that have skipped their pause. Returns false once that sum exceeds `SHORT_SNAPSHOT_BYTES`, and the caller must
-    /// then close the snapshot.
+    /// that have skipped their pause. Returns false once that sum exceeds `MAX_SHORT_SNAPSHOT_BYTES`, and the caller
+    /// must then close the snapshot.
     pub async fn pause_in_snapshot(
         &self,
         pause: impl Future<Output = ()>,
@@ -222,7 +222,7 @@ impl Throttle {
         tokio::select! {
             biased;
             () = self.wait_for_long_history() => {
-                overdraft.fetch_add(bytes, Ordering::Relaxed) + bytes <= SHORT_SNAPSHOT_BYTES
+                overdraft.fetch_add(bytes, Ordering::Relaxed) + bytes <= MAX_SHORT_SNAPSHOT_BYTES
             }
             () = pause => true,
         }

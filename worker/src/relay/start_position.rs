@@ -1,7 +1,7 @@
 //! Chooses where a new relay log starts.
 use std::{sync::Arc, time::Duration};
 
-use dm_binlog::{Decoder, Event, GtidSet, file_number};
+use dm_binlog::{Decoder, Event, FIRST_EVENT_POS, GtidSet, file_number};
 use dm_proto::{
     config::{SourceConfig, StartPosition},
     error::Code,
@@ -83,8 +83,11 @@ async fn configured_file(
     source: &Arc<SourceConfig>,
     identity: &ServerInfo,
 ) -> Result<Option<String>, Failure> {
-    let configured =
-        StartPosition { file: source.relay.file.clone(), pos: 4, gtid: source.relay.gtids.clone() };
+    let configured = StartPosition {
+        file: source.relay.file.clone(),
+        pos: FIRST_EVENT_POS,
+        gtid: source.relay.gtids.clone(),
+    };
     // Without a usable configured start, the log begins with the newest file.
     let gtids = effective_start(&configured, source, identity).ok().and_then(|start| start.gtid);
 

@@ -141,7 +141,7 @@ impl<'a> ApplyState<'a> {
         }
 
         self.tables.end_ddl();
-        self.context.status.sync.set_blocking_ddl("");
+        self.context.status.sync.clear_blocking_ddl();
         self.finish_ddl().await
     }
 

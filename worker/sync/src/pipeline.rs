@@ -130,7 +130,7 @@ impl<'a> Pipeline<'a> {
     ) -> Result<Self, Failure> {
         let begin = match &start.at {
             StartAt::Position(position) => position.clone(),
-            StartAt::Gtid(_) => BinlogPosition::new("", 4),
+            StartAt::Gtid(_) => BinlogPosition::first_event(""),
         };
         let gtid_order = match &start.at {
             StartAt::Gtid(GtidSet::MariaDb(gtids)) => Some(GtidOrder::starting_after(gtids.clone())),

@@ -131,7 +131,7 @@ pub enum Obstacle {
     /// them.
     ExtraRows,
     /// An earlier load has completed the table, and the running reload does not list it, so its rows must stay.
-    InUse,
+    NotInReload,
     /// The user has confirmed a list of tables that lacks this one.
     Unconfirmed,
     /// An event filter applies to the source table, so the target may deliberately lack some of its changes.
@@ -141,7 +141,7 @@ pub enum Obstacle {
     /// Somebody else has changed the definition in this way.
     ForeignDefinition(String),
     /// Only the target has the column with this quoted name.
-    ForeignColumn(String),
+    TargetOnlyColumn(String),
     /// Only the target has the column with this quoted name, and the table has both missing and extra rows. A repair
     /// would delete and insert those rows instead of updating them, and so erase the column's values.
     UnpairedRows(String),
@@ -200,10 +200,10 @@ impl Obstacle {
             },
             Consent::Reload => self.concerns_rows() || matches!(self, IdleSide | Unconfirmed),
             Consent::OnlineSchemaChange => self.concerns_rows() || *self == IdleSide,
-            Consent::JoinLoad => self.concerns_rows() || matches!(self, IdleSide | InUse),
+            Consent::JoinLoad => self.concerns_rows() || matches!(self, IdleSide | NotInReload),
             Consent::AutoRepair => match self {
                 NoAutoRepair | EventFilter | UserIntervention(_) | ForeignWrites | UnpairedRows(_) => true,
-                IdleSide | Triggers | ForeignColumn(_) => action != Kind::Repair,
+                IdleSide | Triggers | TargetOnlyColumn(_) => action != Kind::Repair,
                 ForeignDefinition(_) => action == Kind::DropTable,
                 _ => self.concerns_rows(),
             },
@@ -212,8 +212,8 @@ impl Obstacle {
 
     /// Returns whether the obstacle is void if the table is empty, because an empty table has no rows to lose.
     /// `SeveralWriters` remains, because another writer can add rows at any time.
-    fn ends_with_rows(&self) -> bool {
-        *self == Self::InUse || (self.concerns_rows() && *self != Self::SeveralWriters)
+    fn is_void_if_table_is_empty(&self) -> bool {
+        *self == Self::NotInReload || (self.concerns_rows() && *self != Self::SeveralWriters)
     }
 }
 
@@ -222,7 +222,7 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::OtherTask(task) => return write!(f, "task {task} has written to it"),
-            Self::ForeignColumn(column) => return write!(f, "only the target has column {column}"),
+            Self::TargetOnlyColumn(column) => return write!(f, "only the target has column {column}"),
             Self::UnpairedRows(column) => {
                 return write!(
                     f,
@@ -240,7 +240,7 @@ impl fmt::Display for Obstacle {
             Self::RowsBeforeLoad => "it had rows or other writers when it was loaded",
             Self::DroppedShards => "it keeps the rows of dropped shards",
             Self::RowFilter => "the task's filters make it differ from the source",
-            Self::InUse => "the running reload does not list it",
+            Self::NotInReload => "the running reload does not list it",
             Self::Unconfirmed => "the confirmation has not listed it",
             Self::EventFilter => "an event filter applies to it",
             Self::OtherKeys => "its keys or columns differ from the source's",
@@ -284,7 +284,7 @@ impl TableFacts {
         }
 
         let mut current =
-            self.obstacles.iter().filter(|obstacle| !(self.is_empty && obstacle.ends_with_rows()));
+            self.obstacles.iter().filter(|obstacle| !(self.is_empty && obstacle.is_void_if_table_is_empty()));
         match current.find(|obstacle| obstacle.forbids(A::KIND, consent)) {
             Some(obstacle) => Err(obstacle.clone()),
             None => Ok(Permit { table: self.table.clone(), action: PhantomData }),
@@ -346,12 +346,12 @@ mod tests {
             OtherOrigin(text()),
             ForeignRows(text()),
             ExtraRows,
-            InUse,
+            NotInReload,
             Unconfirmed,
             EventFilter,
             UserIntervention(text()),
             ForeignDefinition(text()),
-            ForeignColumn(text()),
+            TargetOnlyColumn(text()),
             UnpairedRows(text()),
             OtherKeys,
             IdleSide,

@@ -4,7 +4,7 @@ use mysql_async::Row;
 use crate::{
     ExecutedSet, MAIN_STREAM, PartMark, TargetError, TargetSpec, TxnId,
     literal::text_literal,
-    meta_rows,
+    meta_rows::{self, RowLock},
     names::{CONTROL_LANE, MetaNames},
     results::ResultSets,
 };
@@ -18,8 +18,15 @@ pub struct AppliedState {
     pub source_identity: String,
     /// The large transactions of which a part is applied.
     partial: Vec<PartMark>,
-    /// The number and the `seq` of each lane.
-    pub(crate) lanes: Vec<(i32, u64)>,
+    pub(crate) lanes: Vec<LaneCounter>,
+}
+
+/// The number of requests that one lane has committed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LaneCounter {
+    pub(crate) lane: i32,
+    /// The `seq` column of the lane's row.
+    pub(crate) committed_requests: u64,
 }
 
 impl AppliedState {
@@ -31,7 +38,7 @@ impl AppliedState {
             names.checkpoint,
             text_literal(&spec.source_id)
         );
-        [meta_rows::lanes_query(spec, &names, false), checkpoint]
+        [meta_rows::lanes_query(spec, &names, RowLock::None), checkpoint]
     }
 
     /// Parses the results of [`Self::queries`]. Returns `None` if the source has no checkpoint, as during its load.
@@ -47,11 +54,11 @@ impl AppliedState {
         let mut state = Self { executed, source_identity, partial: Vec::new(), lanes: Vec::new() };
 
         for row in rows.iter().filter(|row| row.stream == MAIN_STREAM) {
-            let done = row.parse_done(mode)?;
+            let progress = row.parse_done(mode)?;
             state.executed.merge(&row.parse_low(mode)?)?;
-            state.executed.merge(&done.set)?;
-            state.partial.extend(done.part);
-            state.lanes.push((row.lane, row.seq));
+            state.executed.merge(&progress.set)?;
+            state.partial.extend(progress.part);
+            state.lanes.push(LaneCounter { lane: row.lane, committed_requests: row.seq });
         }
 
         Ok(Some(state))
@@ -69,6 +76,7 @@ impl AppliedState {
 
     /// Returns the number of requests that the row lanes have committed. It grows whenever rows are applied.
     pub fn row_requests(&self) -> u64 {
-        self.lanes.iter().filter(|(lane, _)| *lane != CONTROL_LANE).map(|(_, seq)| seq).sum()
+        let row_lanes = self.lanes.iter().filter(|counter| counter.lane != CONTROL_LANE);
+        row_lanes.map(|counter| counter.committed_requests).sum()
     }
 }

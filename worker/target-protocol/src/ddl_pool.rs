@@ -12,6 +12,7 @@ use tokio::sync::Barrier;
 
 use crate::{
     ddl::DdlRecord,
+    ddl_run::Guards,
     error::{ConnectionRole, TargetError},
     link::{Link, RequestError},
     shared::Shared,
@@ -124,7 +125,9 @@ impl Shared {
         let failed = if share.sql.is_empty() {
             None
         } else {
-            self.send_ddl_with_retries(link, record, &share.sql, &share.starts, true).await.err()
+            self.send_ddl_with_retries(link, record, &share.sql, &share.starts, Guards::PerStatement)
+                .await
+                .err()
         };
 
         let mut waiting = std::pin::pin!(all_done.wait());

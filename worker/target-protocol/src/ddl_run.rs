@@ -30,6 +30,14 @@ pub(crate) enum DdlLayout<'a> {
     Pooled(PooledDdl<'a>),
 }
 
+/// Whether the statements of a DDL request come with guards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Guards {
+    None,
+    /// A guard precedes each statement, and has a result of its own.
+    PerStatement,
+}
+
 impl Shared {
     /// Stores the intent, executes the statement and records it as done. The caller must have drained the
     /// affected tables, and must not write to them until this function returns.
@@ -315,22 +323,25 @@ impl Shared {
         sql: &[u8],
         starts: &[usize],
     ) -> Result<(), TargetError> {
-        let sent = self.send_ddl_with_retries(link, record, sql, starts, false).await;
+        let sent = self.send_ddl_with_retries(link, record, sql, starts, Guards::None).await;
         self.state().rejected_statement = sent.as_ref().err().map_or(0, |e| e.statement);
         sent.map_err(|e| e.error)
     }
 
-    /// Sends `sql`, whose statements begin at the offsets `starts`, each with a guard if `guarded` is set. After
-    /// a lock conflict it retries from the failed statement, unless the server runs DDL as jobs.
+    /// Sends `sql`, whose statements begin at the offsets `starts`. After a lock conflict it retries from the failed
+    /// statement, unless the server runs DDL as jobs.
     pub(crate) async fn send_ddl_with_retries(
         &self,
         link: &mut Link,
         record: &DdlRecord,
         sql: &[u8],
         starts: &[usize],
-        guarded: bool,
+        guards: Guards,
     ) -> Result<(), RequestError> {
-        let results_per_statement = 1 + usize::from(guarded);
+        let results_per_statement = match guards {
+            Guards::None => 1,
+            Guards::PerStatement => 2,
+        };
         let started = tokio::time::Instant::now();
         let mut executed = 0;
         let mut last_warned_statement = None;

@@ -8,7 +8,7 @@ use crate::{
     error::{ConnectionRole, TargetError},
     link::Link,
     literal::{quote_identifier, text_literal},
-    meta_rows,
+    meta_rows::{self, RowLock},
     meta_table::MetaTable,
     names::{CONTROL_LANE, MetaNames},
     results::ResultSets,
@@ -97,7 +97,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
             text_literal(&spec.cluster_id),
         ));
     }
-    last_request.push(meta_rows::control_query(spec, &names, false));
+    last_request.push(meta_rows::control_query(spec, &names, RowLock::None));
     let results = link.query_many(&last_request, spec.limits.statement).await?;
     let found = meta_rows::parse_lane_rows(&mut results.skip(last_request.len() - 1))?;
     link.close().await;
@@ -118,7 +118,7 @@ pub async fn foreign_owner(spec: &TargetSpec) -> Result<Option<String>, TargetEr
     let [lane, ..] = engine_queries(spec);
     let (mut link, mut engines) = Link::open_with_queries(spec, ConnectionRole::Meta, &[lane]).await?;
     let rows = match engines.first::<Option<String>>()? {
-        Some(_) => meta_rows::read_lane_rows(&mut link, spec, &names, false).await?,
+        Some(_) => meta_rows::read_lane_rows(&mut link, spec, &names, RowLock::None).await?,
         None => Vec::new(),
     };
     link.close().await;

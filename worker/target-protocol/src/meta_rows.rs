@@ -26,9 +26,12 @@ pub(crate) struct LaneRow {
     pub(crate) cluster_id: String,
     pub(crate) epoch: u64,
     pub(crate) attempt: u64,
+    /// The number of requests that the lane has committed.
     pub(crate) seq: u64,
     pub(crate) generation: u64,
+    /// The text of an executed set: transactions that were all acknowledged when the lane wrote the row.
     pub(crate) low: String,
+    /// The text of a [`LaneProgress`]: what this lane has committed since the checkpoint.
     pub(crate) done: String,
 }
 
@@ -96,7 +99,7 @@ impl StoredMeta {
                 names.load
             ),
         ];
-        let queries = [&[lanes_query(spec, names, false)], &queries[..]].concat();
+        let queries = [&[lanes_query(spec, names, RowLock::None)], &queries[..]].concat();
 
         let mut results =
             link.query_many(&queries, spec.limits.statement).await.map_err(map_missing_table)?;
@@ -126,13 +129,21 @@ impl StoredMeta {
     }
 }
 
-/// Returns the query for the source's lane rows in key order. With `lock`, it uses `FOR UPDATE`.
-pub(crate) fn lanes_query(spec: &TargetSpec, names: &MetaNames, lock: bool) -> String {
-    filtered_lanes_query(spec, names, "", lock)
+/// The lock that a query takes on the rows that it reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RowLock {
+    None,
+    ForUpdate,
 }
 
-/// Returns the query for the control lane's row. With `lock`, it uses `FOR UPDATE`.
-pub(crate) fn control_query(spec: &TargetSpec, names: &MetaNames, lock: bool) -> String {
+/// Returns the query for the source's lane rows in key order.
+pub(crate) fn lanes_query(spec: &TargetSpec, names: &MetaNames, lock: RowLock) -> String {
+    let all_lanes = "";
+    filtered_lanes_query(spec, names, all_lanes, lock)
+}
+
+/// Returns the query for the control lane's row.
+pub(crate) fn control_query(spec: &TargetSpec, names: &MetaNames, lock: RowLock) -> String {
     filtered_lanes_query(
         spec,
         names,
@@ -141,13 +152,16 @@ pub(crate) fn control_query(spec: &TargetSpec, names: &MetaNames, lock: bool) ->
     )
 }
 
-fn filtered_lanes_query(spec: &TargetSpec, names: &MetaNames, condition: &str, lock: bool) -> String {
+fn filtered_lanes_query(spec: &TargetSpec, names: &MetaNames, condition: &str, lock: RowLock) -> String {
     format!(
         "SELECT `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, `generation`, `low`, `done` FROM {} \
          WHERE `source_id` = {}{condition} ORDER BY `stream`, `lane`{}",
         names.lane,
         text_literal(&spec.source_id),
-        if lock { " FOR UPDATE" } else { "" }
+        match lock {
+            RowLock::None => "",
+            RowLock::ForUpdate => " FOR UPDATE",
+        }
     )
 }
 
@@ -170,12 +184,12 @@ pub(crate) fn parse_lane_rows(results: &mut ResultSets) -> Result<Vec<LaneRow>, 
         .collect())
 }
 
-/// Reads the source's lane rows. With `lock`, it uses `FOR UPDATE`.
+/// Reads the source's lane rows.
 pub(crate) async fn read_lane_rows(
     link: &mut Link,
     spec: &TargetSpec,
     names: &MetaNames,
-    lock: bool,
+    lock: RowLock,
 ) -> Result<Vec<LaneRow>, TargetError> {
     let mut results = link
         .query_many(&[lanes_query(spec, names, lock)], spec.limits.statement)
@@ -191,7 +205,7 @@ pub(crate) async fn read_control_row(
     names: &MetaNames,
 ) -> Result<LaneRow, TargetError> {
     let mut results = link
-        .query_many(&[control_query(spec, names, false)], spec.limits.statement)
+        .query_many(&[control_query(spec, names, RowLock::None)], spec.limits.statement)
         .await
         .map_err(map_missing_table)?;
     find_control_row(&parse_lane_rows(&mut results)?).cloned()

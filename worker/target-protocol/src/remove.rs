@@ -6,7 +6,7 @@ use crate::{
     error::{ConnectionRole, TargetError},
     link::Link,
     literal::{quote_identifier, text_literal},
-    meta_rows,
+    meta_rows::{self, RowLock},
     meta_table::MetaTable,
     names::{CONTROL_LANE, MetaNames},
     spec::{MAIN_STREAM, META_REMOVED_ROW, TargetSpec},
@@ -67,7 +67,7 @@ async fn delete_source_rows(
     let source = text_literal(&spec.source_id);
     link.execute(spec.profile.begin.as_bytes(), spec.limits.statement).await?;
     // The row locks make a previous owner's request either commit before the removal or fail after it.
-    for row in meta_rows::read_lane_rows(link, spec, names, true).await? {
+    for row in meta_rows::read_lane_rows(link, spec, names, RowLock::ForUpdate).await? {
         spec.check_owner(&row.cluster_id)?;
         if row.epoch > spec.epoch {
             return Err(TargetError::Fenced { epoch: spec.epoch, epoch_found: row.epoch });

@@ -124,7 +124,7 @@ impl AckTracker {
 
     /// Returns the number of batches from the first unacknowledged one onwards.
     #[cfg(test)]
-    pub(crate) fn open(&self) -> usize {
+    pub(crate) fn window_len(&self) -> usize {
         self.window.len()
     }
 }
@@ -180,7 +180,7 @@ mod tests {
                     prop_assert!(!tracker.low().contains(&txn(i)) || i < prefix);
                 }
             }
-            prop_assert_eq!(tracker.open(), open.last().map_or(0, |_| tracker.open()));
+            prop_assert_eq!(tracker.window_len(), 0);
         }
     }
 

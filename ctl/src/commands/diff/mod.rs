@@ -6,7 +6,7 @@ mod repaired_rows;
 use super::overview::fetch_overview;
 use crate::args::DiffArgs;
 use crate::context::Context;
-use crate::diff::{DiffClient, DiffReport, DiffScope, ScriptFile, format_report};
+use crate::diff::{DiffClient, DiffDetail, DiffReport, DiffScope, ScriptFile, format_report};
 use crate::failure::Failure;
 use crate::files::resolve_task_name;
 use crate::output::with_interrupt_notice;
@@ -141,7 +141,7 @@ impl DiffCommand {
 
     async fn stop(&mut self) -> Result<Outcome, Failure> {
         let stopped = self.client.stop(&self.scope).await?;
-        let response = self.client.fetch(&self.scope, false).await?;
+        let response = self.client.fetch(&self.scope, DiffDetail::Summary).await?;
         let message = match response.stage() {
             _ if !stopped.msg.is_empty() => stopped.msg,
             DiffStage::DiffStopped | DiffStage::DiffRunning => {
@@ -158,7 +158,7 @@ impl DiffCommand {
     }
 
     async fn show_status(&mut self) -> Result<Outcome, Failure> {
-        let response = self.client.fetch(&self.scope, true).await?;
+        let response = self.client.fetch(&self.scope, DiffDetail::TablesAndRows).await?;
         let mut report = DiffReport::new(&self.scope, response);
         if !self.covers_sources(&report.response) {
             report.scope.sources = report.response.sources.iter().map(|s| s.source.clone()).collect();

@@ -2,7 +2,7 @@
 
 use super::{DiffCommand, Outcome};
 use crate::context::{Context, shows_progress};
-use crate::diff::DiffReport;
+use crate::diff::{DiffDetail, DiffReport};
 use crate::failure::Failure;
 use crate::output::{with_interrupt_notice, write_stderr};
 use crate::terminal::Screen;
@@ -52,7 +52,7 @@ impl DiffCommand {
         // The masters reject a source that took no part in the last diff.
         let mut task = self.scope.clone();
         task.sources.clear();
-        let last = self.client.fetch(&task, false).await?;
+        let last = self.client.fetch(&task, DiffDetail::Summary).await?;
         let is_repairing = last.stage() == DiffStage::DiffRunning && last.mode() == DiffMode::DiffRepair;
         Ok((is_repairing && self.covers_sources(&last)).then_some(last))
     }

@@ -3,7 +3,7 @@
 use super::DiffCommand;
 use crate::args::DiffArgs;
 use crate::context::Context;
-use crate::diff::DiffScope;
+use crate::diff::{DiffDetail, DiffScope};
 use crate::failure::Failure;
 use crate::jsonpb::format_struct;
 use crate::terminal::{escape_controls, escape_controls_in_json};
@@ -20,7 +20,7 @@ pub(super) async fn show_repaired_rows(
     let mut command = DiffCommand::new(context, args, scope).await?;
     if command.sources.is_empty() {
         // The master names the unknown task or source.
-        command.client.fetch(&command.scope, false).await?;
+        command.client.fetch(&command.scope, DiffDetail::Summary).await?;
     }
 
     let mut rows = Vec::new();

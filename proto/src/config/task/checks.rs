@@ -61,15 +61,15 @@ pub(super) const CHECK_ITEMS: [&str; 46] = [
 /// Returns the task name. Fails if it is missing, empty, too long or contains control characters.
 pub(super) fn validate_task_name(name: Option<String>) -> Result<String, Error> {
     let name =
-        non_empty(name).ok_or_else(|| Code::TaskNameMissing.error("task: `name` is missing or empty"))?;
+        non_empty(name).ok_or_else(|| Code::TaskNameInvalid.error("task: `name` is missing or empty"))?;
     let chars = name.chars().count();
     if chars > NAME_MAX_CHARS {
-        return Err(Code::TaskNameMissing
+        return Err(Code::TaskNameInvalid
             .error(format!("task: `name` has {chars} characters, but at most {NAME_MAX_CHARS} are allowed"))
             .with_workaround("Shorten `name`."));
     }
     if name.chars().any(char::is_control) {
-        return Err(Code::TaskNameMissing.error("task: `name` has control characters"));
+        return Err(Code::TaskNameInvalid.error("task: `name` has control characters"));
     }
     Ok(name)
 }
@@ -160,8 +160,10 @@ fn offset_minutes(offset: &str) -> Option<u32> {
 /// Checks that a shadow or trash table rule is a regular expression with exactly one capture group, and
 /// returns it with a leading `^` and a trailing `$`.
 pub(super) fn validate_online_ddl_rule(rule: &str) -> Result<String, Error> {
-    match regex::Regex::new(rule).map(|r| r.captures_len()) {
-        Ok(2) => {
+    // `captures_len` also counts the whole match.
+    let capture_groups = regex::Regex::new(rule).map(|regex| regex.captures_len() - 1);
+    match capture_groups {
+        Ok(1) => {
             let begin = if rule.starts_with('^') { "" } else { "^" };
             let end = if rule.ends_with('$') { "" } else { "$" };
             Ok(format!("{begin}{rule}{end}"))

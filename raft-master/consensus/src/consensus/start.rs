@@ -22,6 +22,7 @@ use crate::{
     ConsensusConfig, FatalError, Machine, StartError,
     bootstrap::Bootstrap,
     candidacy::Candidacy,
+    data_dir::SNAPSHOT_DIR,
     disk,
     fatal::FatalFlag,
     identity::Identity,
@@ -247,7 +248,7 @@ fn open_storage<M: Machine>(
     let (dir, store) = Log::open(config, &fatal_flag)?;
 
     let cluster = watch::Sender::new(dir.member().cluster_id.clone());
-    let snapshots = SnapshotDir::new(dir.path().join("snapshots"));
+    let snapshots = SnapshotDir::new(dir.path().join(SNAPSHOT_DIR));
     let purged = store.ends().purged;
     let state = AppliedState::open(snapshots, machine, purged, cluster.subscribe(), fatal_flag.clone())?;
     let node = PeerNode::new(&config.name, &config.advertise_peer, &config.advertise_client);

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use dm_failpoints::{Failpoint, hold};
+use dm_failpoints::Failpoint;
 use dm_proto::peer as pb;
 use openraft::{
     OptionalSend,
@@ -167,7 +167,7 @@ impl LogStore {
     fn remove_before(&self, end: u64) -> io::Result<()> {
         let tree = &self.shared.trees.log;
         while let Some(batch) = next_removal_batch(tree.range(..keys::key(end, 0)).keys())? {
-            hold(Failpoint::PartPurge);
+            dm_failpoints::hold(Failpoint::PartPurge);
             self.timed(|| tree.apply_batch(batch).map_err(io::Error::other))?;
         }
         Ok(())
@@ -177,7 +177,7 @@ impl LogStore {
     fn remove_from(&self, start: u64) -> io::Result<()> {
         let tree = &self.shared.trees.log;
         while let Some(batch) = next_removal_batch(tree.range(keys::key(start, 0)..).keys().rev())? {
-            hold(Failpoint::PartTruncate);
+            dm_failpoints::hold(Failpoint::PartTruncate);
             self.timed(|| tree.apply_batch(batch).map_err(io::Error::other))?;
         }
         Ok(())
@@ -268,12 +268,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        hold(Failpoint::BeforeVote);
+        dm_failpoints::hold(Failpoint::BeforeVote);
         self.put_metadata(VOTE, &codec::vote_to_pb(vote))?;
         self.shared.flusher.sync().await?;
-        hold(Failpoint::HalfVote);
+        dm_failpoints::hold(Failpoint::HalfVote);
         self.timed(|| self.sentinel().save_vote(vote))?;
-        hold(Failpoint::AfterVote);
+        dm_failpoints::hold(Failpoint::AfterVote);
         self.state().vote = Some(*vote);
         Ok(())
     }
@@ -283,9 +283,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         match committed {
             Some(committed) => {
-                hold(Failpoint::BeforeCommitted);
+                dm_failpoints::hold(Failpoint::BeforeCommitted);
                 self.put_metadata(COMMITTED, &codec::log_id_to_pb(&committed))?;
-                hold(Failpoint::AfterCommitted);
+                dm_failpoints::hold(Failpoint::AfterCommitted);
                 Ok(())
             }
             None => self.shared.trees.meta.remove(COMMITTED).map_err(io::Error::other).map(drop),
@@ -316,7 +316,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         };
 
-        hold(Failpoint::BeforeAppend);
+        dm_failpoints::hold(Failpoint::BeforeAppend);
         self.timed(|| self.shared.trees.log.apply_batch(batch).map_err(io::Error::other))?;
         self.state().last = Some(tail);
         self.shared.flusher.submit(Job::Append { callback, tail })
@@ -329,14 +329,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
 
-        hold(Failpoint::BeforeTruncate);
+        dm_failpoints::hold(Failpoint::BeforeTruncate);
         // Appends still in the flusher's queue would raise the sentinel's tail again, so wait for them first.
         self.shared.flusher.sync().await?;
         self.timed(|| self.sentinel().lower_tail(last_log_id))?;
-        hold(Failpoint::HalfTruncate);
+        dm_failpoints::hold(Failpoint::HalfTruncate);
         self.remove_from(start)?;
         self.shared.flusher.sync().await?;
-        hold(Failpoint::AfterTruncate);
+        dm_failpoints::hold(Failpoint::AfterTruncate);
         self.state().last = last_log_id.max(purged);
         Ok(())
     }
@@ -344,16 +344,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Removes the entries up to `log_id` without a flush. Entries that reappear after a crash are removed at
     /// the next start.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        hold(Failpoint::BeforePurge);
+        dm_failpoints::hold(Failpoint::BeforePurge);
         self.put_metadata(PURGED, &codec::log_id_to_pb(&log_id))?;
-        hold(Failpoint::HalfPurge);
+        dm_failpoints::hold(Failpoint::HalfPurge);
         {
             let mut state = self.state();
             state.purged = state.purged.max(Some(log_id));
             state.last = state.last.max(Some(log_id));
         }
         self.remove_before(log_id.index + 1)?;
-        hold(Failpoint::AfterPurge);
+        dm_failpoints::hold(Failpoint::AfterPurge);
         Ok(())
     }
 }

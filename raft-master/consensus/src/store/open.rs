@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     StartError,
-    data_dir::{DataDir, REJOIN_ADVICE},
+    data_dir::{DataDir, LOG_DIR, REJOIN_ADVICE, SENTINEL_FILE},
     later_version::LaterVersion,
 };
 
@@ -38,11 +38,11 @@ pub(super) struct OpenedLog {
 
 /// Opens the Raft log, and rejects it if it is corrupt or lacks entries that the sentinel file records as durable.
 pub(super) fn open(dir: &DataDir) -> Result<OpenedLog, StartError> {
-    let path = dir.path().join("log");
+    let path = dir.path().join(LOG_DIR);
     let refused =
         |what: String| StartError::Refused(format!("{what} in {}. {REJOIN_ADVICE}", dir.path().display()));
 
-    let sentinel = Sentinel::open(&dir.path().join("sentinel")).map_err(|error| match error.kind() {
+    let sentinel = Sentinel::open(&dir.path().join(SENTINEL_FILE)).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => refused(error.to_string()),
         _ => StartError::io(format!("cannot read the sentinel file of {}", dir.path().display()), error),
     })?;

@@ -1,6 +1,6 @@
 //! The commands of `dmctl cluster`, and the status by which clients tell clusters apart.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::HashSet, sync::Arc};
 
 use dm_net::Caller;
 use dm_proto::{
@@ -61,11 +61,12 @@ pub(crate) async fn operate(
         ClusterOp::RotateKey => rotate_key(&ctx).await?,
         ClusterOp::AcceptHistory => accept_history(&ctx).await?,
         ClusterOp::RetireCluster => {
-            set_retired(&ctx, &request.cluster_id, "an operator has taken it out of service").await?;
+            set_retirement_reason(&ctx, &request.cluster_id, "an operator has taken it out of service")
+                .await?;
             format!("cluster {} is retired, and no longer contacts its workers", request.cluster_id)
         }
         ClusterOp::CancelRetirement => {
-            set_retired(&ctx, &request.cluster_id, "").await?;
+            cancel_retirement(&ctx, &request.cluster_id).await?;
             format!("cluster {} is in service", request.cluster_id)
         }
         ClusterOp::InvalidClusterOp => {
@@ -76,9 +77,18 @@ pub(crate) async fn operate(
     Ok(OperateClusterResponse { result: true, msg })
 }
 
+async fn cancel_retirement(ctx: &LeaderContext, cluster_id: &str) -> Result<(), HandlerError> {
+    // The state stores only the reason for a retirement, and an empty reason means that the cluster is in service.
+    set_retirement_reason(ctx, cluster_id, "").await
+}
+
 /// Retires this cluster for `reason`, or cancels the retirement if `reason` is empty. Fails unless `cluster_id` is the
 /// id of this cluster.
-async fn set_retired(ctx: &LeaderContext, cluster_id: &str, reason: &str) -> Result<(), HandlerError> {
+async fn set_retirement_reason(
+    ctx: &LeaderContext,
+    cluster_id: &str,
+    reason: &str,
+) -> Result<(), HandlerError> {
     ctx.require_cluster_version(HISTORY_SINCE)?;
     let own = &ctx.leader.cluster_id;
     if cluster_id != own {
@@ -113,9 +123,7 @@ async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
     let verdicts = verdicts?;
 
     // Masters of cluster version 13 and earlier ignore the verdicts, so the command also lists the subtasks to pause.
-    let unconfirmed = verdicts.iter().filter(|verdict| verdict.hold() != Hold::None);
-    let pause =
-        unconfirmed.map(|v| SubtaskKey { task: v.task.clone(), source_id: v.source_id.clone() }).collect();
+    let pause = verdicts.iter().filter(|verdict| !is_confirmed(verdict)).map(subtask_key).collect();
     ctx.propose(Body::AcceptHistory(AcceptHistory { pause, verdicts: verdicts.clone() })).await?;
 
     let mut lines =
@@ -125,13 +133,22 @@ async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
     Ok(lines.join("\n"))
 }
 
+/// Returns whether a worker's last assignment confirms the subtask, which therefore needs no hold.
+fn is_confirmed(verdict: &HoldVerdict) -> bool {
+    verdict.hold() == Hold::None
+}
+
+fn subtask_key(verdict: &HoldVerdict) -> SubtaskKey {
+    SubtaskKey { task: verdict.task.clone(), source_id: verdict.source_id.clone() }
+}
+
 /// Returns a line for each judged subtask that is not running any more.
 fn describe_paused(ctx: &LeaderContext, verdicts: &[HoldVerdict]) -> Vec<String> {
     let continuing = ctx.state(running_subtasks);
     let mut lines = Vec::new();
     for verdict in verdicts {
         let HoldVerdict { task, source_id, .. } = verdict;
-        if continuing.contains(&(task.clone(), source_id.clone())) {
+        if continuing.contains(&subtask_key(verdict)) {
             continue;
         }
         let reason =
@@ -164,7 +181,7 @@ fn describe_lost_starts(assignments: &[LastAssignment], verdicts: &[HoldVerdict]
 }
 
 /// Returns the task and the source of each subtask that should run.
-fn running_subtasks(state: &State) -> BTreeSet<(String, String)> {
+fn running_subtasks(state: &State) -> HashSet<SubtaskKey> {
     let running = state.subtasks().filter(|(_, _, subtask)| subtask.desired == Stage::Running);
-    running.map(|(task, source, _)| (task.clone(), source.clone())).collect()
+    running.map(|(task, source, _)| SubtaskKey { task: task.clone(), source_id: source.clone() }).collect()
 }

@@ -32,16 +32,18 @@ pub(super) async fn diagnose_hazards(
         tokio::try_join!(ServerInfo::of_source(&mut source), ServerInfo::of_target(&mut target))?;
 
     let mut items = CheckItems::default();
+    let resumes = true;
     hazards::check_hazards(
         subtask,
-        true,
+        resumes,
         Side { conn: &mut source, info: &source_info },
         &CatalogCache::default(),
         Some(Side { conn: &mut target, info: &target_info }),
         &mut items,
     )
     .await;
-    deep_cascades::check_deep_cascades(subtask, &mut source, &source_info, &target_info, false, &mut items)
+    let is_new = !resumes;
+    deep_cascades::check_deep_cascades(subtask, &mut source, &source_info, &target_info, is_new, &mut items)
         .await;
     findings.add_items(items, Some(subtask));
 

@@ -1,4 +1,5 @@
 //! The `doctor` checks of a task's target.
+use dm_binlog::FIRST_EVENT_POS;
 use dm_dial::{
     Query as _,
     error_number::{ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR},
@@ -75,7 +76,7 @@ async fn read_checkpoint_position(
     match conn.query_first::<(Option<String>, Option<u64>, Option<String>), _>(sql).await {
         Ok(row) => Ok(row.map(|(file, pos, gtid)| StartPosition {
             file: non_empty(file),
-            pos: pos.unwrap_or(4),
+            pos: pos.unwrap_or(FIRST_EVENT_POS),
             gtid: non_empty(gtid),
         })),
         Err(e) if is_missing_object(&e) => Ok(None),

@@ -17,7 +17,7 @@ use mysql_async::Conn;
 
 use super::{
     created_tables::CreatedTables,
-    obstacles::{LoadCandidates, Obstacle, Remedy, may_be_same_table, target_occupancy},
+    obstacles::{LoadCandidates, LoadObstacle, Remedy, may_be_same_table, target_occupancy},
     rule_change::RuleChange,
 };
 use crate::{
@@ -160,7 +160,7 @@ impl RuleChangeCheck<'_> {
         identity: &ServerInfo,
         candidates: &LoadCandidates<'_>,
         source_tables: &[TableName],
-    ) -> Result<Option<Obstacle>, Failure> {
+    ) -> Result<Option<LoadObstacle>, Failure> {
         if let Some(obstacle) = candidates.setting_obstacle() {
             return Ok(Some(obstacle));
         }
@@ -192,7 +192,7 @@ impl RuleChangeCheck<'_> {
         identity: &ServerInfo,
         candidates: &LoadCandidates<'_>,
         added: &mut TableChanges,
-    ) -> Result<Option<Obstacle>, Failure> {
+    ) -> Result<Option<LoadObstacle>, Failure> {
         let until = read_binlog_status(source).await?.unwrap_or_default().location.position;
 
         // Both collections have the tables that the binlog creates. `complete` also has the migrated tables that the
@@ -274,7 +274,7 @@ impl RuleChangeCheck<'_> {
     fn missing_rows_error(
         &self,
         tables: &BTreeSet<TableName>,
-        obstacle: Option<Obstacle>,
+        obstacle: Option<LoadObstacle>,
         rerouted: &[(ReroutedTable, String)],
     ) -> Option<Failure> {
         let mut problems = Vec::new();
@@ -286,8 +286,8 @@ impl RuleChangeCheck<'_> {
                 format_table_list(tables.iter())
             ));
         }
-        let advises_reload = matches!(obstacle, Some(Obstacle { remedy: Remedy::ReloadTask, .. }));
-        if let Some(Obstacle { reason, remedy }) = obstacle {
+        let advises_reload = matches!(obstacle, Some(LoadObstacle { remedy: Remedy::ReloadTask, .. }));
+        if let Some(LoadObstacle { reason, remedy }) = obstacle {
             problems.push(format!("the added tables cannot be loaded because {reason}"));
             remedies.push(remedy.into_text());
         } else if !tables.is_empty() {

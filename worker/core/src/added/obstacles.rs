@@ -31,12 +31,12 @@ const OCCUPANCY_TIMEOUT: QueryTimeout =
     QueryTimeout::target(Duration::from_secs(30)).with_code(Code::LoadFailed);
 
 /// A reason why the added tables cannot be loaded.
-pub(super) struct Obstacle {
+pub(super) struct LoadObstacle {
     pub reason: String,
     pub remedy: Remedy,
 }
 
-/// What the operator can do about an [`Obstacle`].
+/// What the operator can do about a [`LoadObstacle`].
 pub(super) enum Remedy {
     /// Load all tables of the task again.
     ReloadTask,
@@ -72,7 +72,7 @@ impl<'a> LoadCandidates<'a> {
     /// Returns why the added tables cannot be loaded yet, if a DDL statement that is still to be replicated
     /// affects both an added and a previously migrated table, directly or through a shared target table.
     /// Replication would execute it on rows that were copied after it ran on the source.
-    pub(super) fn statement_obstacle(&self, statement: &[DdlStatement]) -> Option<Obstacle> {
+    pub(super) fn statement_obstacle(&self, statement: &[DdlStatement]) -> Option<LoadObstacle> {
         let merged_with = |name: &TableName| {
             let target = self.rules.previous.target_of(name).ok()??;
             self.targets.iter().find(|(_, to)| may_be_same_table(to, &target)).map(|(added, _)| added)
@@ -89,15 +89,15 @@ impl<'a> LoadCandidates<'a> {
             "a DDL statement that is not yet replicated affects both {added} and previously migrated \
              tables: {sql}"
         );
-        Some(Obstacle { reason, remedy: Remedy::Other(CATCH_UP_WORKAROUND.to_owned()) })
+        Some(LoadObstacle { reason, remedy: Remedy::Other(CATCH_UP_WORKAROUND.to_owned()) })
     }
 
     /// Returns an obstacle if a task setting would exclude an added table from the load.
-    pub(super) fn setting_obstacle(&self) -> Option<Obstacle> {
+    pub(super) fn setting_obstacle(&self) -> Option<LoadObstacle> {
         let name = self.targets.keys().find(|name| !self.rules.newer.selects_for_load(name))?;
         let remedy =
             Remedy::Other("Also list the added tables in `extra-args` of the `mydumpers` block.".to_owned());
-        Some(Obstacle { reason: format!("`extra-args` excludes {name} from the copy"), remedy })
+        Some(LoadObstacle { reason: format!("`extra-args` excludes {name} from the copy"), remedy })
     }
 
     /// Returns an obstacle if the target enforces a foreign key of a previously migrated table to an added table. The child
@@ -107,7 +107,7 @@ impl<'a> LoadCandidates<'a> {
         source: &mut Conn,
         identity: &ServerInfo,
         subtask: &SubtaskConfig,
-    ) -> Result<Option<Obstacle>, Failure> {
+    ) -> Result<Option<LoadObstacle>, Failure> {
         let checked = foreign_key_checks(subtask);
         if identity.logs_cascades() && !checked {
             return Ok(None);
@@ -124,7 +124,7 @@ impl<'a> LoadCandidates<'a> {
         let Some(ForeignKeyEdge { child, parent, .. }) = keys.iter().find(breaks_order) else {
             return Ok(None);
         };
-        Ok(Some(Obstacle {
+        Ok(Some(LoadObstacle {
             reason: format!(
                 "the target enforces a foreign key of {child} to {parent}, so \
                  the parent must be copied before its child"
@@ -141,7 +141,7 @@ impl<'a> LoadCandidates<'a> {
         others: &[SubtaskConfig],
         previously_migrated: &BTreeSet<TableName>,
         keeps_target_rows: bool,
-    ) -> Result<Option<Obstacle>, Failure> {
+    ) -> Result<Option<LoadObstacle>, Failure> {
         let others: Vec<Rules> = others.iter().map(Rules::new).collect::<Result<_, _>>()?;
         let routed = self.rules.previous.routed_tables(source_tables.iter())?;
 
@@ -165,7 +165,7 @@ impl<'a> LoadCandidates<'a> {
                 let reason = format!(
                     "target table {to} may contain an earlier copy of {name} mixed with rows of other tables"
                 );
-                return Ok(Some(Obstacle { reason, remedy: Remedy::ReloadTask }));
+                return Ok(Some(LoadObstacle { reason, remedy: Remedy::ReloadTask }));
             }
         }
         if non_empty.is_empty() {
@@ -173,7 +173,7 @@ impl<'a> LoadCandidates<'a> {
         }
 
         let non_empty = Vec::from_iter(non_empty).join(", ");
-        Ok(Some(Obstacle {
+        Ok(Some(LoadObstacle {
             reason: format!("the target already has rows in {}", abbreviate_sql(&non_empty)),
             remedy: Remedy::Other(format!(
                 "If these rows are an earlier copy, first run this on the target: DROP TABLE {non_empty};"

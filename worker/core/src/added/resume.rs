@@ -51,7 +51,8 @@ pub async fn check_added_tables(
     let SubtaskContext { subtask, source, .. } = context;
     let executed = &resume.executed;
     // If DM's checkpoint is ahead, DM ran the task last, and its rules are unknown.
-    if DmTables::read(context, false).await?.checkpoint.is_some_and(|dm| dm.is_ahead_of(executed)) {
+    let is_first_start = false;
+    if DmTables::read(context, is_first_start).await?.checkpoint.is_some_and(|dm| dm.is_ahead_of(executed)) {
         return Ok(None);
     }
 

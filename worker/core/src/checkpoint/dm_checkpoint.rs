@@ -56,6 +56,12 @@ impl DmTables {
         READ_TIMEOUT.run(READ_ERROR, query_dm_tables(context, is_first_start)).await
     }
 
+    /// Reads DM's checkpoint for a task that has no checkpoint of its own.
+    pub async fn read_at_first_start(context: &SubtaskContext) -> Result<Self, Failure> {
+        let is_first_start = true;
+        Self::read(context, is_first_start).await
+    }
+
     /// Returns the SQL that resets the update time of DM's checkpoint row, so that the next write by DM can
     /// be detected. The list is empty if DM has no checkpoint for this source.
     pub fn mark_as_seen_sql(&self, context: &SubtaskContext) -> Vec<String> {

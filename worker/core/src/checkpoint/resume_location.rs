@@ -4,7 +4,9 @@
 //! silently skips a binlog file that has unapplied transactions.
 use std::sync::Arc;
 
-use dm_binlog::{BinlogLocation, BinlogPosition, Event, Gtid, LAST_32_BIT_POSITION, MariaDbGtidPos};
+use dm_binlog::{
+    BinlogLocation, BinlogPosition, Event, FIRST_EVENT_POS, Gtid, LAST_32_BIT_POSITION, MariaDbGtidPos,
+};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
 use dm_target::{ExecutedSet, StartPoint};
@@ -55,7 +57,7 @@ impl ResumeLocation {
             SourceCatalog::new(Arc::clone(&context.source)).binlog_file_size(&position.file).await?;
         let exists = match file_size {
             Some(size) => size >= position.pos,
-            None => read_from_relay_log(context, &position.file, 4).await.is_some(),
+            None => read_from_relay_log(context, &position.file, FIRST_EVENT_POS).await.is_some(),
         };
         if exists { Ok(Some(Self { position, gtids })) } else { Ok(None) }
     }

@@ -6,7 +6,7 @@
 //! replicas preserve is compared.
 use std::time::Duration;
 
-use dm_binlog::{BinlogPosition, Decoder, Event, Gtid, GtidSet};
+use dm_binlog::{BinlogPosition, Decoder, Event, FIRST_EVENT_POS, Gtid, GtidSet};
 use dm_dial::error_number::ER_SOURCE_FATAL_ERROR_READING_BINLOG;
 use dm_proto::error::Code;
 use dm_replication::{ReplicationError, ReplicationErrorKind, StartAt};
@@ -14,7 +14,7 @@ use dm_worker_db::{
     connection::QueryTimeout,
     failure::Failure,
     source::{
-        AppliedEvent, BinlogScan, BinlogStart, ServerLocation, SourceFingerprint, SourceGtids,
+        AppliedEvent, BinlogScan, BinlogStart, FirstEvent, ServerLocation, SourceFingerprint, SourceGtids,
         binlog_failure, corrupt_event_failure, gtid_domain, open_binlog, read_stream_start,
     },
 };
@@ -105,7 +105,9 @@ pub async fn check_binlog_retained(
         .cause(e)
     })?;
 
-    let response = read_stream_start(&context.source, &context.identity, StartAt::Gtid(gtids), false).await?;
+    let response =
+        read_stream_start(&context.source, &context.identity, StartAt::Gtid(gtids), FirstEvent::Ignore)
+            .await?;
     let message = "cannot read the source's binlog from the start of the load";
     response.map(drop).map_err(|error| {
         let failure =
@@ -128,12 +130,13 @@ async fn verify_on_same_server(
     // The replication protocol cannot request a position beyond 4 GiB. For an event beyond it, the stream starts at the
     // file's first event (offset 4), and only the file's creation time is compared.
     let applied = expected.applied.as_ref().filter(|a| u32::try_from(a.begin).is_ok());
-    let at = applied.map_or(4, |a| a.begin);
+    let at = applied.map_or(FIRST_EVENT_POS, |a| a.begin);
+    let first_event = if applied.is_some() { FirstEvent::Hash } else { FirstEvent::Ignore };
     let response = read_stream_start(
         &context.source,
         &context.identity,
         StartAt::at_or_before(BinlogPosition::new(&expected.file, at)),
-        applied.is_some(),
+        first_event,
     )
     .await?;
 
@@ -172,7 +175,9 @@ async fn verify_without_file(
     // A later file that the stream has reached proves the history just as well, so compare that file instead.
     if let Some(reached) = &expected.reached {
         let start = StartAt::beginning_of_file(&reached.file);
-        if let Ok(found) = read_stream_start(&context.source, &context.identity, start, false).await? {
+        if let Ok(found) =
+            read_stream_start(&context.source, &context.identity, start, FirstEvent::Ignore).await?
+        {
             let later = SourceFingerprint {
                 file: reached.file.clone(),
                 created: reached.created,
@@ -260,7 +265,7 @@ async fn is_purged_on_mariadb(context: &SubtaskContext, gtid: &Gtid) -> Result<b
     let search = async {
         // An empty name requests the oldest file.
         let mut scan =
-            BinlogScan::open(&context.source, &context.identity, StartAt::beginning_of_file("")).await?;
+            BinlogScan::open(&context.source, &context.identity, StartAt::beginning_of_oldest_file()).await?;
         loop {
             let (_, event) = scan.next(|| "in the oldest binlog file").await?;
             match event {

@@ -1,24 +1,24 @@
 //! Conditions outside the binlog that leave wrong data on the target although every event is applied.
 //!
 //! The pre-check, `doctor` and the running task ([`GuardWatch`]) share the code that detects these conditions.
-pub mod automation;
-pub mod binlog_filters;
+mod automation;
+mod binlog_filters;
 pub mod cascades;
 pub mod damage;
 mod hazard;
-pub mod idle_side;
+mod idle_side;
 pub mod loops;
 mod migrated;
 pub mod replica;
 pub mod roles;
-pub mod switched_tables;
+mod switched_tables;
 mod timeout;
 mod unseen_triggers;
 pub mod visibility;
 mod watch;
 
 pub use self::{
-    automation::{Offenders, TriggersAndEvents},
+    automation::{Offenders, StatementCounts, TriggersAndEvents},
     binlog_filters::unlogged_databases,
     hazard::{Hazard, format_name_list, is_ignored},
     idle_side::has_no_foreign_write,

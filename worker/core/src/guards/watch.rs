@@ -480,7 +480,8 @@ async fn read_missing_cascades(
     source_keys: &[ForeignKeyRules],
 ) -> Result<Vec<String>, Failure> {
     let lacks = &context.profile.lacks;
-    let mut listed = TargetKeys::read(&mut target.clone(), !lacks.contains(&Feature::ListedParents)).await?;
+    let parent_schemas_are_reliable = !lacks.contains(&Feature::ListedParents);
+    let mut listed = TargetKeys::read(&mut target.clone(), parent_schemas_are_reliable).await?;
     if lacks.contains(&Feature::ForeignKeys) {
         listed.forget_keys();
     }

@@ -279,6 +279,10 @@ impl SyncStats {
         self.lock().blocking_ddl = sql.to_owned();
     }
 
+    pub fn clear_blocking_ddl(&self) {
+        self.set_blocking_ddl("");
+    }
+
     /// Sets the description of the XA transactions that are still prepared on the source.
     pub fn set_prepared_xa(&self, text: String) {
         self.lock().prepared_xa = text;

@@ -86,7 +86,7 @@ impl BinlogFeed {
 
     /// Creates a feed that fails at the end of a relay log subdirectory, which `reader` reads from the beginning of a file.
     pub fn from_finished_relay_log(context: &SubtaskContext, reader: dm_relay::RelayReader) -> Self {
-        let continuity = Self::continuity_check(context, &StartAt::beginning_of_file(""));
+        let continuity = Self::continuity_check(context, &StartAt::beginning_of_oldest_file());
         Self { input: FeedInput::Relay(Box::new(reader)), relay_switch: None, origin: None, continuity }
     }
 
@@ -120,7 +120,7 @@ impl BinlogFeed {
                     // The relay log omits no transaction for a request by GTID, and starts at the beginning of a file.
                     // The continuity check must therefore expect that start.
                     let start =
-                        if matches!(at, StartAt::Gtid(_)) { StartAt::beginning_of_file("") } else { at };
+                        if matches!(at, StartAt::Gtid(_)) { StartAt::beginning_of_oldest_file() } else { at };
                     let continuity = Self::continuity_check(context, &start);
                     return Ok(Self {
                         input: FeedInput::Relay(Box::new(reader)),

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dm_binlog::{
-    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Fragment, FragmentAssembler, Gtid,
-    QueryEvent, RotateEvent, RowsEvent, TableMap,
+    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, FIRST_EVENT_POS, Fragment,
+    FragmentAssembler, Gtid, QueryEvent, RotateEvent, RowsEvent, TableMap,
     maria_flags::{EXTRA_ROLLBACK_ALTER, EXTRA_START_ALTER},
     position_after,
 };
@@ -31,9 +31,6 @@ use crate::transaction::operators::find_operator;
 /// The workaround for an event that arrives without the start of its transaction.
 const MID_TRANSACTION_WORKAROUND: &str = "Start the task at the first event of a transaction. `SHOW BINLOG \
     EVENTS` on the source lists the positions.";
-
-/// A binlog file starts with a magic number of this size, which its first event follows.
-const FIRST_EVENT_OFFSET: u64 = 4;
 
 /// The upper limit of `max_allowed_packet`. No event is larger.
 const MAX_EVENT_BYTES: u64 = 1 << 30;
@@ -318,7 +315,7 @@ impl Assembler {
             return Ok(());
         }
 
-        if self.position.pos == FIRST_EVENT_OFFSET
+        if self.position.pos == FIRST_EVENT_POS
             && let Some(end) = header.next_position()
         {
             self.position.pos = u64::from(end);

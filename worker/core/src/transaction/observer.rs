@@ -42,7 +42,7 @@ impl TransactionObserver {
 
         let begin = match at {
             StartAt::Position(position) => position.clone(),
-            StartAt::Gtid(_) => BinlogPosition::new("", 4),
+            StartAt::Gtid(_) => BinlogPosition::first_event(""),
         };
         let mut assembler = Assembler::new(begin, Arc::new(space));
         assembler.set_source(identity);

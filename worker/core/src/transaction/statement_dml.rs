@@ -48,25 +48,30 @@ impl StatementDml {
     pub fn visibility_failure(&self, grants: &Grants) -> Option<Failure> {
         let tables: Vec<TableName> =
             self.tables.iter().filter(|table| !grants.sees_triggers(table)).cloned().collect();
-        let schemas = self.function_schemas.iter().filter(|schema| !grants.sees_routines(schema));
-        let schemas: Vec<TableName> = schemas.map(TableName::schema_only).collect();
+        let hidden_schemas = self.function_schemas.iter().filter(|schema| !grants.sees_routines(schema));
+        let schemas: Vec<TableName> = hidden_schemas.map(TableName::schema_only).collect();
 
-        let hidden = visibility_finding(grants, Scope::Upstream, "the triggers", &["TRIGGER"], &tables)
-            .or_else(|| {
-                visibility_finding(grants, Scope::Upstream, "the stored functions", &["EXECUTE"], &schemas)
-            })?;
+        let hidden_triggers =
+            visibility_finding(grants, Scope::Upstream, "the triggers", &["TRIGGER"], &tables);
+        let hidden_objects = hidden_triggers.or_else(|| {
+            visibility_finding(grants, Scope::Upstream, "the stored functions", &["EXECUTE"], &schemas)
+        });
+        hidden_objects.map(|cause| self.hidden_objects_failure(&cause))
+    }
 
+    /// Builds the error for statements that may have run the hidden objects which `cause` names.
+    fn hidden_objects_failure(&self, cause: &Failure) -> Failure {
         let message = format!(
             "a change was logged as a statement and may have changed migrated tables indirectly: {}, origin SQL: [{}]",
-            hidden.error.message,
+            cause.error.message,
             abbreviate_sql(&self.sql)
         );
-        Some(Failure::new(Code::DmlStatement, message).workaround(format!(
+        Failure::new(Code::DmlStatement, message).workaround(format!(
             "{} Then run `resume-task`. If no such object writes to a migrated table, you can add `{}` to \
              `ignore-checking-items` instead.",
-            hidden.error.workaround,
+            cause.error.workaround,
             visibility::ITEM
-        )))
+        ))
     }
 }
 
@@ -108,21 +113,7 @@ impl SideEffectChecker {
     /// Fails if the statements may have changed other tables through a trigger, a view or a stored function
     /// on the source.
     pub async fn check(&mut self, changes: &StatementDml, source: &mut SourceCatalog) -> Result<(), Failure> {
-        let mut found = None;
-        for table in &changes.tables {
-            if found.is_none() && !self.tables.contains(table) {
-                found = source.find_trigger_or_view(table).await?;
-                self.tables.insert(table.clone());
-            }
-        }
-        for name in &changes.functions {
-            if found.is_none() && !self.functions.contains(name) {
-                found = source.find_stored_function(name).await?;
-                self.functions.insert(name.clone());
-            }
-        }
-
-        // The name that has a side effect was cached too. It must not pass the next check, so the cache is cleared.
+        let found = self.find_side_effect(changes, source).await?;
         if found.is_some() || self.tables.len() + self.functions.len() > MAX_CACHED_NAMES {
             *self = Self::default();
         }
@@ -143,5 +134,34 @@ impl SideEffectChecker {
                  `dmctl diff --repair` to write those changes.",
             )),
         }
+    }
+
+    /// Describes the first trigger, view or stored function that the statements may have run. Caches the names that
+    /// have turned out to be harmless.
+    async fn find_side_effect(
+        &mut self,
+        changes: &StatementDml,
+        source: &mut SourceCatalog,
+    ) -> Result<Option<String>, Failure> {
+        for table in &changes.tables {
+            if self.tables.contains(table) {
+                continue;
+            }
+            if let Some(object) = source.find_trigger_or_view(table).await? {
+                return Ok(Some(object));
+            }
+            self.tables.insert(table.clone());
+        }
+
+        for name in &changes.functions {
+            if self.functions.contains(name) {
+                continue;
+            }
+            if let Some(function) = source.find_stored_function(name).await? {
+                return Ok(Some(function));
+            }
+            self.functions.insert(name.clone());
+        }
+        Ok(None)
     }
 }

@@ -20,7 +20,7 @@ pub(super) fn describe_consequences(
             &Vec::from_iter(old.full_text_tables.iter().map(ToString::to_string)),
         ));
         lines.extend(describe_lockouts(topology, plan, old, new));
-        checks.extend(lines.into_iter().map(Problem::into_consequence));
+        checks.extend(lines.into_iter().map(Problem::shown_before_switch));
     }
 }
 

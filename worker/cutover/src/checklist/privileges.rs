@@ -55,7 +55,7 @@ impl<'a> Missing<'a> {
     }
 
     fn global(&mut self, capability: Capability, purpose: &'static str) {
-        if capability != LogPrograms && self.survey.info.withholder(capability).is_some() {
+        if capability != CreateProgramsWithBinlog && self.survey.info.withholder(capability).is_some() {
             self.impossible.insert(purpose);
         } else if self.privileges.require(capability) {
             self.add_purpose(purpose);
@@ -214,8 +214,8 @@ pub(super) fn barrier_grants(topology: &Topology, survey: &Survey) -> Vec<String
     // A trigger whose definer lacks a privilege would reject the application's writes before the switch. Triggers do
     // not get the privileges of a MariaDB role, so those do not count.
     let mut missing = MissingPrivileges::new(survey.info_without_role.as_ref().unwrap_or(&survey.info));
-    if !survey.info.can(LogPrograms) {
-        missing.require(LogPrograms);
+    if !survey.info.can(CreateProgramsWithBinlog) {
+        missing.require(CreateProgramsWithBinlog);
     }
     for capability in [WriteRows, DropTables] {
         missing.require_on(capability, &TableName::schema_only(topology.meta_schema()));
@@ -308,8 +308,8 @@ pub(super) fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -
         missing.on_schema(topology.meta_schema(), &[ManageTriggers], "try the triggers");
     }
     let mut alternative = "";
-    if !survey.trigger_definers.is_empty() && !survey.info.can(LogPrograms) {
-        missing.global(LogPrograms, "remove and restore triggers");
+    if !survey.trigger_definers.is_empty() && !survey.info.can(CreateProgramsWithBinlog) {
+        missing.global(CreateProgramsWithBinlog, "remove and restore triggers");
         alternative = alternative_to_super(&survey.info);
     }
 
@@ -360,7 +360,7 @@ pub(super) fn check_switch_back(name: &str, topology: &Topology, survey: &Survey
 
 /// Returns a sentence for the advice, if its statements grant SUPER only for the sake of the binlog.
 pub(super) fn alternative_to_super(server: &ServerInfo) -> &'static str {
-    if server.can(LogPrograms) || server.provider().is_some() {
+    if server.can(CreateProgramsWithBinlog) || server.provider().is_some() {
         ""
     } else {
         " Setting `log_bin_trust_function_creators` can replace SUPER."

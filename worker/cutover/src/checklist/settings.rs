@@ -83,7 +83,7 @@ pub(super) fn compare_settings(old: &Variables, new: &Variables, is_back: bool) 
     for (name, harm, consequence) in CONSEQUENCES {
         if let Some(values) = differing_values(old, new, name).filter(|values| is_harmful(*harm, values)) {
             let message = format!("{}: {consequence}", describe_change(name, &values));
-            lines.push(Problem::warning(NAME, message, "").into_consequence());
+            lines.push(Problem::warning(NAME, message, "").shown_before_switch());
         }
     }
 
@@ -108,7 +108,7 @@ pub(super) fn compare_settings(old: &Variables, new: &Variables, is_back: bool) 
             others.len()
         );
         lines.extend([
-            Problem::passed(NAME, summary).into_consequence(),
+            Problem::passed(NAME, summary).shown_before_switch(),
             Problem::passed(NAME, others.join("; ")),
         ]);
     }

@@ -42,7 +42,7 @@ pub(super) async fn describe_table_behaviour(
         for mut line in lines {
             line.tolerate();
             NAME.clone_into(&mut line.name);
-            checks.push(channel.adapt_line(line).into_consequence());
+            checks.push(channel.adapt_line(line).shown_before_switch());
         }
     }
 }

@@ -121,7 +121,7 @@ fn check_binlog(
     let mut script = vec![format!("-- {}", info.binlog_instruction())];
     let mut later = info.clone();
     later.assume_binlog();
-    if !later.can(Capability::LogPrograms)
+    if !later.can(Capability::CreateProgramsWithBinlog)
         && surveys
             .values()
             .any(|survey| survey.has_programs() || (survey.is_blind() && topology.anticipates_programs()))

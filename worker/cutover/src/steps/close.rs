@@ -8,7 +8,7 @@ use dm_worker_db::{failure::Failure, server::Capability};
 use super::{
     barriers,
     confirm::{ReadOnlyBySwitch, ensure_primaries},
-    events::{set_events, stop_events},
+    events::{EventStatus, set_events, stop_events},
     state::{Steps, now_ms},
 };
 use crate::{
@@ -72,7 +72,7 @@ async fn rehearse(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<(), Fa
         let locked = steps.survey(gate.key())?.logins.iter().flatten().filter(|login| login.locked);
         let locked = locked.map(|login| login.account.clone()).collect();
         statements.extend(plan.alter_accounts_sql(&(&plan.unlock & &locked), "LOCK"));
-        set_events(gate, &plan, false).await?;
+        set_events(gate, &plan, EventStatus::Disabled).await?;
     }
     statements.extend(plan.lax_settings.keys().map(|name| format!("SET GLOBAL {name} = @@GLOBAL.{name}")));
 

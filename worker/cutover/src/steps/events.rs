@@ -35,7 +35,7 @@ pub(super) async fn stop_events(steps: &mut Steps) -> Result<(), Failure> {
         // If an event falls due during its ALTER EVENT, MySQL's scheduler writes the previous status back, so the
         // events are disabled twice.
         for _ in 0..2 {
-            set_events(gate, &plan, false).await?;
+            set_events(gate, &plan, EventStatus::Disabled).await?;
         }
         wait_for_events(&gate.main, &plan.events).await?;
 
@@ -96,11 +96,20 @@ pub(super) async fn start_events(gate: &Gate, mut plan: ServerPlan) -> Result<()
             !schedules.get(&event.name).is_some_and(|schedule| schedule.enabled || schedule.is_spent)
         });
     }
-    set_events(gate, &plan, true).await
+    set_events(gate, &plan, EventStatus::Enabled).await
+}
+
+/// The status that [`set_events`] gives to events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EventStatus {
+    Enabled,
+    Disabled,
 }
 
 /// Enables or disables the plan's events. A failure for one event does not skip the others.
-pub(super) async fn set_events(gate: &Gate, plan: &ServerPlan, enabled: bool) -> Result<(), Failure> {
+pub(super) async fn set_events(gate: &Gate, plan: &ServerPlan, status: EventStatus) -> Result<(), Failure> {
+    let enabled = status == EventStatus::Enabled;
+
     // An event can drop itself after its last execution, so a missing event is no error.
     let tolerated = [&MISSING_TABLE[..], &[ER_EVENT_DOES_NOT_EXIST]].concat();
     let mut result = Ok(true);

@@ -7,7 +7,7 @@ use dm_worker_db::failure::Failure;
 use super::{
     barriers,
     close::lock_out_writers,
-    events::set_events,
+    events::{EventStatus, set_events},
     state::{Steps, audit_entry},
     watch::report_write,
 };
@@ -87,7 +87,7 @@ pub(super) async fn close_target(steps: &mut Steps) -> StepResult {
             .workaround("Keep the application away from it, and run `dmctl cutover --finish`."));
     }
 
-    set_events(gate, &plan, false).await?;
+    set_events(gate, &plan, EventStatus::Disabled).await?;
     // The accounts are locked first, because the triggers take longer.
     gate.main.execute("lock the accounts", &plan.lock_sql()).await?;
     survey.writers.disconnect(&gate.main).await?;

@@ -3,7 +3,7 @@
 use dm_proto::worker::CutoverStep;
 use dm_schema::TableName;
 use dm_target::MetaTable;
-use dm_worker_core::guards::{format_name_list, switched_tables::keep_seals};
+use dm_worker_core::guards::{format_name_list, keep_seals};
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 
 use super::{

@@ -21,7 +21,7 @@ pub enum Capability {
     ManageSystemUsers,
     SetDefiner,
     /// Creating triggers and functions on a server whose binlog distrusts their creators.
-    LogPrograms,
+    CreateProgramsWithBinlog,
     /// Setting `read_only`, and writing in spite of it.
     SetReadOnly,
     SetDurability,
@@ -76,8 +76,12 @@ impl ServerInfo {
             LockAccounts => &["CREATE USER"],
             ManageSystemUsers if self.is_mysql_since([8, 0, 16]) || self.is_tidb() => &["SYSTEM_USER"],
             ListXaTransactions if mysql_8 => &["XA_RECOVER_ADMIN"],
-            LogPrograms if self.has_binlog() && !self.is_on("log_bin_trust_function_creators") => &["SUPER"],
-            ManageSystemUsers | ListXaTransactions | LogPrograms => &[],
+            CreateProgramsWithBinlog
+                if self.has_binlog() && !self.is_on("log_bin_trust_function_creators") =>
+            {
+                &["SUPER"]
+            }
+            ManageSystemUsers | ListXaTransactions | CreateProgramsWithBinlog => &[],
             KillSessions if mysql_8 => &["CONNECTION_ADMIN"],
             KillSessions if mariadb_10_5 => &["CONNECTION ADMIN"],
             SetDefiner if self.is_mysql_since([8, 2]) => &["SET_ANY_DEFINER"],
@@ -177,7 +181,7 @@ impl<'a> MissingPrivileges<'a> {
         let missing = self.server.missing_globally(capability);
         if self.server.withholder(capability).is_none() {
             self.global.extend(&missing);
-        } else if capability == Capability::LogPrograms {
+        } else if capability == Capability::CreateProgramsWithBinlog {
             self.setting = Some(self.server.setting_statement("log_bin_trust_function_creators", "ON"));
         }
         !missing.is_empty()
@@ -192,8 +196,8 @@ impl<'a> MissingPrivileges<'a> {
             }
         }
 
-        let is_adjustable = self.server.can_obtain(Capability::LogPrograms)
-            || self.server.withholder(Capability::LogPrograms).is_some();
+        let is_adjustable = self.server.can_obtain(Capability::CreateProgramsWithBinlog)
+            || self.server.withholder(Capability::CreateProgramsWithBinlog).is_some();
         if is_adjustable && !self.global.contains("SUPER") {
             self.setting = Some(self.server.setting_statement("log_bin_trust_function_creators", "ON"));
         }

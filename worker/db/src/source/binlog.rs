@@ -65,7 +65,7 @@ pub async fn check_replication_login(source: &SourceConfig, identity: &ServerInf
         failure
     };
     let opened =
-        Connection::open(&replication_config(source, identity, StartAt::beginning_of_file(""))).await;
+        Connection::open(&replication_config(source, identity, StartAt::beginning_of_oldest_file())).await;
     opened.map_err(login_failure)?.close().await;
     Ok(())
 }

@@ -77,7 +77,7 @@ pub async fn scan_gtids_up_to(
         Gtid::MySql { .. } => None,
     };
 
-    let mut at = BinlogPosition::new(&position.file, 4);
+    let mut at = BinlogPosition::first_event(&position.file);
     while at < *position {
         let (header, event) = scan.next(|| at.text()).await?;
         match &event {

@@ -26,7 +26,9 @@ pub use exact_definition::{ExactDefinition, exact_definition};
 pub use gtids_at::{gtids_at, query_mariadb_gtids, scan_gtids_up_to};
 pub use location::ServerLocation;
 pub use source_catalog::{SourceCatalog, SourceDefinition};
-pub use source_fingerprint::{AppliedEvent, BinlogStart, ReachedFile, SourceFingerprint, read_stream_start};
+pub use source_fingerprint::{
+    AppliedEvent, BinlogStart, FirstEvent, ReachedFile, SourceFingerprint, read_stream_start,
+};
 pub use source_gtids::{SourceGtids, gtid_domain};
 pub use start_position::{check_binlog_available, effective_start};
 pub use start_time::{

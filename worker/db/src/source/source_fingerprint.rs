@@ -84,7 +84,8 @@ pub struct BinlogStart {
 impl SourceFingerprint {
     /// Builds a fingerprint from the server's identity and the creation time of binlog file `file`.
     pub async fn read(source: &SourceConfig, identity: &ServerInfo, file: &str) -> Result<Self, Failure> {
-        let found = read_stream_start(source, identity, StartAt::beginning_of_file(file), false).await?;
+        let found =
+            read_stream_start(source, identity, StartAt::beginning_of_file(file), FirstEvent::Ignore).await?;
         let found = found.map_err(|e| binlog_failure(&e))?;
         Ok(Self {
             server: identity.unique_id(),
@@ -123,22 +124,23 @@ impl SourceFingerprint {
     /// for such a replica, because its later positions are its own, and it need not have logged what it has replicated.
     pub async fn is_in_binlog(&self, source: &SourceConfig, identity: &ServerInfo) -> Result<bool, Failure> {
         let Some(applied) = &self.applied else { return Ok(false) };
-        let read = async |start, hashes_event| match read_stream_start(source, identity, start, hashes_event)
-            .await?
-        {
-            Err(error) if error.recovery_action() == RecoveryAction::Retry => Err(binlog_failure(&error)),
-            response => Ok(response.ok()),
-        };
+        let read =
+            async |start, first_event| match read_stream_start(source, identity, start, first_event).await? {
+                Err(error) if error.recovery_action() == RecoveryAction::Retry => Err(binlog_failure(&error)),
+                response => Ok(response.ok()),
+            };
 
         // The file's identity is checked first. In another file of the same name, the position may be inside an event,
         // about which the server would log an error.
-        let file = read(StartAt::beginning_of_file(&self.file), false).await?;
+        let file = read(StartAt::beginning_of_file(&self.file), FirstEvent::Ignore).await?;
         if file.is_none_or(|file| file.created != self.created || file.server_id != Some(identity.server_id))
         {
             return Ok(false);
         }
 
-        let event = read(StartAt::at_or_before(BinlogPosition::new(&self.file, applied.begin)), true).await?;
+        let event =
+            read(StartAt::at_or_before(BinlogPosition::new(&self.file, applied.begin)), FirstEvent::Hash)
+                .await?;
         Ok(event.is_some_and(|found| self.matches(&found)))
     }
 
@@ -171,7 +173,14 @@ impl SourceFingerprint {
     }
 }
 
-/// Opens a binlog stream at `start`, and returns the creation time of its file. With `hash_first_event`, also
+/// What [`read_stream_start`] does with the event after the format description.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FirstEvent {
+    Ignore,
+    Hash,
+}
+
+/// Opens a binlog stream at `start`, and returns the creation time of its file. With `FirstEvent::Hash`, also
 /// hashes the first event at that position.
 ///
 /// The inner error comes from the replication connection, for example if the source rejects the position. The
@@ -180,13 +189,13 @@ pub async fn read_stream_start(
     source: &SourceConfig,
     identity: &ServerInfo,
     start: StartAt,
-    hash_first_event: bool,
+    first_event: FirstEvent,
 ) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
     let timeout = if matches!(start, StartAt::Gtid(_)) { GTID_SEARCH_TIMEOUT } else { OPEN_TIMEOUT };
     timeout
         .run(
             "cannot open a binlog stream on the source",
-            read_leading_events(source, identity, start, hash_first_event),
+            read_leading_events(source, identity, start, first_event),
         )
         .await
 }
@@ -197,7 +206,7 @@ async fn read_leading_events(
     source: &SourceConfig,
     identity: &ServerInfo,
     start: StartAt,
-    hash_first_event: bool,
+    first_event: FirstEvent,
 ) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
     let mut client = match open_binlog(source, identity, start).await {
         Ok(client) => client,
@@ -243,7 +252,7 @@ async fn read_leading_events(
                 server_id: Some(header.server_id),
                 event: None,
             });
-            if !hash_first_event {
+            if first_event == FirstEvent::Ignore {
                 break;
             }
         }

@@ -1,5 +1,5 @@
 //! Resolves and checks a configured start position.
-use dm_binlog::{BinlogPosition, Event, Flavor, GtidSet};
+use dm_binlog::{BinlogPosition, Event, FIRST_EVENT_POS, Flavor, GtidSet};
 use dm_proto::{
     config::{SourceConfig, StartPosition},
     error::Code,
@@ -22,7 +22,7 @@ pub fn effective_start(
         StartPosition { gtid: Some(_), file, .. }
             if identity.uses_gtids(source) && (source.enable_gtid || file.is_none()) =>
         {
-            Ok(StartPosition { file: None, pos: 4, gtid: start.gtid.clone() })
+            Ok(StartPosition { file: None, pos: FIRST_EVENT_POS, gtid: start.gtid.clone() })
         }
         StartPosition { file: Some(_), .. } => Ok(StartPosition { gtid: None, ..start.clone() }),
         StartPosition { file: None, .. } => {
@@ -59,7 +59,10 @@ pub async fn check_binlog_available(
                 )
                 .cause(e)
         })?),
-        None => StartAt::at_or_before(BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(4))),
+        None => StartAt::at_or_before(BinlogPosition::new(
+            start.file.unwrap_or_default(),
+            start.pos.max(FIRST_EVENT_POS),
+        )),
     };
 
     let mut scan = BinlogScan::open(source, identity, at).await?;

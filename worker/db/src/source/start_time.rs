@@ -184,7 +184,7 @@ async fn scan_to_time(
     moment: u64,
 ) -> Result<BinlogPosition, Failure> {
     let mut scan = BinlogScan::open(source, identity, StartAt::beginning_of_file(file)).await?;
-    let mut at = BinlogPosition { file: file.to_owned(), pos: 4 };
+    let mut at = BinlogPosition::first_event(file);
     loop {
         let (header, event) = scan.next(|| at.text()).await?;
         match &event {

@@ -160,7 +160,7 @@ impl<'a> BatchBuilder<'a> {
         if self.load_data.is_some_and(|lines| offset != 0 || !lines.supports_row(&values)) {
             // LOAD DATA cannot write this row, so finish its batch and write the rest of the chunk with INSERT.
             if self.rows > 0 {
-                full = Some(self.finish_batch(false));
+                full = Some(self.finish_intermediate_batch());
             }
             self.load_data = None;
         }
@@ -182,7 +182,7 @@ impl<'a> BatchBuilder<'a> {
             // The row may fit into a batch of its own, so finish the current batch without it.
             self.statement.truncate(before);
             self.bytes -= row_bytes;
-            full = Some(self.finish_batch(false));
+            full = Some(self.finish_intermediate_batch());
             self.bytes = row_bytes;
             text = self.append_row(&values)?;
         }
@@ -215,7 +215,7 @@ impl<'a> BatchBuilder<'a> {
         } else {
             self.insert_batch_bytes
         };
-        Ok((self.batch.sql_bytes() >= max_bytes).then(|| self.finish_batch(false)))
+        Ok((self.batch.sql_bytes() >= max_bytes).then(|| self.finish_intermediate_batch()))
     }
 
     fn is_statement_full(&self) -> bool {
@@ -253,7 +253,7 @@ impl<'a> BatchBuilder<'a> {
         } else {
             self.load_data_batch_bytes
         };
-        Ok((self.statement.len() >= max_bytes).then(|| self.finish_batch(false)))
+        Ok((self.statement.len() >= max_bytes).then(|| self.finish_intermediate_batch()))
     }
 
     /// Appends a row to the current `INSERT` or `REPLACE` statement, and returns the range of its text.
@@ -340,6 +340,12 @@ impl<'a> BatchBuilder<'a> {
         self.checked_bytes = 0;
         self.statement.clear();
         self.statement_rows.clear();
+    }
+
+    /// Returns the current batch, which is not the last of its chunk, and starts the next batch.
+    pub(super) fn finish_intermediate_batch(&mut self) -> ChunkBatch {
+        let last = false;
+        self.finish_batch(last)
     }
 
     /// Returns the current batch with its chunk record, and starts the next batch. `last` marks the chunk as

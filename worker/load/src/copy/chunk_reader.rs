@@ -155,7 +155,7 @@ impl ChunkReader {
             values.drain(..format.extra_key_columns.len());
             let mut full = builder.push(values)?;
             if uses_tiny_rounds() && full.is_none() && builder.pending_rows() > 1 && table.order().is_some() {
-                full = Some(builder.finish_batch(false));
+                full = Some(builder.finish_intermediate_batch());
             }
 
             if let Some(batch) = full {

@@ -8,6 +8,7 @@ mod file_loader;
 mod prepare;
 mod statements;
 
+use dm_binlog::FIRST_EVENT_POS;
 use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
     checkpoint::{build_start_point, check_binlog_retained},
@@ -105,7 +106,7 @@ impl Restore<'_> {
         let models = plan.tables.iter().map(|t| (t.source.clone(), t.definition.create.clone()));
         let mut begin = manifest.start.at.clone();
         // The first event of a binlog file follows its magic number.
-        begin.position.pos = begin.position.pos.max(4);
+        begin.position.pos = begin.position.pos.max(FIRST_EVENT_POS);
         let mut start = build_start_point(self.context, self.attachment, &begin, models).await?;
         if !self.context.subtask.task_mode.syncs() {
             // No binlog position is recorded for the tables, so replication must not start from this

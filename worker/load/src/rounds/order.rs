@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
 use dm_worker_db::catalog::ForeignKeyEdge;
-use dm_worker_scan::{CHUNK_BYTES, SHORT_SNAPSHOT_BYTES, TableGraph};
+use dm_worker_scan::{CHUNK_BYTES, MAX_SHORT_SNAPSHOT_BYTES, TableGraph};
 
 use crate::ledger::table::ReadMethod;
 
@@ -113,7 +113,7 @@ impl Group {
             ReadMethod::BufferedRanges => RoundKind::Buffered,
             _ if self.tables.iter().any(|table| table.is_urgent) => RoundKind::Urgent,
             _ if self.lost_copies() > 0 => RoundKind::Long,
-            _ if self.is_divisible() || self.bytes() <= SHORT_SNAPSHOT_BYTES => RoundKind::Short,
+            _ if self.is_divisible() || self.bytes() <= MAX_SHORT_SNAPSHOT_BYTES => RoundKind::Short,
             _ => RoundKind::Long,
         }
     }

@@ -280,7 +280,7 @@ impl Rounds<'_> {
         let Load { context, ledger, rules, .. } = *self.load;
         read_provenance(context).await?;
         let mut facts = definitions.table_facts(&context.status, name, target)?;
-        facts.add_if(ledger.lock().header.is_live, Obstacle::InUse);
+        facts.add_if(ledger.lock().header.is_live, Obstacle::NotInReload);
         // A table that the filters restrict never counts as empty, because a copy would add the rows that the filters
         // have kept out of it.
         facts.is_empty = rules.selects_for_load(name)

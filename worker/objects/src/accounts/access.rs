@@ -365,7 +365,7 @@ impl AccessCheck<'_> {
         );
         let statements = labels.iter().map(|label| format!("REVOKE {label} FROM {}", target.quote(account)));
         let problem = Problem::warning(NAME, message, "To keep that revoked, run this SQL on the target.");
-        Ok(Some(problem.with_statements(statements).into_consequence()))
+        Ok(Some(problem.with_statements(statements).shown_before_switch()))
     }
 
     /// Warns about a user that can log in only on the database's own machine, which changes with the switch.

@@ -133,10 +133,10 @@ impl AccountCatalog {
         // MariaDB keeps most properties of an account in a JSON document.
         let mut documents = BTreeMap::new();
         for row in results.rows("global_priv") {
-            documents.insert(row.account(""), row.json("priv")?);
+            documents.insert(row.account(), row.json("priv")?);
         }
         for row in results.rows("user") {
-            catalog.add_account(row, documents.get(&row.account("")).unwrap_or(&Value::Null))?;
+            catalog.add_account(row, documents.get(&row.account()).unwrap_or(&Value::Null))?;
         }
 
         catalog.add_privileges(&results);
@@ -202,7 +202,7 @@ impl AccountCatalog {
             settings: read_settings(row, &attributes, document),
             default_roles: default_role.map(|role| Account::new(role, "")).into_iter().collect(),
         };
-        self.accounts.insert(row.account(""), definition);
+        self.accounts.insert(row.account(), definition);
 
         let access = document["access"].as_u64().unwrap_or(0);
         let bits = MARIADB_ACCESS_BITS
@@ -214,7 +214,7 @@ impl AccountCatalog {
         for restriction in attributes["Restrictions"].as_array().into_iter().flatten() {
             for name in restriction["Privileges"].as_array().into_iter().flatten().filter_map(Value::as_str) {
                 let database = restriction["Database"].as_str().unwrap_or_default().to_owned();
-                self.add(row.account(""), Right::PartialRevoke { database, name: privilege_name(name) });
+                self.add(row.account(), Right::PartialRevoke { database, name: privilege_name(name) });
             }
         }
         Ok(())
@@ -242,26 +242,29 @@ impl AccountCatalog {
         }
         for row in results.rows("global_grants") {
             let name = row.text("priv").to_uppercase();
-            self.add(row.account(""), Right::Dynamic { name, grantable: row.flag("with_grant_option") });
+            self.add(row.account(), Right::Dynamic { name, grantable: row.flag("with_grant_option") });
         }
         for row in results.rows("proxies_priv") {
-            let account = row.account("proxied_");
-            self.add(row.account(""), Right::Proxy { account, grantable: row.flag("with_grant") });
+            let account = row.prefixed_account("proxied_");
+            self.add(row.account(), Right::Proxy { account, grantable: row.flag("with_grant") });
         }
     }
 
     fn add_roles(&mut self, results: &QueryResults) {
         for row in results.rows("role_edges") {
-            let role = row.account("from_");
-            self.add(row.account("to_"), Right::Role { role, grantable: row.flag("with_admin_option") });
+            let role = row.prefixed_account("from_");
+            self.add(
+                row.prefixed_account("to_"),
+                Right::Role { role, grantable: row.flag("with_admin_option") },
+            );
         }
         for row in results.rows("roles_mapping") {
             let role = Account::new(row.text("role"), "");
-            self.add(row.account(""), Right::Role { role, grantable: row.flag("admin_option") });
+            self.add(row.account(), Right::Role { role, grantable: row.flag("admin_option") });
         }
         for row in results.rows("default_roles") {
-            if let Some(definition) = self.accounts.get_mut(&row.account("")) {
-                definition.default_roles.insert(row.account("default_role_"));
+            if let Some(definition) = self.accounts.get_mut(&row.account()) {
+                definition.default_roles.insert(row.prefixed_account("default_role_"));
             }
         }
         self.mandatory_roles.retain(|role| self.accounts.contains_key(role));
@@ -269,7 +272,7 @@ impl AccountCatalog {
 
     fn add_level(&mut self, row: &GrantRow, level: &Level, privileges: Vec<String>) {
         let rights = privileges.into_iter().map(|name| Right::privilege(level.clone(), name));
-        self.rights.entry(row.account("")).or_default().extend(rights);
+        self.rights.entry(row.account()).or_default().extend(rights);
     }
 
     fn add(&mut self, grantee: Account, right: Right) {

@@ -42,14 +42,19 @@ impl GrantRow {
             "" => Ok(serde_json::Value::Null),
             text => serde_json::from_str(text).map_err(|_| {
                 Error::Other(
-                    format!("column `{column}` of account {} is not valid JSON", self.account("")).into(),
+                    format!("column `{column}` of account {} is not valid JSON", self.account()).into(),
                 )
             }),
         }
     }
 
+    /// Returns the account in the columns `user` and `host`.
+    pub(super) fn account(&self) -> Account {
+        self.prefixed_account("")
+    }
+
     /// Returns the account in the columns `<prefix>user` and `<prefix>host`.
-    pub(super) fn account(&self, prefix: &str) -> Account {
+    pub(super) fn prefixed_account(&self, prefix: &str) -> Account {
         Account::new(self.text(&format!("{prefix}user")), self.text(&format!("{prefix}host")))
     }
 

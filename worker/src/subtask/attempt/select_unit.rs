@@ -9,7 +9,7 @@ use dm_worker_core::{
     added::check_added_tables,
     checkpoint::{DmTables, find_previous_ids},
     context::{SubtaskContext, target_spec},
-    guards::switched_tables::keep_removed_seal,
+    guards::keep_removed_seal,
     unit::Unit,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
@@ -115,11 +115,12 @@ impl Attempt {
         }
 
         let first_load = async {
-            if !is_first || DmTables::read(context, true).await?.checkpoint.is_some() {
+            if !is_first || DmTables::read_at_first_start(context).await?.checkpoint.is_some() {
                 return Ok(None);
             }
             // On a first start, the main stream has no progress to read, so the load takes over the target directly.
-            self.take_over_for_load(context, false).await.map(Some)
+            let has_stream = false;
+            self.take_over_for_load(context, has_stream).await.map(Some)
         };
         let (profile, first_load) =
             tokio::join!(Box::pin(self.complete_profile(context)), Box::pin(first_load));
@@ -171,7 +172,7 @@ impl Attempt {
         }
 
         // A checkpoint of DM means that DM has already loaded this source.
-        if !has_stream && DmTables::read(context, true).await?.checkpoint.is_some() {
+        if !has_stream && DmTables::read_at_first_start(context).await?.checkpoint.is_some() {
             if !context.subtask.task_mode.syncs() {
                 let message = "cannot run a full load: DM has already loaded and replicated this source in a task with \
                  the same name";

@@ -112,7 +112,7 @@ impl ApplyState<'_> {
             }
         };
 
-        self.context.status.sync.set_blocking_ddl("");
+        self.context.status.sync.clear_blocking_ddl();
         Ok(has_ended)
     }
 

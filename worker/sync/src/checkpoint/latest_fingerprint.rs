@@ -153,7 +153,7 @@ impl LatestFingerprint {
 }
 
 fn is_later_file(file: &str, other: &str) -> bool {
-    BinlogPosition::new(file, 4).is_after(&BinlogPosition::new(other, 4))
+    BinlogPosition::first_event(file).is_after(&BinlogPosition::first_event(other))
 }
 
 #[cfg(test)]

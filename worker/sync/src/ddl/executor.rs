@@ -203,7 +203,7 @@ impl<'a> DdlExecutor<'a> {
         // 6. Execute.
         self.context.status.sync.set_blocking_ddl(&plan.joined_sql());
         execute_steps(target, plan.steps).await?;
-        self.context.status.sync.set_blocking_ddl("");
+        self.context.status.sync.clear_blocking_ddl();
 
         // 7. Finish.
         if rows.is_none() && !target.executed().contains(txn) {

@@ -45,6 +45,12 @@ pub(crate) struct TargetScan {
     pub setup: Option<String>,
 }
 
+/// Builds the scan for any one row of `table` that `clauses` select. It selects two constants, because every scan
+/// returns two integer columns.
+pub(crate) fn any_row_query(table: &TableName, clauses: &str) -> String {
+    format!("SELECT 1, 1 FROM {} {clauses} LIMIT 1", table.quoted())
+}
+
 /// A fact that a rule needs from a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum FactRequest {
@@ -180,6 +186,11 @@ impl<'a> Facts<'a> {
     pub(crate) fn target_scan_with_setup(&self, scan: TargetScan) -> Result<&'a [(i64, i64)], RuleError> {
         let known = self.cache.target_scans.get(&scan);
         known.map(Vec::as_slice).ok_or(RuleError::MissingFact(FactRequest::TargetScan(scan)))
+    }
+
+    /// Returns whether `clauses`, such as a WHERE clause, select any row of a target table.
+    pub(crate) fn target_finds_row(&self, table: &TableName, clauses: &str) -> Result<bool, RuleError> {
+        Ok(!self.target_scan(any_row_query(table, clauses))?.is_empty())
     }
 
     /// Returns whether `old_alter_table` is enabled on the source. The binlog does not record the variable,

@@ -15,7 +15,7 @@ impl Pipeline<'_> {
     /// Handles the first event of a binlog file. If the file sorts before the previous one, builds the executed set with
     /// which the next unit continues, unless the subtask is stopped first.
     pub(super) async fn check_for_renamed_binlog(&mut self) -> Result<(), Failure> {
-        let start = BinlogPosition::new(&self.assembler.position().file, 4);
+        let start = BinlogPosition::first_event(&self.assembler.position().file);
         let previous = std::mem::replace(&mut self.file_start, start.clone());
         if start >= previous || start.is_comparable_with(&previous) {
             return Ok(());

@@ -192,11 +192,13 @@ impl TransactionChanges {
         }
         if let Some(key) = routing.window_after {
             let mut insert = Self { replay, ..Self::default() };
-            insert.encode_images(None, after, table, false)?;
+            let insert_cascades = false;
+            insert.encode_images(None, after, table, insert_cascades)?;
             let mut merger = Merger::default();
             merger.add_changes(&mut insert, 0);
             let mut batch = Batch::new();
-            merger.move_into(&mut batch, false);
+            let strict = false;
+            merger.move_into(&mut batch, strict);
             self.window_rows.push((key, Some(batch)));
         }
 

@@ -38,29 +38,36 @@ impl ReplayMode {
 
     /// Fails if this mode requires idempotent writes and the table does not allow them.
     pub(crate) fn check_table(self, table: &ReplicatedTable) -> Result<(), Failure> {
-        if self == Self::Off || table.sequence {
-            return Ok(());
-        }
-        if self == Self::AfterLoad && table.shared {
-            return Err(replay_failure(
-                self,
-                table,
-                "other sources of the task may have written to the same target table since it was loaded",
-            ));
-        }
-        if !table.writer.is_keyless() {
+        if table.sequence {
             return Ok(());
         }
 
-        if matches!(self, Self::Required | Self::AfterLoad) {
-            return Err(replay_failure(self, table, "the table has no key that identifies its rows"));
+        match self {
+            Self::Off => Ok(()),
+            Self::Requested => {
+                if table.writer.is_keyless() {
+                    warn_once_of_missing_key(table);
+                }
+                Ok(())
+            }
+            Self::AfterLoad if table.shared => Err(replay_failure(
+                self,
+                table,
+                "other sources of the task may have written to the same target table since it was loaded",
+            )),
+            Self::Required | Self::AfterLoad if table.writer.is_keyless() => {
+                Err(replay_failure(self, table, "the table has no key that identifies its rows"))
+            }
+            Self::Required | Self::AfterLoad => Ok(()),
         }
-        let has_warned = table.safe_mode_warned.swap(true, Ordering::Relaxed);
-        if !has_warned {
-            warn!(table = %table.source, "safe mode has no effect on a table without a key, except for rows with a unique value: other rows \
+    }
+}
+
+fn warn_once_of_missing_key(table: &ReplicatedTable) {
+    let has_warned = table.safe_mode_warned.swap(true, Ordering::Relaxed);
+    if !has_warned {
+        warn!(table = %table.source, "safe mode has no effect on a table without a key, except for rows with a unique value: other rows \
              that were already applied are inserted again");
-        }
-        Ok(())
     }
 }
 

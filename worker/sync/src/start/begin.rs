@@ -1,7 +1,7 @@
 //! Starts a new binlog stream and writes its first checkpoint.
 use std::sync::Arc;
 
-use dm_binlog::{BinlogLocation, BinlogPosition};
+use dm_binlog::{BinlogLocation, BinlogPosition, FIRST_EVENT_POS};
 use dm_proto::{
     config::{StartPosition, TaskMode},
     error::Code,
@@ -106,7 +106,7 @@ async fn start_at_position(
     dm: &DmTables,
 ) -> Result<StreamStart, Failure> {
     let start = effective_start(start, &context.source, &context.identity)?;
-    let position = BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(4));
+    let position = BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(FIRST_EVENT_POS));
     let gtids = match start.gtid {
         _ if !context.gtid_mode() => String::new(),
         // A GTID set from the user is taken as it is.

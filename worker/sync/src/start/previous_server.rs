@@ -11,7 +11,7 @@ use dm_target::{ResumePoint, ResumeState};
 use dm_worker_core::{context::SubtaskContext, stream::BinlogFeed};
 use dm_worker_db::{
     failure::Failure,
-    source::{SourceFingerprint, SourceGtids, binlog_failure, read_stream_start},
+    source::{FirstEvent, SourceFingerprint, SourceGtids, binlog_failure, read_stream_start},
 };
 use tracing::{info, warn};
 
@@ -42,21 +42,12 @@ impl PreviousServer {
         resume: &ResumeState,
     ) -> Result<Option<Self>, Failure> {
         let Some(relay) = context.process.statuses.relay(&context.source_id) else { return Ok(None) };
-        let Some(checkpoint) = &resume.checkpoint else { return Ok(None) };
-        let ResumePoint::Gtid(applied) = resume.executed.resume_point() else { return Ok(None) };
-
-        let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
-        let has_failed_over =
-            fingerprint.is_none_or(|stored| !context.identity.has_binlog_of(&stored.server));
-        if !has_failed_over || !context.identity.has_portable_gtids() {
-            return Ok(None);
-        }
-        let Some(missing_binlog) = probe_binlog(context, &applied).await? else { return Ok(None) };
+        let Some(gap) = find_failover_gap(context, resume).await? else { return Ok(None) };
 
         let Ok(log) = tokio::time::timeout(RELAY_OPEN_TIMEOUT, relay.wait_for_log()).await else {
             return Ok(None);
         };
-        let opened = log.open_previous_server(&context.identity.unique_id(), &applied).await;
+        let opened = log.open_previous_server(&context.identity.unique_id(), &gap.applied).await;
         let opened = opened.unwrap_or_else(|error| {
             warn!(%error, "cannot read the relay log of the previous source server");
             None
@@ -68,14 +59,43 @@ impl PreviousServer {
         let context =
             SubtaskContext { identity: context.identity.reading_relay_log_of(server), ..context.clone() };
         let feed = BinlogFeed::from_finished_relay_log(&context, reader);
-        Ok(Some(Self { context, stream: PreviousStream { feed, surviving }, missing_binlog }))
+        Ok(Some(Self {
+            context,
+            stream: PreviousStream { feed, surviving },
+            missing_binlog: gap.missing_binlog,
+        }))
     }
+}
+
+/// The transactions after the checkpoint, which the source's current server lacks since a failover.
+struct FailoverGap {
+    /// The applied transactions, after which the gap begins.
+    applied: GtidSet,
+    /// The failure with which the current server rejects the stream.
+    missing_binlog: Failure,
+}
+
+/// Returns the gap if the source has failed over to a server that cannot continue the stream.
+async fn find_failover_gap(
+    context: &SubtaskContext,
+    resume: &ResumeState,
+) -> Result<Option<FailoverGap>, Failure> {
+    let Some(checkpoint) = &resume.checkpoint else { return Ok(None) };
+    let ResumePoint::Gtid(applied) = resume.executed.resume_point() else { return Ok(None) };
+
+    let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
+    let has_failed_over = fingerprint.is_none_or(|stored| !context.identity.has_binlog_of(&stored.server));
+    if !has_failed_over || !context.identity.has_portable_gtids() {
+        return Ok(None);
+    }
+    let Some(missing_binlog) = probe_binlog(context, &applied).await? else { return Ok(None) };
+    Ok(Some(FailoverGap { applied, missing_binlog }))
 }
 
 /// Returns the failure with which the source rejects a stream after `applied`, if it lacks those transactions.
 async fn probe_binlog(context: &SubtaskContext, applied: &GtidSet) -> Result<Option<Failure>, Failure> {
     let start = StartAt::Gtid(applied.clone());
-    let response = read_stream_start(&context.source, &context.identity, start, false).await?;
+    let response = read_stream_start(&context.source, &context.identity, start, FirstEvent::Ignore).await?;
     // The stream reports any other error itself.
     let failure = response.err().map(|error| binlog_failure(&error));
     Ok(failure.filter(|failure| failure.error.is(Code::SourceLacksTransactions)))

@@ -65,7 +65,7 @@ impl TableComparer {
 
 /// A temporary reason why a table's rows cannot be compared.
 #[derive(Debug)]
-struct Obstacle {
+struct ValidationObstacle {
     reason: String,
     first_seen: Instant,
     last_seen: Instant,
@@ -79,7 +79,7 @@ struct TableState {
     /// Why the table was not validated when its rows last arrived.
     stopped: Option<String>,
     comparable: Option<Arc<TableComparer>>,
-    obstacle: Option<Obstacle>,
+    obstacle: Option<ValidationObstacle>,
     /// The number of changes that were not compared.
     skipped_changes: u64,
     /// The latest reason for not comparing a change.
@@ -430,7 +430,7 @@ impl ValidatedTables {
             state.comparable = None;
             let first_seen =
                 state.obstacle.as_ref().map_or_else(Instant::now, |obstacle| obstacle.first_seen);
-            state.obstacle = Some(Obstacle { reason, first_seen, last_seen: Instant::now() });
+            state.obstacle = Some(ValidationObstacle { reason, first_seen, last_seen: Instant::now() });
         }
     }
 
@@ -468,7 +468,7 @@ impl TableState {
     fn to_report(&self, errors: &[RowError]) -> ValidatedTable {
         let mut messages = Vec::new();
         messages.extend(self.stopped.clone());
-        if let Some(Obstacle { reason, .. }) = &self.obstacle {
+        if let Some(ValidationObstacle { reason, .. }) = &self.obstacle {
             messages.push(format!("the comparison is postponed: {reason}"));
         }
         if self.skipped_changes > 0 {

@@ -12,9 +12,10 @@ use super::{
 };
 use crate::{
     ConnectionRole, DdlClass, DdlRecord, DdlStep, DdlTracking, TargetError,
+    ddl_run::Guards,
     link::Link,
     literal::text_literal,
-    meta_rows,
+    meta_rows::{self, RowLock},
     names::{ddl_lock_name, ddl_pool_lock_names},
     shared::Shared,
 };
@@ -76,7 +77,7 @@ impl Attachment {
 
         shared.state().index_builds += 1;
         hold(Failpoint::BeforeDdl);
-        let sending = shared.send_ddl_with_retries(&mut link, &record, &record.sql, &starts, false);
+        let sending = shared.send_ddl_with_retries(&mut link, &record, &record.sql, &starts, Guards::None);
         let Some(sent) = shared.dead.run_until_cancelled(sending).await else {
             return Err(IndexBuildError { statement: 0, error: shared.failure_reason() });
         };
@@ -106,7 +107,7 @@ impl Shared {
             // On another server behind the same address nobody holds the DDL lock, so a holder shows that this
             // connection has reached the right server.
             lock_holder_query(&ddl_lock_name(&self.spec)),
-            meta_rows::control_query(&self.spec, &self.names, false),
+            meta_rows::control_query(&self.spec, &self.names, RowLock::None),
         ];
         let (link, mut results) =
             match Link::open_with_queries(&self.spec, ConnectionRole::Ddl, &[&fence, session].concat()).await

@@ -22,7 +22,7 @@ use crate::{
     link::Link,
     literal::text_literal,
     meta::{check_engines, check_meta_privileges, create_definition_table, engine_queries},
-    meta_rows::{self, LaneRow, StoredMeta},
+    meta_rows::{self, LaneRow, RowLock, StoredMeta},
     names::{CONTROL_LANE, MetaNames},
     profile::DdlTracking,
     resume::ResumeState,
@@ -230,7 +230,8 @@ async fn inspect_meta(
     }
     let has_definitions = checked?;
 
-    let queries = [meta_rows::lanes_query(spec, names, false), meta_rows::checkpoint_query(spec, names)];
+    let queries =
+        [meta_rows::lanes_query(spec, names, RowLock::None), meta_rows::checkpoint_query(spec, names)];
     let mut results = control
         .link
         .query_many(&queries, spec.limits.statement)
@@ -356,8 +357,8 @@ async fn try_claim_lane_rows(
     let locking = [
         "ROLLBACK".to_owned(),
         spec.profile.begin.to_owned(),
-        meta_rows::control_query(spec, names, true),
-        meta_rows::lanes_query(spec, names, true),
+        meta_rows::control_query(spec, names, RowLock::ForUpdate),
+        meta_rows::lanes_query(spec, names, RowLock::ForUpdate),
     ];
     let locked = link.query_many(&locking, timeout).await.map_err(meta_rows::map_missing_table)?;
     let rows = meta_rows::parse_lane_rows(&mut locked.skip(locking.len() - 1))?;

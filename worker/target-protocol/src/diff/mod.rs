@@ -196,7 +196,10 @@ impl DiffWriter {
     fn begin(&self, applied: Option<&AppliedState>) -> Request {
         let mut request = Request::begin_unfenced(&self.spec);
         if let Some(AppliedState { lanes, .. }) = applied {
-            let pairs: Vec<String> = lanes.iter().map(|(lane, seq)| format!("({lane},{seq})")).collect();
+            let pairs: Vec<String> = lanes
+                .iter()
+                .map(|counter| format!("({},{})", counter.lane, counter.committed_requests))
+                .collect();
             let unchanged = format!("(`lane`, `seq`) IN ({})", pairs.join(","));
             request.add_fence(&match_lanes_sql(&self.spec, &self.names, &unchanged), lanes.len() as u64);
         }

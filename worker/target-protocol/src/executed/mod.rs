@@ -1,11 +1,19 @@
 //! The executed set: which source transactions are applied.
 //!
-//! Transactions commit out of order, so a set of MariaDB GTIDs or of positions has a low watermark (`low`), up to which
-//! the transactions are applied, and explicit members above the watermark. If transactions 1, 2, 3 and 5 are applied,
-//! the watermark is 3, and 5 is an explicit member.
+//! Lanes commit out of order, so one position cannot describe the progress. A set has three parts:
 //!
-//! A hole is a transaction that stays pending while the stream continues: a prepared XA transaction or a concurrent
-//! DDL. It stays outside the set until it is added itself, even when the watermark is advanced to a later transaction.
+//! - The *watermark*, `low` in the code: every transaction up to it is applied, except for the holes.
+//! - The *explicit members*: applied transactions above the watermark.
+//! - The *holes*: pending transactions that stay outside the set while the stream continues. A hole is a prepared XA
+//!   transaction, or a DDL statement that runs concurrently with later rows.
+//!
+//! For example, transactions 1, 3 and 5 are applied, 2 is a prepared XA transaction, and 4 is still in a lane's queue.
+//! The watermark is 3, 2 is a hole, and 5 is an explicit member. When 4 commits, the watermark moves to 5, and 2
+//! remains a hole until its own commit is applied. That describes a set of positions. In a set of MariaDB GTIDs, the
+//! watermark waits below the hole, at 1, and the later transactions are explicit members until then.
+//!
+//! [`ExecutedSet::insert`] adds one transaction, and [`ExecutedSet::advance`] also moves the watermark to it. A set of
+//! MySQL GTIDs lists its members exactly, so it needs neither a watermark nor holes.
 
 mod mariadb;
 mod position;

@@ -22,7 +22,8 @@ macro_rules! capabilities {
 fn all_capabilities() -> Vec<(&'static str, Capability)> {
     Vec::from(capabilities! {
         ReadBinlog ReadBinlogPosition ReadReplicaStatus ReadRoutineBodies ListSessions KillSessions ListXaTransactions
-        LockAccounts ManageSystemUsers SetDefiner LogPrograms SetReadOnly SetDurability ReadRows WriteRows ChangeTables
+        LockAccounts ManageSystemUsers SetDefiner CreateProgramsWithBinlog
+        SetReadOnly SetDurability ReadRows WriteRows ChangeTables
         DropTables LockTables ListPrograms ReadViews CreateViews CreateRoutines ManageTriggers ManageEvents
     })
 }

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use self::{
     report::Report,
     session::TrialSession,
-    trial::{Trial, Verdict},
+    trial::{Trial, TrialVerdict},
     workload::{Origin, Statement, Workload},
 };
 use crate::{checklist::result::Occasion, topology::TARGET};
@@ -162,7 +162,7 @@ async fn try_statements(
                 None if occasion != Occasion::Switch && Instant::now() < deadline => {
                     Box::pin(trial.judge_prepared(statement)).await?
                 }
-                None if is_due(statement) => Verdict::Works,
+                None if is_due(statement) => TrialVerdict::Works,
                 None => {
                     report.has_timed_out = true;
                     continue;

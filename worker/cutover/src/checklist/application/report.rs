@@ -9,7 +9,7 @@ use dm_worker_db::problem::{Impact, Problem};
 use super::{
     sides::Sides,
     text::redact,
-    trial::Verdict,
+    trial::TrialVerdict,
     workload::{Origin, Statement, Workload},
 };
 
@@ -26,20 +26,23 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn add(&mut self, sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) {
+    pub(super) fn add(&mut self, sides: &Sides<'_>, statement: &Statement, verdict: &TrialVerdict) {
         match (verdict, &statement.origin) {
-            (Verdict::Unknown | Verdict::NamesHiddenTable(_), _) => {}
+            (TrialVerdict::Unknown | TrialVerdict::NamesHiddenTable(_), _) => {}
             (_, Origin::Executions(count)) => {
                 self.checked_executions = self.checked_executions.saturating_add(*count)
             }
             _ => self.checked_in_programs += 1,
         }
-        if matches!(verdict, Verdict::HasEqualResult | Verdict::HasOtherResult(..) | Verdict::HasOtherOrder) {
+        if matches!(
+            verdict,
+            TrialVerdict::HasEqualResult | TrialVerdict::HasOtherResult(..) | TrialVerdict::HasOtherOrder
+        ) {
             self.compared_results += 1;
         }
 
         let Some(mut line) = describe(sides, statement, verdict) else { return };
-        if matches!(verdict, Verdict::Fails(..) | Verdict::NamesHiddenTable(_))
+        if matches!(verdict, TrialVerdict::Fails(..) | TrialVerdict::NamesHiddenTable(_))
             && let Origin::Trigger(name) | Origin::Program(name) = &statement.origin
         {
             // One failure for each program is enough, unless a further one names a missing privilege.
@@ -49,7 +52,7 @@ impl Report {
             // A failing trigger would make the application's own statement fail, so it blocks the switch. The exception
             // is a trigger that the new side cannot even create, if the operator accepts a switch without it.
             let is_omitted =
-                sides.omits_rejected_objects && matches!(verdict, Verdict::Fails(ER_PARSE_ERROR, _));
+                sides.omits_rejected_objects && matches!(verdict, TrialVerdict::Fails(ER_PARSE_ERROR, _));
             if matches!(statement.origin, Origin::Trigger(_)) && !is_omitted {
                 line.impact = Impact::Blocker;
             }
@@ -107,7 +110,7 @@ impl Report {
 }
 
 /// Returns the warning about a verdict, or `None` if there is nothing to report.
-fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) -> Option<Problem> {
+fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &TrialVerdict) -> Option<Problem> {
     let old = &sides.old.server;
     let new = &sides.new.server;
     let (subject, place) = match &statement.origin {
@@ -122,25 +125,25 @@ fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) -> Opti
     };
 
     Some(match verdict {
-        Verdict::Works | Verdict::HasEqualResult | Verdict::Unknown => return None,
-        Verdict::Fails(_, error) => warn(
+        TrialVerdict::Works | TrialVerdict::HasEqualResult | TrialVerdict::Unknown => return None,
+        TrialVerdict::Fails(_, error) => warn(
             format!("fails on {new} ({error})"),
             format!("Change it {place}, or provide what it needs on {new}.").into(),
         ),
-        Verdict::LosesIndex(table) => warn(
+        TrialVerdict::LosesIndex(table) => warn(
             format!("uses an index of {} only on {old}", quote_identifier(table)),
             "Compare the output of EXPLAIN on both servers.".into(),
         ),
-        Verdict::HasOtherResult(before, after) => warn(
+        TrialVerdict::HasOtherResult(before, after) => warn(
             format!("returns other rows on {new} ({after}, against {before})"),
             "If the task does not lag, run it on both servers and compare the rows.".into(),
         ),
-        Verdict::HasOtherOrder => warn(
+        TrialVerdict::HasOtherOrder => warn(
             format!("returns its rows in another order on {new}"),
             "If the application relies on the order of GROUP BY, add ORDER BY.".into(),
         ),
-        Verdict::NamesHiddenTable(table) if dm_schema::is_system_schema(&table.schema) => return None,
-        Verdict::NamesHiddenTable(table) => {
+        TrialVerdict::NamesHiddenTable(table) if dm_schema::is_system_schema(&table.schema) => return None,
+        TrialVerdict::NamesHiddenTable(table) => {
             let grant = sides.new.info.grants.grant_on_schema(&["SELECT"], &table.schema);
             let predicate =
                 format!("uses {table}, which is missing on {new} or hidden from the task's account");

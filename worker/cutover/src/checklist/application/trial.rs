@@ -70,7 +70,7 @@ const MIN_COSTLY_ROWS: u64 = 10_000;
 /// The waits for replication before each further comparison of two results.
 const RECHECK_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
 
-pub(super) enum Verdict {
+pub(super) enum TrialVerdict {
     Works,
     HasEqualResult,
     /// The trial proves nothing, for example because the old side rejects the statement too.
@@ -95,9 +95,9 @@ pub(super) struct Trial {
 
 impl Trial {
     /// Judges a statement that the new side has prepared.
-    pub(super) async fn judge_prepared(&mut self, statement: &Statement) -> Result<Verdict, Failure> {
+    pub(super) async fn judge_prepared(&mut self, statement: &Statement) -> Result<TrialVerdict, Failure> {
         let tokens = statement.tokens();
-        let mut verdict = Verdict::Works;
+        let mut verdict = TrialVerdict::Works;
         if self.compares_results && statement.is_verbatim && is_repeatable_query(&statement.old.sql, &tokens)
         {
             let sorts_groups = !self.old.info.is_mysql_since([8]);
@@ -105,14 +105,14 @@ impl Trial {
         }
 
         if let Some(sql) = lookup_query(&tokens)
-            && !matches!(verdict, Verdict::HasOtherResult(..) | Verdict::HasOtherOrder)
+            && !matches!(verdict, TrialVerdict::HasOtherResult(..) | TrialVerdict::HasOtherOrder)
             && let Some(new) =
                 self.new.explain(&SessionStatement { sql: sql.clone(), ..statement.new.clone() }).await?
             && new.iter().any(|access| access.is_scan)
             && let Some(old) = self.old.explain(&SessionStatement { sql, ..statement.old.clone() }).await?
             && let Some(access) = lost_index(&old, &new)
         {
-            verdict = Verdict::LosesIndex(access.table.clone());
+            verdict = TrialVerdict::LosesIndex(access.table.clone());
         }
         Ok(verdict)
     }
@@ -122,7 +122,7 @@ impl Trial {
         &self,
         statement: &Statement,
         is_relevant: impl Fn(&TableName) -> bool,
-    ) -> Result<Verdict, Failure> {
+    ) -> Result<TrialVerdict, Failure> {
         for (old, new) in
             tables_of(statement, &statement.old).iter().zip(tables_of(statement, &statement.new))
         {
@@ -133,13 +133,13 @@ impl Trial {
             match self.old.probe_table(old).await? {
                 Some(code) if !ACCESS_DENIED.contains(&code) => {}
                 _ if is_missing_object_code(code) => {
-                    return Ok(Verdict::Fails(code, format!("table {new} does not exist")));
+                    return Ok(TrialVerdict::Fails(code, format!("table {new} does not exist")));
                 }
-                _ if ACCESS_DENIED.contains(&code) => return Ok(Verdict::NamesHiddenTable(new)),
+                _ if ACCESS_DENIED.contains(&code) => return Ok(TrialVerdict::NamesHiddenTable(new)),
                 _ => {}
             }
         }
-        Ok(Verdict::Unknown)
+        Ok(TrialVerdict::Unknown)
     }
 
     /// Judges a statement that the new side has rejected.
@@ -147,7 +147,7 @@ impl Trial {
         &self,
         statement: &Statement,
         error: &ServerError,
-    ) -> Result<Verdict, Failure> {
+    ) -> Result<TrialVerdict, Failure> {
         let code = error.code;
         if ACCESS_DENIED.contains(&code) {
             return self.judge_tables(statement, |_| true).await;
@@ -160,8 +160,8 @@ impl Trial {
         {
             let with_literals = SessionStatement { sql: fill_placeholders(&tokens), ..statement.new.clone() };
             match self.new.prepare(&with_literals).await? {
-                None => return Ok(Verdict::Works),
-                Some(error) if !MIXED_COLLATIONS.contains(&error.code) => return Ok(Verdict::Unknown),
+                None => return Ok(TrialVerdict::Works),
+                Some(error) if !MIXED_COLLATIONS.contains(&error.code) => return Ok(TrialVerdict::Unknown),
                 Some(_) => {}
             }
         }
@@ -179,7 +179,11 @@ impl Trial {
             }
             Some(_) => false,
         };
-        Ok(if fails { Verdict::Fails(code, describe_error(statement, error)) } else { Verdict::Unknown })
+        Ok(if fails {
+            TrialVerdict::Fails(code, describe_error(statement, error))
+        } else {
+            TrialVerdict::Unknown
+        })
     }
 
     /// Returns whether the old side lacks one of the statement's tables. A temporary table, or a table that was dropped
@@ -198,31 +202,36 @@ impl Trial {
         &mut self,
         statement: &Statement,
         defined: DefinedResult,
-    ) -> Result<Verdict, Failure> {
+    ) -> Result<TrialVerdict, Failure> {
         let mut previous = None;
         for delay in [Duration::ZERO].into_iter().chain(RECHECK_DELAYS) {
             tokio::time::sleep(delay).await;
-            let Some(mut old) = self.old.hash_rows(&statement.old).await? else { return Ok(Verdict::Works) };
-            let Some(mut new) = self.new.hash_rows(&statement.new).await? else { return Ok(Verdict::Works) };
+            let Some(mut old) = self.old.hash_rows(&statement.old).await? else {
+                return Ok(TrialVerdict::Works);
+            };
+            let Some(mut new) = self.new.hash_rows(&statement.new).await? else {
+                return Ok(TrialVerdict::Works);
+            };
 
             let has_same_order = old == new;
             old.sort_unstable();
             new.sort_unstable();
             if old == new && !has_same_order && defined == DefinedResult::RowsAndOrder {
-                return Ok(Verdict::HasOtherOrder);
+                return Ok(TrialVerdict::HasOtherOrder);
             }
             if old == new || (defined == DefinedResult::RowCount && old.len() == new.len()) {
-                return Ok(Verdict::HasEqualResult);
+                return Ok(TrialVerdict::HasEqualResult);
             }
 
             // If a result changes between two attempts, writes are under way, and the difference proves nothing.
             let results = Some((old, new));
             if previous.is_some() && previous != results {
-                return Ok(Verdict::Works);
+                return Ok(TrialVerdict::Works);
             }
             previous = results;
         }
-        Ok(previous.map_or(Verdict::Works, |(old, new)| Verdict::HasOtherResult(old.len(), new.len())))
+        Ok(previous
+            .map_or(TrialVerdict::Works, |(old, new)| TrialVerdict::HasOtherResult(old.len(), new.len())))
     }
 }
 

@@ -6,7 +6,7 @@ use dm_proto::error::Code;
 use dm_target::{AppliedState, Batch, Recovery, ScriptSection, TargetError};
 use dm_worker_core::{
     guards::{
-        idle_side::has_no_foreign_write,
+        has_no_foreign_write,
         loops::{Origin, OriginMarker},
     },
     target_server::classify_target_error,

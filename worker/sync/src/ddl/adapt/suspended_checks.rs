@@ -1,7 +1,7 @@
 //! Renaming a column of a foreign key in a MariaDB table that has CHECK constraints, such as those of its JSON columns.
 //!
 //! MySQL renames such a column only in place, but copies the table to evaluate its constraints again.
-use dm_schema::{AlterClauses, Dialect, quote_identifier};
+use dm_schema::{AlterClauses, Dialect, TableModel, quote_identifier};
 use dm_target::{DdlClass, DdlStep};
 
 use crate::ddl::{
@@ -16,8 +16,11 @@ pub(crate) fn suspend_checks_for_rename(
     facts: &Facts<'_>,
     step: &mut DdlStep,
 ) -> Result<Option<DdlStep>, RuleError> {
+    if facts.dialect.is_same_family() || !facts.target_is_mysql_8() {
+        return Ok(None);
+    }
     // A step with two objects also renames the table. That would rename its constraints too, so the step is left alone.
-    if facts.dialect.is_same_family() || !facts.target_is_mysql_8() || step.objects.len() != 1 {
+    if step.objects.len() != 1 {
         return Ok(None);
     }
 
@@ -26,13 +29,7 @@ pub(crate) fn suspend_checks_for_rename(
     let Some(clauses) = AlterClauses::parse(&sql) else { return Ok(None) };
     let Some(table) = facts.target_table(&name)? else { return Ok(None) };
 
-    let is_indexed = |name: &str| {
-        let mut parts =
-            table.keys.iter().flat_map(|key| &key.parts).filter_map(|part| part.column.as_deref());
-        table.column(name).is_some_and(|column| parts.any(|part| column.is_named(part)))
-    };
-    // After a restart, the table may already have the new column names, so both names are checked.
-    if !clauses.renamed_columns().any(|(old, new)| is_indexed(old) || is_indexed(new)) {
+    if !renames_indexed_column(&clauses, table) {
         return Ok(None);
     }
 
@@ -47,4 +44,14 @@ pub(crate) fn suspend_checks_for_rename(
         checks.iter().map(|check| format!("ALTER CHECK {} ENFORCED", quote_identifier(check))).collect();
     let enforce = format!("ALTER TABLE {} {}", name.quoted(), enforce.join(", "));
     Ok(Some(second_step(step, enforce, DdlClass::Repeatable)))
+}
+
+fn renames_indexed_column(clauses: &AlterClauses, table: &TableModel) -> bool {
+    let is_indexed = |name: &str| {
+        let mut parts =
+            table.keys.iter().flat_map(|key| &key.parts).filter_map(|part| part.column.as_deref());
+        table.column(name).is_some_and(|column| parts.any(|part| column.is_named(part)))
+    };
+    // After a restart, the table may already have the new column names, so both names are checked.
+    clauses.renamed_columns().any(|(old, new)| is_indexed(old) || is_indexed(new))
 }

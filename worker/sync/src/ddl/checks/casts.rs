@@ -66,9 +66,12 @@ impl Cast<'_> {
 
     /// Returns how the servers differ when they convert a string column, if they do.
     fn string_hazard(&self) -> Option<ConversionHazard> {
+        if self.strict {
+            return None;
+        }
+
         let ServerDifferences { one_is_mariadb, one_is_mysql_8 } = self.servers;
         let (condition, difference) = match self.to.kind {
-            _ if self.strict => return None,
             kind if kind.is_integer() && one_is_mariadb => (
                 self.regexp_condition("^[[:space:]]*[-+]?[0-9]*([.][5-9]|[.]?[0-9]*[eE][-+]?[0-9])"),
                 "MySQL rounds a number with a fraction or an exponent, where MariaDB reads only its leading digits",
@@ -109,21 +112,23 @@ impl Cast<'_> {
 
     /// Returns how the servers differ when they convert a DATE, DATETIME or TIMESTAMP column, if they do.
     fn date_hazard(&self) -> Option<ConversionHazard> {
+        if !self.servers.one_is_mariadb {
+            return None;
+        }
+
         let column = self.column;
         let has_fraction = self.from.length.is_some_and(|digits| digits > 0);
+        let may_round_out_of_range = !self.strict && has_fraction && self.from.kind == TypeKind::DateTime;
         let condition = match self.to.kind {
-            _ if !self.servers.one_is_mariadb => return None,
             TypeKind::Time => format!("MONTH({column}) = 0 AND DAY({column}) > 0"),
-            _ if self.strict => return None,
-            TypeKind::Year => {
+            TypeKind::Year if !self.strict => {
                 let difference = "only MariaDB takes the year of a date";
                 return Some(ConversionHazard::without_update(format!("YEAR({column}) > 0"), difference));
             }
-            _ if !has_fraction || self.from.kind != TypeKind::DateTime => return None,
-            TypeKind::Timestamp => {
+            TypeKind::Timestamp if may_round_out_of_range => {
                 format!("MICROSECOND({column}) > 0 AND {column} NOT BETWEEN '1970-01-02' AND '2038-01-18'")
             }
-            TypeKind::DateTime if self.to.length < self.from.length => {
+            TypeKind::DateTime if may_round_out_of_range && self.to.length < self.from.length => {
                 format!("{column} >= '9999-12-31 23:59:59.5'")
             }
             _ => return None,
@@ -152,21 +157,35 @@ impl Cast<'_> {
 
     /// Returns how MySQL and MariaDB differ when they convert a numeric or YEAR column, if they do.
     fn number_hazard(&self) -> Option<ConversionHazard> {
+        if !self.servers.one_is_mariadb {
+            return None;
+        }
+
         let column = self.column;
         let has_numeric_label = self.to.labels.iter().any(|label| label.parse::<f64>().is_ok());
-        let condition = match self.to.kind {
-            _ if !self.servers.one_is_mariadb => return None,
+        match self.to.kind {
             TypeKind::Enum | TypeKind::Set if has_numeric_label || !self.from.kind.is_integer() => {
-                return Some(ConversionHazard::without_update(
+                Some(ConversionHazard::without_update(
                     format!("{column} IS NOT NULL"),
                     "MySQL looks for a member with the text of a number, where MariaDB takes the number as an index",
-                ));
+                ))
             }
             TypeKind::Year if self.from.kind.is_float() => {
                 let difference = "MySQL rounds a year, and MariaDB truncates it";
-                return Some(ConversionHazard::new(format!("{column} <> FLOOR({column})"), difference));
+                Some(ConversionHazard::new(format!("{column} <> FLOOR({column})"), difference))
             }
-            _ if self.strict => return None,
+            _ => self.number_range_hazard(),
+        }
+    }
+
+    /// Returns how MySQL and MariaDB differ when they adjust a number that does not fit into the new type, if they do.
+    fn number_range_hazard(&self) -> Option<ConversionHazard> {
+        if self.strict {
+            return None;
+        }
+
+        let column = self.column;
+        let condition = match self.to.kind {
             TypeKind::Set => {
                 return Some(ConversionHazard::new(
                     format!("{column} < 0 OR {}", self.exceeds_members_condition()),

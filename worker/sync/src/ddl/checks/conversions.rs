@@ -28,8 +28,7 @@ pub(crate) fn check_type_conversions(
             for ConversionHazard { condition, difference, can_update } in
                 conversion_hazards(facts, statement, &table, previous, &defined.column)?
             {
-                let query = format!("SELECT 1, 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());
-                if facts.target_scan(query)?.is_empty() {
+                if !facts.target_finds_row(&table, &format!("WHERE {condition}"))? {
                     continue;
                 }
 

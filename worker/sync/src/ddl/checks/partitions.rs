@@ -204,10 +204,9 @@ pub(crate) fn sorts_alike(
     // Dates and codes sort alike in a collation and its closest substitute, so only values with other characters count.
     let letters =
         if [&on_source, &on_target].iter().all(|name| name.ends_with("_ci")) { "A-Za-z" } else { "" };
-    let table = target.quoted();
     let name = quote_identifier(&column.name);
-    let others = format!("SELECT 1, 1 FROM {table} WHERE {name} NOT REGEXP '^[0-9{letters}-]*$' LIMIT 1");
-    Ok(facts.target_scan(others)?.is_empty())
+    let other_values = format!("WHERE {name} NOT REGEXP '^[0-9{letters}-]*$'");
+    Ok(!facts.target_finds_row(target, &other_values)?)
 }
 
 /// Returns the current collation of the column of the same name in the source table, if it still exists.

@@ -72,9 +72,7 @@ fn order_dependent_effect(
         return Ok(None);
     }
 
-    let has_rows = |clauses: String| -> Result<bool, RuleError> {
-        Ok(!facts.target_scan(format!("SELECT 1, 1 FROM {} {clauses} LIMIT 1", table.quoted()))?.is_empty())
-    };
+    let has_rows = |clauses: String| facts.target_finds_row(table, &clauses);
     const NUMBERING_EFFECT: &str = "which row gets which AUTO_INCREMENT value";
     let is_new = |d: &DefinedColumn| d.previous.is_none() && before.column(&d.column.name).is_none();
     if numbered.as_ref().is_some_and(is_new) && facts.target_has_rows(table)? {

@@ -49,7 +49,7 @@ impl<'a> DdlExecutor<'a> {
                 .execute_ddl(step)
                 .await
                 .map_err(|f| with_detail(f, &format!("execute SQL: [{sql}]")))?;
-            self.context.status.sync.set_blocking_ddl("");
+            self.context.status.sync.clear_blocking_ddl();
 
             state.finish_alteration().await?;
             // The step may have changed foreign keys, so an empty change discards the cached definitions.

@@ -69,8 +69,7 @@ pub(crate) fn adapt_fraction_rounding(
             continue;
         };
         let Some(condition) = rounds_up_condition(old, new) else { continue };
-        let query = format!("SELECT 1, 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());
-        if !facts.target_scan(query)?.is_empty() {
+        if facts.target_finds_row(&table, &format!("WHERE {condition}"))? {
             let advice = format!(
                 "On the target, give the rows of {table} that match [{condition}] the {on_source} value, \
                  then run `resume-task`. If the values may differ, use binlog replace to replace the \

@@ -167,7 +167,7 @@ fn deletion_obstacle(
 }
 
 fn has_rows(facts: &Facts<'_>, table: &TableName, clauses: &str) -> Result<bool, RuleError> {
-    Ok(!facts.target_scan(format!("SELECT 1, 1 FROM {} AS t {clauses} LIMIT 1", table.quoted()))?.is_empty())
+    facts.target_finds_row(table, &format!("AS t {clauses}"))
 }
 
 /// Returns the clauses of a SELECT that has one row for each duplicate combination of `values`.
