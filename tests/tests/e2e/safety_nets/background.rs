@@ -1,6 +1,6 @@
 //! The background verification across failovers, switches and real time.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, ensure};
 use dm_tests::{BACKGROUND_REST, FixtureOptions, Migration, Progress, SOURCE_USER, pairs, poll, wait_until};
@@ -41,6 +41,19 @@ async fn interrupt_until(migration: &Migration, count: usize) -> Result<()> {
         Ok(false)
     })
     .await
+}
+
+/// Writes to a table that the task does not migrate, so that the source sends no heartbeats. Returns only an error.
+async fn keep_source_busy(migration: &Migration) -> Result<()> {
+    let mut conn = migration.source.conn().await?;
+    conn.query_drop("CREATE DATABASE busy").await?;
+    conn.query_drop("CREATE TABLE busy.ticks (n INT)").await?;
+
+    let mut ticks = tokio::time::interval(Duration::from_millis(100));
+    loop {
+        ticks.tick().await;
+        conn.query_drop("INSERT INTO busy.ticks VALUES (1)").await?;
+    }
 }
 
 /// Neither the task file nor a test switch changes a setting or a time.
@@ -126,11 +139,18 @@ async fn only_failures_without_progress_raise_a_finding() -> Result<()> {
             let status = wait_for_status(m, |_| true).await?;
             ensure!(!status.to_string().contains(KEEPS_FAILING), "{status}");
 
-            m.source.run(&[&format!("ALTER USER {SOURCE_USER} ACCOUNT LOCK")]).await?;
-            interrupt_until(m, 4).await?;
-            wait_for_text(m, KEEPS_FAILING).await?;
-
-            m.source.run(&[&format!("ALTER USER {SOURCE_USER} ACCOUNT UNLOCK")]).await?;
+            // The stream of an idle source logs in again after a few heartbeats. The locked account would then fail
+            // the whole subtask, possibly before the verification has failed often enough.
+            let locked = async {
+                m.source.run(&[&format!("ALTER USER {SOURCE_USER} ACCOUNT LOCK")]).await?;
+                interrupt_until(m, 4).await?;
+                wait_for_text(m, KEEPS_FAILING).await?;
+                m.source.run(&[&format!("ALTER USER {SOURCE_USER} ACCOUNT UNLOCK")]).await
+            };
+            tokio::select! {
+                result = locked => result?,
+                result = keep_source_busy(m) => result?,
+            }
             wait_for_status(m, |status| !status.to_string().contains(KEEPS_FAILING)).await?;
             assert_eq!(m.cluster.background_log()?.passes, 0, "the test needs one long pass");
             Ok(())
