@@ -286,7 +286,7 @@ impl Healer<'_> {
         !status.verification.read(|ledger| ledger.is_being_altered(name))
     }
 
-    /// Returns the facts of a table, as of the last [`read_provenance`].
+    /// Returns the facts of a table, as of the last `read_provenance`.
     fn facts(&self, suspect: &Suspect<'_>) -> Result<TableFacts, Failure> {
         let catalog = TableRegistry::new(self.context, StoredTables::default())?.tracker;
         let mut facts = catalog.table_facts(&self.context.status, &suspect.table.source, suspect.name)?;
