@@ -19,7 +19,7 @@ create_environment() {
             return
         fi
     done
-    python=$("$tools/test-tools/python-tool.sh" py-rattler python)
+    python=$("$tools/python-tool.sh" py-rattler python)
     "$python" "$tools/rattler_install.py" "$prefix" "$@"
 }
 
