@@ -1,4 +1,5 @@
-//! Tests with the packages of a release, and with real applications.
+//! Tests with the packages of a release, with real applications, and of the scripts that install test tools.
 
 mod applications;
 mod packages;
+mod test_tools;
