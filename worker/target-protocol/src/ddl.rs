@@ -8,6 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::txn::TxnId;
 
+/// Whether the statements of a DDL request come with guards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Guards {
+    None,
+    /// A guard precedes each statement, and has a result of its own.
+    PerStatement,
+}
+
 /// How to recover a DDL statement whose outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlClass {

@@ -11,8 +11,7 @@ use futures::future::{join_all, try_join_all};
 use tokio::sync::Barrier;
 
 use crate::{
-    ddl::DdlRecord,
-    ddl_run::Guards,
+    ddl::{DdlRecord, Guards},
     error::{ConnectionRole, TargetError},
     link::{Link, RequestError},
     shared::Shared,

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     DdlClass,
-    ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep},
+    ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep, Guards},
     ddl_jobs::session_moved_error,
     ddl_pool::PooledDdl,
     error::TargetError,
@@ -28,14 +28,6 @@ pub(crate) enum DdlLayout<'a> {
     /// The statements begin at these byte offsets, and run on the DDL connection.
     Serial(&'a [usize]),
     Pooled(PooledDdl<'a>),
-}
-
-/// Whether the statements of a DDL request come with guards.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Guards {
-    None,
-    /// A guard precedes each statement, and has a result of its own.
-    PerStatement,
 }
 
 impl Shared {

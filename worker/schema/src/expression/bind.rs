@@ -6,7 +6,6 @@ use std::sync::Arc;
 use crate::model::TableModel;
 use crate::row::RowImage;
 
-use super::bind_literal::TimestampLiteral;
 use super::error::{EvaluationError, ExpressionError};
 use super::like::LikePattern;
 use super::node::Node;
@@ -26,6 +25,17 @@ pub struct BoundExpression {
     /// The byte ranges of the calls that use the current local time.
     local_time_calls: Vec<Range<usize>>,
     timestamp_literals: Vec<TimestampLiteral>,
+}
+
+/// A literal that an expression compares with a TIMESTAMP column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TimestampLiteral {
+    /// The literal's bytes in the text of the expression.
+    pub range: Range<usize>,
+    /// The date and time, without an offset.
+    pub time: String,
+    /// Whether the literal had an offset, with which `time` has been converted. Otherwise `time` is a local time.
+    pub is_utc: bool,
 }
 
 impl BoundExpression {

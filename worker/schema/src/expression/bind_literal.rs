@@ -1,7 +1,5 @@
 //! Binds the operands whose meaning depends on what they are compared with.
-use std::ops::Range;
-
-use super::bind::{BindResult, Binder};
+use super::bind::{BindResult, Binder, TimestampLiteral};
 use super::node::Node;
 use super::number::ExactNumber;
 use super::operand::OperandType;
@@ -9,17 +7,6 @@ use super::scalar::Scalar;
 use super::temporal::offset_literal_to_utc;
 use super::tree::{SyntaxKind, SyntaxNode};
 use crate::model::{Column, TypeKind};
-
-/// A literal that an expression compares with a TIMESTAMP column.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TimestampLiteral {
-    /// The literal's bytes in the text of the expression.
-    pub range: Range<usize>,
-    /// The date and time, without an offset.
-    pub time: String,
-    /// Whether the literal had an offset, with which `time` has been converted. Otherwise `time` is a local time.
-    pub is_utc: bool,
-}
 
 impl Binder<'_> {
     /// Binds an operand that is compared with `other`.

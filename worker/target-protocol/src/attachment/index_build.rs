@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     ConnectionRole, DdlClass, DdlRecord, DdlStep, DdlTracking, TargetError,
-    ddl_run::Guards,
+    ddl::Guards,
     link::Link,
     literal::text_literal,
     meta_rows::{self, RowLock},
