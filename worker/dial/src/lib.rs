@@ -4,8 +4,10 @@ mod error;
 mod error_class;
 pub mod error_number;
 mod forward;
+mod login;
 mod multi_statement;
 mod packet;
+mod password;
 mod product;
 mod query;
 mod server_identity;
@@ -20,7 +22,9 @@ pub use error_class::{
     ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large,
     is_unclassified_error,
 };
+pub use login::{LoginError, log_in};
 pub use multi_statement::{RowsOrError, query_until_error};
+pub use password::{Account, Password, PasswordError, PasswordProvider, PasswordSource};
 pub use product::Product;
 pub use query::Query;
 pub use server_identity::ServerIdentity;

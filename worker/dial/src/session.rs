@@ -3,10 +3,12 @@
 //! Servers differ in the variables that they have, and a proxy can report any version. So a new session reads its own
 //! variables, and changes only those that exist and have an unsuitable value.
 
-use mysql_async::{Conn, Error, Opts, Row, ServerError};
+use mysql_async::{Conn, Error, Opts, OptsBuilder, Row, ServerError};
 
 use crate::{
+    login::log_in,
     multi_statement::{RowsOrError, query_until_error},
+    password::{Account, PasswordSource},
     sql::connect,
     tls::Tls,
 };
@@ -143,8 +145,19 @@ pub struct Session {
 /// # Errors
 /// Returns the driver's error, or the server's error for one of `statements`. The caller must apply a
 /// timeout.
-pub async fn open(opts: impl Into<Opts>, tls: Option<&Tls>, statements: &[String]) -> Result<Session, Error> {
-    let mut conn = connect(opts, tls).await?;
+pub async fn open(
+    opts: impl Into<Opts>,
+    password: &PasswordSource,
+    tls: Option<&Tls>,
+    statements: &[String],
+) -> Result<Session, Error> {
+    let opts: Opts = opts.into();
+    let user = opts.user().unwrap_or_default();
+    let account = Account { host: opts.ip_or_hostname(), port: opts.tcp_port(), user };
+    let mut conn = log_in(account, password, |password| {
+        connect(OptsBuilder::from_opts(opts.clone()).pass(Some(password.expose())), tls)
+    })
+    .await?;
 
     let names: Vec<String> = PINNED_VARIABLES.iter().map(|(name, _)| format!("'{name}'")).collect();
     let show = format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", names.join(", "));

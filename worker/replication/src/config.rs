@@ -1,42 +1,10 @@
 //! The connection settings and the start position of a replication client.
 
-use std::fmt;
 use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, Flavor, GtidSet, LAST_32_BIT_POSITION};
-
-/// A password that does not appear in logs and errors.
-#[derive(Clone, PartialEq, Eq, Default)]
-pub struct Password(String);
-
-impl Password {
-    /// Wraps a password.
-    pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
-    }
-
-    pub(crate) fn as_bytes(&self) -> &[u8] {
-        self.0.as_bytes()
-    }
-}
-
-impl From<String> for Password {
-    fn from(text: String) -> Self {
-        Self(text)
-    }
-}
-
-impl From<&str> for Password {
-    fn from(text: &str) -> Self {
-        Self(text.to_owned())
-    }
-}
-
-impl fmt::Debug for Password {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
-    }
-}
+pub(crate) use dm_dial::Password;
+use dm_dial::PasswordSource;
 
 /// The start of a binlog stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,7 +47,7 @@ pub struct ReplicationConfig {
     pub port: u16,
     /// An account with the `REPLICATION SLAVE` privilege.
     pub user: String,
-    pub password: Password,
+    pub password: PasswordSource,
     /// The TLS settings, or `None` for a plaintext connection.
     pub tls: Option<dm_dial::Tls>,
     /// The server id of this client. It must be non-zero and differ from the ids of the source and its other

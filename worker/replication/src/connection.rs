@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dm_dial::{Account, log_in};
 use tokio::time::timeout;
 
 use crate::{
     auth::authenticate,
-    config::ReplicationConfig,
+    config::{Password, ReplicationConfig},
     error::ReplicationError,
     handshake::ServerHandshake,
     packet::{PacketStream, status},
@@ -33,7 +34,7 @@ impl Connection {
     /// See [`crate::ReplicationErrorKind`].
     pub async fn open(config: &ReplicationConfig) -> Result<Self, ReplicationError> {
         let io_timeout = config.connect_timeout;
-        let open = async {
+        let attempt = |password: Password| async move {
             let stream = Socket::connect(&config.host, config.port).await.map_err(|e| {
                 ReplicationError::lost(format!("cannot connect to {}:{}: {e}", config.host, config.port))
             })?;
@@ -45,12 +46,13 @@ impl Connection {
                 packets = packets.upgrade_to_tls(&greeting, tls, &config.host, io_timeout).await?;
             }
 
-            authenticate(&mut packets, &greeting, &config.user, &config.password, io_timeout).await?;
+            authenticate(&mut packets, &greeting, &config.user, &password, io_timeout).await?;
             packets.mark_authenticated();
             Ok(Self { packets, greeting, io_timeout })
         };
 
-        match timeout(io_timeout, open).await {
+        let account = Account { host: &config.host, port: config.port, user: &config.user };
+        match timeout(io_timeout, Box::pin(log_in(account, &config.password, attempt))).await {
             Ok(result) => result,
             Err(_) => {
                 let ms = io_timeout.as_millis();

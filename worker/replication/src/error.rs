@@ -4,7 +4,7 @@ use std::fmt;
 
 use dm_binlog::BinlogPosition;
 use dm_dial::{
-    DialError, ServerErrorClass, classify_server_error,
+    DialError, LoginError, PasswordError, ServerErrorClass, classify_server_error,
     error_number::{
         CR_NOT_IMPLEMENTED, ER_ACCESS_DENIED_ERROR, ER_ACCESS_DENIED_NO_PASSWORD_ERROR,
         ER_ACCOUNT_HAS_BEEN_LOCKED, ER_DBACCESS_DENIED_ERROR, ER_HOST_NOT_PRIVILEGED,
@@ -156,6 +156,22 @@ impl From<DialError> for ReplicationError {
             DialError::NotOffered | DialError::Refused(_) => ReplicationErrorKind::Tls,
         };
         Self::new(kind, error.to_string())
+    }
+}
+
+impl From<PasswordError> for ReplicationError {
+    fn from(error: PasswordError) -> Self {
+        let kind = match error {
+            PasswordError::Unavailable(_) | PasswordError::Refused(_) => ReplicationErrorKind::Lost,
+            PasswordError::Forbidden(_) => ReplicationErrorKind::Auth,
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
+impl LoginError for ReplicationError {
+    fn server_error(&self) -> Option<u16> {
+        self.code
     }
 }
 

@@ -14,6 +14,6 @@ mod result_set;
 mod socket;
 
 pub use client::BinlogClient;
-pub use config::{Password, ReplicationConfig, StartAt};
+pub use config::{ReplicationConfig, StartAt};
 pub use connection::{Connection, TextRow};
 pub use error::{RecoveryAction, ReplicationError, ReplicationErrorKind};

@@ -340,7 +340,6 @@ async fn connect(address: &TargetAddress, statements: &[String]) -> mysql_async:
         .ip_or_hostname(address.host.clone())
         .tcp_port(address.port)
         .user(Some(address.user.clone()))
-        .pass(Some(address.password.clone()))
         .prefer_socket(false)
         .tcp_nodelay(true)
         .tcp_keepalive(Some(Duration::from_secs(5)))
@@ -348,7 +347,7 @@ async fn connect(address: &TargetAddress, statements: &[String]) -> mysql_async:
         // Count matched rather than changed rows, because an UPDATE that changes nothing must still find its
         // row.
         .client_found_rows(true);
-    dm_dial::open(opts, address.tls.as_ref(), statements).await
+    dm_dial::open(opts, &address.password, address.tls.as_ref(), statements).await
 }
 
 async fn ping(wire: &mut Transport) -> mysql_async::Result<()> {

@@ -412,7 +412,7 @@ mod tests {
             host: String::new(),
             port: 0,
             user: String::new(),
-            password: String::new(),
+            password: "".into(),
             tls: None,
             session: Vec::new(),
         };

@@ -28,8 +28,8 @@ pub struct TargetAddress {
     pub port: u16,
     /// User.
     pub user: String,
-    /// Password; never printed.
-    pub password: String,
+    /// Where the password comes from.
+    pub password: dm_dial::PasswordSource,
     /// The TLS settings, or `None` for plaintext.
     pub tls: Option<dm_dial::Tls>,
     /// Session variables of the task's `target-database.session`, set before ours.

@@ -17,7 +17,7 @@ pub fn target_address(subtask: &SubtaskConfig) -> TargetAddress {
         host: target.host.clone(),
         port: target.port,
         user: target.user.clone(),
-        password: target.password.expose().to_owned(),
+        password: target.password.expose().into(),
         tls: target.tls.as_ref().map(DatabaseTls::client).cloned(),
         session: subtask.session.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
         activity: TargetActivity::default(),

@@ -87,11 +87,11 @@ fn open_with<'a>(
             .ip_or_hostname(server.host.clone())
             .tcp_port(server.port)
             .user(Some(server.user.clone()))
-            .pass(Some(server.password.expose().to_owned()))
             .prefer_socket(false)
             .tcp_keepalive(Some(Duration::from_secs(5)))
             .stmt_cache_size(0);
-        dm_dial::open(opts, server.tls.as_ref().map(DatabaseTls::client), &settings).await
+        let password = server.password.expose().into();
+        dm_dial::open(opts, &password, server.tls.as_ref().map(DatabaseTls::client), &settings).await
     })
 }
 

@@ -9,8 +9,8 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_replication::{
-    BinlogClient, Connection, Password, RecoveryAction, ReplicationConfig, ReplicationError,
-    ReplicationErrorKind, StartAt,
+    BinlogClient, Connection, RecoveryAction, ReplicationConfig, ReplicationError, ReplicationErrorKind,
+    StartAt,
 };
 
 use crate::{
@@ -86,7 +86,7 @@ fn replication_config(source: &SourceConfig, identity: &ServerInfo, start: Start
         host: from.host.clone(),
         port: from.port,
         user: from.user.clone(),
-        password: Password::new(from.password.expose()),
+        password: from.password.expose().into(),
         tls: from.tls.as_ref().map(DatabaseTls::client).cloned(),
         server_id: random_server_id(identity.server_id),
         flavor: identity.flavor,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dm_binlog::{BinlogPosition, GtidSet};
-use dm_replication::{BinlogClient, Connection, Password, RecoveryAction, ReplicationErrorKind, StartAt};
+use dm_replication::{BinlogClient, Connection, RecoveryAction, ReplicationErrorKind, StartAt};
 use dm_tests::{DatabaseOptions, Flavor, Proxy};
 
 use crate::support::{Stream, binlog_flavor, config, end_position, executed_gtids, start_source};
@@ -19,7 +19,7 @@ async fn authentication_accepts_only_valid_credentials() {
         let with = |user: &str, password: &str| {
             let mut c = config(&db, start.clone());
             c.user = user.to_owned();
-            c.password = Password::from(password);
+            c.password = password.into();
             c
         };
         // Log in with a cold authentication cache, which requires RSA, and with a warm cache.
@@ -70,9 +70,9 @@ async fn accounts_with_sha256_password() {
         db.run(&[&create, &format!("GRANT REPLICATION SLAVE ON *.* TO {user}")]).await.unwrap();
         let mut config = config(&db, start.clone());
         config.user = user.to_owned();
-        config.password = Password::from(password);
+        config.password = password.into();
         BinlogClient::connect(&config).await.unwrap().next().await.unwrap();
-        config.password = Password::from("wrong");
+        config.password = "wrong".into();
         assert_eq!(BinlogClient::connect(&config).await.unwrap_err().kind, ReplicationErrorKind::Auth);
     }
 }
@@ -90,9 +90,9 @@ async fn accounts_of_mariadb() {
         db.run(&[&user, &format!("GRANT REPLICATION SLAVE ON *.* TO {plugin}")]).await.unwrap();
         let mut config = config(&db, StartAt::Position(BinlogPosition::new("binlog.000001", 4)));
         config.user = plugin.to_owned();
-        config.password = Password::from("p@ss");
+        config.password = "p@ss".into();
         BinlogClient::connect(&config).await.unwrap().next().await.unwrap();
-        config.password = Password::from("wrong");
+        config.password = "wrong".into();
         let e = Connection::open(&config).await.unwrap_err();
         assert_eq!(e.kind, ReplicationErrorKind::Auth, "{plugin}: {e}");
     }

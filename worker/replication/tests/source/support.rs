@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, ColumnHint, Decoder, Event, Gtid, GtidSet, RowsKind, TableMap};
-use dm_replication::{BinlogClient, Password, ReplicationConfig, ReplicationError, StartAt};
+use dm_replication::{BinlogClient, ReplicationConfig, ReplicationError, StartAt};
 use dm_tests::{Database, DatabaseOptions, Flavor, SOURCE_USER, ServerChoice};
 use mysql_async::prelude::Queryable as _;
 
@@ -23,7 +23,7 @@ pub(crate) fn config(db: &Database, start: StartAt) -> ReplicationConfig {
         host: "127.0.0.1".into(),
         port: db.port(),
         user: SOURCE_USER.into(),
-        password: Password::from(db.password()),
+        password: db.password().into(),
         tls: None,
         server_id: 77,
         flavor: binlog_flavor(db.flavor()),

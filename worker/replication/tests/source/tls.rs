@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dm_binlog::BinlogPosition;
 use dm_dial::Tls;
 use dm_proto::config::SourceConfig;
-use dm_replication::{BinlogClient, Password, ReplicationErrorKind, StartAt};
+use dm_replication::{BinlogClient, ReplicationErrorKind, StartAt};
 use dm_tests::{Authority, Certificate, Database, DatabaseOptions, Flavor};
 
 use crate::support::{Stream, config, start_source};
@@ -45,7 +45,7 @@ async fn the_stream_is_the_same_over_tls() {
         .await
         .unwrap();
         let mut secure = config(&db, beginning());
-        (secure.user, secure.password) = ("repl".into(), Password::from("p@ss \u{e9}"));
+        (secure.user, secure.password) = ("repl".into(), "p@ss \u{e9}".into());
         secure.tls = Some(tls(&authority, Some(&own)));
         // The first login needs full authentication, because the server has no cached password hash.
         for _ in 0..2 {

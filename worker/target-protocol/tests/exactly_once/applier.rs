@@ -55,7 +55,7 @@ fn applier_process() {
         host: "127.0.0.1".to_owned(),
         port: var("PORT").parse().unwrap(),
         user: TARGET_USER.to_owned(),
-        password: var("PASSWORD"),
+        password: var("PASSWORD").as_str().into(),
         tls: None,
         session: Vec::new(),
     };

@@ -29,7 +29,7 @@ pub(crate) fn spec(db: &Database, task: &str, epoch: u64, mode: TxnIdMode) -> Ta
         host: "127.0.0.1".to_owned(),
         port: db.port(),
         user: TARGET_USER.to_owned(),
-        password: db.password().to_owned(),
+        password: db.password().into(),
         tls: None,
         session: Vec::new(),
     };
