@@ -23,5 +23,7 @@ pub const HOPS: &str = "raftdm-hops";
 pub const CALLER: &str = "raftdm-caller";
 /// Role of that caller.
 pub const CALLER_ROLE: &str = "raftdm-role";
+/// The host names of that caller, separated by commas, if it has a worker-only certificate.
+pub const CALLER_WORKER_HOSTS: &str = "raftdm-worker-hosts";
 /// The age of the oldest report in a `query-status` response, in milliseconds.
 pub const OLDEST_REPORT_MS: &str = "raftdm-oldest-report-ms";

@@ -4,13 +4,13 @@ use std::{future::Future, io, sync::Arc, time::Duration};
 use axum::middleware::from_fn_with_state;
 use dm_consensus::{Consensus, FatalError, StartError};
 use dm_net::{Authentication, Listener, Peer, unknown_path, with_probes};
-use dm_proto::{config::Role, etcd::kv_server::KvServer, pb::master_server::MasterServer};
+use dm_proto::{etcd::kv_server::KvServer, pb::master_server::MasterServer};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::{
-    api::{EtcdStub, MasterService},
+    api::{EtcdStub, MasterService, role_for_path},
     duties,
     history::History,
     history_recorder, http,
@@ -107,7 +107,7 @@ impl Server {
         let authentication = Authentication {
             security: node.settings.security.clone(),
             names: Arc::new(node.settings.host_names()),
-            required_role: |_| Role::Viewer,
+            required_role: role_for_path,
         };
         let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
         let probed = node.clone();

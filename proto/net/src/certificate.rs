@@ -1,9 +1,9 @@
 //! Parses X.509 certificates.
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
-use dm_proto::error::Error;
+use dm_proto::{config::WORKER_ONLY_SUFFIX, error::Error};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
-use x509_parser::{certificate::X509Certificate, prelude::FromDer};
+use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
 /// Parses the certificates in PEM data. Fails with `make_error()` if the data is invalid or has no
 /// certificate.
@@ -19,11 +19,61 @@ pub(crate) fn parse_certificates(
     Ok(certificates)
 }
 
-/// Returns the first common name of a certificate, or an empty string if it has none.
-pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> String {
-    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return String::new() };
-    let name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
-    name.unwrap_or_default().to_owned()
+/// What a certificate says about its holder.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Subject {
+    /// The first common name, or an empty string if there is none.
+    pub common_name: String,
+    /// The host names and IP addresses in `subjectAltName`, in their order.
+    pub(crate) hosts: Vec<String>,
+    /// Whether `extendedKeyUsage` allows a server to present the certificate.
+    pub(crate) can_serve: bool,
+}
+
+impl Subject {
+    /// Reads a certificate. An invalid one has no names.
+    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Self {
+        let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return Self::default() };
+        let common_name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+        let alternative_names = certificate.subject_alternative_name().ok().flatten();
+        let names = alternative_names.iter().flat_map(|extension| &extension.value.general_names);
+        let usage = certificate.extended_key_usage().ok().flatten();
+
+        Self {
+            common_name: common_name.unwrap_or_default().to_owned(),
+            hosts: names.filter_map(host_text).collect(),
+            can_serve: usage.is_none_or(|usage| usage.value.server_auth),
+        }
+    }
+
+    /// Returns whether the certificate allows only the work of one worker.
+    pub(crate) fn is_worker_only(&self) -> bool {
+        self.common_name.ends_with(WORKER_ONLY_SUFFIX)
+    }
+
+    /// Returns the host that the certificate was issued for, or `None` if several hosts may share it.
+    pub(crate) fn host(&self) -> Option<&str> {
+        let (first, others) = self.hosts.split_first()?;
+        // `dmctl cluster` puts `localhost` between the host's own name and the names that all hosts have.
+        let is_own = self.is_worker_only() || others.first().is_none_or(|second| second == "localhost");
+        (is_own && first != "localhost" && !first.starts_with('*')).then_some(first)
+    }
+}
+
+/// Returns a host name or an IP address as text that is safe in a log and in a header.
+fn host_text(name: &GeneralName<'_>) -> Option<String> {
+    match name {
+        GeneralName::DNSName(name) => {
+            let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "*.-_".contains(c));
+            is_plain.then(|| (*name).to_owned())
+        }
+        GeneralName::IPAddress(bytes) => {
+            let address = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let address = address.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            address.ok().map(|address| address.to_string())
+        }
+        _ => None,
+    }
 }
 
 /// The certificate of a chain that expires first.

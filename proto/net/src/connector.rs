@@ -15,14 +15,16 @@ use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 
 use crate::{
-    Connection, credentials::Credentials, join_token::JoinToken, tls_error::with_tls_hint, token_handshake,
+    Connection, ExpectedWorker, Subject, credentials::Credentials, join_token::JoinToken,
+    tls_error::with_tls_hint, token_handshake, worker_only,
 };
 
 /// The connector that tonic uses for authenticated connections.
 #[derive(Clone)]
 pub(crate) enum Connector {
-    /// Uses TLS with the current certificates.
-    Tls(Arc<Credentials>),
+    /// Uses TLS with the current certificates. Of the worker-only certificates, it accepts only that of the expected
+    /// worker.
+    Tls(Arc<Credentials>, Option<Arc<ExpectedWorker>>),
     /// Uses plaintext after the join token handshake.
     Token(Arc<JoinToken>),
 }
@@ -40,7 +42,7 @@ impl Service<Uri> for Connector {
         let connector = self.clone();
         Box::pin(async move {
             let connection = match connector {
-                Self::Tls(credentials) => connect_tls(&uri, &credentials).await,
+                Self::Tls(credentials, worker) => connect_tls(&uri, &credentials, worker.as_deref()).await,
                 Self::Token(token) => connect_with_token(&uri, &token).await,
             };
             connection.map(TokioIo::new)
@@ -59,7 +61,11 @@ async fn dial(uri: &Uri, default_port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-async fn connect_tls(uri: &Uri, credentials: &Credentials) -> io::Result<Connection> {
+async fn connect_tls(
+    uri: &Uri,
+    credentials: &Credentials,
+    worker: Option<&ExpectedWorker>,
+) -> io::Result<Connection> {
     let stream = dial(uri, 443).await?;
     let address = stream.peer_addr()?;
 
@@ -69,7 +75,14 @@ async fn connect_tls(uri: &Uri, credentials: &Credentials) -> io::Result<Connect
         .map_err(io::Error::other)?;
 
     let connecting = TlsConnector::from(Arc::clone(&credentials.tls_context().client)).connect(name, stream);
-    Ok(Connection::encrypted(connecting.await.map_err(with_tls_hint)?, address.into()))
+    let stream = connecting.await.map_err(with_tls_hint)?;
+
+    let (_, session) = stream.get_ref();
+    let server =
+        session.peer_certificates().and_then(|chain| chain.first()).map(Subject::of).unwrap_or_default();
+    worker_only::check_server(&server, worker)
+        .map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))?;
+    Ok(Connection::encrypted(stream, address.into()))
 }
 
 /// Connects and performs the join token handshake. If the token is optional and the server does not support

@@ -29,10 +29,12 @@ mod tls_error;
 mod token_handshake;
 mod unknown_path;
 mod verifier;
+mod worker_only;
 
 pub use authentication::Authentication;
 pub use bind::bind;
 pub use caller::{Caller, Peer, PeerIdentity};
+pub use certificate::Subject;
 pub use connection::Connection;
 pub use error_chain::{format_error_chain, is_connection_refused, is_handshake_failure};
 pub use facts::process_facts;
@@ -45,7 +47,9 @@ pub use requests::track_request;
 pub use security::{CertificateStatus, Security};
 pub use serve::serve;
 pub use survey::{MasterSurvey, SurveyedMaster};
+pub use tls_context::verify_certificate;
 pub use unknown_path::unknown_path;
+pub use worker_only::ExpectedWorker;
 
 /// Returns whether this process runs in a simulated network, which is possible only in a build for tests.
 pub fn is_simulated() -> bool {

@@ -15,7 +15,7 @@ use crate::{
     Connection, Peer, PeerIdentity, Security,
     activity::FIRST_REQUEST_TIMEOUT,
     bind::BACKLOG,
-    certificate::common_name,
+    certificate::Subject,
     expiry::Expiry,
     log_throttle::should_log,
     slots::{Slot, Slots},
@@ -189,9 +189,9 @@ async fn handshake(
 
     let stream = TlsAcceptor::from(tls_context.server.clone()).accept(stream).await.map_err(with_tls_hint)?;
     let (_, session) = stream.get_ref();
-    let name = session.peer_certificates().and_then(|chain| chain.first()).map(common_name);
-    let (identity, max_lifetime) = match name {
-        Some(name) => (PeerIdentity::Name(name), None),
+    let subject = session.peer_certificates().and_then(|chain| chain.first()).map(Subject::of);
+    let (identity, max_lifetime) = match subject {
+        Some(subject) => (PeerIdentity::Certificate(Arc::new(subject)), None),
         None => (PeerIdentity::NoCertificate, unidentified),
     };
     Ok(Connection::encrypted(stream, peer(identity)).with_expiry(Expiry::new(slot, max_lifetime)))

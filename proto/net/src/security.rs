@@ -13,7 +13,7 @@ use tonic::{
 use tracing::warn;
 
 use crate::{
-    Caller, Peer, PeerIdentity,
+    Caller, ExpectedWorker, Peer, PeerIdentity,
     connector::Connector,
     credentials::Credentials,
     join_token::JoinToken,
@@ -55,7 +55,7 @@ impl Security {
 
     fn load(config: Option<&TlsConfig>, is_server: bool) -> Result<Self, Error> {
         let credentials = config.map(|config| Credentials::load(config, is_server)).transpose()?;
-        Ok(Self(credentials.map(Arc::new).map(Connector::Tls)))
+        Ok(Self(credentials.map(|credentials| Connector::Tls(Arc::new(credentials), None))))
     }
 
     /// Loads the join token, which is used only if there are no certificates. Fails if the token file is
@@ -63,6 +63,17 @@ impl Security {
     pub fn with_join_token(self, config: Option<&JoinTokenConfig>) -> Result<Self, Error> {
         let token = config.map(JoinToken::load).transpose()?;
         Ok(Self(self.0.or(token.map(Arc::new).map(Connector::Token))))
+    }
+
+    /// Returns these credentials for connections to `worker`, which may have a worker-only certificate. All other
+    /// connections reject such a certificate.
+    #[must_use]
+    pub fn towards(&self, worker: &Arc<ExpectedWorker>) -> Self {
+        let mut security = self.clone();
+        if let Some(Connector::Tls(_, expected)) = &mut security.0 {
+            *expected = Some(Arc::clone(worker));
+        }
+        security
     }
 
     /// Opens a gRPC channel with this process's credentials.
@@ -145,7 +156,7 @@ impl Security {
 
     fn credentials(&self) -> Option<&Arc<Credentials>> {
         match &self.0 {
-            Some(Connector::Tls(credentials)) => Some(credentials),
+            Some(Connector::Tls(credentials, _)) => Some(credentials),
             Some(Connector::Token(_)) | None => None,
         }
     }
@@ -153,7 +164,7 @@ impl Security {
     pub(crate) fn join_token(&self) -> Option<&JoinToken> {
         match &self.0 {
             Some(Connector::Token(token)) => Some(token),
-            Some(Connector::Tls(_)) | None => None,
+            Some(Connector::Tls(..)) | None => None,
         }
     }
 

@@ -121,6 +121,21 @@ impl TlsContext {
     }
 }
 
+/// Verifies a certificate in PEM format as a peer would that has `trusted` as its `ssl-ca`. Returns the reason for a
+/// rejection.
+pub fn verify_certificate(certificate: &str, trusted: &str) -> Result<(), String> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(trusted.as_bytes()).flatten());
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto_provider())
+        .build()
+        .map_err(|_| "`ssl-ca` has no valid certificate")?;
+
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(certificate.as_bytes()).flatten().collect();
+    let (own, intermediates) = chain.split_first().ok_or("it has no certificate (PEM)")?;
+    let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
+    verified.map(drop).map_err(|error| describe_tls_error(&error))
+}
+
 #[allow(deprecated, reason = "the connections to databases use ring too")]
 fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())

@@ -1,6 +1,7 @@
 //! Verifies the server certificate of a master or worker.
 use std::sync::Arc;
 
+use dm_proto::config::Role;
 use rustls::{
     DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
@@ -12,10 +13,11 @@ use rustls::{
     server::ParsedCertificate,
 };
 
-use crate::certificate::common_name;
+use crate::certificate::Subject;
 
 /// Accepts every master or worker whose certificate is signed by a CA in `ssl-ca`. Host names are not compared, because any node may move to
 /// another host. A user's certificate is rejected by its purpose (`extendedKeyUsage = clientAuth`) or by `cert-allowed-cn`.
+/// The connector then decides whether it expects the holder of a worker-only certificate.
 #[derive(Debug)]
 pub(crate) struct NodeVerifier {
     pub roots: Arc<RootCertStore>,
@@ -42,8 +44,8 @@ impl ServerCertVerifier for NodeVerifier {
             self.algorithms.all,
         )?;
 
-        let name = common_name(certificate);
-        if !self.nodes.is_empty() && !self.nodes.contains(&name) {
+        let name = Subject::of(certificate).common_name;
+        if Role::of_member(&name, &self.nodes).is_none() {
             return Err(Error::General(format!("its common name `{name}` is not in `cert-allowed-cn`")));
         }
         Ok(ServerCertVerified::assertion())

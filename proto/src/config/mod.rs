@@ -64,7 +64,7 @@ pub use task::{
     DefinerMap, EXCLUDED_SQL_MODES, MIGRATE_BLOCK, ObjectGroup, OnlineDdlConfig, ShardMode, StartPosition,
     SubtaskConfig, TaskConfig, TaskMode, foreign_key_checks, parse_definers,
 };
-pub use tls::{Role, Roles, TlsConfig, TlsKeys};
+pub use tls::{Role, Roles, TlsConfig, TlsKeys, WORKER_ONLY_SUFFIX};
 pub use tls_files::with_tls_files;
 pub use toml_text::decode as decode_toml;
 pub use units::{LoaderConfig, MydumperConfig, OnDuplicate, SyncerConfig};

@@ -6,16 +6,23 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
+/// Follows a name of `cert-allowed-cn` in the common name of a worker-only certificate, as in `dm:worker-only`.
+/// Releases up to 0.4.0 do not find the complete name in their list, so they reject the certificate.
+pub const WORKER_ONLY_SUFFIX: &str = ":worker-only";
+
 /// The permissions of a caller. Each role includes the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
+    /// A host with a worker-only certificate. It ranks below a viewer, so it may make only the requests that name
+    /// this role.
+    Worker,
     /// May run queries.
     Viewer,
     /// May also start, stop, pause and resume tasks, set binlog operators and transfer sources.
     Operator,
     /// May also manage sources and members, and read configurations with their passwords.
     Admin,
-    /// A master or a worker, which may also make internal requests.
+    /// A master, or a worker with the same kind of certificate. It may also make internal requests.
     Node,
 }
 
@@ -23,6 +30,7 @@ impl Role {
     /// Returns the name of the role as used in `[roles]`.
     pub fn as_str(self) -> &'static str {
         match self {
+            Self::Worker => "worker",
             Self::Viewer => "viewer",
             Self::Operator => "operator",
             Self::Admin => "admin",
@@ -30,9 +38,21 @@ impl Role {
         }
     }
 
+    /// Returns the role of a master or worker with this common name, or `None` if `nodes` does not list it. An empty
+    /// list allows every name.
+    pub fn of_member(common_name: &str, nodes: &[String]) -> Option<Self> {
+        let (name, role) = match common_name.strip_suffix(WORKER_ONLY_SUFFIX) {
+            Some(name) => (name, Self::Worker),
+            None => (common_name, Self::Node),
+        };
+        let is_listed = nodes.is_empty() || nodes.iter().any(|node| node == name || node == common_name);
+        is_listed.then_some(role)
+    }
+
     /// Parses a name that [`Self::as_str`] returns.
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Viewer, Self::Operator, Self::Admin, Self::Node].into_iter().find(|r| r.as_str() == text)
+        let roles = [Self::Worker, Self::Viewer, Self::Operator, Self::Admin, Self::Node];
+        roles.into_iter().find(|role| role.as_str() == text)
     }
 }
 
@@ -172,10 +192,9 @@ impl TlsConfig {
     }
 
     /// Returns the role of a verified certificate with this common name, or `None` if it has no access.
-    /// Without `cert-allowed-cn`, every name gets [`Role::Node`].
     pub fn role(&self, common_name: &str) -> Option<Role> {
-        if self.nodes.is_empty() || self.nodes.iter().any(|n| n == common_name) {
-            return Some(Role::Node);
+        if let Some(role) = Role::of_member(common_name, &self.nodes) {
+            return Some(role);
         }
         let roles = self.roles.as_ref()?;
         roles.assignments().find(|(name, _)| *name == common_name).map(|(_, role)| role)
@@ -229,12 +248,15 @@ mod tests {
     fn a_common_name_has_one_role() {
         let all = TlsConfig::from_keys(keys()).unwrap().unwrap();
         assert_eq!(all.role("anybody"), Some(Role::Node));
+        assert_eq!(all.role("dm:worker-only"), Some(Role::Worker));
         let roles = Roles { viewer: names(&["eve"]), operator: names(&["olga"]), admin: names(&["ada"]) };
         let keys = TlsKeys { nodes: Some(names(&[" dm "])), roles: Some(roles), ..keys() };
         let config = TlsConfig::from_keys(keys).unwrap().unwrap();
         let role = |name: &str| config.role(name);
         assert_eq!((role("dm"), role("ada"), role("mallory")), (Some(Role::Node), Some(Role::Admin), None));
         assert_eq!((role("eve"), role("olga")), (Some(Role::Viewer), Some(Role::Operator)));
+        assert_eq!((role("dm:worker-only"), role("ada:worker-only")), (Some(Role::Worker), None));
+        assert!(Role::Worker < Role::Viewer);
         assert!(Role::Viewer < Role::Operator && Role::Operator < Role::Admin && Role::Admin < Role::Node);
         assert_eq!(TlsConfig::from_keys(config.to_keys()).unwrap().unwrap(), config);
     }

@@ -654,4 +654,10 @@ codes! {
     CutoverUnconfirmed 51187 "dm-master" Internal High NeedsPerson,
         "The masters were restored, and the marks on the servers do not confirm their record of a task's cutover. The cutover changes no server.",
         "`dmctl cutover --status` prints the marks and a manual procedure.";
+    CaChangeOutOfOrder 51210 "dmctl" Internal Medium NeedsPerson,
+        "A step of `dmctl cluster change-ca` was refused, because the step before it is not complete in the directory or on a host.",
+        "Run the steps `trust`, `reissue` and `finish` in this order, and install the files on all hosts after each.";
+    CertificateNotTrusted 51211 "dmctl" Internal Medium NeedsPerson,
+        "No certificate was issued, because a host or a user does not trust the directory's CA.",
+        "To change to this CA, run `dmctl cluster change-ca trust`. Otherwise restore ca.pem and ca.key from your backup.";
 }

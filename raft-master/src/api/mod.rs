@@ -28,6 +28,7 @@ pub use doctor::standbys::check_standbys;
 pub(crate) use etcd_stub::EtcdStub;
 pub(crate) use forward::MAX_MESSAGE_BYTES;
 pub(crate) use locks::lock_source;
+pub(crate) use roles::role_for_path;
 pub(crate) use service::MasterService;
 pub use sources::transfer_source::check_destination_worker;
 pub(crate) use sources::transfer_source::move_source;

@@ -6,11 +6,36 @@ use dm_proto::{
     pb::{
         ClusterOp, CutoverOp, DocumentOp, ErrorOp, GetDiffRequest, GetMasterStatusRequest,
         HandleErrorRequest, InspectSourceRequest, InspectTaskRequest, OperateClusterRequest,
-        OperateCutoverRequest, OperateDocumentRequest, OperateSchemaRequest, OperateSourceRequest, SchemaOp,
-        SourceOp,
+        OperateCutoverRequest, OperateDocumentRequest, OperateSchemaRequest, OperateSourceRequest,
+        RegisterWorkerRequest, SchemaOp, SourceOp,
     },
 };
 use tonic::{Request, Status};
+
+/// The only paths of the client port that a worker-only certificate may request. The RPC's own role then applies.
+const WORKER_PATHS: [&str; 3] =
+    ["/pb.Master/GetMasterStatus", "/pb.Master/RegisterWorker", "/pb.Master/OperateSource"];
+
+/// What a request requires of its caller.
+pub(super) enum Requirement {
+    Role(Role),
+    /// The caller must be a member, and a worker-only certificate must be that of this worker.
+    Worker {
+        name: String,
+        address: String,
+    },
+}
+
+impl From<Role> for Requirement {
+    fn from(role: Role) -> Self {
+        Self::Role(role)
+    }
+}
+
+/// Returns the minimum role for a path of the client port.
+pub(crate) fn role_for_path(path: &str) -> Role {
+    if WORKER_PATHS.contains(&path) { Role::Worker } else { Role::Viewer }
+}
 
 /// Requires the viewer role, for read-only requests that expose no secrets.
 pub(super) fn viewer<Q>(_: &Q) -> Role {
@@ -27,14 +52,14 @@ pub(super) fn admin<Q>(_: &Q) -> Role {
     Role::Admin
 }
 
-/// Requires the caller to be a master or a worker.
-pub(super) fn node<Q>(_: &Q) -> Role {
-    Role::Node
+/// Requires a member that may act as the registering worker.
+pub(super) fn registration(request: &RegisterWorkerRequest) -> Requirement {
+    Requirement::Worker { name: request.name.clone(), address: request.address.clone() }
 }
 
-/// Requires a viewer to identify a master, and another master to make it connect to workers.
+/// Lets every caller identify a master, and requires another master to make it connect to workers.
 pub(super) fn master_status(request: &GetMasterStatusRequest) -> Role {
-    if request.probe_workers.is_empty() { Role::Viewer } else { Role::Node }
+    if request.probe_workers.is_empty() { Role::Worker } else { Role::Node }
 }
 
 /// Requires a viewer to check the members, and an admin to change the cluster.
@@ -76,9 +101,9 @@ pub(super) fn document(request: &OperateDocumentRequest) -> Role {
     if request.op() == DocumentOp::ListDocuments { Role::Viewer } else { Role::Operator }
 }
 
-/// Requires a viewer to show sources, and an admin to change them.
+/// Lets every caller show sources, because a stopping worker waits until it has none. Requires an admin to change them.
 pub(super) fn source(request: &OperateSourceRequest) -> Role {
-    if request.op() == SourceOp::ShowSource { Role::Viewer } else { Role::Admin }
+    if request.op() == SourceOp::ShowSource { Role::Worker } else { Role::Admin }
 }
 
 /// Requires an operator to check a stored source, and an admin to check a source file.
@@ -91,12 +116,20 @@ pub(super) fn task_inspection(request: &InspectTaskRequest) -> Role {
     if request.source_files.is_empty() { Role::Operator } else { Role::Admin }
 }
 
-/// Returns the caller of `request` if it has the `needed` role. `command` names the operation in the error.
-pub(super) fn authorize<Q>(request: &Request<Q>, needed: Role, command: &str) -> Result<Caller, Status> {
+/// Returns the caller of `request` if it is the `needed` one. `command` names the operation in the error.
+pub(super) fn authorize<Q>(
+    request: &Request<Q>,
+    needed: impl Into<Requirement>,
+    command: &str,
+) -> Result<Caller, Status> {
     // The authentication layer of the port has stored the caller.
     let caller = request.extensions().get::<Caller>().cloned();
     let caller = caller.ok_or_else(|| Status::internal("the request has no authenticated caller"))?;
-    match caller.require_role(needed, command) {
+    let checked = match needed.into() {
+        Requirement::Role(role) => caller.require_role(role, command),
+        Requirement::Worker { name, address } => caller.require_worker(&name, &address, command),
+    };
+    match checked {
         Ok(()) => Ok(caller),
         Err(error) => Err(dm_net::reject_request(&caller.name, &error)),
     }

@@ -151,7 +151,7 @@ rpcs! {
         list_source_configs(()) -> ListSourceConfigsResponse, admin("config export"), export::sources;
 
         // A registered worker receives the passwords of its sources, so only a master or a worker may register.
-        register_worker(RegisterWorkerRequest) -> RegisterWorkerResponse, node("registering a worker"), register::handle;
+        register_worker(RegisterWorkerRequest) -> RegisterWorkerResponse, registration("registering a worker"), register::handle;
     }
     at_this_master {
         get_master_cfg(GetMasterCfgRequest) -> GetMasterCfgResponse, viewer("config master"), get_cfg::this_master;

@@ -4,6 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_net::ExpectedWorker;
 use dm_proto::{
     error::Code,
     worker::{
@@ -98,7 +99,9 @@ impl Session {
         let workers = &self.leader.workers;
         let worker = &self.worker;
         let settings = &self.node.settings;
-        let channel = match dial(&settings.security, &self.address, settings.timing.connect_timeout).await {
+        let expected = Arc::new(ExpectedWorker::new(worker));
+        let security = settings.security.towards(&expected);
+        let channel = match dial(&security, &self.address, settings.timing.connect_timeout).await {
             Ok(channel) => channel,
             Err(error @ DialError::Refused(_)) => {
                 debug!(%worker, %error, "worker process has exited");
@@ -112,6 +115,7 @@ impl Session {
             }
         };
 
+        workers.record_worker_only(worker, self.incarnation, expected.is_worker_only());
         let (reported, end) = self.run_stream(channel).await;
         match end {
             StreamEnd::Cancelled => reported,

@@ -49,6 +49,8 @@ pub struct Observation {
     pub runs_cutovers: Option<bool>,
     /// The latest format of a cutover's plan that the worker can read, once its session has opened.
     pub cutover_format: Option<u32>,
+    /// Whether the process has presented a worker-only certificate. It is true until a connection shows otherwise.
+    pub is_worker_only: bool,
     /// When the last message arrived.
     pub last_heard: Option<Instant>,
     /// The state of the connection.
@@ -77,6 +79,7 @@ impl Observation {
             runs_diffs: None,
             runs_cutovers: None,
             cutover_format: None,
+            is_worker_only: true,
             last_heard: None,
             link: LinkState::Down,
             report: None,

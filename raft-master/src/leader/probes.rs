@@ -1,8 +1,8 @@
 //! Probes of workers and masters. Each opens a new connection, so it shows what a firewall or DNS permits now.
 
-use std::{collections::BTreeMap, error::Error as _};
+use std::{collections::BTreeMap, error::Error as _, sync::Arc};
 
-use dm_net::{format_error_chain, is_handshake_failure};
+use dm_net::{ExpectedWorker, format_error_chain, is_handshake_failure};
 use dm_proto::{
     pb::{GetMasterStatusRequest, GetMasterStatusResponse, master_client::MasterClient},
     worker::{Up, up, worker_session_client::WorkerSessionClient},
@@ -25,7 +25,8 @@ pub fn probe_worker<'a>(
 ) -> BoxFuture<'a, Result<ProbedWorker, OfflineCause>> {
     Box::pin(async move {
         let limit = settings.timing.connect_timeout;
-        let channel = match dial(&settings.security, address, limit).await {
+        let security = settings.security.towards(&Arc::new(ExpectedWorker::new(name)));
+        let channel = match dial(&security, address, limit).await {
             Ok(channel) => channel,
             Err(DialError::Refused(_)) => return Err(OfflineCause::NotListening),
             Err(DialError::Handshake(reason)) => return Err(OfflineCause::Credentials(reason)),

@@ -83,6 +83,11 @@ impl ObservedWorkers {
         });
     }
 
+    /// Records whether the worker has presented a worker-only certificate.
+    pub fn record_worker_only(&self, worker: &str, incarnation: u64, is_worker_only: bool) {
+        self.observe(worker, incarnation, |observation| observation.is_worker_only = is_worker_only);
+    }
+
     /// Records when the worker process started.
     pub fn record_start_time(&self, worker: &str, incarnation: u64, at: Option<Instant>) {
         self.observe(worker, incarnation, |observation| observation.started = at);

@@ -90,7 +90,7 @@ async fn callers_are_identified_or_rejected_with_a_reason() {
     let dir = certificate_dir(&ca);
     let security = node(dir.path(), "node");
     let address = serve(security.clone()).await;
-    assert_eq!(fetch(&security, &address, "/secret").await.unwrap(), "dm node");
+    assert_eq!(fetch(&security, &address, "/secret").await.unwrap(), "dm@127.0.0.1 node");
 
     for name in ["eve", "mallory"] {
         ca.write_client_certificate(dir.path(), name).unwrap();
@@ -210,7 +210,7 @@ async fn silent_connections_do_not_block_other_clients() {
         for _ in 0..silent {
             open.push(TcpStream::connect(&address).await?);
         }
-        assert_eq!(fetch(&security, &address, "/").await.unwrap(), "dm node");
+        assert_eq!(fetch(&security, &address, "/").await.unwrap(), "dm@127.0.0.1 node");
         Ok(begin.elapsed() < handshake)
     })
     .await

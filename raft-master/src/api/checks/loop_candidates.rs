@@ -44,6 +44,23 @@ pub(super) fn loop_candidates(
     candidates
 }
 
+/// Returns the candidates that `worker` may receive. Their files have passwords, so a worker-only host gets only the
+/// subtasks that it runs.
+pub(super) fn candidates_for_worker(
+    ctx: &LeaderContext,
+    worker: &str,
+    candidates: &[RunningSubtask],
+) -> Vec<RunningSubtask> {
+    if ctx.leader.workers.get(worker).is_some_and(|observation| !observation.is_worker_only) {
+        return candidates.to_vec();
+    }
+
+    let is_own = |candidate: &&RunningSubtask| {
+        ctx.binding(&candidate.source_id).is_some_and(|binding| binding.worker == worker)
+    };
+    candidates.iter().filter(is_own).cloned().collect()
+}
+
 fn tasks_that_write_to(ctx: &LeaderContext, sources: &[SourceAccess]) -> BTreeSet<String> {
     let summaries = &ctx.leader.config_summaries;
     let files = ctx.state(|state| summaries.stored_files(state));

@@ -7,7 +7,7 @@ use dm_state::Binding;
 use futures::future::try_join_all;
 
 use super::{
-    loop_candidates::loop_candidates,
+    loop_candidates::{candidates_for_worker, loop_candidates},
     shard_check::{check_counters, check_shards},
     shared_rules,
 };
@@ -58,7 +58,7 @@ pub(crate) async fn pre_check_on(
             task_config: task.to_owned(),
             begins_anew: removes_meta || !start_time.is_empty(),
             start_time: start_time.to_owned(),
-            running: running.clone(),
+            running: candidates_for_worker(ctx, worker, running),
             ..CheckRequest::default()
         };
         let response = check::run_on_worker(ctx, worker, request).await;

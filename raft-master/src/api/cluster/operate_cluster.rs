@@ -44,6 +44,7 @@ pub(crate) async fn master_status(
         has_leader: node.has_leader(),
         retired: node.state(|state, _| !state.retirement.is_empty()),
         reached_workers: reached.into_iter().map(|probed| probed.hello.worker).collect(),
+        accepts_worker_only: true,
     }
 }
 

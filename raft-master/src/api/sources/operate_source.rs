@@ -384,5 +384,6 @@ fn show_sources(ctx: &LeaderContext, request: &OperateSourceRequest) -> Vec<Comm
         }
     }
     rows.extend(bound);
+    rows.retain(|row| ctx.call.caller.may_see_worker(&row.worker));
     rows
 }
