@@ -83,7 +83,7 @@ async fn run(words: Vec<String>) -> u8 {
         let checked = connection::check_reachable(&root.connection, root.command.as_ref()).await;
         return print_result(checked.map(|()| String::new()), ERROR_CODE, output, &words);
     }
-    if let Some(done) = run_without_masters(&root, &words) {
+    if let Some(done) = run_without_masters(&root, &words).await {
         return print_result(done, ERROR_CODE, output, &words);
     }
     if let Some(Command::Migrate(args)) = root.command {
@@ -149,7 +149,7 @@ async fn run_on_cluster(root: Root, words: &[String]) -> u8 {
 }
 
 /// Handles a command line that needs no master. Returns `None` for any other.
-fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, Failure>> {
+async fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, Failure>> {
     if root.version {
         let version = env!("CARGO_PKG_VERSION");
         if root.output == Some(OutputFormat::Json) {
@@ -173,7 +173,7 @@ fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, F
         return if is_user { Some(Ok(String::new())) } else { None };
     }
 
-    commands::run_locally(root.command.as_ref()?, root.output)
+    commands::run_locally(root.command.as_ref()?, root.output).await
 }
 
 /// Connects to the masters and runs the command, or the interactive mode if no command is given.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, builder::PossibleValuesParser};
+use clap::{Args, Subcommand, ValueEnum, builder::PossibleValuesParser};
 use dm_proto::config::parse_duration;
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ pub enum ClusterCommand {
     },
 }
 
-/// The commands that only write local files.
+/// The commands that write local files, and need no running cluster.
 #[derive(Subcommand, Debug)]
 pub enum ClusterFilesCommand {
     /// Write the certificates, keys and configuration files for each host of a new cluster, and a profile for dmctl
@@ -55,6 +55,9 @@ pub enum ClusterFilesCommand {
         /// Run no master on this host
         #[arg(long)]
         worker_only: bool,
+        /// Kind of certificate for --worker-only; if omitted, it is worker-only unless a master responds that is too old for it
+        #[arg(long, value_name = "KIND", requires = "worker_only")]
+        certificate: Option<HostCertificate>,
         #[command(flatten)]
         files: ClusterFilesArgs,
     },
@@ -75,6 +78,36 @@ pub enum ClusterFilesCommand {
         #[command(flatten)]
         files: ClusterFilesArgs,
     },
+    /// Change the certificate authority in three steps, without a restart; install the files after each step
+    ChangeCa {
+        /// Step to run
+        step: CaStep,
+        /// With `reissue`, also replace the keys of all hosts and users, because they may have leaked
+        #[arg(long)]
+        new_keys: bool,
+        #[command(flatten)]
+        files: ClusterFilesArgs,
+    },
+}
+
+/// What the certificate of a host allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum HostCertificate {
+    /// The work of the host's own worker, and nothing else
+    WorkerOnly,
+    /// Everything, like a master's
+    Full,
+}
+
+/// The steps of `change-ca`, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum CaStep {
+    /// Create the new CA, and let all hosts and users trust both
+    Trust,
+    /// Issue all certificates from the new CA
+    Reissue,
+    /// Stop trusting the previous CA
+    Finish,
 }
 
 #[derive(Args, Debug)]

@@ -80,6 +80,17 @@ pub(super) fn read_masters(directory: &Directory, hosts: &[String]) -> Result<Ve
     host_files(directory, hosts, MASTER_FILE).into_iter().map(read).collect()
 }
 
+/// Returns the address at which the masters reach the worker of `host`, or `None` if the host has no worker.
+pub(super) fn worker_address(directory: &Directory, host: &str) -> Result<Option<String>, Error> {
+    let file = Holder::Host(host).file(WORKER_FILE);
+    if !directory.has(&file) {
+        return Ok(None);
+    }
+    let config = WorkerFile::parse(&directory.read(&file)?)
+        .map_err(|error| error.annotate(directory.path(&file).display().to_string()))?;
+    Ok(config.advertise_addr.or(config.worker_addr))
+}
+
 /// Fails if a program would reject the keys of a host's file.
 pub(super) fn check_hosts(directory: &Directory, hosts: &[String]) -> Result<(), Error> {
     for file in host_files(directory, hosts, WORKER_FILE) {

@@ -1,7 +1,7 @@
 //! The directory of `cluster init`. Changes stay in memory until all of them are known to be valid.
 
 use crate::files::{is_absent, read_file};
-use dm_proto::error::{Code, Error};
+use dm_proto::error::{Code, Error, shell_word};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write as _};
@@ -33,6 +33,19 @@ impl Directory {
 
     pub(super) fn open(root: &Path) -> Self {
         Self { root: root.to_owned(), changes: BTreeMap::new() }
+    }
+
+    /// Returns the directory as it is on the disk, without the pending changes.
+    pub(super) fn saved(&self) -> Self {
+        Self::open(&self.root)
+    }
+
+    /// Returns the command line that runs `dmctl cluster ARGUMENTS` on this directory.
+    pub(super) fn command(&self, arguments: &str) -> String {
+        if self.root == Path::new("cluster") {
+            return format!("dmctl cluster {arguments}");
+        }
+        format!("dmctl cluster {arguments} --dir {}", shell_word(&self.root.to_string_lossy()))
     }
 
     pub(super) fn path(&self, file: &str) -> PathBuf {
@@ -70,6 +83,16 @@ impl Directory {
         self.changes.insert(file.to_owned(), text);
     }
 
+    /// Deletes a file from the disk at once, if it exists.
+    pub(super) fn delete_file(&mut self, file: &str) -> Result<(), Error> {
+        self.changes.remove(file);
+        let path = self.path(file);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(access_error(&path, &error)),
+            _ => Ok(()),
+        }
+    }
+
     /// Writes each changed file atomically, with access for its owner only.
     pub(super) fn save(&self) -> Result<(), Error> {
         // New files come last, so that an interrupted command does not find its host or user already present.
@@ -89,7 +112,8 @@ fn replace_file(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.as_file().sync_all()?;
     file.persist(path)?;
-    Ok(())
+    // The steps of a CA change rely on the order in which their files reach the disk.
+    fs::File::open(parent)?.sync_all()
 }
 
 fn access_error(path: &Path, error: &io::Error) -> Error {

@@ -1,19 +1,25 @@
-//! `cluster init`, `add-host`, `add-user` and `renew-certs`. They write local files, and contact nothing.
+//! `cluster init`, `add-host`, `add-user`, `renew-certs` and `change-ca`. They write local files, and also work if no
+//! member can be reached.
 //!
 //! The directory is the only record of the cluster: `hosts/NAME` has a host's `/etc/raft-dm`, and `users/NAME` has a
 //! profile.
 
 mod alternative_names;
 mod authority;
+mod bundle;
+mod ca_change;
 mod configs;
 mod directory;
+mod running_members;
+mod worker_only;
 
-use crate::args::{ClusterFilesArgs, ClusterFilesCommand};
-use authority::{Authority, Holder, NODE_COMMON_NAME};
+use crate::args::{ClusterFilesArgs, ClusterFilesCommand, HostCertificate};
+use authority::{Authority, Holder, NODE_COMMON_NAME, holders};
 use configs::{MASTER_FILE, PROFILE_FILE, WORKER_FILE};
 use directory::Directory;
 use dm_proto::error::{Code, Error, shell_word};
 use std::net::IpAddr;
+use worker_only::{Choice, choose_certificate};
 
 const FIRST_USER: &str = "admin";
 const BOTH_SERVICES: &str = "dm-master dm-worker";
@@ -23,12 +29,17 @@ const MAX_USER_CHARS: usize = 64;
 const MAX_HOST_CHARS: usize = 253;
 
 /// Runs a command, and returns the next steps for the operator.
-pub(crate) fn run(command: &ClusterFilesCommand) -> Result<String, Error> {
+pub(crate) async fn run(command: &ClusterFilesCommand) -> Result<String, Error> {
     match command {
         ClusterFilesCommand::Init { hosts, names, files } => init(files, hosts, &names.tls_san),
-        ClusterFilesCommand::AddHost { host, worker_only, files } => add_host(files, host, *worker_only),
+        ClusterFilesCommand::AddHost { host, worker_only, certificate, files } => {
+            add_host(files, host, *worker_only, *certificate).await
+        }
         ClusterFilesCommand::AddUser { user, role, files } => add_user(files, user, role),
         ClusterFilesCommand::RenewCerts { names, files } => renew_certificates(files, &names.tls_san),
+        ClusterFilesCommand::ChangeCa { step, new_keys, files } => {
+            ca_change::run(files, *step, *new_keys).await
+        }
     }
 }
 
@@ -62,38 +73,49 @@ fn init(args: &ClusterFilesArgs, hosts: &[String], further_names: &[String]) -> 
     ))
 }
 
-fn add_host(args: &ClusterFilesArgs, host: &str, worker_only: bool) -> Result<String, Error> {
+async fn add_host(
+    args: &ClusterFilesArgs,
+    host: &str,
+    worker_only: bool,
+    certificate: Option<HostCertificate>,
+) -> Result<String, Error> {
     let mut directory = Directory::open(&args.dir);
     let authority = Authority::open(&directory, args.days)?;
     let mut hosts = directory.list("hosts")?;
     check_new_host(host, &hosts)?;
     configs::check_hosts(&directory, &hosts)?;
 
-    authority.enrol(&mut directory, Holder::Host(host))?;
     let worker = read_template(&directory, &hosts, WORKER_FILE)?;
     configs::add_host_file(&mut directory, host, WORKER_FILE, worker)?;
-    let previous_hosts = hosts.clone();
-    if !worker_only {
-        let master = read_template(&directory, &hosts, MASTER_FILE)?;
-        configs::add_host_file(&mut directory, host, MASTER_FILE, master)?;
-        let secret_key = read_template(&directory, &hosts, SECRET_KEY_FILE)?;
-        directory.write(&Holder::Host(host).file(SECRET_KEY_FILE), secret_key);
-        hosts.push(host.to_owned());
-        let masters = configs::read_masters(&directory, &hosts)?;
-        let users = directory.list("users")?;
-        configs::set_masters(&mut directory, &masters, &hosts, &users)?;
+    if worker_only {
+        let Choice { kind, remark } = choose_certificate(&directory, &hosts, certificate).await?;
+        authority.enrol_as(&mut directory, Holder::Host(host), kind)?;
+        directory.save()?;
+
+        let start = install_command(&directory, &[host.to_owned()], Some("dm-worker"));
+        return Ok(format!(
+            "Added {host}. {remark}\nInstall the package on {host}, then start it:\n\n{start}"
+        ));
     }
+
+    authority.enrol(&mut directory, Holder::Host(host))?;
+    let master = read_template(&directory, &hosts, MASTER_FILE)?;
+    configs::add_host_file(&mut directory, host, MASTER_FILE, master)?;
+    let secret_key = read_template(&directory, &hosts, SECRET_KEY_FILE)?;
+    directory.write(&Holder::Host(host).file(SECRET_KEY_FILE), secret_key);
+
+    let previous_hosts = hosts.clone();
+    hosts.push(host.to_owned());
+    let masters = configs::read_masters(&directory, &hosts)?;
+    let users = directory.list("users")?;
+    configs::set_masters(&mut directory, &masters, &hosts, &users)?;
     directory.save()?;
 
-    let start = |services| install_command(&directory, &[host.to_owned()], Some(services));
-    if worker_only {
-        return Ok(format!("Install the package on {host}, then start it:\n\n{}", start("dm-worker")));
-    }
     Ok(format!(
         "Install the package on {host}, then start it:\n\n{}\n\n\
          Then install the other hosts' changed files, which needs no restart.\n\
          With its old file, a master that loses its disk may found a second cluster.\n\n{}",
-        start(BOTH_SERVICES),
+        install_command(&directory, &[host.to_owned()], Some(BOTH_SERVICES)),
         install_command(&directory, &previous_hosts, None)
     ))
 }
@@ -126,9 +148,7 @@ fn renew_certificates(args: &ClusterFilesArgs, further_names: &[String]) -> Resu
 
     let hosts = directory.list("hosts")?;
     let users = directory.list("users")?;
-    for holder in
-        hosts.iter().map(|host| Holder::Host(host)).chain(users.iter().map(|user| Holder::User(user)))
-    {
+    for holder in holders(&hosts, &users) {
         authority.issue(&mut directory, holder)?;
     }
     directory.save()?;

@@ -49,7 +49,7 @@ pub(crate) async fn execute(
     command: Command,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    if let Some(done) = run_locally(&command, context.output) {
+    if let Some(done) = run_locally(&command, context.output).await {
         return done;
     }
 
@@ -191,7 +191,7 @@ async fn dispatch_command(
 }
 
 /// Runs a command that needs no master. Returns `None` for every other command.
-pub(crate) fn run_locally(
+pub(crate) async fn run_locally(
     command: &Command,
     output: Option<OutputFormat>,
 ) -> Option<Result<String, Failure>> {
@@ -202,7 +202,7 @@ pub(crate) fn run_locally(
             return Some(Ok(source::SAMPLE_SOURCE_FILE.to_owned()));
         }
         Command::Cluster(ClusterCommand::Files(command)) => {
-            cluster_files::run(command).map_err(Failure::from)
+            Box::pin(cluster_files::run(command)).await.map_err(Failure::from)
         }
         Command::Man { dir } => manual::write_man_pages(dir),
         _ => secret::run_locally(command)?,

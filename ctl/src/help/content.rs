@@ -93,6 +93,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     "cluster add-host dm4 --worker-only",
     "cluster add-user on-call --role operator",
     "cluster renew-certs",
+    "cluster change-ca trust",
     "cluster status --wait",
     "cluster transfer-leader dm2",
     "cluster rotate-key",

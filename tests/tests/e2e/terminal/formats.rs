@@ -60,6 +60,7 @@ const WHILE_RUNNING: &[&str] = &[
     "cluster add-host dm4 --dir DIR/DIR",
     "cluster add-user on-call --role viewer --dir DIR/DIR",
     "cluster renew-certs --dir DIR/DIR",
+    "cluster change-ca trust --dir DIR/DIR",
     "cluster transfer-leader m1",
     "!cluster rotate-key",
     "cluster accept-history",
