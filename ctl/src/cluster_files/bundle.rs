@@ -11,6 +11,8 @@ pub(super) struct Certificate {
     /// The text from `BEGIN` to `END`, as the file has it.
     text: String,
     der: Vec<u8>,
+    subject: Vec<u8>,
+    issuer: Vec<u8>,
     pub public_key: Vec<u8>,
     pub common_name: String,
     /// The end of its validity, as a Unix timestamp.
@@ -25,6 +27,8 @@ impl Certificate {
         Some(Self {
             text: text.to_owned(),
             der: pem.contents.clone(),
+            subject: parsed.subject().as_raw().to_vec(),
+            issuer: parsed.issuer().as_raw().to_vec(),
             public_key: parsed.public_key().subject_public_key.data.to_vec(),
             common_name: common_name.unwrap_or_default().to_owned(),
             expires: parsed.validity().not_after.timestamp(),
@@ -34,6 +38,11 @@ impl Certificate {
     /// Returns the text of a file with only this certificate.
     pub(super) fn pem(&self) -> String {
         format!("{}\n", self.text)
+    }
+
+    /// Returns whether `other` names this CA as its issuer, even if it has expired.
+    pub(super) fn is_issuer_of(&self, other: &Self) -> bool {
+        self.subject == other.issuer
     }
 
     pub(super) fn is_in(&self, file: &str) -> bool {

@@ -56,11 +56,7 @@ impl CaChange {
             return Err(self.out_of_order("the certificates are already from the new CA", "finish"));
         }
 
-        let files = trust_files(&self.directory)?;
-        let installed = match files.first() {
-            Some(file) => bundle::certificates(&self.directory.read(file)?),
-            None => Vec::new(),
-        };
+        let installed = self.installed_cas()?;
         let current = CURRENT_CA.read(&self.directory).ok();
         if !self.directory.has(NEXT_CA.certificate) {
             self.add_next_ca(current.as_ref(), &installed)?;
@@ -75,7 +71,7 @@ impl CaChange {
         if let Some(previous) = &previous {
             self.edit(CURRENT_CA.certificate, |text| previous.added_to(text))?;
         }
-        for file in files.iter().map(String::as_str).chain([CURRENT_CA.certificate]) {
+        for file in &self.ca_files()? {
             self.edit(file, |text| next.added_to(text))?;
         }
         self.directory.save()?;
@@ -88,6 +84,15 @@ impl CaChange {
             self.install_advice(),
             self.directory.command("change-ca reissue")
         ))
+    }
+
+    /// Returns the CAs that the first host trusts, starting with the issuer of its certificate.
+    fn installed_cas(&self) -> Result<Vec<Certificate>, Error> {
+        let Some(host) = self.hosts.first().map(|host| Holder::Host(host)) else { return Ok(Vec::new()) };
+        let mut trusted = bundle::certificates(&self.directory.read(&host.file("ca.pem"))?);
+        let own = bundle::certificates(&self.directory.read(&host.credential("pem"))?);
+        trusted.sort_by_key(|ca| !own.iter().any(|certificate| ca.is_issuer_of(certificate)));
+        Ok(trusted)
     }
 
     /// Creates the new CA. If the operator has already put another CA in the place of the `installed` one, takes that.
@@ -112,7 +117,7 @@ impl CaChange {
             Some(next) => next.clone(),
             None => NEXT_CA.read(&self.directory)?,
         };
-        for file in trust_files(&self.directory)?.iter().map(String::as_str).chain([CURRENT_CA.certificate]) {
+        for file in &self.ca_files()? {
             if promoted.is_some() {
                 // This repairs a holder that was restored from a backup, because `trust` cannot run any more.
                 self.edit(file, |text| next.added_to(text))?;
@@ -186,7 +191,7 @@ impl CaChange {
             *certificate != next
                 && previous.iter().any(|previous| previous.public_key == certificate.public_key)
         };
-        for file in trust_files(&self.directory)?.iter().map(String::as_str).chain([CURRENT_CA.certificate]) {
+        for file in &self.ca_files()? {
             self.edit(file, |text| {
                 let outdated = bundle::certificates(text).into_iter().filter(is_previous);
                 outdated.fold(next.added_to(text), |text, certificate| certificate.removed_from(&text))
@@ -236,6 +241,13 @@ impl CaChange {
              it cannot connect to updated hosts until it has its own files:\n  {}\n",
             trial.unreachable.join("\n  ")
         ))
+    }
+
+    /// Returns every `ca.pem`, including the directory's own.
+    fn ca_files(&self) -> Result<Vec<String>, Error> {
+        let mut files = trust_files(&self.directory)?;
+        files.push(CURRENT_CA.certificate.to_owned());
+        Ok(files)
     }
 
     fn edit(&mut self, file: &str, change: impl FnOnce(&str) -> String) -> Result<(), Error> {
