@@ -9,7 +9,7 @@ use super::TIMEOUT;
 use crate::install::command::{assert_contains_all, run_shell};
 
 pub(super) const HOSTS: [&str; 4] = ["127.0.0.11", "127.0.0.12", "127.0.0.13", "127.0.0.14"];
-const CHECKSUMS: &str = "find . -type f | sort | xargs sha256sum";
+pub(super) const CHECKSUMS: &str = "find . -type f | sort | xargs sha256sum";
 
 /// Runs a script with the administrator's profile.
 pub(super) async fn shell(dir: &Path, script: &str) -> Result<String> {
@@ -18,7 +18,7 @@ pub(super) async fn shell(dir: &Path, script: &str) -> Result<String> {
     run_shell(dir, &format!("unset DM_MASTER_ADDR DM_DATA_DIR; export {variables}\n{script}")).await
 }
 
-async fn assert_fails(dir: &Path, command: &str, reason: &str) -> Result<()> {
+pub(super) async fn assert_fails(dir: &Path, command: &str, reason: &str) -> Result<()> {
     assert_contains_all(&shell(dir, &format!("! {command}")).await?, &[reason]);
     Ok(())
 }
@@ -30,13 +30,24 @@ fn start(dir: &Path, host: &str, program: &str) -> Result<ChildProcess> {
 
 /// Like [`start`], with the directory `files` as the host's `/etc/raft-dm`.
 pub(super) fn start_with_files(dir: &Path, files: &Path, host: &str, program: &str) -> Result<ChildProcess> {
+    start_release(&bin_dir()?, dir, files, host, program)
+}
+
+/// Like [`start_with_files`], with the program from the directory `programs`.
+pub(super) fn start_release(
+    programs: &Path,
+    dir: &Path,
+    files: &Path,
+    host: &str,
+    program: &str,
+) -> Result<ChildProcess> {
     let text = fs::read_to_string(files.join(format!("{program}.toml")))?
         .replace("/etc/raft-dm", &files.to_string_lossy())
         .replace("/var/lib/raft-dm", &dir.join(host).to_string_lossy())
         .replace("[::]", host);
     let config = dir.join(format!("{host}-{program}.toml"));
     fs::write(&config, text)?;
-    Program::new(bin_dir()?.join(program))
+    Program::new(programs.join(program))
         .arg("--config")
         .arg(&config)
         .output_to(config.with_extension("log"))
@@ -161,7 +172,7 @@ async fn nothing_is_contacted_and_bad_input_changes_nothing() -> Result<()> {
     let scratch = Scratch::new("init")?;
     let dir = scratch.path();
     let prepare = r#"strace -f -e trace=connect,sendto -o calls dmctl cluster init dm1,dm2.example fd00::3
-        dmctl cluster add-host w1 --worker-only
+        dmctl cluster add-host w1 --worker-only --certificate worker-only
         cp -r cluster mixed; cp cluster/hosts/dm1/node.key mixed/ca.key
         cp -r cluster edited; echo 'roles.viewer = 1' >> edited/hosts/w1/dm-worker.toml
         cp -r cluster keyless; rm keyless/users/admin/user.key

@@ -2,8 +2,10 @@
 //! no task.
 
 mod backups;
+mod ca_change;
 mod cluster_files;
 mod grown_cluster;
+mod installed_hosts;
 mod key_rotation;
 mod masters;
 mod recovery_as_root;
@@ -12,6 +14,7 @@ mod restored_cutovers;
 mod restored_tasks;
 mod separated_masters;
 mod standby_workers;
+mod worker_only_hosts;
 mod workers;
 
 use std::{
