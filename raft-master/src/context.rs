@@ -14,7 +14,7 @@ use crate::{
     call::Call,
     cutover_advice::conflict_error,
     handler_error::HandlerError,
-    leader::{LeaderState, Observation, ServersBySource},
+    leader::{CredentialNeeds, LeaderState, Observation, ServersBySource},
     node::{Committed, Node},
 };
 
@@ -155,9 +155,26 @@ impl LeaderContext {
         self.leader.logins.refresh(servers, &incarnations);
     }
 
-    /// Returns the live workers that could read the checkpoints of a source, except its owner, with their incarnations.
+    /// Returns the credentials that the worker of each source needs. Do not call it inside [`Self::state`].
+    pub fn credential_needs(&self) -> Arc<CredentialNeeds> {
+        self.node.credential_needs(&self.leader)
+    }
+
+    /// Returns an error if there are `workers`, and each lacks a credential that the worker of a source needs.
+    pub fn missing_credentials_error(&self, source_id: &str, workers: &[String]) -> Option<Error> {
+        self.leader.workers.missing_credentials_error(
+            source_id,
+            self.credential_needs().of(source_id),
+            workers,
+        )
+    }
+
+    /// Returns the live workers that could read the checkpoints of a source and have its credentials, except its owner,
+    /// with their incarnations.
     pub fn standby_workers(&self, source_id: &str) -> Vec<(String, u64)> {
-        let live = self.leader.workers.live(Instant::now());
+        let needs = self.credential_needs();
+        let mut live = self.leader.workers.live(Instant::now());
+        live.retain(|worker| self.leader.workers.has_credentials(worker, needs.of(source_id)));
         self.state(|state| standby_workers(state, source_id, state.checkpoint_format(source_id), &live))
     }
 

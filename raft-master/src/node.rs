@@ -21,7 +21,7 @@ use crate::{
     cutover_advice::with_stage_advice,
     handler_error::{HandlerError, rejection_error},
     history::History,
-    leader::LeaderState,
+    leader::{CredentialNeeds, LeaderState},
     machine::ClusterMachine,
     masters::ObservedMasters,
     metrics::Metrics,
@@ -161,6 +161,13 @@ impl Node {
     /// Calls `read` with the applied state and the index of the last applied log entry.
     pub fn state<R>(&self, read: impl FnOnce(&State, u64) -> R) -> R {
         self.consensus.with_state(|machine, index| read(machine.state(), index))
+    }
+
+    /// Returns the credentials that the worker of each source needs. The caller must not be reading the state.
+    pub fn credential_needs(&self, leader: &LeaderState) -> Arc<CredentialNeeds> {
+        self.consensus.with_state(|machine, _| {
+            leader.credentials.needs(machine.state(), machine.placement_version(), &self.settings.vault)
+        })
     }
 
     /// Returns true if this master leads, its duties are running and a quorum has confirmed it recently. A

@@ -63,6 +63,13 @@ pub struct MigrateArgs {
     /// Login path of `mysql_config_editor` for both servers, or one for each. With it, a URL can be `mysql:///DB`
     #[arg(long, value_name = "SOURCE[,TARGET]", value_delimiter = ',')]
     pub login_path: Vec<String>,
+    /// Program that prints the source's password. It is run again when the password changes, and the password is not
+    /// stored.
+    #[arg(long, value_name = "FILE", conflicts_with = "print_config")]
+    pub source_password_command: Option<PathBuf>,
+    /// Program that prints the target's password, in the same way
+    #[arg(long, value_name = "FILE", conflicts_with = "print_config")]
+    pub target_password_command: Option<PathBuf>,
     /// Comma-separated pre-checks that do not stop the migration (`ignore-checking-items`)
     #[arg(long, value_name = "CHECKS", value_delimiter = ',')]
     pub ignore_checks: Vec<String>,

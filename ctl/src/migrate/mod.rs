@@ -5,6 +5,7 @@ mod check_report;
 mod config_files;
 mod console;
 mod copy;
+mod credentials;
 mod follow;
 mod login_file;
 mod migration;
@@ -81,6 +82,12 @@ async fn run_on_cluster(
     let mut plan = Plan::new(args)?;
     let choice = ClusterChoice::new(flags)?;
     check_switch_flags(&plan.args, &choice)?;
+    if matches!(choice, ClusterChoice::Masters) && !plan.credentials().is_empty() {
+        let error = Code::MigrateArguments.error("a password command applies only to a private worker");
+        let advice =
+            "Define a credential on the cluster's workers, and name it in a source file and a task file.";
+        return Err(error.with_workaround(advice).into());
+    }
     // A user of the mysql client may expect these flags to protect the connections to the databases, so they are
     // rejected instead of ignored when there are no masters for them to apply to.
     if !matches!(choice, ClusterChoice::Masters) && (flags.ssl_ca.is_some() || flags.ssl_cert.is_some()) {
@@ -176,7 +183,14 @@ async fn start_private_cluster(plan: &Plan, choice: ClusterChoice) -> Result<Opt
     };
 
     let hook = plan.args.switch.cutover_hook.as_deref();
-    let cluster = PrivateCluster::start(directory, &plan.identity(), hook, Servers::MasterAndWorker).await?;
+    let cluster = PrivateCluster::start(
+        directory,
+        &plan.identity(),
+        hook,
+        plan.credentials(),
+        Servers::MasterAndWorker,
+    )
+    .await?;
     Ok(Some(cluster))
 }
 

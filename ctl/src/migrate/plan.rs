@@ -6,7 +6,7 @@ use super::server::{Server, Side, hide_passwords};
 use super::url::ServerUrl;
 use crate::args::MigrateArgs;
 use crate::output::write_stderr;
-use crate::private_cluster::{migration_identity, short_hash};
+use crate::private_cluster::{Credentials, migration_identity, short_hash};
 use dm_proto::config::{
     DefinerMap, MIGRATE_BLOCK, ObjectGroup, Secret, SourceConfig, TaskConfig, parse_definers, with_tls_files,
     with_values,
@@ -88,6 +88,13 @@ impl Plan {
 
     pub(super) fn identity(&self) -> String {
         migration_identity(&self.task, &self.source.address(), &self.target.address())
+    }
+
+    /// Returns the credentials that the private worker needs for the password commands.
+    pub(super) fn credentials(&self) -> Credentials {
+        let mut credentials = self.source.credentials(&[]);
+        credentials.extend(self.target.credentials(&self.args.limits.target_replicas));
+        credentials
     }
 
     /// Returns true if the user accepts a target that lacks objects.
@@ -251,6 +258,13 @@ fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
     };
     let source = parse(Side::Source, &source_text)?;
     let mut target = parse(Side::Target, &target_text)?;
+    for (side, url) in [(Side::Source, &source), (Side::Target, &target)] {
+        if side.find_password_command(args)?.is_some() && url.password.is_some() {
+            return Err(
+                side.invalid_url(format!("it has a password, but --{}-password-command is set", side.name()))
+            );
+        }
+    }
     if let Err(error) =
         hide_passwords([(Side::Source, &source_text, &source), (Side::Target, &target_text, &target)])
     {
@@ -268,7 +282,9 @@ fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
     }
 
     let server = |side: Side, url, path: Option<&String>| {
-        Server::new(side, url, &file.options(side.name(), path.map(String::as_str)))
+        let mut server = Server::new(side, url, &file.options(side.name(), path.map(String::as_str)))?;
+        server.password_command = side.find_password_command(args)?;
+        Ok::<_, Error>(server)
     };
     Ok([
         server(Side::Source, source, args.login_path.first())?,

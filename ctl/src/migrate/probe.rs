@@ -8,7 +8,6 @@ use crate::client::{CallOptions, ClusterClient, none_if_unimplemented};
 use crate::failure::Failure;
 use crate::terminal::Tone;
 use dm_proto::CheckState;
-use dm_proto::config::SslMode;
 use dm_proto::error::Code;
 use dm_proto::pb::{InspectSourceRequest, InspectSourceResponse};
 use serde_json::json;
@@ -72,13 +71,8 @@ async fn probe(
     server: &mut Server,
 ) -> Result<InspectSourceResponse, Failure> {
     let requested = server.tls;
-    let attempts = match requested {
-        Tls::Preferred => vec![Tls::Enabled(SslMode::Required), Tls::Disabled],
-        tls => vec![tls],
-    };
-
     let mut cause = String::new();
-    for tls in attempts {
+    for tls in requested.attempts() {
         server.tls = tls;
         let file = to_request(&json!({
             "source-id": format!("migrate-{}", server.side.name()),
@@ -108,10 +102,14 @@ async fn probe(
     }
 
     server.tls = requested;
+    let origin = match &server.password_command {
+        Some(program) => format!("the output of {}, which runs without a terminal", program.display()),
+        None => {
+            format!("the URL, {}, the option file, MYSQL_PWD or a prompt", server.side.password_variable())
+        }
+    };
     let advice = format!(
-        "Check the host, the port, the user and `ssl-mode` in the URL. The password comes from the URL, {}, the option \
-         file, MYSQL_PWD or a prompt.",
-        server.side.password_variable()
+        "Check the host, the port, the user and `ssl-mode` in the URL. The password comes from {origin}."
     );
     let message = format!("cannot connect to the {} {}", server.side.name(), server.address());
     Err(Code::MigrationStopped.error(message).with_cause(cause).with_workaround(advice).into())

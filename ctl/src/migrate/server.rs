@@ -1,11 +1,12 @@
 //! The address, account and TLS settings of a database server, from its URL, the environment and the option file.
 
+use super::credentials::ssl_mode;
 use super::option_file::PASSWORD_OWNER;
 use super::tls_options::{Options, TLS_FILES, Tls, choose_tls};
 use super::url::ServerUrl;
 use crate::output::write_stderr;
 use crate::terminal::escape_controls;
-use dm_proto::config::{Secret, SslMode};
+use dm_proto::config::Secret;
 use dm_proto::error::{Code, Error};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde_json::{Value, json};
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 
 const DEFAULT_PORT: u16 = 3306;
 
@@ -51,10 +53,12 @@ pub(super) struct Server {
     pub port: u16,
     pub databases: Vec<String>,
     pub tls: Tls,
-    user: String,
+    pub user: String,
     password: Option<Secret>,
+    /// The program that prints the password. It takes precedence over `password`.
+    pub password_command: Option<PathBuf>,
     /// The absolute paths of `ssl-ca`, `ssl-cert` and `ssl-key`.
-    tls_files: BTreeMap<&'static str, String>,
+    pub tls_files: BTreeMap<&'static str, String>,
 }
 
 impl Server {
@@ -97,12 +101,23 @@ impl Server {
             .or_else(|| variable(side.password_variable()))
             .or_else(|| stored.map(Secret::new))
             .or_else(|| variable("MYSQL_PWD"));
-        Ok(Self { side, host, port, databases: url.databases, tls, user, password, tls_files })
+        Ok(Self {
+            side,
+            host,
+            port,
+            databases: url.databases,
+            tls,
+            user,
+            password,
+            password_command: None,
+            tls_files,
+        })
     }
 
     /// Asks for the password if none is known. Without a terminal, the password stays empty.
     pub(super) fn prompt_for_password(&mut self) -> Result<(), Error> {
-        if self.password.is_some() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        let is_known = self.password.is_some() || self.password_command.is_some();
+        if is_known || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
             return Ok(());
         }
 
@@ -131,15 +146,16 @@ impl Server {
 
     /// Returns the block `from` of a source file, or `target-database` of a task file.
     pub(super) fn connection_block(&self) -> Value {
+        if self.password_command.is_some() {
+            let credential = self.credential_name(self.tls);
+            return json!({"host": self.host, "port": self.port, "user": self.user, "credential": credential});
+        }
+
         let password = self.password.as_ref().map_or("", Secret::expose);
         let mut block =
             json!({"host": self.host, "port": self.port, "user": self.user, "password": password});
 
-        let mode = match self.tls {
-            Tls::Disabled => return block,
-            Tls::Preferred => SslMode::Required,
-            Tls::Enabled(mode) => mode,
-        };
+        let Some(mode) = ssl_mode(self.tls) else { return block };
         block["security"] = json!(self.tls_files);
         block["security"]["ssl-mode"] = json!(mode.as_str());
         block

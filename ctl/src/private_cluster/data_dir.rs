@@ -1,5 +1,6 @@
 //! The directory with the state of a private cluster. `docs/reference/migrate.md` lists its files.
 
+use super::credentials::Credentials;
 use crate::client::ClusterClient;
 use crate::failure::Failure;
 use dm_net::Security;
@@ -36,6 +37,8 @@ pub(super) struct Settings {
     /// The master's client and peer ports, and the worker's port.
     pub ports: [u16; 3],
     pub cutover_hook: Option<PathBuf>,
+    /// The worker's credentials. Later commands in the directory need them without the flags of `migrate`.
+    pub credentials: Credentials,
 }
 
 /// A data directory, which need not exist yet.

@@ -1,8 +1,10 @@
 //! A master and a worker that run as children of dmctl, on loopback ports and with a random join token.
 
+mod credentials;
 mod data_dir;
 mod process;
 
+pub(crate) use credentials::Credentials;
 pub(crate) use data_dir::{DataDir, RESTORE_SETTINGS, migration_identity, short_hash};
 
 use crate::client::CallOptions;
@@ -42,11 +44,12 @@ pub(crate) struct PrivateCluster {
 
 impl PrivateCluster {
     /// Starts the cluster of `migration`, and waits until its worker is online. Without a `hook`, the worker keeps that
-    /// of the previous run, which an unfinished switch may need.
+    /// of the previous run, which an unfinished switch may need. It also keeps its earlier credentials.
     pub(crate) async fn start(
         directory: DataDir,
         migration: &str,
         hook: Option<&Path>,
+        credentials: Credentials,
         servers: Servers,
     ) -> Result<Self, Error> {
         directory.create()?;
@@ -69,6 +72,7 @@ impl PrivateCluster {
         if let Some(hook) = hook {
             settings.cutover_hook = Some(std::path::absolute(hook).map_err(|error| io_error(hook, &error))?);
         }
+        credentials::merge(&mut settings.credentials, credentials)?;
         directory.create_secrets()?;
 
         let mut attempt = 1;
@@ -84,7 +88,7 @@ impl PrivateCluster {
     /// Starts the cluster of whichever migration `directory` belongs to.
     pub(crate) async fn start_existing(directory: DataDir, servers: Servers) -> Result<Self, Error> {
         let Settings { migration, .. } = directory.existing_settings()?;
-        Self::start(directory, &migration, None, servers).await
+        Self::start(directory, &migration, None, Credentials::new(), servers).await
     }
 
     pub(crate) fn directory(&self) -> &DataDir {
@@ -158,6 +162,10 @@ async fn start_servers(
     let mut flags = vec![("--worker-addr", worker), ("--join", client)];
     if let Some(hook) = &settings.cutover_hook {
         flags.push(("--cutover-hook", hook.into()));
+    }
+    if !settings.credentials.is_empty() {
+        let config = credentials::worker_config(&settings.credentials)?;
+        flags.push(("--config", directory.save(credentials::WORKER_CONFIG, &config)?.into()));
     }
     let mut worker = ServerProcess::start("dm-worker", directory.path(), lock, &flags)?;
     wait_until_ready(&mut worker, async || {

@@ -1,6 +1,9 @@
 //! Database connection settings: `target-database` of a task and `from` of a source.
 
-use super::{DatabaseTls, Secret, SecretKey, non_empty, secret::REDACTED, security::SecurityYaml};
+use super::{
+    DatabaseTls, Secret, SecretKey, credential, format_account, non_empty, secret::REDACTED,
+    security::SecurityYaml,
+};
 use crate::error::{Code, Error};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -20,6 +23,9 @@ pub struct Endpoint {
     pub password: Secret,
     /// `None` means that connections are not encrypted.
     pub tls: Option<DatabaseTls>,
+    /// The name of the workers' credential that supplies the password and the TLS settings. If it is set, `password`
+    /// and `tls` are empty.
+    pub credential: Option<String>,
 }
 
 /// Returns whether parsing a task or source file failed because its password is the placeholder `******`.
@@ -30,7 +36,7 @@ pub fn is_redacted_password_error(error: &Error) -> bool {
 impl fmt::Display for Endpoint {
     /// Formats the endpoint as `user@host:port`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}:{}", self.user, self.host, self.port)
+        f.write_str(&format_account(&self.user, &self.host, self.port))
     }
 }
 
@@ -47,6 +53,9 @@ pub(crate) struct DatabaseYaml {
     /// Password, in plaintext or encrypted with `dmctl encrypt`. Passwords encrypted by DM before version 8
     /// are also accepted.
     password: Option<Secret>,
+    /// Name of a credential in the workers' configuration, which replaces `password` and `security`. It must have the
+    /// same `host`, `port` and `user`.
+    credential: Option<String>,
     /// No effect: the value is read from the server.
     max_allowed_packet: Option<i64>,
     /// Session variables to set on the target. Ignored for a source.
@@ -72,7 +81,12 @@ impl DatabaseYaml {
         let host = non_empty(self.host).ok_or_else(|| missing("host"))?;
         let port = self.port.filter(|p| *p != 0).ok_or_else(|| missing("port"))?;
         let user = non_empty(self.user).ok_or_else(|| missing("user"))?;
-        let password = validate_password(self.password.unwrap_or_default(), block, warnings)?;
+        let credential = non_empty(self.credential);
+        let password = match self.password.unwrap_or_default() {
+            // A redacted file has the placeholder for an empty password too.
+            password if credential.is_some() && password.expose() == REDACTED => Secret::default(),
+            password => validate_password(password, block, warnings)?,
+        };
 
         if self.max_allowed_packet.is_some_and(|n| n != 0) {
             warnings.push(format!("{block}: `max-allowed-packet` is deprecated and has no effect"));
@@ -85,12 +99,31 @@ impl DatabaseYaml {
                 .error(format!("{block}: a Unix socket cannot use TLS"))
                 .with_workaround("Remove `security`."));
         }
+        if let Some(name) = &credential {
+            check_credential(name, &password, tls.as_ref()).map_err(|error| error.annotate(block))?;
+        }
         warnings.extend(remarks.into_iter().map(|remark| format!("{block}: {remark}")));
 
         let session = self.session.unwrap_or_default().into_iter();
         let session = session.map(|(k, v)| (k.to_ascii_lowercase(), v.unwrap_or_default())).collect();
-        Ok((Endpoint { host, port, user, password, tls }, session))
+        Ok((Endpoint { host, port, user, password, tls, credential }, session))
     }
+}
+
+/// Fails if a block has a setting that its credential fixes. With a CA of its own, a task could have the password sent
+/// to an impostor of the server.
+fn check_credential(name: &str, password: &Secret, tls: Option<&DatabaseTls>) -> Result<(), Error> {
+    credential::check_name(name)?;
+    for (key, is_set) in [("password", !password.is_empty()), ("security", tls.is_some())] {
+        if is_set {
+            let error =
+                Code::CredentialInvalid.error(format!("`credential` cannot be combined with `{key}`"));
+            return Err(error.with_workaround(format!(
+                "Remove `{key}`. The credential on the workers supplies the password and the TLS settings."
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the password to log in with. Rejects the placeholder of a redacted file.

@@ -5,6 +5,7 @@
 //! warning.
 
 mod consistency;
+mod credential;
 mod diff;
 mod dump_arguments;
 mod edit;
@@ -38,6 +39,7 @@ mod worker;
 mod yaml;
 
 pub use consistency::Consistency;
+pub use credential::{Credential, CredentialConfig, PasswordOrigin, format_account};
 pub use diff::{BackgroundShare, DiffConfig, DiffMethod};
 pub use dump_arguments::{CopiedTables, CopyRule};
 pub use edit::with_values;

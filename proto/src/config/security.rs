@@ -113,28 +113,28 @@ impl SslMode {
 pub(crate) struct SecurityYaml {
     /// As in MySQL: `REQUIRED` encrypts the connections, `VERIFY_CA` also requires `ssl-ca`, and `VERIFY_IDENTITY`
     /// also requires that the server's certificate names `host`. Default: `REQUIRED` if any other key is set.
-    ssl_mode: Option<String>,
+    pub(super) ssl_mode: Option<String>,
     /// File with the CA certificates that verify the server's certificate. dmctl reads the file and sends its
     /// contents. Default: the server is not verified.
-    ssl_ca: Option<Secret>,
+    pub(super) ssl_ca: Option<Secret>,
     /// File with the client certificate. dmctl reads the file and sends its contents.
-    ssl_cert: Option<Secret>,
+    pub(super) ssl_cert: Option<Secret>,
     /// File with the private key for `ssl-cert`. dmctl reads the file and sends its contents.
-    ssl_key: Option<Secret>,
+    pub(super) ssl_key: Option<Secret>,
     /// Content of `ssl-ca` as a list of bytes, as DM's dmctl writes it.
-    ssl_ca_bytes: Option<Vec<u8>>,
+    pub(super) ssl_ca_bytes: Option<Vec<u8>>,
     /// Content of `ssl-cert` as a list of bytes, as DM's dmctl writes it.
-    ssl_cert_bytes: Option<Vec<u8>>,
+    pub(super) ssl_cert_bytes: Option<Vec<u8>>,
     /// Content of `ssl-key` as a list of bytes, as DM's dmctl writes it.
-    ssl_key_bytes: Option<Vec<u8>>,
+    pub(super) ssl_key_bytes: Option<Vec<u8>>,
     /// Content of `ssl-ca` in base64.
-    ssl_ca_base64: Option<Secret>,
+    pub(super) ssl_ca_base64: Option<Secret>,
     /// Content of `ssl-cert` in base64.
-    ssl_cert_base64: Option<Secret>,
+    pub(super) ssl_cert_base64: Option<Secret>,
     /// Content of `ssl-key` in base64.
-    ssl_key_base64: Option<Secret>,
+    pub(super) ssl_key_base64: Option<Secret>,
     /// Allowed common names for the server's certificate. Requires `ssl-ca`. Default: any name.
-    cert_allowed_cn: Option<Vec<String>>,
+    pub(super) cert_allowed_cn: Option<Vec<String>>,
 }
 
 impl SecurityYaml {

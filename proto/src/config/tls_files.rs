@@ -37,7 +37,7 @@ const MAX_PEM_FILE_BYTES: u64 = 1 << 20;
 
 /// Reads a regular file of limited size. A client supplies the path, and a device or pipe would block the
 /// master.
-fn read_pem_file(path: &Path) -> io::Result<Vec<u8>> {
+pub(super) fn read_pem_file(path: &Path) -> io::Result<Vec<u8>> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }

@@ -357,7 +357,7 @@ fn parse_time_limit(key: &str, text: Option<String>) -> Result<Option<Duration>,
     Ok(if limit.is_zero() { None } else { Some(limit) })
 }
 
-fn parse_replica(address: &str) -> Result<(String, u16), Error> {
+pub(super) fn parse_replica(address: &str) -> Result<(String, u16), Error> {
     match address.trim().rsplit_once(':').map(|(host, port)| (host.trim_matches(['[', ']']), port.parse())) {
         Some((host, Ok(port @ 1..))) if !host.is_empty() && !host.contains(['@', '/']) => {
             Ok((host.to_owned(), port))

@@ -1,11 +1,15 @@
 //! The configuration of dm-worker: the raw TOML file and flags, and their validated form.
 
 use super::toml_text::{decode, overlay, parse_address, parse_origins, parse_reachable_address, split_list};
-use super::{JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, log_config, non_empty, present_keys};
+use super::{
+    CredentialConfig, JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, log_config, non_empty,
+    present_keys,
+};
 use crate::error::{Code, Error};
 use clap::Args;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The keys of `dm-worker.toml`. A command-line flag overrides the key of the same name and shares its help
@@ -39,6 +43,9 @@ pub struct WorkerFile {
     /// and resume writes. Set it on every worker.
     #[arg(long, value_name = "FILE")]
     pub cutover_hook: Option<String>,
+    /// Database passwords from files or programs, by the name that sources and tasks use as their `credential`.
+    #[arg(skip)]
+    pub credentials: Option<BTreeMap<String, CredentialConfig>>,
     /// File with the cluster's join token, identical on every master and worker. Without TLS, the token is
     /// required to act as a member or to make changes. With neither TLS nor a token, anyone can do both.
     #[arg(long, value_name = "FILE")]
@@ -115,6 +122,8 @@ pub struct WorkerConfig {
     pub spool_limit_bytes: u64,
     /// The program that a cutover runs.
     pub cutover_hook: Option<PathBuf>,
+    /// The credentials, by name.
+    pub credentials: BTreeMap<String, CredentialConfig>,
     pub log: LogConfig,
     /// Additional origins that browsers may use, in lower case.
     pub allowed_origins: Vec<String>,
@@ -141,6 +150,7 @@ impl WorkerConfig {
             relay_dir: self.relay_dir.as_ref().map(|d| d.display().to_string()),
             spool_limit_mb: Some(self.spool_limit_bytes >> 20),
             cutover_hook: self.cutover_hook.as_ref().map(|hook| hook.display().to_string()),
+            credentials: Some(self.credentials.clone()).filter(|credentials| !credentials.is_empty()),
             log_level: Some(self.log.level.clone()),
             log_file: self.log.file.as_ref().map(|f| f.display().to_string()),
             log_format: Some(self.log.format().to_owned()),
@@ -209,6 +219,11 @@ impl WorkerFile {
             return Err(Code::WorkerJoin.error("`join` is missing: it names the masters to register with"));
         }
 
+        let credentials = self.credentials.unwrap_or_default();
+        for (name, credential) in &credentials {
+            credential.load(name).map_err(|error| error.annotate("dm-worker configuration"))?;
+        }
+
         let name = non_empty(self.name).unwrap_or_else(|| advertise_addr.clone());
         Ok(WorkerConfig {
             data_dir_is_empty: self.data_dir.as_deref() == Some(""),
@@ -216,6 +231,7 @@ impl WorkerFile {
             relay_dir: non_empty(self.relay_dir).map(PathBuf::from),
             spool_limit_bytes: self.spool_limit_mb.unwrap_or(DEFAULT_SPOOL_LIMIT_MB).saturating_mul(1 << 20),
             cutover_hook: non_empty(self.cutover_hook).map(PathBuf::from),
+            credentials,
             log: log_config(self.log_level, self.log_file, self.log_format, Code::WorkerConfigToml)?,
             name,
             worker_addr,

@@ -660,4 +660,10 @@ codes! {
     CertificateNotTrusted 51211 "dmctl" Internal Medium NeedsPerson,
         "No certificate was issued, because a host or a user does not trust the directory's CA.",
         "To change to this CA, run `dmctl cluster change-ca trust`. Otherwise restore ca.pem and ca.key from your backup.";
+    CredentialMissing 51250 "dm-master" Internal High NeedsPerson,
+        "No suitable worker has all the credentials that a source and its tasks name, with the same host, port and user.",
+        "Define the credential under `[credentials.NAME]` in the configuration of the workers, and restart them. Workers of 0.4.0 and earlier must be upgraded first.";
+    CredentialInvalid 51251 "config" Internal Medium NeedsPerson,
+        "A credential in a worker's configuration is invalid, or a source or task file names one together with a password or TLS settings.",
+        "Correct the reported key.";
 }

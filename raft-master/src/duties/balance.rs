@@ -17,7 +17,7 @@ use crate::{
     audit::last_manual_transfer_ms,
     context::LeaderContext,
     handler_error::HandlerError,
-    leader::{LeaderState, Trigger, owner_reports},
+    leader::{CredentialNeeds, LeaderState, Trigger, owner_reports},
     node::{Node, now_ms},
 };
 
@@ -58,8 +58,9 @@ async fn balance_loop(node: &Arc<Node>, leader: &LeaderState) {
             !sources.is_empty()
         });
 
+        let needs = node.credential_needs(leader);
         let (wanted, stable_for) = node.state(|state, _| {
-            let wanted = plan_move(state, leader, &last_attempts, &refusals, now);
+            let wanted = plan_move(state, leader, &needs, &last_attempts, &refusals, now);
             let trouble = if wanted.is_some() { postponement_reason(state, leader, now) } else { None };
             if let Some(trouble) = &trouble {
                 debug!(%trouble, "rebalancing is postponed");
@@ -94,6 +95,7 @@ async fn balance_loop(node: &Arc<Node>, leader: &LeaderState) {
 fn plan_move(
     state: &State,
     leader: &LeaderState,
+    needs: &CredentialNeeds,
     last_attempts: &BTreeMap<String, Instant>,
     refusals: &Refusals,
     now: Instant,
@@ -120,13 +122,23 @@ fn plan_move(
     let diffs = state.tasks.values().filter_map(|task| task.diff.as_ref()).filter(|diff| diff.is_active());
     pinned.extend(diffs.flat_map(|diff| diff.desired.sources.iter().cloned()));
 
-    // A worker that was refused as a destination stays the emptiest, and would be chosen every time. So the other
-    // workers are tried first, and a refused worker is offered only the sources for which it was not refused.
+    let mut excluded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (worker, sources) in refusals {
+        excluded.insert(worker.clone(), sources.keys().cloned().collect());
+    }
+    for (source_id, workers) in needs.unfit_workers(state, &leader.workers) {
+        for worker in workers {
+            excluded.entry(worker).or_default().insert(source_id.clone());
+        }
+    }
+
+    // A worker that was refused as a destination, or lacks credentials, stays the emptiest and would be chosen every
+    // time. So the other workers are tried first, and such a worker is offered only the sources that it may take.
     let (refused, others): (BTreeSet<_>, BTreeSet<_>) =
-        receivers.into_iter().partition(|worker| refusals.contains_key(worker));
+        receivers.into_iter().partition(|worker| excluded.contains_key(worker));
     next_move(state, &others, &pinned).or_else(|| {
         refused.into_iter().find_map(|worker| {
-            let pinned = pinned.iter().chain(refusals.get(&worker)?.keys()).cloned().collect();
+            let pinned = pinned.iter().chain(excluded.get(&worker)?).cloned().collect();
             next_move(state, &BTreeSet::from([worker]), &pinned)
         })
     })

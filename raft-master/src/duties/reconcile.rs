@@ -20,6 +20,7 @@ use crate::{
     leader::{LeaderState, owner_reports},
     machine::ClusterMachine,
     node::Node,
+    settings::Settings,
 };
 
 /// How often leases are checked.
@@ -72,10 +73,9 @@ async fn reconcile(node: &Node, leader: &LeaderState, clock: &LeaseClock<'_>) {
             continue;
         }
 
-        let max_command = node.settings.consensus.max_command;
         let commands = node
             .consensus
-            .with_state(|machine, _| plan_commands(machine, leader, &mut settled, now, max_command));
+            .with_state(|machine, _| plan_commands(machine, leader, &node.settings, &mut settled, now));
         let cost = now.elapsed();
         let is_committed = commands.is_empty() || commit_commands(node, leader, commands).await;
         backoff = if is_committed {
@@ -88,17 +88,20 @@ async fn reconcile(node: &Node, leader: &LeaderState, clock: &LeaseClock<'_>) {
 }
 
 /// Returns the commands that the scheduler and the workers' reports require now. No command exceeds
-/// `max_command` bytes.
+/// the maximum size in `settings`.
 fn plan_commands(
     machine: &ClusterMachine,
     leader: &LeaderState,
+    settings: &Settings,
     settled: &mut SettledInputs,
     now: Instant,
-    max_command: usize,
 ) -> Vec<Body> {
     let state = machine.state();
     leader.workers.set_registered(state, now);
     let mut liveness = scheduler_liveness(state, leader, now);
+    // The credentials are read after the conditions, so a worker that counts as live has reported them.
+    let needs = leader.credentials.needs(state, machine.placement_version(), &settings.vault);
+    liveness.without_credentials = needs.unfit_workers(state, &leader.workers);
 
     let mut reports = leader.workers.reports();
     reports.retain(|last| {
@@ -110,7 +113,7 @@ fn plan_commands(
         if found > 0 {
             liveness.epochs_found.insert(source.source_id.clone(), (source.epoch, found));
         }
-        from_reports.extend(commands_from_report(state, source, max_command));
+        from_reports.extend(commands_from_report(state, source, settings.consensus.max_command));
     }
 
     let version = machine.placement_version();
@@ -184,7 +187,7 @@ async fn commit_commands(node: &Node, leader: &LeaderState, commands: Vec<Body>)
                 }
             }
             (Ok(_), Body::Unbind(unbind)) => {
-                warn!(source = %unbind.source_id, "unbound the source because its worker runs a version that cannot read its checkpoints");
+                warn!(source = %unbind.source_id, "unbound the source because its worker lacks a credential, or runs a version that cannot read its checkpoints");
             }
             (Ok(_), Body::SetWorkerFormat(set)) => {
                 info!(worker = %set.name, format = set.checkpoint_format, "recorded the checkpoint format of the worker");

@@ -1,5 +1,5 @@
 //! What the leader has observed of one worker process.
-use std::{sync::Arc, time::Instant};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use dm_proto::{
     UnitKind,
@@ -51,6 +51,8 @@ pub struct Observation {
     pub cutover_format: Option<u32>,
     /// Whether the process has presented a worker-only certificate. It is true until a connection shows otherwise.
     pub is_worker_only: bool,
+    /// The `user@host:port` of each credential in the configuration of the process, by name. Empty before its hello.
+    pub credentials: Arc<BTreeMap<String, String>>,
     /// When the last message arrived.
     pub last_heard: Option<Instant>,
     /// The state of the connection.
@@ -80,6 +82,7 @@ impl Observation {
             runs_cutovers: None,
             cutover_format: None,
             is_worker_only: true,
+            credentials: Arc::default(),
             last_heard: None,
             link: LinkState::Down,
             report: None,

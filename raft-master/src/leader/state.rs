@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     answered_requests::AnsweredRequests, assignment::Assignments, config_summaries::ConfigSummaries,
-    logins::Logins, move_limit::MoveLimit, offline_cause::OfflineCause, operation_locks::OperationLocks,
-    reserved_sources::ReservedSources, servers::ServerCache, unreachable::UnreachableSources,
-    verification_shares::WorkerShares, workers::ObservedWorkers,
+    credentials::CredentialCache, logins::Logins, move_limit::MoveLimit, offline_cause::OfflineCause,
+    operation_locks::OperationLocks, reserved_sources::ReservedSources, servers::ServerCache,
+    unreachable::UnreachableSources, verification_shares::WorkerShares, workers::ObservedWorkers,
 };
 use crate::settings::Timing;
 
@@ -50,6 +50,8 @@ pub struct LeaderState {
     pub unreachable: UnreachableSources,
     /// The servers that the worker of each source needs.
     pub servers: ServerCache,
+    /// The credentials that the worker of each source needs.
+    pub credentials: CredentialCache,
     /// Which workers can log in to these servers.
     pub logins: Logins,
     /// Requests that this leader has answered.
@@ -89,6 +91,7 @@ impl LeaderState {
             reserved: ReservedSources::default(),
             unreachable: UnreachableSources::default(),
             servers: ServerCache::default(),
+            credentials: CredentialCache::default(),
             logins: Logins::default(),
             answered: AnsweredRequests::default(),
             config_summaries: ConfigSummaries::default(),

@@ -98,13 +98,19 @@ impl ObservedWorkers {
         self.observe(worker, incarnation, |observation| observation.checkpoint_format = format);
     }
 
-    /// Records whether the worker supports diffs and cutovers.
+    /// Records whether the worker supports diffs and cutovers, and which credentials it has.
     pub fn record_features(&self, worker: &str, incarnation: u64, hello: &Hello) {
         self.observe(worker, incarnation, |observation| {
             observation.runs_diffs = Some(hello.runs_diffs);
             observation.runs_cutovers = Some(hello.runs_cutovers);
             observation.cutover_format = Some(hello.cutover_format);
+            observation.credentials = Arc::new(hello.credentials.clone().into_iter().collect());
         });
+    }
+
+    /// Returns the `user@host:port` of each credential that a worker's process has reported, by name.
+    pub fn credentials(&self, worker: &str) -> Arc<BTreeMap<String, String>> {
+        self.lock().get(worker).map(|observation| Arc::clone(&observation.credentials)).unwrap_or_default()
     }
 
     /// Registers the session's request queue, for a worker that supports binlog end requests.

@@ -20,7 +20,7 @@ use crate::{
     audit::paused_by,
     context::LeaderContext,
     history::is_subtask_error,
-    leader::{SourceSummary, TaskSummary, listed_locks, workers_too_old_error},
+    leader::{CredentialNeeds, SourceSummary, TaskSummary, listed_locks, workers_too_old_error},
     node::now_ms,
     status::ObservedSource,
 };
@@ -35,7 +35,8 @@ pub async fn build_overview(ctx: &LeaderContext) -> GetOverviewResponse {
     let leader = ctx.node.settings.name.clone();
     let mut overview =
         GetOverviewResponse { result: true, now_ms: now_ms(), leader, masters, ..Default::default() };
-    ctx.state(|state| add_observed(&mut overview, ctx, state, &sources, &tasks));
+    let needs = ctx.credential_needs();
+    ctx.state(|state| add_observed(&mut overview, ctx, state, &sources, &tasks, &needs));
     add_standbys(&mut overview, ctx);
 
     overview.balance = members::balancing_moves(&overview.workers);
@@ -58,6 +59,7 @@ fn add_observed(
     state: &State,
     sources: &BTreeMap<String, SourceSummary>,
     tasks: &BTreeMap<String, TaskSummary>,
+    needs: &CredentialNeeds,
 ) {
     let now = Instant::now();
     overview.workers = members::worker_views(ctx, state, now, overview.now_ms);
@@ -92,6 +94,7 @@ fn add_observed(
         if state.lost_entry.is_none() && !is_held {
             overview.findings.extend(findings::source_finding(&source, has_tasks, || {
                 workers_too_old_error(state, id, &live)
+                    .or_else(|| ctx.leader.workers.missing_credentials_error(id, needs.of(id), &live))
             }));
         }
         overview.findings.extend(source_health::health_finding(&source));

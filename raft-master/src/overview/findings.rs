@@ -197,13 +197,13 @@ fn state_finding(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &s
 pub(super) fn source_finding(
     view: &SourceView,
     has_tasks: bool,
-    too_old: impl FnOnce() -> Option<Error>,
+    obstacle: impl FnOnce() -> Option<Error>,
 ) -> Option<Finding> {
     let source = &view.source;
     let found = if view.worker.is_empty() {
         let severity = if has_tasks { Severity::Critical } else { Severity::Warning };
         let found = finding(severity, FindingKind::NoWorker, format!("source {source} has no worker"));
-        match too_old() {
+        match obstacle() {
             Some(error) => Finding {
                 cause: error.message.clone(),
                 code: error.code,

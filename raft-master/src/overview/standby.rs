@@ -12,7 +12,7 @@ use dm_state::State;
 use super::findings::{finding, with_error};
 use crate::{
     context::{LeaderContext, standby_workers},
-    leader::{Server, ServersBySource},
+    leader::{CredentialNeeds, Server, ServersBySource},
     node::now_ms,
 };
 
@@ -29,7 +29,7 @@ pub struct Standbys {
 /// Adds the standby workers to an overview that has its sources.
 pub(super) fn add_standbys(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
     let servers = ctx.servers();
-    let Standbys { status, mut workers, findings } = ctx.state(|state| standbys(ctx, state, &servers));
+    let Standbys { status, mut workers, findings } = standbys(ctx, &servers);
 
     for view in &mut overview.sources {
         view.standby_workers = workers.remove(&view.source).unwrap_or_default();
@@ -39,7 +39,17 @@ pub(super) fn add_standbys(overview: &mut GetOverviewResponse, ctx: &LeaderConte
 }
 
 /// Evaluates the last probes of the workers that are online now.
-pub fn standbys(ctx: &LeaderContext, state: &State, servers: &ServersBySource) -> Standbys {
+pub fn standbys(ctx: &LeaderContext, servers: &ServersBySource) -> Standbys {
+    let needs = ctx.credential_needs();
+    ctx.state(|state| evaluate_probes(ctx, state, servers, &needs))
+}
+
+fn evaluate_probes(
+    ctx: &LeaderContext,
+    state: &State,
+    servers: &ServersBySource,
+    needs: &CredentialNeeds,
+) -> Standbys {
     let now = Instant::now();
     let live = ctx.leader.workers.live(now);
     let formats = state.checkpoint_formats();
@@ -53,7 +63,10 @@ pub fn standbys(ctx: &LeaderContext, state: &State, servers: &ServersBySource) -
         let format = formats.get(source_id).copied().unwrap_or(0);
         let mut latest_check = None;
         let mut has_unchecked = false;
-        for (worker, incarnation) in standby_workers(state, source_id, format, &live) {
+        let mut candidates = standby_workers(state, source_id, format, &live);
+        all.findings.extend(credential_finding(ctx, state, source_id, needs, &candidates));
+        candidates.retain(|(worker, _)| ctx.leader.workers.has_credentials(worker, needs.of(source_id)));
+        for (worker, incarnation) in candidates {
             if !Safeguard::StandbyLogins.is_enabled() {
                 latest_check = Some(now);
             }
@@ -90,11 +103,31 @@ pub fn standbys(ctx: &LeaderContext, state: &State, servers: &ServersBySource) -
     all.status.set_state(summary);
     all.status.checked_ms =
         oldest_check.map_or(0, |at| now_ms().saturating_sub(at.elapsed().as_millis() as u64));
-    all.findings = failures
-        .into_iter()
-        .map(|((worker, _), (server, error))| access_finding(worker, server, error))
-        .collect();
+    for ((worker, _), (server, error)) in failures {
+        all.findings.push(access_finding(worker, server, error));
+    }
     all
+}
+
+/// Returns a finding if a source has a worker, and only missing credentials keep all `candidates` from taking over.
+/// Credentials on only some workers are a valid setup, as long as one standby remains.
+fn credential_finding(
+    ctx: &LeaderContext,
+    state: &State,
+    source_id: &str,
+    needs: &CredentialNeeds,
+    candidates: &[(String, u64)],
+) -> Option<Finding> {
+    let needed = needs.of(source_id);
+    if needed.is_empty() || state.binding(source_id).is_none_or(|binding| ctx.is_dead(binding)) {
+        return None;
+    }
+
+    let workers: Vec<String> = candidates.iter().map(|(worker, _)| worker.clone()).collect();
+    let error = ctx.leader.workers.missing_credentials_error(source_id, needed, &workers)?;
+    let summary = format!("no other worker has the credentials to take over source {source_id}");
+    let found = with_error(finding(Severity::Warning, FindingKind::StandbyAccess, summary), error.into());
+    Some(Finding { source: source_id.to_owned(), ..found })
 }
 
 fn access_finding(worker: String, server: &Server, error: Error) -> Finding {

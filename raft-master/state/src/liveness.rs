@@ -13,6 +13,8 @@ pub struct Liveness {
     pub not_movable: BTreeSet<String>,
     /// By source id: the workers that are known to lack access to the source or to one of its targets.
     pub without_access: BTreeMap<String, BTreeSet<String>>,
+    /// By source id: the workers that lack a credential of the source or of its tasks. They never get the source.
+    pub without_credentials: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// Condition of the process with this incarnation.
@@ -43,6 +45,11 @@ pub enum Condition {
 }
 
 impl Liveness {
+    /// Returns whether `worker` lacks a credential that the worker of the source needs.
+    pub fn lacks_credentials(&self, source_id: &str, worker: &str) -> bool {
+        self.without_credentials.get(source_id).is_some_and(|workers| workers.contains(worker))
+    }
+
     /// Returns the liveness or shutdown state of a worker process, or `Unknown` unless `incarnation` is the
     /// process that is currently tracked.
     pub fn condition(&self, worker: &str, incarnation: u64) -> Condition {

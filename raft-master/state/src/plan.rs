@@ -9,8 +9,10 @@ use crate::{
 };
 
 /// Returns the scheduling commands to propose, if any. Each source is bound to the live worker with the
-/// fewest sources among those that support its checkpoint format. A bound source stays until its worker dies,
-/// leaves or restarts. The caller adds its time to the commands, and calls again after they are applied.
+/// fewest sources among those that support its checkpoint format and have its credentials. A bound source stays until its
+/// worker dies, leaves, restarts or lacks a credential.
+///
+/// The caller adds its time to the commands, and calls again after they are applied.
 pub fn plan(state: &State, liveness: &Liveness) -> Vec<Body> {
     let mut commands = Vec::new();
     for (name, worker) in &state.workers {
@@ -106,6 +108,10 @@ fn schedule_source(
                 // until then.
                 Condition::Unknown => return None,
                 Condition::Released => return None, // WorkerGone unbinds first
+                // The worker was restarted without a credential, or the source's file has changed.
+                Condition::Live if liveness.lacks_credentials(source_id, &b.worker) => {
+                    return Some(unbind_command(source_id, b.epoch));
+                }
                 Condition::Live | Condition::Leaving if registered == b.incarnation && floor == 0 => {
                     return None;
                 }
@@ -115,10 +121,7 @@ fn schedule_source(
                 Condition::Live
                     if !state.worker_supports_format(&b.worker, state.checkpoint_format(source_id)) =>
                 {
-                    return Some(Body::Unbind(Unbind {
-                        source_id: source_id.to_owned(),
-                        expected_epoch: b.epoch,
-                    }));
+                    return Some(unbind_command(source_id, b.epoch));
                 }
                 // The source stays with its worker, which has restarted or needs a higher epoch.
                 Condition::Live => return Some(bind_command(state, source_id, &b.worker, b.epoch, floor)),
@@ -132,7 +135,9 @@ fn schedule_source(
     }
 
     let format = state.checkpoint_format(source_id);
-    let readers = load.iter().filter(|(name, _)| state.worker_supports_format(name, format));
+    let readers = load.iter().filter(|(name, _)| {
+        state.worker_supports_format(name, format) && !liveness.lacks_credentials(source_id, name)
+    });
     // Workers without access rank last. They are not excluded, because their access may have been repaired since the
     // check.
     let lacks_access =
@@ -142,6 +147,10 @@ fn schedule_source(
     let worker = worker.clone();
     *load.entry(worker.clone()).or_default() += 1;
     Some(bind_command(state, source_id, &worker, expected_epoch, floor))
+}
+
+fn unbind_command(source_id: &str, expected_epoch: u64) -> Body {
+    Body::Unbind(Unbind { source_id: source_id.to_owned(), expected_epoch })
 }
 
 /// Returns the command that binds a source to the worker's registered process, with an epoch above

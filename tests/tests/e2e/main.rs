@@ -9,6 +9,7 @@ mod binlog_operators;
 mod cases;
 mod check_task;
 mod cluster_tls;
+mod credentials;
 mod cutover;
 mod dashboard;
 mod diff;

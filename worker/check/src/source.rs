@@ -7,6 +7,7 @@ use dm_proto::{
 };
 use dm_worker_core::guards::roles;
 use dm_worker_db::{
+    credentials,
     failure::Failure,
     server::ServerInfo,
     source::{self, check_replication_login},
@@ -26,6 +27,7 @@ pub(crate) async fn check_source(
     subtask: Option<&SubtaskConfig>,
     items: &mut CheckItems,
 ) -> Option<ConnectedServer> {
+    credentials::prefetch(&source.from).await;
     let mut conn = match source::connect(source).await {
         Ok(conn) => conn,
         Err(failure) => {

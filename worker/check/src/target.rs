@@ -6,6 +6,7 @@ use dm_proto::{
 };
 use dm_worker_core::{guards::roles, target_server};
 use dm_worker_db::{
+    credentials,
     failure::{Failure, from_mysql},
     server::{Role, ServerInfo},
 };
@@ -21,6 +22,7 @@ const READ_ONLY_ITEM: &str = "target_read_only";
 /// Checks the settings and the privileges on the target. Returns the connection and the target's description, or
 /// `None` if the target is unreachable.
 pub(crate) async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<ConnectedServer> {
+    credentials::prefetch(&subtask.target).await;
     let mut conn = match target_server::connect(subtask).await {
         Ok(conn) => conn,
         Err(failure) => {

@@ -8,10 +8,9 @@ use std::{
 };
 
 use dm_proto::{config::WorkerConfig, error::Code};
-use dm_worker_db::failure::Failure;
-use rustix::process::{Pid, Signal, kill_process_group};
+use dm_worker_db::{failure::Failure, process_group::ProcessGroup};
 use tokio::process::Command;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::topology::{Channel, Topology};
 
@@ -106,11 +105,11 @@ async fn run_once(
         .process_group(0)
         .spawn()?;
 
-    let mut group = ProcessGroup { leader: child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) };
+    // An interrupted hook is killed with its children, which could otherwise stop writes after the undo.
+    let mut group = ProcessGroup::led_by(child.id());
     let status = tokio::time::timeout(TIMEOUT, child.wait()).await;
     if status.is_ok() {
-        // The hook has ended by itself, so a daemon that it has started may live on.
-        group.leader.take();
+        group.release();
     }
 
     let mut text = Vec::new();
@@ -121,21 +120,5 @@ async fn run_once(
     match status.map_err(|_| std::io::Error::other(format!("timed out after {TIMEOUT:?}")))?? {
         status if status.success() => Ok(()),
         status => Err(std::io::Error::other(status.to_string())),
-    }
-}
-
-/// Kills an interrupted hook together with its children, which could otherwise stop writes after the undo.
-struct ProcessGroup {
-    /// `None` if there is nothing to kill.
-    leader: Option<Pid>,
-}
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        if let Some(leader) = self.leader
-            && let Err(error) = kill_process_group(leader, Signal::KILL)
-        {
-            warn!(%error, "cannot kill the interrupted cutover hook");
-        }
     }
 }

@@ -2,7 +2,7 @@
 use std::fmt;
 
 use dm_dial::{
-    ServerErrorClass, classify_server_error,
+    PasswordError, ServerErrorClass, classify_server_error,
     error_number::{
         ER_ACCESS_DENIED_ERROR, ER_BAD_DB_ERROR, ER_COLUMNACCESS_DENIED_ERROR, ER_DBACCESS_DENIED_ERROR,
         ER_HOST_NOT_PRIVILEGED, ER_NO_SUCH_TABLE, ER_PARSE_ERROR, ER_SECURE_TRANSPORT_REQUIRED,
@@ -334,7 +334,7 @@ impl std::error::Error for Failure {}
 pub fn format_mysql_error(error: &mysql_async::Error) -> String {
     match error {
         mysql_async::Error::Server(e) => format!("Error {} ({}): {}", e.code, e.state, e.message),
-        other => other.to_string(),
+        other => PasswordError::find(other).map_or_else(|| other.to_string(), ToString::to_string),
     }
 }
 
@@ -368,6 +368,10 @@ pub const PRIVILEGE_ERRORS: [u16; 4] = [
 /// Converts a driver error into a failure, and chooses the error code and the retry policy. `message` says
 /// what failed, and `scope` on which server.
 pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<String>) -> Failure {
+    if let Some(cause) = PasswordError::find(error) {
+        return credential_failure(cause, scope, message.into());
+    }
+
     let (code, policy) = match error {
         mysql_async::Error::Server(e) => match e.code {
             ER_DBACCESS_DENIED_ERROR
@@ -409,6 +413,26 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<S
             failure.without_skip().with_repair(Repair::Privileges)
         }
         None => failure,
+    }
+}
+
+/// Returns the failure of a login for which a credential has no password.
+fn credential_failure(cause: &PasswordError, scope: Scope, message: String) -> Failure {
+    let failure = Failure::new(Code::DatabaseOpen, message).scope(scope).cause(cause);
+    match cause {
+        PasswordError::Unavailable(_) => failure.retry_policy(RetryPolicy::Unreachable).workaround(
+            "Check the file, or run the program as the worker's user. A running task continues by itself.",
+        ),
+        PasswordError::Refused(_) => Failure { server_error: Some(ER_ACCESS_DENIED_ERROR), ..failure }
+            .retry_policy(RetryPolicy::Unreachable)
+            .workaround(
+                "Check that the file or the program has the account's current password, and that the TLS settings \
+                 meet the account's REQUIRE clause. A running task continues by itself.",
+            ),
+        PasswordError::Forbidden(_) => failure.retry_policy(RetryPolicy::Manual).workaround(
+            "Define the credential with this host, port and user in the worker's configuration, and restart the \
+             worker. List the replicas of a target in the credential's `replicas`.",
+        ),
     }
 }
 

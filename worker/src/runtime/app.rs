@@ -32,6 +32,7 @@ const AUTHORITY_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Result<()> {
     let security =
         Security::for_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
+    dm_worker_db::credentials::install(&settings)?;
     let authority = AuthorityStore::open(&settings.data_dir)
         .with_context(|| format!("cannot open data-dir {}", settings.data_dir.display()))?;
 

@@ -238,6 +238,9 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
 fn hello(process: &Process) -> Hello {
     let seen = process.authority.highest();
     let uptime_ms = u64::try_from(process.started.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+    let credentials = process.settings.credentials.iter().map(|(name, credential)| {
+        (name.clone(), dm_proto::config::format_account(&credential.user, &credential.host, credential.port))
+    });
     Hello {
         worker: process.settings.name.clone(),
         seen,
@@ -251,6 +254,7 @@ fn hello(process: &Process) -> Hello {
         last_assignments: process.last_assignments.list(),
         has_leader: !process.contact.is_silent(),
         cutover_format: dm_proto::cutover::PLAN_FORMAT,
+        credentials: credentials.collect(),
     }
 }
 

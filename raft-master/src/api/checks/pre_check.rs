@@ -14,6 +14,7 @@ use super::{
 use crate::{
     api::workers::{
         check::{self, CheckNotRun},
+        credentials::choose_workers_for_task,
         source_access::{SourceAccess, owner_access},
     },
     context::LeaderContext,
@@ -29,15 +30,19 @@ pub(crate) struct StartOptions<'a> {
 }
 
 /// Runs the pre-check of the task file `task` concurrently on the worker of each source in `owners`, and
-/// merges the results. Failed checks are returned as items; an error means that a worker could not run them.
+/// merges the results. Another worker stands in for an owner that lacks a credential of the task.
+///
+/// Failed checks are returned as items; an error means that a worker could not run them.
 pub(crate) async fn pre_check(
     ctx: &LeaderContext,
-    name: &str,
+    config: &TaskConfig,
     task: &str,
     start: StartOptions<'_>,
     owners: &[(String, Binding)],
 ) -> Result<Vec<CheckItem>, HandlerError> {
-    pre_check_on(ctx, name, task, start, &owner_access(ctx, owners)?).await
+    let mut sources = owner_access(ctx, owners)?;
+    choose_workers_for_task(ctx, config, &mut sources)?;
+    pre_check_on(ctx, &config.name, task, start, &sources).await
 }
 
 /// Runs [`pre_check`] on sources that need not be stored.

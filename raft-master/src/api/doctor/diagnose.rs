@@ -58,7 +58,7 @@ pub(crate) async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<Dia
     findings.retain(|finding| finding.kind() != Some(FindingKind::StandbyAccess));
     let servers = ctx.servers();
     ctx.refresh_logins(&servers);
-    findings.extend(ctx.state(|state| overview::standbys(&ctx, state, &servers).findings));
+    findings.extend(overview::standbys(&ctx, &servers).findings);
 
     // Tasks share sources and sources share targets, so findings can repeat. Keep the most severe copy.
     findings.sort_by_key(|finding| Reverse(finding.severity));

@@ -17,12 +17,14 @@ use crate::{
         locks::{lock_source, lock_sources},
         workers::{
             check::{self, UNCHECKED_WARNING},
+            credentials::{named_credentials, worker_with_credentials},
             owner::find_worker_for_check,
             source_results::{source_failure, source_result, source_success},
         },
     },
     context::LeaderContext,
     handler_error::HandlerError,
+    leader::CredentialSet,
     node::now_ms,
 };
 
@@ -53,6 +55,8 @@ struct NewSource {
     yaml: String,
     /// The file as it is stored in the replicated state.
     sealed: String,
+    /// The credential that the file names, if any.
+    credentials: CredentialSet,
     warnings: Vec<String>,
 }
 
@@ -88,7 +92,14 @@ fn parse_sources(ctx: &LeaderContext, request: &OperateSourceRequest) -> Result<
             ));
         }
         let sealed = ctx.seal(&yaml);
-        requested.push(NewSource { id: config.source_id, yaml, sealed, warnings: config.warnings });
+        let credentials = named_credentials(ctx, [&config.from])?;
+        requested.push(NewSource {
+            id: config.source_id,
+            yaml,
+            sealed,
+            credentials,
+            warnings: config.warnings,
+        });
     }
 
     if requested.is_empty() {
@@ -120,7 +131,7 @@ async fn create_sources(
         let new: Vec<&mut NewSource> =
             requested.iter_mut().filter(|source| missing.contains(&source.id)).collect();
         match find_worker_for_check(ctx, &request.worker_name).await? {
-            Some(worker) => check_new_sources(ctx, &worker, new).await?,
+            Some(worker) => check_new_sources(ctx, &worker, &request.worker_name, new).await?,
             None => {
                 is_checked = false;
                 for source in new {
@@ -189,14 +200,25 @@ fn find_missing(ctx: &LeaderContext, requested: &mut [NewSource]) -> Result<BTre
     Ok(missing)
 }
 
-/// Has `worker` check the `sources`, and adds the warnings and the detected flavor to each.
+/// Has `worker` check the `sources`, and adds the warnings and the detected flavor to each. Another worker checks a
+/// source whose credential `worker` lacks, unless the caller has chosen `requested_worker`.
 async fn check_new_sources(
     ctx: &LeaderContext,
     worker: &str,
+    requested_worker: &str,
     sources: Vec<&mut NewSource>,
 ) -> Result<(), HandlerError> {
-    let checks: Vec<_> =
-        sources.iter().map(|source| check::check_source(ctx, worker, &source.id, &source.yaml)).collect();
+    let mut checks = Vec::new();
+    for NewSource { id, yaml, credentials, .. } in sources.iter().map(|source| &**source) {
+        if !requested_worker.is_empty()
+            && let Some(error) =
+                ctx.leader.workers.missing_credentials_error(id, credentials, &[worker.to_owned()])
+        {
+            return Err(error.into());
+        }
+        let worker = worker_with_credentials(ctx, id, credentials, worker)?;
+        checks.push(async move { check::check_source(ctx, &worker, id, yaml).await });
+    }
     let results = try_join_all(checks).await?;
 
     for (source, found) in sources.into_iter().zip(results) {

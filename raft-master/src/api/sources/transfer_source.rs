@@ -47,8 +47,8 @@ pub(crate) async fn handle(
     Ok(TransferSourceResponse { result: true, msg })
 }
 
-/// Checks that `worker` is online, supports the source's checkpoint format, and can use the source and the targets
-/// that the current owner uses. Returns its incarnation. The current owner keeps running meanwhile.
+/// Checks that `worker` is online, supports the source's checkpoint format, has its credentials, and can use
+/// the source and the targets that the current owner uses. Returns its incarnation. The current owner keeps running meanwhile.
 pub async fn check_destination_worker(
     ctx: &LeaderContext,
     source_id: &str,
@@ -62,6 +62,9 @@ pub async fn check_destination_worker(
 
     let incarnation = wait_until_online(ctx, worker).await?;
     if let Some(error) = ctx.state(|state| workers_too_old_error(state, source_id, &[worker.to_owned()])) {
+        return Err(error.into());
+    }
+    if let Some(error) = ctx.missing_credentials_error(source_id, &[worker.to_owned()]) {
         return Err(error.into());
     }
 

@@ -12,6 +12,7 @@ use crate::{
         locks::lock_sources,
         workers::{
             check::{self, UNCHECKED_WARNING},
+            credentials::{named_credentials, worker_with_credentials},
             owner::find_worker_for_check,
             source_access::with_stored_secrets,
             source_results::source_result,
@@ -19,6 +20,7 @@ use crate::{
     },
     context::LeaderContext,
     handler_error::HandlerError,
+    leader::CredentialUse,
 };
 
 /// The first cluster version that supports the command.
@@ -43,12 +45,21 @@ pub(super) async fn update(
             })?;
         let stored = ctx.open_config(&stored)?;
         let yaml = with_stored_secrets(ctx, yaml, &stored)?;
-        let mut warnings = SourceConfig::parse(&yaml)?.warnings;
+        let SourceConfig { mut warnings, from, .. } = SourceConfig::parse(&yaml)?;
+        let mut credentials = named_credentials(ctx, [&from])?;
 
         let owner = ctx.binding(&id).filter(|b| !ctx.is_dead(b)).map(|b| b.worker);
+        if owner.is_some() {
+            // The update must not leave running tasks without a worker that has their other credentials too.
+            let replaced =
+                SourceConfig::parse(&stored).ok().and_then(|source| CredentialUse::of(&source.from));
+            let needs = ctx.credential_needs();
+            credentials.extend(needs.of(&id).iter().filter(|used| Some(*used) != replaced.as_ref()).cloned());
+        }
         let owner = owner.unwrap_or_default();
         let yaml = match find_worker_for_check(ctx, &owner).await? {
             Some(worker) => {
+                let worker = worker_with_credentials(ctx, &id, &credentials, &worker)?;
                 let found = check::check_source(ctx, &worker, &id, &yaml).await?;
                 warnings.extend(found.warnings);
                 found.flavor.map_or(yaml.clone(), |flavor| with_flavor(&yaml, flavor))

@@ -122,7 +122,8 @@ fn source_status(
                 response.msg = format!("{}; {pause}", response.msg);
             }
             let live = ctx.leader.workers.live(Instant::now());
-            if let Some(error) = ctx.state(|state| workers_too_old_error(state, source, &live)) {
+            let too_old = ctx.state(|state| workers_too_old_error(state, source, &live));
+            if let Some(error) = too_old.or_else(|| ctx.missing_credentials_error(source, &live)) {
                 response.msg = format!("{}; {error}", response.msg);
             }
             (response, Duration::ZERO)

@@ -42,7 +42,7 @@ pub(crate) async fn handle(
     let owners = wait_for_owners(ctx, &sources).await?;
     check_objects_supported(ctx, &config)?;
     let start = StartOptions { remove_meta: false, start_time: &request.start_time };
-    let items = pre_check(ctx, &config.name, &file, start, &owners).await?;
+    let items = pre_check(ctx, &config, &file, start, &owners).await?;
     let limits = ReportLimits { errors: request.err_cnt, warnings: request.warn_cnt };
     let report = check_report::build_report(&items, limits);
 

@@ -19,6 +19,7 @@ use crate::{
         cutover::preview_switch,
         workers::{
             check::is_failure,
+            credentials::choose_workers_for_task,
             owner::wait_for_owners,
             source_access::{SourceAccess, owner_access},
             tables,
@@ -135,5 +136,6 @@ async fn task_sources(
 
     check_sources_exist(ctx, &stored)?;
     sources.extend(owner_access(ctx, &wait_for_owners(ctx, &stored).await?)?);
+    choose_workers_for_task(ctx, config, &mut sources)?;
     Ok(sources)
 }

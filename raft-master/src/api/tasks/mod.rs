@@ -5,6 +5,7 @@ pub(crate) mod common;
 pub(crate) mod inspect_task;
 pub(crate) mod limit_load;
 pub(crate) mod operate_task;
+mod placement;
 pub(crate) mod reload;
 mod start_from_file;
 pub(crate) mod start_task;

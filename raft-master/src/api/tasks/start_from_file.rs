@@ -16,6 +16,7 @@ use super::common::{
     STORED_TASK_MIN_VERSION, check_sources_enabled, check_sources_exist, check_start_time,
     start_recreates_subtask, stored_config,
 };
+use super::placement::move_sources_to_credentials;
 use crate::{
     api::{
         checks::{
@@ -142,13 +143,16 @@ async fn check_and_start(
         let owners = wait_for_owners(ctx, &requested).await?;
         check_objects_supported(ctx, &config)?;
         let start = StartOptions { remove_meta: request.remove_meta, start_time: &request.start_time };
-        let items = pre_check(ctx, &task, &file, start, &owners).await?;
+        let items = pre_check(ctx, &config, &file, start, &owners).await?;
         let report = check_report::build_report(&items, ReportLimits::default());
         *check_text = report.text;
         if !report.passed {
             return Ok(StartOutcome { result: false, rows: Vec::new(), warnings: Vec::new() });
         }
 
+        if !request.stopped {
+            move_sources_to_credentials(ctx, &config, &owners).await?;
+        }
         ctx.propose(Body::StartTask(command)).await?;
         info!(%task, sources = ?requested, stopped = request.stopped, "started the task");
     }

@@ -87,7 +87,7 @@ async fn check_and_update(
 
     let owners = wait_for_owners(ctx, &sources).await?;
     check_objects_supported(ctx, &config)?;
-    let items = pre_check(ctx, &task, &file, StartOptions::default(), &owners).await?;
+    let items = pre_check(ctx, &config, &file, StartOptions::default(), &owners).await?;
     let report = check_report::build_report(&items, ReportLimits::default());
     response.check_result = report.text;
     if !report.passed {

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod check;
+pub(crate) mod credentials;
 pub(crate) mod owner;
 pub(crate) mod source_access;
 pub(crate) mod source_results;

@@ -67,6 +67,10 @@ pub(crate) async fn wait_for_owners(
     }
 
     if !unbound.is_empty() {
+        let live = ctx.leader.workers.live(std::time::Instant::now());
+        if let Some(error) = unbound.iter().find_map(|id| ctx.missing_credentials_error(id, &live)) {
+            return Err(error.into());
+        }
         let message = format!("sources [{}] have not bound", unbound.join(" "));
         return Err(Error::new(Code::SourcesUnbound, message).into());
     }

@@ -5,7 +5,10 @@ use dm_proto::{
 };
 use dm_state::Binding;
 
-use super::owner::{find_worker_for_check, wait_for_owner};
+use super::{
+    credentials::{named_credentials, worker_with_credentials},
+    owner::{find_worker_for_check, wait_for_owner},
+};
 use crate::{
     context::LeaderContext,
     handler_error::{HandlerError, RETRY_WHEN_WORKER_ONLINE},
@@ -41,7 +44,8 @@ impl SourceAccess {
             Some(stored) => with_stored_secrets(ctx, file, &stored)?,
             None => ctx.resolve_config(file)?,
         };
-        let id = SourceConfig::parse(&config)?.source_id;
+        let SourceConfig { source_id: id, from, .. } = SourceConfig::parse(&config)?;
+        let credentials = named_credentials(ctx, [&from])?;
 
         let owner = ctx.binding(&id).filter(|binding| !ctx.is_dead(binding)).map(|binding| binding.worker);
         let worker = find_worker_for_check(ctx, &owner.unwrap_or_default()).await?.ok_or_else(|| {
@@ -49,6 +53,7 @@ impl SourceAccess {
                 .error(format!("cannot check source {id}: no dm-worker is online"))
                 .with_workaround(RETRY_WHEN_WORKER_ONLINE)
         })?;
+        let worker = worker_with_credentials(ctx, &id, &credentials, &worker)?;
         Ok(Self { id, config, worker })
     }
 }

@@ -5,6 +5,7 @@ use dm_dial::{Product, Query as _};
 use dm_proto::{config::Endpoint, error::Scope, finding::is_loopback, pb::Severity};
 use dm_worker_db::{
     connection::read_connection_usage,
+    credentials::login_for,
     failure::{Failure, from_mysql},
     server::ServerInfo,
 };
@@ -53,9 +54,14 @@ pub(super) async fn diagnose_server(
         );
     }
 
-    if endpoint.tls.is_none() && !is_loopback(&endpoint.host) {
-        let advice = "Rows cross the network in plaintext. Unless the network is trusted, add a `security` block \
-             next to the server's host and port in the configuration.";
+    if login_for(endpoint).tls.is_none() && !is_loopback(&endpoint.host) {
+        let remedy = match &endpoint.credential {
+            Some(name) => format!("set `ssl-mode` in credential {name} on the workers"),
+            None => {
+                "add a `security` block next to the server's host and port in the configuration".to_owned()
+            }
+        };
+        let advice = format!("Rows cross the network in plaintext. Unless the network is trusted, {remedy}.");
         findings.add(Severity::Notice, "database-without-tls", "is accessed without TLS", advice);
     }
 

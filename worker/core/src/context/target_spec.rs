@@ -1,7 +1,8 @@
 //! Builds the target protocol's configuration for a subtask.
 use dm_binlog::Flavor;
-use dm_proto::config::{DatabaseTls, SubtaskConfig};
+use dm_proto::config::SubtaskConfig;
 use dm_target::{TargetActivity, TargetAddress, TargetSpec, TxnIdMode};
+use dm_worker_db::credentials::login_for;
 
 use super::SubtaskContext;
 
@@ -13,12 +14,13 @@ pub fn foreign_key_checks(subtask: &SubtaskConfig) -> bool {
 /// Returns the target's address and credentials with the task's session variables.
 pub fn target_address(subtask: &SubtaskConfig) -> TargetAddress {
     let target = &subtask.target;
+    let login = login_for(target);
     TargetAddress {
         host: target.host.clone(),
         port: target.port,
         user: target.user.clone(),
-        password: target.password.expose().into(),
-        tls: target.tls.as_ref().map(DatabaseTls::client).cloned(),
+        password: login.password,
+        tls: login.tls,
         session: subtask.session.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
         activity: TargetActivity::default(),
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dm_dial::error_number::{ER_BAD_DB_ERROR, ER_NO_SUCH_TABLE};
 use dm_proto::{
-    config::{DatabaseTls, Endpoint},
+    config::Endpoint,
     error::{Code, Scope},
 };
 use futures::future::BoxFuture;
@@ -20,7 +20,7 @@ pub use self::{
     timeout::QueryTimeout,
     usage::{read_connection_usage, read_spare_connections},
 };
-use crate::failure::Failure;
+use crate::{credentials::login_for, failure::Failure};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -90,8 +90,8 @@ fn open_with<'a>(
             .prefer_socket(false)
             .tcp_keepalive(Some(Duration::from_secs(5)))
             .stmt_cache_size(0);
-        let password = server.password.expose().into();
-        dm_dial::open(opts, &password, server.tls.as_ref().map(DatabaseTls::client), &settings).await
+        let login = login_for(server);
+        dm_dial::open(opts, &login.password, login.tls.as_ref(), &settings).await
     })
 }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use dm_binlog::DecodeError;
 use dm_dial::error_number::ER_SOURCE_FATAL_ERROR_READING_BINLOG;
 use dm_proto::{
-    config::{DatabaseTls, SourceConfig},
+    config::SourceConfig,
     error::{Code, Scope},
 };
 use dm_replication::{
@@ -14,6 +14,7 @@ use dm_replication::{
 };
 
 use crate::{
+    credentials::login_for,
     failure::{Failure, PRIVILEGE_ERRORS, Repair, RetryPolicy},
     server::ServerInfo,
 };
@@ -82,12 +83,13 @@ pub async fn next_event_part(client: &mut BinlogClient) -> Result<Bytes, Failure
 
 fn replication_config(source: &SourceConfig, identity: &ServerInfo, start: StartAt) -> ReplicationConfig {
     let from = &source.from;
+    let login = login_for(from);
     ReplicationConfig {
         host: from.host.clone(),
         port: from.port,
         user: from.user.clone(),
-        password: from.password.expose().into(),
-        tls: from.tls.as_ref().map(DatabaseTls::client).cloned(),
+        password: login.password,
+        tls: login.tls,
         server_id: random_server_id(identity.server_id),
         flavor: identity.flavor,
         heartbeat: HEARTBEAT_INTERVAL,

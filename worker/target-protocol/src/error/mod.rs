@@ -230,6 +230,9 @@ impl TargetError {
             mysql_async::Error::Other(reason) if reason.is::<dm_dial::DialError>() => {
                 Self::NoTls { message: reason.to_string() }
             }
+            mysql_async::Error::Other(reason) if reason.is::<dm_dial::PasswordError>() => {
+                Self::Lost { context, message: reason.to_string() }
+            }
             other => Self::Lost { context, message: other.to_string() },
         }
     }

@@ -22,6 +22,10 @@ pub(crate) struct Source {
     /// Responses show `******`. Send that value to keep the stored password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// The name of a credential on the workers, which replaces `password` and `security`. If it is omitted, the stored
+    /// name is kept. An empty name removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credential: Option<String>,
     /// Whether binlog positions are tracked as GTID sets.
     pub enable_gtid: bool,
     /// If false, the tasks on the source are paused.

@@ -99,6 +99,10 @@ pub(crate) struct TaskTargetDataBase {
     pub user: String,
     /// Responses show `******`. Send that value to keep the stored password.
     pub password: String,
+    /// The name of a credential on the workers, which replaces `password` and `security`. If it is omitted, the stored
+    /// name is kept. An empty name removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credential: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<Security>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

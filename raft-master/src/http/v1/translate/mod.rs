@@ -24,7 +24,7 @@ use dm_proto::error::{Code, Error};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::schema::Security;
+use super::schema::{MASKED_SECRET, Security};
 
 /// Serialises a value as YAML.
 pub(super) fn to_yaml(value: &impl Serialize) -> Result<String, Error> {
@@ -40,6 +40,17 @@ pub(super) fn to_yaml(value: &impl Serialize) -> Result<String, Error> {
 fn set_if_some(map: &mut Map<String, Value>, key: &str, value: Option<impl Into<Value>>) {
     if let Some(value) = value {
         map.insert(key.to_owned(), value.into());
+    }
+}
+
+/// Removes the key that a connection `block` does not use: an empty `credential`, or the placeholder for the password
+/// that a credential replaces. The stored password would otherwise be restored in its place.
+fn remove_unused_login_key(block: &mut Map<String, Value>) {
+    let text = |key: &str| block.get(key).and_then(Value::as_str).unwrap_or_default();
+    if text("credential").is_empty() {
+        block.shift_remove("credential");
+    } else if ["", MASKED_SECRET].contains(&text("password")) {
+        block.shift_remove("password");
     }
 }
 

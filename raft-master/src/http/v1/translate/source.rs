@@ -3,7 +3,7 @@ use dm_proto::error::{Code, Error};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{security_section, set_if_some, to_yaml};
+use super::{remove_unused_login_key, security_section, set_if_some, to_yaml};
 use crate::http::v1::schema::{Flavor, MASKED_SECRET, Purge, RelayConfig, Source};
 
 /// The settings of a source file that the JSON form includes.
@@ -28,6 +28,7 @@ struct FromSection {
     host: String,
     port: u16,
     user: String,
+    credential: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -70,6 +71,7 @@ pub(crate) fn source_json(file: &str) -> Result<Source, Error> {
         port: file.from.port,
         user: file.from.user,
         password: Some(MASKED_SECRET.to_owned()),
+        credential: filled(file.from.credential),
         enable_gtid: file.enable_gtid.unwrap_or(false),
         enable: file.enable.unwrap_or(true),
         flavor: match file.flavor.map(|f| f.to_lowercase()).as_deref() {
@@ -87,7 +89,7 @@ pub(crate) fn source_json(file: &str) -> Result<Source, Error> {
 /// replaced in it.
 pub(crate) fn source_file(source: &Source, stored: Option<&str>) -> Result<String, Error> {
     let desired = source_tree(source);
-    let Some(stored) = stored else { return to_yaml(&desired) };
+    let Some(stored) = stored else { return file_to_yaml(desired) };
 
     let current = source_tree(&source_json(stored)?);
     let mut file =
@@ -95,7 +97,17 @@ pub(crate) fn source_file(source: &Source, stored: Option<&str>) -> Result<Strin
             Value::Object(file) => file,
             _ => Map::new(),
         };
-    if apply_changes(&mut file, &current, &desired) { to_yaml(&file) } else { Ok(stored.to_owned()) }
+    if !apply_changes(&mut file, &current, &desired) {
+        return Ok(stored.to_owned());
+    }
+    file_to_yaml(file)
+}
+
+fn file_to_yaml(mut file: Map<String, Value>) -> Result<String, Error> {
+    if let Some(Value::Object(from)) = file.get_mut("from") {
+        remove_unused_login_key(from);
+    }
+    to_yaml(&file)
 }
 
 /// Writes the values that differ between `current` and `desired` to `file`. Returns true if `file` changed.
@@ -136,6 +148,7 @@ fn source_tree(source: &Source) -> Map<String, Value> {
     from.insert("user".into(), source.user.clone().into());
     set_if_some(&mut from, "password", source.password.clone());
     set_if_some(&mut from, "security", source.security.as_ref().and_then(security_section));
+    set_if_some(&mut from, "credential", source.credential.clone());
     file.insert("from".into(), from.into());
 
     if let Some(given) = &source.purge {

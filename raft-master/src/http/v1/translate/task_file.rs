@@ -100,6 +100,8 @@ fn target_section(task: &Task) -> Value {
     target.insert("password".into(), given.password.clone().into());
     set_if_some(&mut target, "session", given.session.as_ref().map(|session| json!(session)));
     set_if_some(&mut target, "security", given.security.as_ref().and_then(security_section));
+    set_if_some(&mut target, "credential", given.credential.clone());
+    super::remove_unused_login_key(&mut target);
     target.into()
 }
 

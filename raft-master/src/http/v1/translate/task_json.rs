@@ -165,6 +165,7 @@ fn target_json(subtask: &SubtaskConfig) -> TaskTargetDataBase {
         port: subtask.target.port,
         user: subtask.target.user.clone(),
         password: MASKED_SECRET.to_owned(),
+        credential: subtask.target.credential.clone(),
         security: None,
         session: checks,
     }

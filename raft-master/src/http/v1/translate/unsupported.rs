@@ -105,12 +105,16 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
     } = subtask;
 
     // Secrets are never shown.
-    let Endpoint { host, port, user, password: _, tls: _ } = target;
+    let Endpoint { host, port, user, password: _, tls: _, credential } = target;
     let common = [
         ("task-mode", *task_mode != back.task_mode),
         ("meta-schema", *meta_schema != back.meta_schema),
         ("case-sensitive", *case_sensitive != back.case_sensitive),
-        ("target-database", (host, port, user) != (&back.target.host, &back.target.port, &back.target.user)),
+        (
+            "target-database",
+            (host, port, user, credential)
+                != (&back.target.host, &back.target.port, &back.target.user, &back.target.credential),
+        ),
         ("session", *session != back.session),
         ("timezone", *timezone != back.timezone),
         ("shard-mode", *shard_mode != back.shard_mode),
