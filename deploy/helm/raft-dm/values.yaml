@@ -50,6 +50,9 @@ worker:
   spoolLimitMb: 16384
   # The text of a cutover hook. Workers with a hook use the image TAG-hooks, which has a shell.
   cutoverHook: ""
+  # A secret with database passwords, which is mounted at /etc/raft-dm-passwords. Name its files in the [credentials]
+  # of `config`. See docs/reference/credentials.md.
+  passwordSecret: ""
   resources:
     requests: {cpu: 500m, memory: 512Mi}
     limits: {memory: 2Gi}

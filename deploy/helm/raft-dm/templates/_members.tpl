@@ -117,6 +117,10 @@ spec:
             {{- if $hasFiles }}
             - {name: files, mountPath: /etc/raft-dm-files, readOnly: true}
             {{- end }}
+            {{- if $values.passwordSecret }}
+            # Kubernetes would not update a mount with a subPath.
+            - {name: passwords, mountPath: /etc/raft-dm-passwords, readOnly: true}
+            {{- end }}
             {{- range $values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -130,6 +134,10 @@ spec:
         {{- if $hasFiles }}
         - name: files
           configMap: {name: {{ $name }}, defaultMode: 365} # 0555
+        {{- end }}
+        {{- with $values.passwordSecret }}
+        - name: passwords
+          secret: {secretName: {{ quote . }}, defaultMode: 288} # 0440
         {{- end }}
         {{- range $values.extraVolumes }}
         - {{ toJson . }}

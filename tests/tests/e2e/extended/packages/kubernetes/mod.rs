@@ -169,7 +169,8 @@ async fn the_values_reach_valid_objects() -> Result<()> {
     let script = format!(
         r#"render() {{ '{helm}' template raft-dm '{deploy}/helm/raft-dm' --kube-version 1.25.0 --namespace 7 --set tls.secret=node "$@"; }}
            render --set image.repository=mine/dm,image.tag=9,master.replicas=1,worker.resources.limits.cpu=4 \
-               --set worker.storage.size=1Ti,worker.storage.className=fast,worker.spoolLimitMb=1000000,master.nodeSelector.a=b > chart.yaml
+               --set worker.storage.size=1Ti,worker.storage.className=fast,worker.spoolLimitMb=1000000,master.nodeSelector.a=b \
+               --set worker.passwordSecret=rotated > chart.yaml
            "$('{deploy}/test-tools/python-tool.sh' kubernetes-validate)" --strict -k 1.25 -k 1.37 \
                chart.yaml '{deploy}'/kubernetes/* '{deploy}/samples/migrate-job.yaml'
            render --set serviceMonitor.enabled=true,serviceMonitor.tlsSecret=viewer -s templates/service-monitor.yaml > monitor.yaml
@@ -185,6 +186,9 @@ async fn the_values_reach_valid_objects() -> Result<()> {
         &output,
         &["image: mine/dm:9", single_master, "cpu: 4", "1Ti", "\"fast\"", "-mb=1000000"],
     );
+    for only_on_workers in ["secretName: \"rotated\"", "mountPath: /etc/raft-dm-passwords"] {
+        assert_eq!(output.matches(only_on_workers).count(), 1, "{output}");
+    }
 
     // No user is left for OpenShift to reject. An upgrade with --reuse-values from 0.4.0 lacks the value altogether.
     let contexts = format!(
