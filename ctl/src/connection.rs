@@ -78,7 +78,8 @@ impl ClusterGuard {
             return Ok(());
         }
 
-        let mut needs_catch_up = true;
+        // A task with an outdated password cannot catch up, and each of its attempts is a failed login.
+        let mut needs_catch_up = !matches!(command, Some(Command::ChangePassword(_)));
         if let Some(Command::Cutover(args)) = command {
             self.cutover = Some(CutoverClient::new(context, resolve_task_name(args.task.clone())));
             if args.undo || args.force {

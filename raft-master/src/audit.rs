@@ -138,6 +138,10 @@ pub(crate) fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction>
         Body::SetRetired(c) if c.reason.is_empty() => "cluster retire --cancel".to_owned(),
         Body::SetRetired(_) => "cluster retire".to_owned(),
         Body::Reencrypt(_) => "cluster rotate-key".to_owned(),
+        Body::ChangePassword(c) => {
+            let subject = option("--task", &c.task) + &option("--source", &c.source_id);
+            format!("change-password{subject} ({})", c.keys.join(", "))
+        }
         Body::InitCluster(_)
         | Body::ReportLostEntry(_)
         | Body::RegisterWorker(_)

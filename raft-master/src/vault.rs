@@ -73,6 +73,12 @@ impl Vault {
         }
     }
 
+    /// Decrypts the output of `dmctl encrypt`, and returns any other password unchanged.
+    pub fn decrypt_password(&self, password: &str) -> String {
+        let decrypted = self.keys.as_ref().and_then(|keys| keys.decrypt(password));
+        decrypted.unwrap_or_else(|| password.to_owned())
+    }
+
     /// Converts a configuration to its stored form. It is encrypted if there is a key and all masters support
     /// encryption.
     pub fn seal(&self, state: &State, file: &str) -> String {

@@ -7,6 +7,7 @@ mod cutover;
 mod diff;
 mod legacy;
 mod migrate;
+mod password;
 mod relay;
 mod validation;
 
@@ -23,6 +24,7 @@ pub use cutover::*;
 pub use diff::*;
 pub use legacy::*;
 pub use migrate::*;
+pub use password::*;
 pub use relay::*;
 pub use validation::*;
 
@@ -156,6 +158,8 @@ pub enum Command {
     LimitLoad(LimitLoad),
     /// Copy tables again while the others keep replicating
     Reload(Reload),
+    /// Store a new password or new TLS files for the account of a source or a target, wherever that account is used
+    ChangePassword(ChangePassword),
     /// Show the state of tasks
     QueryStatus(QueryStatus),
     /// Show a live view of the cluster: problems, lag, loads, workers, masters and failovers

@@ -4,6 +4,7 @@ mod audit;
 mod balance;
 mod binlog;
 mod binlog_schema;
+mod change_password;
 mod check_queries;
 mod cluster;
 mod config;
@@ -28,6 +29,7 @@ mod task;
 mod top;
 mod validation;
 
+pub(crate) use change_password::send_password_change;
 pub(crate) use cutover::run_cutover;
 pub(crate) use overview::fetch_overview;
 
@@ -141,6 +143,7 @@ async fn dispatch_command(
         Command::PauseTask(args) => task::operate_task(context, TaskOp::Pause, args, sources).await,
         Command::ResumeTask(args) => task::operate_task(context, TaskOp::Resume, args, sources).await,
         Command::Reload(args) => task::reload(context, args, sources).await,
+        Command::ChangePassword(args) => change_password::run_change_password(context, args, sources).await,
         Command::LimitLoad(args) => task::limit_load(context, args, sources).await,
         Command::QueryStatus(args) => status::query_status(context, args, sources).await,
         Command::Audit(args) => audit::show_audit_log(context, args).await,

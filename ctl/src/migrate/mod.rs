@@ -9,6 +9,7 @@ mod credentials;
 mod follow;
 mod login_file;
 mod migration;
+mod new_passwords;
 mod omissions;
 mod option_file;
 mod phases;

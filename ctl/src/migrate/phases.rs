@@ -40,7 +40,10 @@ impl Migration {
                 }
             }
             match &stored {
-                Some(stored) if !self.plan.args.dry_run => self.check_same_migration(stored)?,
+                Some(stored) if !self.plan.args.dry_run => {
+                    self.check_same_migration(stored)?;
+                    Box::pin(self.store_logins_after_switch(stored)).await;
+                }
                 _ => return Err(self.switched_error(&cutover)),
             }
 

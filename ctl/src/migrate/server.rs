@@ -4,11 +4,10 @@ use super::credentials::ssl_mode;
 use super::option_file::PASSWORD_OWNER;
 use super::tls_options::{Options, TLS_FILES, Tls, choose_tls};
 use super::url::ServerUrl;
-use crate::output::write_stderr;
-use crate::terminal::escape_controls;
-use dm_proto::config::Secret;
+use crate::terminal::{escape_controls, read_without_echo};
+use dm_proto::config::{Secret, read_tls_file};
 use dm_proto::error::{Code, Error};
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use dm_proto::pb::ChangePasswordRequest;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -144,6 +143,35 @@ impl Server {
         }
     }
 
+    /// Returns whether a `stored` connection block has this server's address and user.
+    pub(super) fn is_same_account(&self, stored: &Value) -> bool {
+        stored["host"] == self.host && stored["port"] == self.port && stored["user"] == self.user
+    }
+
+    /// Returns whether the options ask for another use of TLS than a `stored` connection block has.
+    pub(super) fn has_other_ssl_mode(&self, stored: &Value) -> bool {
+        match self.tls {
+            Tls::Preferred => false,
+            Tls::Disabled => !stored["security"].is_null(),
+            Tls::Enabled(mode) => stored["security"]["ssl-mode"] != mode.as_str(),
+        }
+    }
+
+    /// Returns a request with the password, if one is known, and with the TLS files that are in use.
+    pub(super) fn login_request(&self) -> Result<ChangePasswordRequest, Error> {
+        let read = |key: &str| match self.tls_files.get(key) {
+            Some(path) if self.tls != Tls::Disabled => read_tls_file(key, path).map(Some),
+            _ => Ok(None),
+        };
+        Ok(ChangePasswordRequest {
+            password: self.password.as_ref().map(|password| password.expose().to_owned()),
+            ssl_ca: read("ssl-ca")?,
+            ssl_cert: read("ssl-cert")?,
+            ssl_key: read("ssl-key")?,
+            ..ChangePasswordRequest::default()
+        })
+    }
+
     /// Returns the block `from` of a source file, or `target-database` of a task file.
     pub(super) fn connection_block(&self) -> Value {
         if self.password_command.is_some() {
@@ -183,21 +211,6 @@ fn choose_address(url: &ServerUrl, file: &Options<'_>) -> Result<(String, u16), 
         None if host.is_empty() => Err("neither it nor an option file names a host"),
         None => Ok((host.to_owned(), port.unwrap_or(DEFAULT_PORT))),
     }
-}
-
-/// Disables the echo before it prints `prompt`, so that an immediate answer is neither shown nor discarded.
-fn read_without_echo(prompt: &str) -> std::io::Result<String> {
-    let input = std::io::stdin();
-    let original = tcgetattr(&input)?;
-    let mut silent = original.clone();
-    silent.local_modes = (original.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
-    tcsetattr(&input, OptionalActions::Flush, &silent)?;
-
-    write_stderr(prompt);
-    let mut line = String::new();
-    let read = input.read_line(&mut line);
-    tcsetattr(&input, OptionalActions::Now, &original)?;
-    read.map(|_| line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// Executes dmctl again with the URLs' passwords in the environment, because every user of the machine can read a

@@ -70,6 +70,11 @@ impl Migration {
 
     /// Applies changed flags and passwords to the `stored` task, and makes it run.
     pub(super) async fn resume(&mut self, stored: &str, visible: &[String]) -> Result<(), Failure> {
+        let has_stored_logins = Box::pin(self.store_probed_logins(stored)).await?;
+        // The task file has the paths of the new TLS files now.
+        let current = self.stored_file(CfgType::TaskType, self.plan.task.clone()).await?;
+        let stored = current.as_deref().unwrap_or(stored);
+
         let file = self.updated_task_file(stored)?;
         let has_changed = parse_tree(&effective_config(&file)?)? != parse_tree(&effective_config(stored)?)?;
         let lacks_binlog = !self.plan.source_facts.row_binlog && !self.plan.args.copy_only;
@@ -79,8 +84,8 @@ impl Migration {
 
         self.store_source().await?;
         let status = self.wait_for_first_report().await?;
-        // The masters do not return passwords, so only a rejected login shows that the stored one is outdated.
-        let needs_update = has_changed || status.has_error(Code::DatabaseOpen);
+        // Earlier masters neither compare nor return a password, so only a rejected login shows that it is outdated.
+        let needs_update = has_changed || (!has_stored_logins && status.has_error(Code::DatabaseOpen));
         if needs_update {
             self.update_task(file, status.subtask.state()).await?;
         }

@@ -3,6 +3,7 @@
 mod format;
 mod full_screen;
 mod grid;
+mod hidden_input;
 mod line;
 mod progress;
 mod screen;
@@ -11,6 +12,7 @@ mod text;
 pub(crate) use format::{format_age, format_bytes, format_count, format_duration, pluralise, progress_bar};
 pub(crate) use full_screen::{FullScreen, Key};
 pub(crate) use grid::{Column, Grid};
+pub(crate) use hidden_input::read_without_echo;
 pub(crate) use line::{Line, Tone};
 pub(crate) use progress::Progress;
 pub(crate) use screen::{Screen, is_interactive_job};

@@ -76,8 +76,8 @@ impl Progress {
     }
 
     /// Hides the progress line while `print` runs.
-    pub(crate) fn suspend(&self, print: impl FnOnce()) {
-        self.0.suspend(print);
+    pub(crate) fn suspend<R>(&self, print: impl FnOnce() -> R) -> R {
+        self.0.suspend(print)
     }
 
     /// Removes the progress line, so that other output can be printed.

@@ -238,6 +238,15 @@ master! {
             Ok(Response::new(pb::TransferSourceResponse { result: true, msg: String::new() }))
         }
 
+        async fn change_password(
+            &self,
+            request: Request<pb::ChangePasswordRequest>,
+        ) -> Result<Response<pb::ChangePasswordResponse>, Status> {
+            let r = request.into_inner();
+            self.record(format!("password {:?} {:?} {:?} {}", r.source, r.task, r.password, r.skip_check)).await?;
+            Ok(Response::new(pb::ChangePasswordResponse { result: true, ..Default::default() }))
+        }
+
         async fn limit_load(
             &self,
             request: Request<pb::LimitLoadRequest>,

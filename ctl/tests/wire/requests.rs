@@ -6,6 +6,7 @@ async fn requests_carry_the_arguments() {
     let dir = tempfile::tempdir().unwrap();
     let task = write_file(&dir, "task.yaml", "name: task1\ntask-mode: all\n");
     let source = write_file(&dir, "source.yaml", "source-id: s1\n");
+    let password = write_file(&dir, "password", "new one\n");
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     let all: &[(&[&str], &str)] = &[
@@ -41,6 +42,10 @@ async fn requests_carry_the_arguments() {
             "limit t1 [\"s1\"] 500 2097152",
         ),
         (&["limit-load", "t1"], "limit t1 [] 0 0"),
+        (
+            &["change-password", "--task", &task, "--password-file", &password, "--skip-check"],
+            r#"password "" "task1" Some("new one") true"#,
+        ),
         (&["reload", "t1", "--tables", "a.b,c.*", "--yes"], r#"reload t1 [] ["a.b", "c.*"] false"#),
         (&["shard-ddl-lock"], "locks  []"),
         (&["shard-ddl-lock", "t1", "-s", "a"], "locks t1 [\"a\"]"),

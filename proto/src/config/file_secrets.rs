@@ -85,7 +85,7 @@ fn rewrite_secrets(file: &str, change: impl Fn(&str) -> String) -> Result<String
 }
 
 /// Parses `file` and converts its embedded certificates and keys to the `ssl-*-base64` form.
-fn parse_normalized(file: &str) -> Result<YamlNode, Error> {
+pub(super) fn parse_normalized(file: &str) -> Result<YamlNode, Error> {
     let mut node = YamlNode::parse(file)?;
     node.embed_tls(None)?;
     Ok(node)

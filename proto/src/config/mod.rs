@@ -15,6 +15,7 @@ mod file_secrets;
 mod filters;
 mod join_token;
 mod key_ring;
+mod login_edit;
 mod long_flags;
 mod master;
 mod node;
@@ -52,6 +53,7 @@ pub use file_secrets::{
 pub use filters::{ExpressionFilterConfig, FilterAction, FilterConfig};
 pub use join_token::{JoinTokenConfig, JoinTokens, TokenMac};
 pub use key_ring::KeyRing;
+pub use login_edit::{LoginChange, is_same_apart_from_login, login_probe_file, read_tls_file};
 pub use long_flags::normalize_long_flags;
 pub use master::{Experimental, MasterConfig, MasterFile};
 pub use quantity::{parse_duration, parse_size};

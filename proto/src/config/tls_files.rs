@@ -12,7 +12,7 @@ use super::node::{YamlNode, find_value};
 use crate::error::{Code, Error};
 
 /// Blocks that may have a `security` block.
-const DATABASE_BLOCKS: [&str; 2] = ["target-database", "from"];
+pub(super) const DATABASE_BLOCKS: [&str; 2] = ["target-database", "from"];
 const TLS_FILE_KEYS: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
 
 /// Reads the local files that the `security` block refers to, and returns `file` with their contents
@@ -50,9 +50,14 @@ pub(super) fn read_pem_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Returns how the labels of the PEM sections for `key` end.
+pub(super) fn pem_kind(key: &str) -> &'static str {
+    if key == "ssl-key" { "PRIVATE KEY" } else { "CERTIFICATE" }
+}
+
 /// Returns only the PEM sections whose label ends with `kind`. Certificates are shown to users, so keys and
 /// other contents of the same file must not be included with them.
-fn pem_sections(pem: &[u8], kind: &str) -> Vec<u8> {
+pub(super) fn pem_sections(pem: &[u8], kind: &str) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem);
     let mut kept = String::new();
     let mut is_inside = false;
@@ -164,7 +169,7 @@ fn embed_tls_entry(
             .with_workaround(format!("Remove `{bytes_key}`, and set `{key}` to the path of a PEM file."))
     })?;
 
-    let kind = if key == "ssl-key" { "PRIVATE KEY" } else { "CERTIFICATE" };
+    let kind = pem_kind(key);
     let (sections, raw_bytes) = match (text(key), read) {
         _ if !bytes.is_empty() => (pem_sections(&bytes, kind), bytes),
         (Some(path), Some(read)) if text(&text_key).is_none() => {

@@ -660,6 +660,18 @@ codes! {
     CertificateNotTrusted 51211 "dmctl" Internal Medium NeedsPerson,
         "No certificate was issued, because a host or a user does not trust the directory's CA.",
         "To change to this CA, run `dmctl cluster change-ca trust`. Otherwise restore ca.pem and ca.key from your backup.";
+    PasswordChangeInvalid 51230 "dm-master" Internal Medium NeedsPerson,
+        "`change-password` lacks a new password or TLS file, or does not name exactly one stored account.",
+        "Correct the command. `dmctl change-password --help` has examples.";
+    NewLoginFailed 51231 "dm-master" Internal Medium NeedsPerson,
+        "A worker cannot log in with the new password or TLS files, so they were not stored.",
+        "Check the new settings, and that the server has them already. The flag --skip-check of `change-password` stores them without a login.";
+    PasswordChangeTooEarly 51232 "dm-master" Internal Medium Retryable,
+        "A password cannot change while a switch can still be undone, or while the workers confirm a restored task.",
+        "Wait until the switch has completed or is undone, or until a worker has confirmed the task. Then run the same command again.";
+    PasswordChangeUnsupported 51233 "dm-master" Internal Medium NeedsPerson,
+        "`change-password` needs cluster version 14, and a master runs an earlier version.",
+        "Upgrade all masters, then run the command again. Until then, use `dmctl operate-source update FILE` for a source, and stop and start a task that is not switched.";
     CredentialMissing 51250 "dm-master" Internal High NeedsPerson,
         "No suitable worker has all the credentials that a source and its tasks name, with the same host, port and user.",
         "Define the credential under `[credentials.NAME]` in the configuration of the workers, and restart them. Workers of 0.4.0 and earlier must be upgraded first.";

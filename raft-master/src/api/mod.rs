@@ -13,6 +13,7 @@ mod doctor;
 mod etcd_stub;
 mod forward;
 mod locks;
+mod passwords;
 mod quorum_loss;
 mod roles;
 mod service;
@@ -33,6 +34,3 @@ pub(crate) use service::MasterService;
 pub use sources::transfer_source::check_destination_worker;
 pub(crate) use sources::transfer_source::move_source;
 pub(crate) use status::binlog_ends::BinlogEnds;
-
-/// The document kind of task templates.
-pub(crate) const TASK_TEMPLATE: &str = "task template";

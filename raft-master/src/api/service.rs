@@ -15,6 +15,7 @@ use super::{
     cutover, diff,
     doctor::diagnose,
     forward::{CALL_TIMEOUT, Forwarder, ServiceResponse},
+    passwords::change_password,
     roles::{self, authorize},
     sources::{inspect_source, operate_source, relay, transfer_source},
     status::{overview, query_status},
@@ -141,6 +142,7 @@ rpcs! {
         get_repaired_rows(GetRepairedRowsRequest) -> GetRepairedRowsResponse, operator("diff --show-repairs"), diff::get_repaired_rows;
 
         operate_source(OperateSourceRequest) -> OperateSourceResponse, source("operate-source create, update, stop"), operate_source::handle;
+        change_password(ChangePasswordRequest) -> ChangePasswordResponse, admin("change-password"), change_password::handle;
         operate_cutover(OperateCutoverRequest) -> OperateCutoverResponse, cutover("cutover"), cutover::operate;
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
         encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;

@@ -3,10 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_proto::{
-    error::Code,
+    config::{Endpoint, LoginChange},
+    error::{Code, Error},
     raft::{AdvanceCutover, UndoSwitch, command::Body},
+    worker::CutoverStep,
 };
-use dm_state::cutover_commands;
+use dm_state::{PASSWORD_CHANGES_SINCE, cutover_commands};
 use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -76,6 +78,9 @@ async fn commit(ctx: &LeaderContext, body: Body) -> Result<(), HandlerError> {
 /// Commits a step with its files encrypted. The files contain passwords, so the step must never be logged as a whole.
 async fn commit_step(ctx: &LeaderContext, mut command: AdvanceCutover) -> Result<(), HandlerError> {
     let step = command.step.get_or_insert_default();
+    if !step.reverse.is_empty() && ctx.state(|state| state.cluster_version) >= PASSWORD_CHANGES_SINCE {
+        use_current_logins(ctx, &command.task, step)?;
+    }
     for files in step.reverse.values_mut() {
         files.source_config = ctx.seal(&files.source_config);
         files.task_config = ctx.seal(&files.task_config);
@@ -101,6 +106,38 @@ async fn commit_step(ctx: &LeaderContext, mut command: AdvanceCutover) -> Result
         }
         Err(problem) => Err(problem),
     }
+}
+
+/// Gives the reverse tasks the passwords and TLS files that the task has now. The coordinator has built their files from
+/// an earlier assignment, and `change-password` cannot find them before they are stored.
+fn use_current_logins(ctx: &LeaderContext, task: &str, step: &mut CutoverStep) -> Result<(), Error> {
+    // The digest is taken first, so that a later change makes the step fail and be proposed again.
+    step.files_digest = ctx.state(|state| state.login_files().digest());
+
+    for (source_id, reverse) in &mut step.reverse {
+        let forward = ctx.state(|state| {
+            Some((
+                state.sources.get(source_id)?.config.clone(),
+                state.subtask(task, source_id)?.config.clone(),
+            ))
+        });
+        let Some((source_file, task_file)) = forward else { continue };
+        copy_login(&ctx.open_config(&source_file)?, &mut reverse.task_config)?;
+        copy_login(&ctx.open_config(&task_file)?, &mut reverse.source_config)?;
+    }
+    Ok(())
+}
+
+/// Copies the password and the TLS files from the file `from` to the file `to`, if both have the same account.
+fn copy_login(from: &str, to: &mut String) -> Result<(), Error> {
+    // An invalid file must not block the switch. Its worker reports the error.
+    let (Ok(current), Ok(copied)) = (Endpoint::from_file(from), Endpoint::from_file(to)) else {
+        return Ok(());
+    };
+    if copied != current && copied.shares_stored_login(&current) {
+        *to = LoginChange::copy_of(&current).apply(to)?;
+    }
+    Ok(())
 }
 
 async fn undo_switch(ctx: &LeaderContext, command: UndoSwitch) -> Result<(), HandlerError> {

@@ -9,6 +9,8 @@ use crate::outcome::{code, done, refused};
 pub const MAX_DOCUMENTS: usize = 1000;
 /// Maximum total size of the documents.
 const MAX_BYTES: usize = 64 << 20;
+/// The document kind of task templates.
+pub const TASK_TEMPLATE: &str = "task template";
 /// The kind of the documents that store, by task, the time of the last foreign write that a diff has resolved.
 pub(crate) const RESOLVED_WRITE_KIND: &str = "resolved foreign write";
 

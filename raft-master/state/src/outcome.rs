@@ -36,6 +36,8 @@ pub mod code {
     pub const CUTOVER_REJECTED: i32 = 51121;
     /// The task is being switched, or has been switched.
     pub const TASK_SWITCHED: i32 = 51124;
+    /// A switch or a restore delays the change of a password.
+    pub const PASSWORD_CHANGE_TOO_EARLY: i32 = 51232;
 }
 
 /// Creates a command with the proposer's time, in milliseconds since the Unix epoch.

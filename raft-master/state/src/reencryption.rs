@@ -4,7 +4,7 @@ use std::{
     sync::Arc,
 };
 
-use dm_proto::raft::{Outcome, Reencrypt};
+use dm_proto::raft::{Outcome, ReencryptedConfig};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{documents::RESOLVED_WRITE_KIND, outcome::done, state::State};
@@ -39,10 +39,10 @@ impl State {
     }
 }
 
-/// Replaces every copy of the files that the command names.
-pub(crate) fn reencrypt(state: &mut State, command: &Reencrypt) -> Outcome {
+/// Replaces every copy of the files that `configs` name.
+pub(crate) fn replace_configs(state: &mut State, configs: &[ReencryptedConfig]) -> Outcome {
     let replacements: BTreeMap<_, Arc<str>> =
-        command.configs.iter().map(|file| (&file.previous_hash, file.config.as_str().into())).collect();
+        configs.iter().map(|file| (&file.previous_hash, file.config.as_str().into())).collect();
 
     let sources = state.sources.values_mut().map(|source| &mut source.config);
     let subtasks = state.tasks.values_mut().flat_map(|task| task.subtasks.values_mut());

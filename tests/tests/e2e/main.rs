@@ -34,6 +34,7 @@ mod migrate;
 mod monitoring;
 mod operations;
 mod operators;
+mod password_change;
 mod positions;
 mod recovery;
 mod relay;

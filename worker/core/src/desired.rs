@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
-    config::{SourceConfig, StartPosition, SubtaskConfig, TaskConfig, TaskMode},
+    config::{SourceConfig, StartPosition, SubtaskConfig, TaskConfig, TaskMode, is_same_apart_from_login},
     error::{Code, Error},
     pb::CutoverPosition,
     worker::{
@@ -112,5 +112,18 @@ impl DesiredSubtask {
             && self.source_config == other.source_config
             && self.task_config == other.task_config
             && self.adopt_meta == other.adopt_meta
+    }
+
+    /// Returns whether `other` would allow the same attempt, but for a new password or new TLS settings.
+    pub fn differs_only_in_logins(&self, other: &Self) -> bool {
+        // Any other change of the task file gives it a new revision.
+        let with_own_files = Self {
+            source_config: Arc::clone(&self.source_config),
+            task_config: Arc::clone(&self.task_config),
+            ..other.clone()
+        };
+        !self.allows_same_attempt(other)
+            && self.allows_same_attempt(&with_own_files)
+            && is_same_apart_from_login(&self.source_config, &other.source_config).unwrap_or(false)
     }
 }

@@ -68,7 +68,8 @@ impl Link {
     pub(crate) async fn open(server: &Server) -> Result<(Self, ServerInfo), Failure> {
         let name =
             if server.key.is_empty() { "the target".to_owned() } else { format!("source {}", server.key) };
-        let conn = connection::connect(&server.endpoint, server.scope(), &name).await?;
+        let connected = connection::connect(&server.endpoint, server.scope(), &name).await;
+        let conn = connected.map_err(|failure| server.advise_on_login(failure))?;
         let link = Self { server: server.clone(), id: conn.id(), conn: Mutex::new(Some(conn)) };
 
         link.execute("set up the session", &[SESSION_SETTINGS.to_owned()]).await?;

@@ -1,11 +1,12 @@
 //! The servers of a cutover, and the subtasks that replicate between them.
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use dm_dial::error_number::ER_ACCESS_DENIED_ERROR;
 use dm_proto::{
     advice::Advice,
     config::{Endpoint, ObjectGroup, SourceConfig, SubtaskConfig, TaskConfig},
     cutover::Risk,
-    error::{Code, Scope},
+    error::{Code, Scope, shell_word},
     pb,
     worker::{AssignedCutover, SubtaskFiles},
 };
@@ -29,6 +30,8 @@ pub enum Side {
 #[derive(Clone)]
 pub(crate) struct Server {
     pub key: String,
+    /// The name of the cutover's task.
+    pub task: String,
     pub endpoint: Endpoint,
     pub side: Side,
 }
@@ -36,6 +39,21 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn address(&self) -> String {
         format!("{}:{}", self.endpoint.host, self.endpoint.port)
+    }
+
+    /// Replaces the advice of a refused login. The files of a switched task cannot be submitted again.
+    pub(crate) fn advise_on_login(&self, failure: Failure) -> Failure {
+        if failure.server_error != Some(ER_ACCESS_DENIED_ERROR) || self.endpoint.credential.is_some() {
+            return failure;
+        }
+        let subject = match self.key.as_str() {
+            TARGET => format!("--task {}", shell_word(&self.task)),
+            id => format!("--source {}", shell_word(id)),
+        };
+        failure.workaround(format!(
+            "If the password has changed, store the new one with `dmctl change-password {subject} --password-file FILE`. \
+             The same command takes a new client certificate."
+        ))
     }
 
     pub(crate) fn scope(&self) -> Scope {
@@ -120,6 +138,7 @@ impl Topology {
             if options.back { (Side::New, Side::Old) } else { (Side::Old, Side::New) };
         let server = |key: &str, endpoint: &Endpoint, side| Server {
             key: key.to_owned(),
+            task: cutover.task.clone(),
             endpoint: endpoint.clone(),
             side,
         };

@@ -6,12 +6,13 @@ use std::{
 
 use dm_proto::{
     UnitKind,
+    config::{TaskConfig, TaskMode},
     error::{Code, with_subtask},
     worker::{DefinitionOp, DefinitionRequest, DefinitionResponse, DrainRequest, Stage},
 };
 use dm_schema::TableName;
 use dm_worker_core::{
-    context::{ApplyGate, Process, RetryHints},
+    context::{ApplyGate, Process, RetryHints, target_spec},
     desired::DesiredSubtask,
     status::{DefinitionCall, SubtaskStatus},
     unit::UnitEnd,
@@ -105,8 +106,10 @@ impl SubtaskActor {
             let desired = self.desired.borrow_and_update().clone();
             let stopping = self.process.stopping();
             if let State::Attempting(running) = &self.state {
-                let is_still_wanted =
-                    |desired: &DesiredSubtask| running.plan.is_valid_for(desired, self.purpose(desired));
+                let is_still_wanted = |desired: &DesiredSubtask| {
+                    running.plan.is_valid_for(desired, self.purpose(desired))
+                        || self.outlasts_new_logins(&running.plan, desired)
+                };
                 if stopping || !desired.as_ref().is_some_and(is_still_wanted) {
                     self.stop_attempt(desired.as_ref()).await;
                 }
@@ -116,6 +119,7 @@ impl SubtaskActor {
                 break;
             }
             let Some(desired) = desired else { break };
+            self.pass_on_new_logins(&desired);
 
             let purpose = self.purpose(&desired);
             match purpose {
@@ -153,6 +157,34 @@ impl SubtaskActor {
             return None;
         }
         Purpose::required_for(desired, self.takeovers.epoch(), self.takeovers.unsettled().is_some())
+    }
+
+    /// Returns whether the running attempt continues on its open connections although it has outdated passwords. A dump
+    /// and a copy from one snapshot would otherwise start again from their first row.
+    fn outlasts_new_logins(&self, plan: &AttemptPlan, desired: &DesiredSubtask) -> bool {
+        self.purpose(desired) == Some(Purpose::Units)
+            && matches!(self.status.unit(), Some(UnitKind::Load | UnitKind::Dump))
+            && plan.desired.differs_only_in_logins(desired)
+            && TaskConfig::parse(&desired.task_config)
+                .is_ok_and(|task| matches!(task.mode, TaskMode::Full | TaskMode::Dump))
+    }
+
+    /// Gives new passwords to the work that outlives an attempt, because a paused or switched subtask starts none.
+    fn pass_on_new_logins(&self, desired: &DesiredSubtask) {
+        let loaded = self.loaded.borrow().clone();
+        let Some(loaded) = loaded.filter(|loaded| loaded.desired.differs_only_in_logins(desired)) else {
+            return;
+        };
+        let loaded = match loaded.with_logins_of(desired) {
+            Ok(loaded) => loaded,
+            Err(error) => return warn!(%error, "cannot read the new login settings"),
+        };
+
+        verification::start_reporting(&loaded.context);
+        if self.status.diff.script_location().is_some() {
+            self.status.diff.set_script_location(target_spec(&loaded.context));
+        }
+        self.loaded.send_replace(Some(Arc::new(loaded)));
     }
 
     /// Reports a drain request whose position is applied. If the attempt must stop and does not end cleanly, the next

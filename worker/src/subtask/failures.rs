@@ -1,7 +1,7 @@
 //! Decides from consecutive failures when a subtask retries.
 use std::time::Duration;
 
-use dm_proto::worker::Stage;
+use dm_proto::{error::Code, worker::Stage};
 use dm_worker_core::{context::Backoff, desired::DesiredSubtask};
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use tokio::time::Instant;
@@ -53,6 +53,14 @@ impl FailureHistory {
         self.last.is_some()
     }
 
+    /// Returns whether the last failure is about a transaction, a table or the checkpoint, and not about a connection.
+    pub(super) fn last_concerns_data(&self) -> bool {
+        self.last.as_ref().is_some_and(|last| {
+            let names_data = last.stop_point.is_some() || last.tables.is_some() || last.advises_reload;
+            names_data && !last.error.is(Code::DatabaseOpen)
+        })
+    }
+
     /// Records a failure. Returns the condition for the retry and the stage to report until then.
     pub(super) fn add(
         &mut self,
@@ -90,8 +98,6 @@ impl FailureHistory {
 
 #[cfg(test)]
 mod tests {
-    use dm_proto::error::Code;
-
     use super::*;
 
     fn desired(epoch: u64, resume_serial: u64) -> DesiredSubtask {

@@ -72,6 +72,7 @@ impl<A> State<A> {
             Self::Waiting(Waiting {
                 until: RetryCondition::Resume(_) | RetryCondition::Epoch(_), ..
             }) if is_stopping => FailureHistory::default(),
+            Self::Waiting(waiting) if waiting.outlasts_new_logins(desired) => return None,
             Self::Waiting(waiting) if !waiting.until.is_met(desired, now) => return None,
             Self::Waiting(Waiting { until: RetryCondition::Resume(_), .. }) => FailureHistory::default(),
             Self::Waiting(waiting) => waiting.failures.clone(),
@@ -145,6 +146,15 @@ impl AttemptPlan {
 }
 
 impl Waiting {
+    /// Returns whether the subtask keeps waiting for the operator although it has new passwords. They cannot fix an
+    /// error in the data, and the operator may be in the middle of repairing it.
+    fn outlasts_new_logins(&self, desired: &DesiredSubtask) -> bool {
+        let RetryCondition::Resume(previous) = &self.until else { return false };
+        self.failures.last_concerns_data()
+            && previous.resume_serial == desired.resume_serial
+            && previous.differs_only_in_logins(desired)
+    }
+
     /// Returns whether the subtask is reported as paused but retries automatically.
     pub(super) fn resumes_automatically(&self) -> bool {
         self.stage == Stage::Paused && matches!(self.until, RetryCondition::Time(_))

@@ -16,10 +16,7 @@ use tokio::time::timeout;
 
 use super::{export::with_relay_state, subtask_toml::subtask_toml};
 use crate::{
-    api::{TASK_TEMPLATE, tasks::common::stored_config},
-    context::LeaderContext,
-    handler_error::HandlerError,
-    leader::dial,
+    api::tasks::common::stored_config, context::LeaderContext, handler_error::HandlerError, leader::dial,
     node::Node,
 };
 
@@ -41,7 +38,9 @@ async fn find_config(ctx: &LeaderContext, request: GetCfgRequest) -> Result<Stri
             (stored_config(ctx, &name), Error::new(Code::TaskNotFound, format!("task not found: {name}")))
         }
         CfgType::TaskTemplateType => (
-            ctx.state(|state| state.documents.get(TASK_TEMPLATE, &name).map(|text| text.as_str().into())),
+            ctx.state(|state| {
+                state.documents.get(dm_state::TASK_TEMPLATE, &name).map(|text| text.as_str().into())
+            }),
             Error::new(Code::DocumentNotFound, format!("task template not found: {name}"))
                 .with_workaround("Check the name with `GET /api/v1/tasks/templates`."),
         ),

@@ -1,6 +1,6 @@
 //! `operate-source update`: replaces the configuration of a source.
 use dm_proto::{
-    config::{SourceConfig, is_same_config, with_flavor},
+    config::{Endpoint, SourceConfig, is_same_config, with_flavor},
     error::{Code, Error},
     pb::{CommonWorkerResponse, OperateSourceRequest},
     raft::{PutSource, command::Body},
@@ -10,6 +10,7 @@ use tracing::info;
 use crate::{
     api::{
         locks::lock_sources,
+        passwords::stale_copies_warning,
         workers::{
             check::{self, UNCHECKED_WARNING},
             credentials::{named_credentials, worker_with_credentials},
@@ -75,6 +76,7 @@ pub(super) async fn update(
             let put = PutSource { source_id: id.clone(), config: ctx.seal(&yaml), replaces: true };
             ctx.propose(Body::PutSource(put)).await?;
             info!(source = %id, "updated the source configuration");
+            warnings.extend(stale_copies_warning(ctx, &id, &Endpoint::from_file(&stored)?, &from));
         }
         rows.push(source_result(true, warnings.join("; "), &id, &owner));
     }

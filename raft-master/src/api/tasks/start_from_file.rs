@@ -25,6 +25,7 @@ use crate::{
         },
         cutover::check_objects_supported,
         locks::lock_task,
+        passwords::advise_password_change,
         workers::{
             owner::wait_for_owners,
             source_results::{source_failure, source_success},
@@ -95,7 +96,8 @@ async fn check_and_start(
         sources: requested.iter().cloned().collect(),
         remove_meta: request.remove_meta,
         ..Default::default()
-    }))?;
+    }))
+    .map_err(|error| advise_password_change(ctx, &task, &file, error))?;
     check_sources_exist(ctx, &requested)?;
 
     if !request.stages.is_empty() {

@@ -20,6 +20,7 @@ use crate::{
         },
         cutover::check_objects_supported,
         locks::lock_task,
+        passwords::advise_password_change,
         workers::{owner::wait_for_owners, source_results::source_success},
     },
     context::LeaderContext,
@@ -65,7 +66,8 @@ async fn check_and_update(
     let file = ctx.resolve_config(&request.task)?;
     let task = TaskConfig::check_yaml(&file)?.unwrap_or_default();
     let _lock = lock_task(ctx, &task).await?;
-    ctx.check_cutover_allows(&Body::StartTask(StartTask { task: task.clone(), ..Default::default() }))?;
+    ctx.check_cutover_allows(&Body::StartTask(StartTask { task: task.clone(), ..Default::default() }))
+        .map_err(|error| advise_password_change(ctx, &task, &file, error))?;
 
     let stored = stored_config(ctx, &task)
         .ok_or_else(|| Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist")))?;
@@ -80,9 +82,9 @@ async fn check_and_update(
         subtasks.into_iter().flatten().any(|s| s.desired == Stage::Running)
     });
     if running {
-        return Err(refused(format!("cannot update task {task} while it is running"))
-            .with_workaround(format!("Run `pause-task {}` first.", shell_word(&task)))
-            .into());
+        let error = refused(format!("cannot update task {task} while it is running"))
+            .with_workaround(format!("Run `pause-task {}` first.", shell_word(&task)));
+        return Err(advise_password_change(ctx, &task, &file, error).into());
     }
 
     let owners = wait_for_owners(ctx, &sources).await?;

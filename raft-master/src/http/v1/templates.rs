@@ -5,8 +5,7 @@ use dm_proto::{
     error::Code,
     pb::{DocumentOp, OperateDocumentRequest, master_server::Master},
 };
-
-use crate::api::TASK_TEMPLATE as TEMPLATE;
+use dm_state::TASK_TEMPLATE as TEMPLATE;
 
 use super::{
     api_error::ApiError,

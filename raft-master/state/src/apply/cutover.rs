@@ -163,7 +163,9 @@ pub(super) fn advance_cutover(
     let step = c.step.clone().unwrap_or_default();
     let to = CutoverStage::try_from(step.to)
         .map_err(|_| Incompatible::UnknownValue { field: "cutover stage", value: step.to })?;
-    let is_accepted = accepts_step(state, &c.task, c.id, c.epoch, &step);
+    let has_current_logins =
+        step.files_digest.is_empty() || step.files_digest == state.login_files().digest();
+    let is_accepted = has_current_logins && accepts_step(state, &c.task, c.id, c.epoch, &step);
     let mut cutover = match state.cutovers.get(&c.task) {
         Some(cutover) if cutover.status.id == c.id && cutover.record.last_step == step.id => {
             return Ok(done(false, 0));

@@ -23,7 +23,8 @@ use crate::{
     history, holds,
     incompatible::Incompatible,
     outcome::{code, done, refused},
-    reencryption::reencrypt,
+    password_change::change_password,
+    reencryption::replace_configs,
     state::State,
     versions::known_version,
 };
@@ -111,7 +112,8 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
             state.retirement.clone_from(&c.reason);
             Ok(done(changed, 0))
         }
-        Body::Reencrypt(c) => Ok(reencrypt(state, c)),
+        Body::Reencrypt(c) => Ok(replace_configs(state, &c.configs)),
+        Body::ChangePassword(c) => Ok(change_password(state, c)),
         Body::Note(_) => Ok(done(true, 0)),
         Body::PutDocument(c) => Ok(state.documents.put(c)),
         Body::RaiseVersion(c) => raise_version(state, c.version),

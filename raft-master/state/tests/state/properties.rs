@@ -91,6 +91,11 @@ fn body() -> impl Strategy<Value = Body> {
             let file = raft::ReencryptedConfig { previous_hash: dm_state::config_hash(&previous), config };
             Body::Reencrypt(raft::Reencrypt { configs: vec![file] })
         }),
+        3 => ("[ab]", "[ab]", subsequence(vec!["a", "b"], 1..=2)).prop_map(|(previous, config, seen)| {
+            let file = raft::ReencryptedConfig { previous_hash: dm_state::config_hash(&previous), config };
+            let seen = dm_state::LoginFiles(seen.into_iter().map(|text| (text.into(), BTreeSet::new())).collect());
+            Body::ChangePassword(raft::ChangePassword { configs: vec![file], files_digest: seen.digest(), ..Default::default() })
+        }),
         1 => "[ab]{0,1}".prop_map(|reason| Body::SetRetired(raft::SetRetired { reason })),
         1 => (source(), 0..9i32).prop_map(|(source_id, stage)| Body::SetRelay(raft::SetRelay { source_id, stage })),
         1 => (task(), source(), 0..9u64, 1..4u64).prop_map(|(task, source_id, id, pos)| Body::RemoveOperator(

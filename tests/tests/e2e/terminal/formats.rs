@@ -28,6 +28,7 @@ const WHILE_RUNNING: &[&str] = &[
     "!start-task DIR/missing.yaml",
     "!migrate mysql://nobody@127.0.0.1:PORT/shop mysql://nobody@127.0.0.1:PORT/copy --dry-run",
     "limit-load shop --rows 5",
+    "!change-password --task missing --password-file DIR/key",
     "!reload shop --tables shop.missing --yes",
     "validation status shop",
     "validation show-error shop",

@@ -43,13 +43,24 @@ impl Attempt {
     async fn take_over_again(&self) -> Result<Attachment, Failure> {
         let known = self.takeovers.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
         let (attachment, _) = match known {
-            Some(spec) => self.take_over(spec).await?,
+            Some(spec) => self.take_over(self.with_current_login(spec)?).await?,
             None => {
                 self.status.set_unit(Some(UnitKind::Check));
                 self.take_over_main_stream(&self.build_context().await?).await?
             }
         };
         Ok(attachment)
+    }
+
+    /// Returns the parameters of an earlier takeover with the password and TLS settings that its account has now.
+    fn with_current_login(&self, mut spec: TargetSpec) -> Result<TargetSpec, Failure> {
+        let current = self.watched_address(&self.parse_configs()?.subtask);
+        let earlier = &mut spec.address;
+        if earlier.host == current.host && earlier.port == current.port && earlier.user == current.user {
+            earlier.password = current.password;
+            earlier.tls = current.tls;
+        }
+        Ok(spec)
     }
 
     /// Takes over the target for a load. Its lanes also serve the stream, unless it reads dump files.

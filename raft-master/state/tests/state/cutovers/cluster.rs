@@ -50,6 +50,20 @@ pub(super) fn finish(force: bool) -> Body {
     Body::FinishCutover(raft::FinishCutover { task: "t".into(), force })
 }
 
+/// Returns the command that appends `suffix` to every file of `state`.
+pub(super) fn password_change(state: &State, suffix: &str) -> Body {
+    let files = state.login_files();
+    let configs = files.0.keys().map(|file| raft::ReencryptedConfig {
+        previous_hash: dm_state::config_hash(file),
+        config: format!("{file}{suffix}"),
+    });
+    Body::ChangePassword(raft::ChangePassword {
+        configs: configs.collect(),
+        files_digest: files.digest(),
+        ..Default::default()
+    })
+}
+
 /// Returns a position that identifies a server, by its source ID, and a switch.
 pub(super) fn position(source: &str, switch_id: u64) -> CutoverPosition {
     CutoverPosition { file: format!("{source}.1"), pos: switch_id, gtid: "g".into(), server: "s".into() }

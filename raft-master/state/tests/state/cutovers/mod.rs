@@ -2,5 +2,6 @@
 
 mod cluster;
 mod golden;
+mod passwords;
 mod properties;
 mod scenarios;

@@ -4,6 +4,7 @@ use dm_proto::{
     raft::{AdvanceCutover, RemoveSource, command::Body},
     worker::Stage,
 };
+use dm_state::code;
 use proptest::{
     prelude::*,
     sample::{Index, select},
@@ -17,6 +18,7 @@ enum Event {
     Advance,
     Command(Box<Body>),
     Undo,
+    ChangePassword,
     Failover(&'static str),
     /// The coordinator requests any stage.
     Step(CutoverStage),
@@ -39,6 +41,7 @@ fn event() -> impl Strategy<Value = Event> {
         30 => Just(Event::Advance),
         25 => command.prop_map(|body| Event::Command(body.into())),
         1 => Just(Event::Undo),
+        3 => Just(Event::ChangePassword),
         2 => select(&SOURCES[..]).prop_map(Event::Failover),
         5 => (0..=CutoverFinished as i32).prop_map(|stage| Event::Step(stage.try_into().unwrap())),
         5 => any::<Index>().prop_map(Event::Repeat),
@@ -50,6 +53,7 @@ fn run_event(cluster: &mut Cluster, event: Event) -> bool {
     let body = match event {
         Event::Advance => return cluster.advance(),
         Event::Undo => return cluster.undo() == Ok(true),
+        Event::ChangePassword => return change_password(cluster),
         Event::Failover(source) => {
             cluster.rebind(source);
             return true;
@@ -60,13 +64,38 @@ fn run_event(cluster: &mut Cluster, event: Event) -> bool {
             Body::AdvanceCutover(AdvanceCutover { task: "t".into(), id, epoch, step: Some(cluster.step(to)) })
         }
         Event::Repeat(index) => match index.get(&cluster.log).body.clone().unwrap() {
-            body @ (Body::AdvanceCutover(_) | Body::ConfirmDrain(_) | Body::UndoSwitch(_)) => body,
+            body @ (Body::AdvanceCutover(_)
+            | Body::ConfirmDrain(_)
+            | Body::UndoSwitch(_)
+            | Body::ChangePassword(_)) => body,
             _ => return false,
         },
     };
     let changed = cluster.run(body) == Ok(true);
     cluster.bind_sources();
     changed
+}
+
+/// Changes every file, and checks that this waits for a switch that can be undone, and affects nothing else.
+fn change_password(cluster: &mut Cluster) -> bool {
+    let before = cluster.state.clone();
+    let suffix = format!(" {}", cluster.now_ms());
+    let command = password_change(&before, &suffix);
+    if cluster.stage().can_undo() {
+        assert_eq!(cluster.run(command), Err(code::PASSWORD_CHANGE_TOO_EARLY));
+        return false;
+    }
+    assert_eq!(cluster.run(command), Ok(true));
+
+    let mut reverted = cluster.state.clone();
+    let sources = reverted.sources.values_mut().map(|source| &mut source.config);
+    let subtasks = reverted.tasks.values_mut().flat_map(|task| task.subtasks.values_mut());
+    let recorded = reverted.cutovers.values_mut().flat_map(|cutover| cutover.task_configs.values_mut());
+    for file in sources.chain(subtasks.map(|subtask| &mut subtask.config)).chain(recorded) {
+        *file = file.strip_suffix(&suffix).expect("a copy has the previous password").into();
+    }
+    assert_eq!(reverted, before);
+    true
 }
 
 /// Checks the invariants after each event, and returns the number of switches that passed the point of no return.
