@@ -197,6 +197,12 @@ pub(crate) async fn connect_to_masters(
     flags: &ConnectionArgs,
     deadline: Option<Instant>,
 ) -> Result<ClusterClient, Failure> {
+    let (security, addresses) = resolve_masters(flags)?;
+    retry_until(deadline, async || ClusterClient::connect(security.clone(), addresses.clone()).await).await
+}
+
+/// Returns the credentials for the masters and their addresses, without connecting.
+pub(crate) fn resolve_masters(flags: &ConnectionArgs) -> Result<(Security, Vec<String>), Failure> {
     if let Some(path) = &flags.config {
         // As in DM, the addresses in the file are ignored, but an unreadable file is an error.
         std::fs::read_to_string(path).map_err(|e| Failure::message(format!("open {path}: {e}")))?;
@@ -219,7 +225,7 @@ pub(crate) async fn connect_to_masters(
     let addresses = client::parse_addresses(&profile.master_addr.unwrap_or_default())?;
     // An invalid flag is reported even if no master responds.
     rpc_timeout(flags)?;
-    retry_until(deadline, async || ClusterClient::connect(security.clone(), addresses.clone()).await).await
+    Ok((security, addresses))
 }
 
 fn rpc_timeout(flags: &ConnectionArgs) -> Result<Duration, Failure> {

@@ -112,9 +112,10 @@ async fn run_on_cluster(root: Root, words: &[String]) -> u8 {
     let interactive = root.command.is_none();
     let is_comparison = matches!(root.command, Some(Command::Diff(_) | Command::CheckQueries(_)));
     let is_cutover = matches!(root.command, Some(Command::Cutover(_)));
+    let is_removal = matches!(root.command, Some(Command::Cluster(args::ClusterCommand::Removal(_))));
     let error_code = if is_comparison { DIFF_ERROR_CODE } else { ERROR_CODE };
     // These commands exit with 0 only for a result, so SIGTERM must not do so.
-    let signal_is_error = is_comparison || is_cutover || root.exit_code == Some(true);
+    let signal_is_error = is_comparison || is_cutover || is_removal || root.exit_code == Some(true);
     // These commands print tables on a terminal by default, so their errors are formatted too.
     let output =
         if is_comparison || is_cutover { root.output.or(Some(OutputFormat::Auto)) } else { root.output };
@@ -182,6 +183,15 @@ async fn run_command(
     interrupts: Interrupts,
     guard: &mut connection::ClusterGuard,
 ) -> Result<String, Failure> {
+    // A removal also works while no master responds, so it connects by itself.
+    if let Some(Command::Cluster(args::ClusterCommand::Removal(command))) = &root.command
+        && !matches!(connection::ClusterChoice::new(&root.connection)?, connection::ClusterChoice::Private(_))
+    {
+        let (security, addresses) = connection::resolve_masters(&root.connection)?;
+        let masters = commands::Masters { security: &security, addresses: &addresses };
+        return Box::pin(commands::run_removal(masters, command, root.output)).await;
+    }
+
     let deadline = match &root.command {
         Some(Command::Cluster(args::ClusterCommand::Status { wait })) => *wait,
         _ => None,

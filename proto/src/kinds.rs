@@ -219,6 +219,12 @@ wire_enum! {
         CertificateExpires = "certificate-expires",
         /// The changed certificate files of a member cannot be loaded.
         CertificateFiles = "certificate-files",
+        /// The masters give different roles to a common name.
+        GrantsDiffer = "grants-differ",
+        /// The grants in the changed configuration file of a member cannot be loaded.
+        GrantsFile = "grants-file",
+        /// The members do not all reject the same keys.
+        RevocationsDiffer = "revocations-differ",
         /// The clock of a member differs from the leader's clock.
         ClockSkew = "clock",
     }

@@ -54,6 +54,7 @@ mod last_assignment;
 mod lock_wait;
 mod log_history;
 pub mod metadata;
+mod public_key;
 pub mod status;
 pub mod validation_status;
 
@@ -64,6 +65,7 @@ pub use config_cache::SessionConfigCache;
 pub use ddl_text::normalise_ddl;
 pub use kinds::{CheckState, FindingKind, MasterRole, MemberKind, RuleKind, UnitKind, WorkerStage};
 pub use last_assignment::subtask_digest;
+pub use public_key::{is_key_fingerprint, key_fingerprint};
 
 /// The kind of the documents with which `dm-chaos attack` checks the masters' responses. Nothing else reads them.
 pub const CHAOS_DOCUMENT_KIND: &str = "dm-chaos probe";

@@ -25,5 +25,7 @@ pub const CALLER: &str = "raftdm-caller";
 pub const CALLER_ROLE: &str = "raftdm-role";
 /// The host names of that caller, separated by commas, if it has a worker-only certificate.
 pub const CALLER_WORKER_HOSTS: &str = "raftdm-worker-hosts";
+/// The keys of that caller and of each master through which the request has come, separated by commas.
+pub const CALLER_KEYS: &str = "raftdm-caller-keys";
 /// The age of the oldest report in a `query-status` response, in milliseconds.
 pub const OLDEST_REPORT_MS: &str = "raftdm-oldest-report-ms";

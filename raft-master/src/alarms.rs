@@ -39,6 +39,7 @@ pub fn is_allowed_during_alarm(body: &Body) -> bool {
         Body::AcceptHistory(_)
             | Body::SetRetired(_)
             | Body::RegisterWorker(_)
+            | Body::RevokeKeys(_)
             | Body::RaiseVersion(_)
             | Body::Note(_)
     )

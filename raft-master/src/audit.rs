@@ -142,6 +142,10 @@ pub(crate) fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction>
             let subject = option("--task", &c.task) + &option("--source", &c.source_id);
             format!("change-password{subject} ({})", c.keys.join(", "))
         }
+        Body::RevokeKeys(c) => {
+            let keys = Vec::from_iter(c.keys.iter().map(|(key, holder)| format!("{key} ({holder})")));
+            format!("cluster revoke {}", keys.join(", "))
+        }
         Body::InitCluster(_)
         | Body::ReportLostEntry(_)
         | Body::RegisterWorker(_)

@@ -97,6 +97,10 @@ impl Machine for ClusterMachine {
         dm_state::known_version()
     }
 
+    fn revoked_keys(&self) -> Vec<&String> {
+        self.state.revoked_keys.keys().collect()
+    }
+
     fn snapshot(&self) -> Vec<u8> {
         #[cfg(feature = "simulation")]
         if simulation::BROKEN.load(std::sync::atomic::Ordering::Relaxed) {

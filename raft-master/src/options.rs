@@ -72,7 +72,7 @@ pub enum Action {
 }
 
 /// The configuration file and the flags that override it.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct Flags {
     /// The configuration keys that are also flags.
     #[command(flatten)]

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::{
-    options::{Action, Options},
+    options::{Action, Flags, Options},
     recover::{RecoverError, recover},
     server::Server,
     settings::Settings,
@@ -36,7 +36,7 @@ pub fn main() -> ExitCode {
     }
 
     let print_config = options.print_config;
-    let config = match options.flags.load() {
+    let config = match options.flags.clone().load() {
         Ok(config) => config,
         Err(error) => {
             eprintln!("{error}");
@@ -56,11 +56,11 @@ pub fn main() -> ExitCode {
         };
     }
 
-    run_server(&config)
+    run_server(&config, options.flags)
 }
 
-/// Starts the log and the runtime, and serves until the process is stopped.
-fn run_server(config: &MasterConfig) -> ExitCode {
+/// Starts the log and the runtime, and serves until the process is stopped. `config` was loaded from `flags`.
+fn run_server(config: &MasterConfig, flags: Flags) -> ExitCode {
     if let Err(error) = dm_process::start_log(&config.log, &log_filter(&config.log.level)) {
         eprintln!("cannot open the log: {error}");
         return ExitCode::from(EXIT_USAGE);
@@ -80,6 +80,8 @@ fn run_server(config: &MasterConfig) -> ExitCode {
             return ExitCode::from(EXIT_USAGE);
         }
     };
+    let file = flags.config.clone();
+    settings.security.reload_grants_from(file.as_deref(), move || Ok(flags.clone().load()?.tls));
     // Log the configuration only after its files were read, because an invalid file name may be a pasted
     // secret.
     info!(version = env!("CARGO_PKG_VERSION"), ?config, "starting dm-master");

@@ -73,6 +73,12 @@ pub(crate) fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String,
     )
     .ok();
     text.push_str(&next_steps(config));
+    if config.tls.is_some() {
+        text.push_str(
+            "This master accepts the keys that were revoked after this state was saved. If you have removed a user or \
+             a host since then, run `dmctl cluster finish-removals`, and then `dmctl doctor`.\n",
+        );
+    }
     Ok(text)
 }
 

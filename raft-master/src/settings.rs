@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 use dm_consensus::ConsensusConfig;
 use dm_net::{HostNames, Security};
 use dm_proto::{
-    config::{KeyRing, MasterConfig},
+    config::{KeyRing, MasterConfig, MasterFile},
     error::Error,
 };
 
@@ -35,7 +35,7 @@ pub struct Settings {
     pub allowed_origins: Vec<String>,
     /// Decrypts the configurations in the state.
     pub vault: Vault,
-    /// The effective configuration as TOML.
+    /// The effective configuration at start-up, as TOML.
     pub file: String,
 }
 
@@ -81,6 +81,16 @@ impl Settings {
             vault: Vault::new(config.secret_key_path.as_deref().map(KeyRing::read).transpose()?),
             file: config.to_toml()?,
         })
+    }
+
+    /// Returns the effective configuration as TOML, with the grants that are in use now.
+    pub fn current_file(&self) -> String {
+        let with_current_grants = || {
+            let tls = self.security.config()?.to_keys();
+            let file = MasterFile::parse(&self.file).ok()?;
+            toml::to_string(&MasterFile { cert_allowed_cn: tls.nodes, roles: tls.roles, ..file }).ok()
+        };
+        with_current_grants().unwrap_or_else(|| self.file.clone())
     }
 
     /// Returns the host names under which browsers may access this master.

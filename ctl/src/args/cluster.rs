@@ -10,6 +10,10 @@ use tokio::time::Instant;
 pub enum ClusterCommand {
     #[command(flatten)]
     Files(ClusterFilesCommand),
+    #[command(flatten)]
+    Removal(RemovalCommand),
+    /// Show the roles that the members grant, the members' keys, and the revoked keys
+    ListAccess,
     /// Show each master's role, term, lag, version and free disk space, and how many more masters can fail
     Status {
         /// First wait until all masters and workers are ready, and fail after this time (2m if omitted)
@@ -108,6 +112,43 @@ pub enum CaStep {
     Reissue,
     /// Stop trusting the previous CA
     Finish,
+}
+
+/// The commands that take access away.
+#[derive(Subcommand, Debug)]
+pub enum RemovalCommand {
+    /// Revoke a user's key on all members, and remove the user from the directory
+    RemoveUser {
+        /// Name of the user
+        user: String,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Remove a stopped host from the cluster and from the directory, and revoke its key
+    RemoveHost {
+        /// Name or IP address of the host
+        host: String,
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Revoke the keys of the users and hosts that were removed while the cluster was down, or before it was restored
+    FinishRemovals {
+        #[command(flatten)]
+        directory: DirectoryArgs,
+    },
+    /// Revoke the keys of certificates on all members, for ever; needs no directory
+    Revoke {
+        /// Certificate file (PEM), or a key's fingerprint as `cluster list-access` and `doctor` show it
+        #[arg(required = true, value_name = "CERTIFICATE")]
+        certificates: Vec<String>,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct DirectoryArgs {
+    /// Directory with the cluster's files
+    #[arg(long, value_name = "DIR", default_value = "cluster")]
+    pub dir: PathBuf,
 }
 
 #[derive(Args, Debug)]

@@ -269,7 +269,7 @@ fn read_key(directory: &Directory, file: &str) -> Result<KeyPair, Error> {
         .map_err(|_| damaged(&directory.path(file), "expected a PKCS#8 key without a passphrase"))
 }
 
-fn damaged(path: &Path, cause: impl std::fmt::Display) -> Error {
+pub(super) fn damaged(path: &Path, cause: impl std::fmt::Display) -> Error {
     let error = Code::ClusterFiles.error(format!("cannot use {}: {cause}", path.display()));
     error.with_workaround("Restore the file from your backup of the directory.")
 }

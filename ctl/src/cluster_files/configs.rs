@@ -145,6 +145,23 @@ pub(super) fn grant_role(
     Ok(())
 }
 
+/// Takes every role of `user` away on all hosts, whose files must have passed [`check_hosts`].
+pub(super) fn withdraw_role(directory: &mut Directory, hosts: &[String], user: &str) -> Result<(), Error> {
+    for file in [MASTER_FILE, WORKER_FILE].map(|name| host_files(directory, hosts, name)).concat() {
+        edit(directory, &file, |config| {
+            let Some(roles) = config.get_mut("roles").and_then(|roles| roles.as_table_like_mut()) else {
+                return;
+            };
+            for (_, names) in roles.iter_mut() {
+                if let Some(names) = names.as_array_mut() {
+                    names.retain(|name| name.as_str().map(str::trim) != Some(user));
+                }
+            }
+        })?;
+    }
+    Ok(())
+}
+
 fn edit(directory: &mut Directory, file: &str, change: impl FnOnce(&mut DocumentMut)) -> Result<(), Error> {
     let mut document = directory.read(file)?.parse::<DocumentMut>().map_err(|error| {
         let error =

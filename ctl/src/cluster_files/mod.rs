@@ -10,8 +10,11 @@ mod bundle;
 mod ca_change;
 mod configs;
 mod directory;
+mod removals;
 mod running_members;
 mod worker_only;
+
+pub(crate) use removals::{Removal, Removals};
 
 use crate::args::{ClusterFilesArgs, ClusterFilesCommand, HostCertificate};
 use authority::{Authority, Holder, NODE_COMMON_NAME, holders};
@@ -83,6 +86,7 @@ async fn add_host(
     let authority = Authority::open(&directory, args.days)?;
     let mut hosts = directory.list("hosts")?;
     check_new_host(host, &hosts)?;
+    removals::check_not_pending(&directory, Holder::Host(host))?;
     configs::check_hosts(&directory, &hosts)?;
 
     let worker = read_template(&directory, &hosts, WORKER_FILE)?;
@@ -124,6 +128,7 @@ fn add_user(args: &ClusterFilesArgs, user: &str, role: &str) -> Result<String, E
     let mut directory = Directory::open(&args.dir);
     let authority = Authority::open(&directory, args.days)?;
     check_new_user(user, &directory.list("users")?)?;
+    removals::check_not_pending(&directory, Holder::User(user))?;
     let hosts = directory.list("hosts")?;
     configs::check_hosts(&directory, &hosts)?;
 
@@ -134,8 +139,7 @@ fn add_user(args: &ClusterFilesArgs, user: &str, role: &str) -> Result<String, E
     directory.save()?;
 
     Ok(format!(
-        "Give {user} the directory {}.\nMembers read the roles at start-up. Install the files, then restart\n\
-         the hosts' services one at a time.\n\n{}",
+        "Give {user} the directory {}.\nInstall the hosts' files. Members later than 0.4.0 need no restart:\n\n{}",
         directory.path(&Holder::User(user).file("")).display(),
         install_command(&directory, &hosts, None)
     ))

@@ -28,7 +28,7 @@ pub(super) async fn survey_masters(directory: &Directory, hosts: &[String]) -> R
         // An expired certificate, for example, leaves the masters as unknown as a firewall does.
         Err(error) => {
             let failures = addresses.into_iter().map(|address| (address, error.message.clone())).collect();
-            MasterSurvey { masters: Vec::new(), failures }
+            MasterSurvey { failures, ..MasterSurvey::default() }
         }
     })
 }

@@ -58,7 +58,10 @@ pub(super) async fn operate(context: &mut Context, command: ClusterCommand) -> R
             if cancel { ClusterOp::CancelRetirement } else { ClusterOp::RetireCluster }
         }
         // The caller handles these commands.
-        ClusterCommand::Status { .. } | ClusterCommand::Files(_) => ClusterOp::InvalidClusterOp,
+        ClusterCommand::Status { .. }
+        | ClusterCommand::Files(_)
+        | ClusterCommand::Removal(_)
+        | ClusterCommand::ListAccess => ClusterOp::InvalidClusterOp,
     };
     request.set_op(op);
     send(context, request).await?.ok_or_else(|| unsupported_command_error("cluster"))

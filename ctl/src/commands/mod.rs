@@ -1,5 +1,6 @@
 //! The commands. Each one validates its arguments, sends a request to a master and returns the text to print.
 
+mod access;
 mod audit;
 mod balance;
 mod binlog;
@@ -29,6 +30,7 @@ mod task;
 mod top;
 mod validation;
 
+pub(crate) use access::{Masters, run_removal};
 pub(crate) use change_password::send_password_change;
 pub(crate) use cutover::run_cutover;
 pub(crate) use overview::fetch_overview;
@@ -134,6 +136,12 @@ async fn dispatch_command(
         Command::Cluster(ClusterCommand::Status { wait }) => {
             return cluster::show_status(context, wait).await;
         }
+        Command::Cluster(ClusterCommand::Removal(command)) => {
+            let masters =
+                Masters { security: context.masters.security(), addresses: context.masters.addresses() };
+            return Box::pin(run_removal(masters, &command, context.output)).await;
+        }
+        Command::Cluster(ClusterCommand::ListAccess) => access::list_access(context).await,
         Command::Cluster(command) => cluster::operate(context, command).await,
         Command::Snapshot(command) => snapshot::save(context, command).await,
         Command::OperateSource(args) => source::operate_source(context, args, sources).await,

@@ -441,6 +441,8 @@ master! {
     get_master_status(pb::GetMasterStatusRequest) -> pb::GetMasterStatusResponse;
     save_snapshot(pb::SaveSnapshotRequest) -> pb::SaveSnapshotResponse;
     save_local_snapshot(pb::SaveSnapshotRequest) -> pb::SaveSnapshotResponse;
+    list_access(pb::ListAccessRequest) -> pb::ListAccessResponse;
+    revoke_keys(pb::RevokeKeysRequest) -> pb::RevokeKeysResponse;
     operate_cluster(pb::OperateClusterRequest) -> pb::OperateClusterResponse;
     stop_validation(pb::StopValidationRequest) -> pb::StopValidationResponse;
     get_validation_status(pb::GetValidationStatusRequest) -> pb::GetValidationStatusResponse;

@@ -97,7 +97,10 @@ impl Authentication {
             self.security.admit_member(peer);
         }
 
-        let caller = caller.on_behalf_of(request.headers());
+        let mut caller = caller.on_behalf_of(request.headers());
+        if is_forwarded(request.headers()) {
+            caller = self.security.check_forwarded(caller)?;
+        }
         caller.require_role(required_role, path)?;
         Ok(caller)
     }

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 use dm_proto::{
     config::{Role, TlsConfig},
     error::{Code, Error},
-    metadata::{CALLER, CALLER_ROLE, CALLER_WORKER_HOSTS},
+    metadata::{CALLER, CALLER_KEYS, CALLER_ROLE, CALLER_WORKER_HOSTS},
 };
 use http::HeaderMap;
 
@@ -58,6 +58,9 @@ pub struct Caller {
     pub lacks_token: Option<&'static str>,
     /// The host names in a worker-only certificate. It is empty for every other caller.
     pub(crate) worker_hosts: Vec<String>,
+    /// The key of the caller's certificate, then those of the masters that have forwarded the request. A member can
+    /// claim to forward for anybody, so its own key always stays in the list.
+    pub keys: Vec<String>,
 }
 
 impl Default for Caller {
@@ -69,12 +72,19 @@ impl Default for Caller {
 
 impl Caller {
     fn new(name: String, role: Role) -> Self {
-        Self { name, role, lacks_token: None, worker_hosts: Vec::new() }
+        Self { name, role, lacks_token: None, worker_hosts: Vec::new(), keys: Vec::new() }
+    }
+
+    /// Returns a caller with this process's privileges, whose requests still fail if the key of `self` is revoked.
+    #[must_use]
+    pub fn with_own_privileges(&self) -> Self {
+        Self { keys: self.keys.clone(), ..Self::default() }
     }
 
     /// Returns the holder of a certificate, who has connected from `address`.
     fn from_certificate(subject: &Subject, role: Role, address: &str) -> Self {
         let mut caller = Self::new(subject.common_name.escape_default().to_string(), role);
+        caller.keys.push(subject.key.clone());
 
         // Without `cert-allowed-cn`, users have a member's role too, but their names identify them.
         if matches!(role, Role::Node | Role::Worker) && subject.can_serve {
@@ -160,13 +170,17 @@ impl Caller {
     pub fn on_behalf_of(self, headers: &HeaderMap) -> Self {
         let text = |key: &str| headers.get(key).and_then(|value| value.to_str().ok());
         let (Role::Node, Some(name)) = (self.role, text(CALLER)) else { return self };
+        // Masters up to 0.4.0 send no keys.
+        let forwarded_keys = text(CALLER_KEYS).unwrap_or_default().split_terminator(',');
+        let keys = forwarded_keys.map(str::to_owned).chain(self.keys).collect();
 
         if let Some(hosts) = text(CALLER_WORKER_HOSTS) {
             let worker_hosts = hosts.split_terminator(',').map(str::to_owned).collect();
-            return Self { worker_hosts, ..Self::new(name.to_owned(), Role::Worker) };
+            return Self { worker_hosts, keys, ..Self::new(name.to_owned(), Role::Worker) };
         }
         // A role of a later release gets the least access, and not that of the master that has forwarded it.
-        Self::new(name.to_owned(), text(CALLER_ROLE).and_then(Role::parse).unwrap_or(Role::Worker))
+        let role = text(CALLER_ROLE).and_then(Role::parse).unwrap_or(Role::Worker);
+        Self { keys, ..Self::new(name.to_owned(), role) }
     }
 
     /// Returns the headers that identify this caller in a forwarded request.
@@ -175,6 +189,7 @@ impl Caller {
         // forwarded as a viewer, and a further header lowers that role.
         let role = self.role.max(Role::Viewer);
         let mut headers = vec![(CALLER, self.name.clone()), (CALLER_ROLE, role.as_str().to_owned())];
+        headers.push((CALLER_KEYS, self.keys.join(",")));
         if self.role == Role::Worker {
             headers.push((CALLER_WORKER_HOSTS, self.worker_hosts.join(",")));
         }
@@ -192,7 +207,8 @@ mod tests {
 
     fn holder(common_name: &str, role: Role, hosts: &[&str]) -> Caller {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-        let subject = Subject { common_name: common_name.to_owned(), hosts, can_serve: true };
+        let subject =
+            Subject { common_name: common_name.to_owned(), hosts, can_serve: true, key: "k".to_owned() };
         Caller::from_certificate(&subject, role, "[fd00::7]:4000")
     }
 

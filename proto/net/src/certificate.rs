@@ -1,8 +1,8 @@
 //! Parses X.509 certificates.
 use std::{net::IpAddr, time::Duration};
 
-use dm_proto::{config::WORKER_ONLY_SUFFIX, error::Error};
-use rustls::pki_types::{CertificateDer, pem::PemObject};
+use dm_proto::{config::WORKER_ONLY_SUFFIX, error::Error, key_fingerprint};
+use rustls::pki_types::{CertificateDer, UnixTime, pem::PemObject};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
 /// Parses the certificates in PEM data. Fails with `make_error()` if the data is invalid or has no
@@ -24,6 +24,8 @@ pub(crate) fn parse_certificates(
 pub struct Subject {
     /// The first common name, or an empty string if there is none.
     pub common_name: String,
+    /// The fingerprint of the public key, which a revocation names.
+    pub key: String,
     /// The host names and IP addresses in `subjectAltName`, in their order.
     pub(crate) hosts: Vec<String>,
     /// Whether `extendedKeyUsage` allows a server to present the certificate.
@@ -33,7 +35,13 @@ pub struct Subject {
 impl Subject {
     /// Reads a certificate. An invalid one has no names.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Self {
-        let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return Self::default() };
+        // The key comes from the parser that verifies handshakes, so every certificate that can connect has one.
+        let parsed = rustls::server::ParsedCertificate::try_from(certificate);
+        let key = parsed.map(|parsed| key_fingerprint(&parsed.subject_public_key_info())).unwrap_or_default();
+
+        let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
+            return Self { key, ..Self::default() };
+        };
         let common_name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
         let alternative_names = certificate.subject_alternative_name().ok().flatten();
         let names = alternative_names.iter().flat_map(|extension| &extension.value.general_names);
@@ -41,6 +49,7 @@ impl Subject {
 
         Self {
             common_name: common_name.unwrap_or_default().to_owned(),
+            key,
             hosts: names.filter_map(host_text).collect(),
             can_serve: usage.is_none_or(|usage| usage.value.server_auth),
         }
@@ -74,6 +83,13 @@ fn host_text(name: &GeneralName<'_>) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// Returns the first moment at which no certificate of `chain` is too new.
+pub(crate) fn valid_from(chain: &[CertificateDer<'_>]) -> UnixTime {
+    let parsed = chain.iter().filter_map(|der| X509Certificate::from_der(der).ok());
+    let start = parsed.map(|(_, certificate)| certificate.validity().not_before.timestamp()).max();
+    UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(start.unwrap_or(0)).unwrap_or(0)))
 }
 
 /// The certificate of a chain that expires first.

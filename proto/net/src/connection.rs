@@ -12,7 +12,7 @@ use tokio::{
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
-use crate::{Peer, expiry::Expiry, tls_error::with_tls_hint};
+use crate::{Peer, access::AccessWatch, expiry::Expiry, tls_error::with_tls_hint};
 
 /// A connection and the identity of its peer.
 pub struct Connection {
@@ -21,17 +21,23 @@ pub struct Connection {
     /// Set for incoming connections. It is declared after `io`, so that the socket closes before the slot is
     /// released.
     expiry: Option<Expiry>,
+    /// Set if the peer has a role by its certificate.
+    access: Option<AccessWatch>,
 }
 
 impl Connection {
     /// Wraps a plaintext stream.
     pub(crate) fn plain(stream: TcpStream, peer: Peer) -> Self {
-        Self { io: Either::Left(stream), peer, expiry: None }
+        Self { io: Either::Left(stream), peer, expiry: None, access: None }
     }
 
     /// Wraps a TLS stream whose handshake is complete.
-    pub(crate) fn encrypted(stream: impl Into<TlsStream<TcpStream>>, peer: Peer) -> Self {
-        Self { io: Either::Right(Box::new(stream.into())), peer, expiry: None }
+    pub(crate) fn encrypted(
+        stream: impl Into<TlsStream<TcpStream>>,
+        peer: Peer,
+        access: Option<AccessWatch>,
+    ) -> Self {
+        Self { io: Either::Right(Box::new(stream.into())), peer, expiry: None, access }
     }
 
     /// Applies the timeouts and eviction of an incoming connection.
@@ -39,8 +45,11 @@ impl Connection {
         Self { expiry: Some(expiry), ..self }
     }
 
-    /// Fails if the connection has been evicted or has timed out.
-    fn check_expiry(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    /// Fails if the connection has been evicted or has timed out, or if its peer has lost its role.
+    fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if let Some(access) = &mut self.access {
+            access.check(cx)?;
+        }
         self.expiry.as_mut().map_or(Ok(()), |expiry| expiry.check(cx))
     }
 
@@ -72,7 +81,7 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.check_expiry(cx)?;
+        self.check_open(cx)?;
         // A server checks the client's certificate after the client has finished its handshake, so its error is read here.
         Pin::new(&mut self.io).poll_read(cx, buf).map_err(with_tls_hint)
     }
@@ -80,7 +89,7 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.check_expiry(cx)?;
+        self.check_open(cx)?;
         let written = Pin::new(&mut self.io).poll_write(cx, bytes);
         self.record_write(written)
     }
@@ -90,7 +99,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.check_expiry(cx)?;
+        self.check_open(cx)?;
         let written = Pin::new(&mut self.io).poll_write_vectored(cx, parts);
         self.record_write(written)
     }
@@ -100,12 +109,12 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check_expiry(cx)?;
+        self.check_open(cx)?;
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check_expiry(cx)?;
+        self.check_open(cx)?;
         Pin::new(&mut self.io).poll_shutdown(cx)
     }
 }

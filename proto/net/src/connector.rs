@@ -11,12 +11,12 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::codegen::Service;
 
 use crate::{
-    Connection, ExpectedWorker, Subject, credentials::Credentials, join_token::JoinToken,
-    tls_error::with_tls_hint, token_handshake, worker_only,
+    Connection, ExpectedWorker, Subject, access::AccessWatch, credentials::Credentials,
+    join_token::JoinToken, tls_error::with_tls_hint, token_handshake, worker_only,
 };
 
 /// The connector that tonic uses for authenticated connections.
@@ -61,13 +61,34 @@ async fn dial(uri: &Uri, default_port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
+/// Connects with TLS. Nothing is sent to a server whose key is revoked.
 async fn connect_tls(
     uri: &Uri,
     credentials: &Credentials,
     worker: Option<&ExpectedWorker>,
 ) -> io::Result<Connection> {
+    let stream = handshake_tls(uri, credentials).await?;
+    let address = stream.get_ref().0.peer_addr()?;
+    let server = server_subject(&stream)?;
+    worker_only::check_server(&server, worker)
+        .map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))?;
+
+    // The handshake has checked the name, so only a revocation leaves the server without a role.
+    let revoked = format!("the key {} of its certificate is revoked", server.key);
+    let access = AccessWatch::new(&credentials.access, Arc::new(server))
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, revoked))?;
+    Ok(Connection::encrypted(stream, address.into(), Some(access)))
+}
+
+/// Returns whom the server's certificate identifies.
+pub(crate) fn server_subject(stream: &TlsStream<TcpStream>) -> io::Result<Subject> {
+    let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    certificate.map(Subject::of).ok_or_else(|| io::Error::other("the server has presented no certificate"))
+}
+
+/// Connects, and verifies the CA and the common name of the server's certificate.
+pub(crate) async fn handshake_tls(uri: &Uri, credentials: &Credentials) -> io::Result<TlsStream<TcpStream>> {
     let stream = dial(uri, 443).await?;
-    let address = stream.peer_addr()?;
 
     // The name is only sent to the server; `NodeVerifier` does not compare it.
     let name = ServerName::try_from(host(uri).to_owned())
@@ -75,14 +96,7 @@ async fn connect_tls(
         .map_err(io::Error::other)?;
 
     let connecting = TlsConnector::from(Arc::clone(&credentials.tls_context().client)).connect(name, stream);
-    let stream = connecting.await.map_err(with_tls_hint)?;
-
-    let (_, session) = stream.get_ref();
-    let server =
-        session.peer_certificates().and_then(|chain| chain.first()).map(Subject::of).unwrap_or_default();
-    worker_only::check_server(&server, worker)
-        .map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))?;
-    Ok(Connection::encrypted(stream, address.into()))
+    connecting.await.map_err(with_tls_hint)
 }
 
 /// Connects and performs the join token handshake. If the token is optional and the server does not support

@@ -1,5 +1,6 @@
 #![cfg_attr(doc, doc = include_str!("../README.md"))]
 
+mod access;
 mod activity;
 mod authentication;
 mod bind;
@@ -18,6 +19,7 @@ mod log_throttle;
 mod probes;
 mod rejection;
 mod requests;
+mod revocation;
 mod security;
 mod serve;
 #[cfg(feature = "simulation")]
@@ -44,6 +46,7 @@ pub use log_throttle::should_log;
 pub use probes::with_probes;
 pub use rejection::reject_request;
 pub use requests::track_request;
+pub use revocation::certificate_keys;
 pub use security::{CertificateStatus, Security};
 pub use serve::serve;
 pub use survey::{MasterSurvey, SurveyedMaster};

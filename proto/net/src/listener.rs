@@ -13,6 +13,7 @@ use tracing::{debug, info, warn};
 
 use crate::{
     Connection, Peer, PeerIdentity, Security,
+    access::AccessWatch,
     activity::FIRST_REQUEST_TIMEOUT,
     bind::BACKLOG,
     certificate::Subject,
@@ -25,7 +26,7 @@ use crate::{
 
 /// Measured from the first byte of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The lifetime of a connection without a client certificate, which is enough to deliver the error message.
+/// The lifetime of a connection whose client has no role, which is enough to deliver the error message.
 const UNIDENTIFIED_TIMEOUT: Duration = Duration::from_secs(10);
 /// First byte of every TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -173,7 +174,7 @@ async fn handshake(
     let activity = Arc::clone(&slot.activity);
     let peer = |identity| Peer { address: from.to_string(), identity, activity: Some(activity) };
 
-    let Some(tls_context) = security.tls_context() else {
+    let Some(credentials) = security.credentials() else {
         let has_token = first_byte == token_handshake::MAGIC[0]
             && token_handshake::server_handshake(&mut stream, security.join_token(), &from.to_string())
                 .await?;
@@ -187,14 +188,16 @@ async fn handshake(
         return Ok(connection.with_expiry(Expiry::new(slot, unidentified)));
     }
 
-    let stream = TlsAcceptor::from(tls_context.server.clone()).accept(stream).await.map_err(with_tls_hint)?;
+    let acceptor = TlsAcceptor::from(credentials.tls_context().server.clone());
+    let stream = acceptor.accept(stream).await.map_err(with_tls_hint)?;
     let (_, session) = stream.get_ref();
-    let subject = session.peer_certificates().and_then(|chain| chain.first()).map(Subject::of);
-    let (identity, max_lifetime) = match subject {
-        Some(subject) => (PeerIdentity::Certificate(Arc::new(subject)), None),
-        None => (PeerIdentity::NoCertificate, unidentified),
-    };
-    Ok(Connection::encrypted(stream, peer(identity)).with_expiry(Expiry::new(slot, max_lifetime)))
+    let subject = session.peer_certificates().and_then(|chain| chain.first()).map(Subject::of).map(Arc::new);
+    let identity = subject.clone().map_or(PeerIdentity::NoCertificate, PeerIdentity::Certificate);
+
+    // The lifetime also ends a connection that nothing watches because its client gets a role only later.
+    let access = subject.and_then(|subject| AccessWatch::new(&credentials.access, subject));
+    let max_lifetime = if access.is_some() { None } else { unidentified };
+    Ok(Connection::encrypted(stream, peer(identity), access).with_expiry(Expiry::new(slot, max_lifetime)))
 }
 
 #[cfg(test)]

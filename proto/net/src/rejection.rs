@@ -8,9 +8,10 @@ use crate::log_throttle::{host_of, should_log};
 /// Logs a rejected request and returns its gRPC status: `PermissionDenied` if the role is too low, otherwise
 /// `Unauthenticated`. Clients retry the latter, because a certificate or token may change in the meantime.
 pub fn reject_request(from: &str, error: &Error) -> Status {
-    if !error.is(Code::JoinTokenRefused) {
+    // A member with a wrong token or a revoked key retries several times per second.
+    if !error.is(Code::JoinTokenRefused) && !error.is(Code::KeyRevoked) {
         info!(%from, %error, "rejected a request");
-    } else if should_log(host_of(from), "lacks the token") {
+    } else if should_log(host_of(from), "has invalid credentials") {
         warn!(%from, %error, "rejected a request");
     }
 

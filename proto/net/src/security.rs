@@ -1,5 +1,5 @@
 //! The credentials of a process, and the checks that it applies to its peers.
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, path::Path, sync::Arc, time::Duration};
 
 use dm_proto::{
     config::{JoinTokenConfig, Role, TlsConfig},
@@ -102,7 +102,16 @@ impl Security {
 
     /// Authenticates a request by its connection and headers, and returns the caller.
     pub(crate) fn caller(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Error> {
-        let caller = Caller::from_peer(peer, self.config())?;
+        // The revocation comes first, because it is the better explanation for a name that has lost its role too.
+        if let (Some(credentials), PeerIdentity::Certificate(subject)) = (self.credentials(), &peer.identity)
+        {
+            credentials
+                .access
+                .borrow()
+                .check_keys(&subject.common_name, std::slice::from_ref(&subject.key))?;
+        }
+
+        let caller = Caller::from_peer(peer, self.config().as_deref())?;
         match self.join_token() {
             Some(token) => token.authorize(caller, peer, headers),
             None => Ok(caller),
@@ -154,7 +163,7 @@ impl Security {
         Some(CertificateStatus { expires: credentials.tls_context().expires, stale: credentials.is_stale() })
     }
 
-    fn credentials(&self) -> Option<&Arc<Credentials>> {
+    pub(crate) fn credentials(&self) -> Option<&Arc<Credentials>> {
         match &self.0 {
             Some(Connector::Tls(credentials, _)) => Some(credentials),
             Some(Connector::Token(_)) | None => None,
@@ -168,13 +177,28 @@ impl Security {
         }
     }
 
-    pub(crate) fn config(&self) -> Option<&TlsConfig> {
-        self.credentials().map(|credentials| &credentials.config)
+    /// Returns the TLS settings with the current grants, or `None` without TLS.
+    pub fn config(&self) -> Option<Arc<TlsConfig>> {
+        self.credentials().map(|credentials| credentials.config())
     }
 
     /// Returns the TLS configuration for a new connection, or `None` without TLS.
     pub(crate) fn tls_context(&self) -> Option<Arc<TlsContext>> {
         self.credentials().map(|credentials| credentials.tls_context())
+    }
+
+    /// Makes [`Self::watch_certificates`] reload the grants too, with `read_config`. That happens only if the
+    /// configuration is in a regular `file`, because a pipe cannot be read again.
+    pub fn reload_grants_from(
+        &self,
+        file: Option<&Path>,
+        read_config: impl Fn() -> Result<Option<TlsConfig>, Error> + Send + Sync + 'static,
+    ) {
+        if let Some(credentials) = self.credentials()
+            && file.is_some_and(Path::is_file)
+        {
+            credentials.config_reader.get_or_init(|| Box::new(read_config));
+        }
     }
 
     /// Reloads the certificate files whenever they change. Never returns.

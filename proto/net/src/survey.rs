@@ -10,7 +10,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, timeout_at};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::Security;
+use crate::{Security, is_handshake_failure};
 
 /// The timeout for connecting to one address and querying it. DM uses the same value.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,6 +38,25 @@ pub struct MasterSurvey {
     pub masters: Vec<SurveyedMaster>,
     /// The other addresses, each with its error.
     pub failures: Vec<(String, String)>,
+    /// Whether one of those addresses is up, but it and this process do not accept each other's credentials.
+    pub has_rejection: bool,
+}
+
+/// Why an address has not returned a master's status.
+#[derive(Clone)]
+struct QueryFailure {
+    cause: String,
+    is_rejection: bool,
+}
+
+impl QueryFailure {
+    fn unavailable(cause: impl ToString) -> Self {
+        Self { cause: cause.to_string(), is_rejection: false }
+    }
+
+    fn of_connection(error: &(dyn std::error::Error + 'static)) -> Self {
+        Self { cause: root_cause_message(error), is_rejection: is_handshake_failure(error) }
+    }
 }
 
 impl MasterSurvey {
@@ -52,7 +71,7 @@ impl MasterSurvey {
             pending.push(async move { (position, query_master(security, address).await) });
         }
 
-        let mut outcomes = vec![Err("timed out".to_owned()); addresses.len()];
+        let mut outcomes = vec![Err(QueryFailure::unavailable("timed out")); addresses.len()];
         let mut deadline = Instant::now() + CONNECT_TIMEOUT;
         while let Ok(Some((position, outcome))) = timeout_at(deadline, pending.next()).await {
             if outcome.as_ref().is_ok_and(|master| is_sufficient(&master.status)) {
@@ -65,7 +84,10 @@ impl MasterSurvey {
         for (address, outcome) in addresses.iter().zip(outcomes) {
             match outcome {
                 Ok(master) => survey.masters.push(master),
-                Err(cause) => survey.failures.push((address.clone(), cause)),
+                Err(failure) => {
+                    survey.has_rejection |= failure.is_rejection;
+                    survey.failures.push((address.clone(), failure.cause));
+                }
             }
         }
         survey
@@ -128,22 +150,23 @@ fn describe_cluster(id: &str, masters: &[&SurveyedMaster]) -> String {
 
 /// Connects to a master and queries its status. The kernel also accepts connections for a frozen process, so only a
 /// response proves that the master works.
-async fn query_master(security: &Security, address: &str) -> Result<SurveyedMaster, String> {
+async fn query_master(security: &Security, address: &str) -> Result<SurveyedMaster, QueryFailure> {
     let bare = address.trim_start_matches("http://").trim_start_matches("https://");
     let host = if bare.starts_with(':') { "127.0.0.1" } else { "" };
     let endpoint =
-        Endpoint::from_shared(format!("http://{host}{bare}")).map_err(|error| error.to_string())?;
+        Endpoint::from_shared(format!("http://{host}{bare}")).map_err(QueryFailure::unavailable)?;
     let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
 
-    let channel = security.connect(endpoint).await.map_err(|error| root_cause_message(&error))?;
+    let channel = security.connect(endpoint).await.map_err(|error| QueryFailure::of_connection(&error))?;
     let response =
         MasterClient::new(channel.clone()).get_master_status(GetMasterStatusRequest::default()).await;
     let status = match response {
         Ok(response) => response.into_inner(),
         // The connection broke, for example because the master rejected the certificate.
-        Err(status) if status.source().is_some() => return Err(root_cause_message(&status)),
+        Err(status) if status.source().is_some() => return Err(QueryFailure::of_connection(&status)),
         Err(status) if matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unauthenticated) => {
-            return Err(status.message().to_owned());
+            let is_rejection = status.code() == tonic::Code::Unauthenticated;
+            return Err(QueryFailure { cause: status.message().to_owned(), is_rejection });
         }
         // An earlier version lacks the RPC. The caller's next request reports any other error.
         Err(_) => GetMasterStatusResponse::default(),

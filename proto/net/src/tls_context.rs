@@ -1,5 +1,5 @@
 //! Builds the rustls configurations from the certificate files.
-use std::{io, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, path::Path, sync::Arc, time::Duration};
 
 use dm_proto::{
     config::TlsConfig,
@@ -10,11 +10,11 @@ use rustls::{
     client::{Resumption, danger::ServerCertVerifier},
     crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-    server::{NoServerSessionStorage, WebPkiClientVerifier},
+    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
 
 use crate::{
-    certificate::{first_expiry, parse_certificates},
+    certificate::{Subject, first_expiry, parse_certificates},
     tls_error::describe_tls_error,
     verifier::NodeVerifier,
 };
@@ -55,6 +55,11 @@ pub(crate) struct TlsContext {
     pub expires: Duration,
     /// The subject of that certificate, if it belongs to a CA.
     pub expiring_issuer: Option<String>,
+    /// The key of this process's certificate.
+    pub own_key: String,
+    /// The keys of the CAs in `ssl-ca`.
+    pub authority_keys: BTreeSet<String>,
+    pub client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl TlsContext {
@@ -110,13 +115,18 @@ impl TlsContext {
             .with_cause(e)
         };
         let expiry = first_expiry(&chain, &authorities);
-        let server = server_config(&provider, clients, chain.clone(), key.clone_key()).map_err(unpaired)?;
+        let own_key = Subject::of(own).key;
+        let server =
+            server_config(&provider, clients.clone(), chain.clone(), key.clone_key()).map_err(unpaired)?;
         let client = client_config(&provider, servers, chain, key).map_err(unpaired)?;
         Ok(Self {
             server: Arc::new(server),
             client: Arc::new(client),
             expires: expiry.time,
             expiring_issuer: expiry.issuer,
+            own_key,
+            authority_keys: authorities.iter().map(|ca| Subject::of(ca).key).collect(),
+            client_verifier: clients,
         })
     }
 }
@@ -143,7 +153,7 @@ fn crypto_provider() -> Arc<CryptoProvider> {
 
 fn server_config(
     provider: &Arc<CryptoProvider>,
-    clients: Arc<dyn rustls::server::danger::ClientCertVerifier>,
+    clients: Arc<dyn ClientCertVerifier>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig, rustls::Error> {

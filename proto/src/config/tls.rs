@@ -4,6 +4,7 @@ use super::non_empty;
 use crate::error::{Code, Error};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Follows a name of `cert-allowed-cn` in the common name of a worker-only certificate, as in `dm:worker-only`.
@@ -199,6 +200,36 @@ impl TlsConfig {
         let roles = self.roles.as_ref()?;
         roles.assignments().find(|(name, _)| *name == common_name).map(|(_, role)| role)
     }
+
+    /// Returns the role of a caller to whom another master has given the role `forwarded`: the lower of that role and
+    /// the one here. `caller` is the escaped common name, to which a member adds `@` and its host. It is empty for a
+    /// request of that master itself.
+    pub fn role_of_forwarded(&self, caller: &str, forwarded: Role) -> Option<Role> {
+        if caller.is_empty() {
+            return Some(forwarded);
+        }
+
+        let escape = |name: &str| name.escape_default().to_string();
+        let mut users = self.roles.iter().flat_map(Roles::assignments);
+        let user_role = users.find(|(name, _)| escape(name) == caller).map(|(_, role)| role);
+
+        let nodes = Vec::from_iter(self.nodes.iter().map(|name| escape(name)));
+        let without_host = caller.rsplit_once('@').map_or(caller, |(name, _)| name);
+        let member_role = Role::of_member(without_host, &nodes).or_else(|| Role::of_member(caller, &nodes));
+        user_role.or(member_role).map(|role| role.min(forwarded))
+    }
+
+    /// Returns the name of the role of each common name that has one. Without `cert-allowed-cn`, `*` stands for every
+    /// name.
+    pub fn grants(&self) -> BTreeMap<String, String> {
+        let members = if self.nodes.is_empty() { vec!["*".to_owned()] } else { self.nodes.clone() };
+        let full = members.iter().filter(|name| !name.ends_with(WORKER_ONLY_SUFFIX));
+        let workers = full.map(|name| format!("{name}{WORKER_ONLY_SUFFIX}"));
+        let users = self.roles.iter().flat_map(Roles::assignments).map(|(name, _)| name.to_owned());
+
+        let names = members.iter().cloned().chain(workers).chain(users);
+        names.filter_map(|name| self.role(&name).map(|role| (name, role.as_str().to_owned()))).collect()
+    }
 }
 
 #[cfg(test)]
@@ -259,5 +290,24 @@ mod tests {
         assert!(Role::Worker < Role::Viewer);
         assert!(Role::Viewer < Role::Operator && Role::Operator < Role::Admin && Role::Admin < Role::Node);
         assert_eq!(TlsConfig::from_keys(config.to_keys()).unwrap().unwrap(), config);
+    }
+
+    #[test]
+    fn a_forwarded_caller_has_the_lower_of_its_two_roles() {
+        let roles =
+            Roles { viewer: names(&["zoë@example.com"]), admin: names(&["ada"]), ..Roles::default() };
+        let keys = TlsKeys { nodes: Some(names(&["dm"])), roles: Some(roles), ..keys() };
+        let config = TlsConfig::from_keys(keys).unwrap().unwrap();
+        for (caller, forwarded, expected) in [
+            ("ada", Role::Viewer, Some(Role::Viewer)),
+            ("zo\\u{eb}@example.com", Role::Node, Some(Role::Viewer)),
+            ("mallory", Role::Node, None),
+            ("dm", Role::Node, Some(Role::Node)),
+            ("dm@dm1", Role::Node, Some(Role::Node)),
+            ("dm:worker-only@w1", Role::Worker, Some(Role::Worker)),
+            ("", Role::Node, Some(Role::Node)),
+        ] {
+            assert_eq!(config.role_of_forwarded(caller, forwarded), expected, "{caller}");
+        }
     }
 }

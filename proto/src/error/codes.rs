@@ -654,6 +654,15 @@ codes! {
     CutoverUnconfirmed 51187 "dm-master" Internal High NeedsPerson,
         "The masters were restored, and the marks on the servers do not confirm their record of a task's cutover. The cutover changes no server.",
         "`dmctl cutover --status` prints the marks and a manual procedure.";
+    KeyRevoked 51200 "functional" Internal Medium NeedsPerson,
+        "A client connected with a certificate whose key is revoked.",
+        "Ask an administrator for a certificate with a new key.";
+    RevocationRefused 51201 "dm-master" Internal Medium NeedsPerson,
+        "A key was not revoked, because the cluster still needs it, or because it belongs to another cluster.",
+        "Check who uses the key with `dmctl cluster list-access`.";
+    RemovalPending 51202 "dmctl" Internal High NeedsPerson,
+        "A user or a host is removed from the directory, but the cluster has not revoked its key yet.",
+        "When the cluster has a leader again, run `dmctl cluster finish-removals`.";
     CaChangeOutOfOrder 51210 "dmctl" Internal Medium NeedsPerson,
         "A step of `dmctl cluster change-ca` was refused, because the step before it is not complete in the directory or on a host.",
         "Run the steps `trust`, `reissue` and `finish` in this order, and install the files on all hosts after each.";

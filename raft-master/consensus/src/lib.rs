@@ -28,6 +28,7 @@ mod preflight;
 mod recover;
 mod rejections;
 mod removal;
+mod revocations;
 mod snapshot;
 mod state;
 mod store;

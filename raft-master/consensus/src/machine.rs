@@ -24,6 +24,11 @@ pub trait Machine: Send + Sync + 'static {
         0
     }
 
+    /// Returns the fingerprints of the public keys that this member must reject on all its ports.
+    fn revoked_keys(&self) -> Vec<&String> {
+        Vec::new()
+    }
+
     /// Serialises the complete state, for the snapshot file and for lagging replicas.
     fn snapshot(&self) -> Vec<u8>;
 

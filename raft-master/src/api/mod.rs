@@ -3,6 +3,7 @@
 //! `service` lists every RPC with its role and its handler, and `forward` takes each call to the leader. The
 //! handlers are grouped by what they act on, and most commands have their own file.
 
+mod access;
 mod binlog;
 mod checks;
 mod cluster;

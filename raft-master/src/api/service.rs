@@ -9,6 +9,7 @@ use dm_proto::{
 use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use super::{
+    access::{list_access, revoke_keys},
     binlog::{binlog_schema, failed_transactions, handle_error, show_locks, unlock_lock},
     cluster::{audit, list_member, offline_member, operate_cluster, operate_leader, register, snapshot},
     config::{export, get_cfg, operate_document},
@@ -120,6 +121,7 @@ rpcs! {
         inspect_source(InspectSourceRequest) -> InspectSourceResponse, source_inspection("checking a source"), inspect_source::handle;
         get_failed_transactions(GetFailedTransactionsRequest) -> GetFailedTransactionsResponse, operator("binlog show"), failed_transactions::handle;
         diagnose(DiagnoseRequest) -> DiagnoseResponse, operator("doctor"), diagnose::handle;
+        list_access(ListAccessRequest) -> ListAccessResponse, operator("cluster list-access"), list_access::handle;
         operate_task(OperateTaskRequest) -> OperateTaskResponse, operator("stop-task, pause-task, resume-task"), operate_task::handle;
         update_task(UpdateTaskRequest) -> UpdateTaskResponse, operator("update-task"), update_task::handle;
         limit_load(LimitLoadRequest) -> LimitLoadResponse, operator("limit-load"), limit_load::handle;
@@ -147,6 +149,7 @@ rpcs! {
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
         encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;
         operate_cluster(OperateClusterRequest) -> OperateClusterResponse, cluster("changing the cluster"), operate_cluster::operate;
+        revoke_keys(RevokeKeysRequest) -> RevokeKeysResponse, admin("revoking a key"), revoke_keys::handle;
         save_snapshot(SaveSnapshotRequest) -> SaveSnapshotResponse, admin("snapshot save"), snapshot::save;
         // These return complete files. Without a secret key, `--with-passwords` reveals the passwords.
         list_task_configs(()) -> ListTaskConfigsResponse, admin("config export"), export::tasks;

@@ -406,9 +406,15 @@ impl Session {
 
         let masters: Vec<String> =
             self.node.consensus.members().into_iter().map(|member| member.client_addr).collect();
+        let revoked_keys: Vec<String> = self.node.state(|state, _| {
+            let is_unchanged = state.revoked_keys.len() == sent.revoked_keys;
+            if is_unchanged { Vec::new() } else { state.revoked_keys.keys().cloned().collect() }
+        });
+        let revoked_count = revoked_keys.len().max(sent.revoked_keys);
         let ping = Ping {
             id: sent.next_ping_id(),
             masters: if masters == sent.masters { Vec::new() } else { masters.clone() },
+            revoked_keys,
         };
         // Reuse the revision of the last assignment, because the worker would have to persist a higher one.
         let message =
@@ -416,6 +422,7 @@ impl Session {
         if down.try_send(message).is_ok() {
             sent.record_ping();
             sent.masters = masters;
+            sent.revoked_keys = revoked_count;
         }
     }
 }

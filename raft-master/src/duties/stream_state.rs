@@ -20,6 +20,8 @@ pub(super) struct StreamState {
     pub computed_index: u64,
     /// The masters' addresses that were sent last.
     pub masters: Vec<String>,
+    /// The number of revoked keys that were sent last. The list only grows.
+    pub revoked_keys: usize,
     /// The shares of the background verification that were sent last.
     pub shares: Arc<WorkerShares>,
     pings: u64,

@@ -149,11 +149,12 @@ enum FileRequest {
 /// adds.
 async fn get_config_file(
     State(service): State<Arc<MasterService>>,
+    Extension(caller): Extension<Caller>,
     Body(requested): Body<FileRequest>,
 ) -> Response {
     // Use this master's own privileges. The secrets are masked below.
     let mut request = tonic::Request::new(());
-    request.extensions_mut().insert(Caller::default());
+    request.extensions_mut().insert(caller.with_own_privileges());
 
     let (listed, name, missing) = match requested {
         FileRequest::Task(name) => {

@@ -59,6 +59,9 @@ pub fn state_digest(state: &State, index: u64) -> Option<StateDigest> {
     for task in &state.unconfirmed_cutovers {
         image.add(&["unconfirmed cutover", task], &[]);
     }
+    for key in state.revoked_keys.keys() {
+        image.add(&["revoked key", key], &[]);
+    }
     for (task, source) in &state.meta_to_remove {
         image.add(&["forgotten", task, source], &[]);
     }

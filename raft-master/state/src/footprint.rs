@@ -7,7 +7,7 @@ use crate::state::State;
 /// Returns the sources whose assignments can change when `body` is applied to `state`, or `None` for all workers.
 pub fn affected_sources(state: &State, body: &Body) -> Option<Vec<String>> {
     match body {
-        Body::Note(_) | Body::PutDocument(_) => Some(Vec::new()),
+        Body::Note(_) | Body::PutDocument(_) | Body::RevokeKeys(_) => Some(Vec::new()),
         Body::Bind(raft::Bind { source_id, .. })
         | Body::Unbind(raft::Unbind { source_id, .. })
         | Body::SetRelay(raft::SetRelay { source_id, .. }) => Some(vec![source_id.clone()]),

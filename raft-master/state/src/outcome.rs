@@ -36,6 +36,8 @@ pub mod code {
     pub const CUTOVER_REJECTED: i32 = 51121;
     /// The task is being switched, or has been switched.
     pub const TASK_SWITCHED: i32 = 51124;
+    /// The revocation would lock its caller out, or exceed the limit.
+    pub const REVOCATION_REFUSED: i32 = 51201;
     /// A switch or a restore delays the change of a password.
     pub const PASSWORD_CHANGE_TOO_EARLY: i32 = 51232;
 }

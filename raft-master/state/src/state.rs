@@ -65,6 +65,8 @@ pub struct State {
     pub restored_epoch: u64,
     /// The restored tasks whose record in `cutovers`, or the absence of one, may contradict the servers.
     pub unconfirmed_cutovers: BTreeSet<String>,
+    /// The public keys that no member accepts, by fingerprint. No command removes an entry.
+    pub revoked_keys: BTreeMap<String, raft::Revocation>,
 }
 
 /// A worker that has registered.

@@ -14,7 +14,7 @@ use dm_net::{Listener, Peer, Security};
 use dm_process::{Port, Protection, log_data_dir};
 use dm_proto::config::WorkerConfig;
 
-use super::{handover::wait_for_handover, registration::stay_registered};
+use super::{Args, handover::wait_for_handover, registration::stay_registered};
 use crate::{binding::SourceManager, server};
 
 /// How long a graceful shutdown waits for the subtasks to drain.
@@ -28,13 +28,17 @@ const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const AUTHORITY_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Opens the data directory and the port, and runs the worker until `stop` is cancelled.
-pub(super) async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Result<()> {
+/// Opens the data directory and the port, and runs the worker until `stop` is cancelled. `settings` were loaded from
+/// `args`.
+pub(super) async fn run(settings: WorkerConfig, args: Args, stop: CancellationToken) -> anyhow::Result<()> {
     let security =
         Security::for_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
     dm_worker_db::credentials::install(&settings)?;
     let authority = AuthorityStore::open(&settings.data_dir)
         .with_context(|| format!("cannot open data-dir {}", settings.data_dir.display()))?;
+    security.revoke_keys(&authority.revoked_keys());
+    let file = args.config.clone();
+    security.reload_grants_from(file.as_deref(), move || Ok(args.settings()?.tls));
 
     // An empty host means all interfaces.
     let listen = match settings.worker_addr.strip_prefix(':') {

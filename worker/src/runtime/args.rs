@@ -1,10 +1,12 @@
 //! The flags of `dm-worker`. `dm_proto::config::worker` defines the settings and the configuration file.
 use std::{ffi::OsString, path::PathBuf};
 
-use anyhow::Context;
 use clap::{CommandFactory, Parser};
 use dm_process::Manual;
-use dm_proto::config::{WorkerConfig, WorkerFile, normalize_long_flags};
+use dm_proto::{
+    config::{WorkerConfig, WorkerFile, normalize_long_flags},
+    error::{Code, Error},
+};
 
 /// Copies tables from sources to targets and replicates their binlogs
 #[derive(Debug, Parser, Default)]
@@ -47,17 +49,19 @@ impl Args {
     }
 
     /// Reads the configuration file, applies the flags and validates the result.
-    pub fn settings(&self) -> anyhow::Result<WorkerConfig> {
+    pub fn settings(&self) -> Result<WorkerConfig, Error> {
         let mut file = match &self.config {
             None => WorkerFile::default(),
             Some(path) => {
-                let text = std::fs::read_to_string(path)
-                    .with_context(|| format!("cannot read the configuration file {}", path.display()))?;
+                let text = std::fs::read_to_string(path).map_err(|error| {
+                    let message = format!("cannot read the configuration file {}", path.display());
+                    Code::WorkerConfigToml.error(message).with_cause(error)
+                })?;
                 WorkerFile::parse(&text)?
             }
         };
         file.overlay(&self.keys)?;
-        Ok(file.validate()?)
+        file.validate()
     }
 }
 

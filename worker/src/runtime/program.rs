@@ -19,7 +19,7 @@ pub fn main() -> ExitCode {
         println!("Release Version: v{}", env!("CARGO_PKG_VERSION"));
         return ExitCode::SUCCESS;
     }
-    match start(&args) {
+    match start(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(error = %format!("{error:#}"), "dm-worker is exiting with an error");
@@ -31,7 +31,7 @@ pub fn main() -> ExitCode {
 
 /// Loads the configuration, starts logging and runs the worker until it shuts down. Returns early for flags
 /// that only print or check something.
-fn start(args: &Args) -> anyhow::Result<()> {
+fn start(args: Args) -> anyhow::Result<()> {
     dm_process::exit_with_parent()?;
     if let Some(manual) = &args.manual {
         return Ok(manual.write(Args::command())?);
@@ -76,7 +76,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
 
     let stop = dm_process::stop_on_signal(SHUTDOWN_TIMEOUT, || std::process::exit(1))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let result = runtime.block_on(run(settings, stop));
+    let result = runtime.block_on(run(settings, args, stop));
     // The graceful shutdown is complete. A thread that is blocked on a disk or on DNS must not prevent the
     // exit.
     runtime.shutdown_background();

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod join_token;
+mod revocations;
 mod timeouts;
 
 use std::{
@@ -76,9 +77,20 @@ async fn fetch(security: &Security, address: &str, path: &str) -> Result<String,
     fetch_on(security.connect(endpoint).await.map_err(|e| format_error_chain(&e))?, path).await
 }
 
-async fn fetch_on(mut channel: Channel, path: &str) -> Result<String, String> {
+async fn fetch_on(channel: Channel, path: &str) -> Result<String, String> {
+    fetch_with(channel, path, &[]).await
+}
+
+async fn fetch_with(
+    mut channel: Channel,
+    path: &str,
+    headers: &[(&'static str, String)],
+) -> Result<String, String> {
     std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|e| format_error_chain(&e))?;
-    let request = http::Request::get(path).body(tonic::body::Body::empty()).unwrap();
+    let mut request = http::Request::get(path).body(tonic::body::Body::empty()).unwrap();
+    for (name, value) in headers {
+        request.headers_mut().insert(*name, value.parse().unwrap());
+    }
     let answer = channel.call(request).await.map_err(|e| format_error_chain(&e))?;
     let bytes = axum::body::to_bytes(axum::body::Body::new(answer.into_body()), 1 << 20).await.unwrap();
     Ok(String::from_utf8(bytes.to_vec()).unwrap())

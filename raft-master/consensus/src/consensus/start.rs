@@ -31,6 +31,7 @@ use crate::{
     leadership,
     log_guard::LogGuard,
     network::{self, Channels, NetworkFactory, PeerProgress, PeerService, WatchedConnection},
+    revocations::Revocations,
     snapshot::SnapshotDir,
     state::AppliedState,
     store::{Log, Watchdog},
@@ -117,11 +118,23 @@ impl<M: Machine> Consensus<M> {
             move |enabled| raft.runtime_config().elect(enabled && fatal_flag.get().is_none())
         }));
 
+        let revocations = Revocations {
+            raft: raft.clone(),
+            state: state.clone(),
+            identity: identity.clone(),
+            channels: channels.clone(),
+            config: config.clone(),
+        };
+        revocations.enforce_applied();
+        let knows_revocations = CancellationToken::new();
+
         let health = watch::Sender::new(None);
         let service = PeerService {
             state: state.clone(),
             log_guard,
             health: health.subscribe(),
+            security: config.security.clone(),
+            knows_revocations: knows_revocations.clone(),
             raft: raft.clone(),
             identity: identity.clone(),
             channels: channels.clone(),
@@ -146,13 +159,17 @@ impl<M: Machine> Consensus<M> {
         let serving = {
             let stop = stop.clone();
             let fatal_flag = fatal_flag.clone();
-            let security = config.security.clone();
             async move {
-                if let Err(error) = network::serve(incoming, service, security, stop).await {
+                if let Err(error) = network::serve(incoming, service, stop).await {
                     fatal_flag.raise(FatalError::Engine(format!("the peer service stopped: {error}")));
                 }
             }
         };
+
+        // The master opens its client port when this function returns, so that port waits for the revocations too.
+        let mut tasks = vec![tokio::spawn(leadership_task), tokio::spawn(serving)];
+        Box::pin(revocations.ask_other_members()).await;
+        knows_revocations.cancel();
 
         let bootstrap = Bootstrap {
             candidacy: candidacy.clone(),
@@ -193,13 +210,10 @@ impl<M: Machine> Consensus<M> {
         );
         let until_stop = stop.clone().run_until_cancelled_owned(futures::future::join(finishing, measuring));
 
-        let tasks = vec![
-            tokio::spawn(leadership_task),
-            tokio::spawn(serving),
-            tokio::spawn(joining),
-            tokio::spawn(timing),
-            tokio::spawn(until_stop.map(drop)),
-        ];
+        tasks.extend([tokio::spawn(joining), tokio::spawn(timing), tokio::spawn(until_stop.map(drop))]);
+        if config.security.config().is_some() {
+            tasks.push(tokio::spawn(stop.clone().run_until_cancelled_owned(revocations.follow()).map(drop)));
+        }
 
         let in_flight = Semaphore::new(config.max_in_flight);
         let inner = Inner {

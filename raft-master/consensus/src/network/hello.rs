@@ -14,7 +14,7 @@ pub(crate) async fn hello(
     addr: &str,
     timeout: Duration,
 ) -> Result<pb::HelloResponse, Status> {
-    send_hello(identity, channels, addr, timeout, false).await
+    send_hello(identity, channels, addr, timeout, pb::HelloRequest::default()).await
 }
 
 /// Like [`hello`], but also requests the member's health.
@@ -24,7 +24,19 @@ pub(crate) async fn hello_with_health(
     addr: &str,
     timeout: Duration,
 ) -> Result<pb::HelloResponse, Status> {
-    send_hello(identity, channels, addr, timeout, true).await
+    let options = pb::HelloRequest { with_health: true, ..Default::default() };
+    send_hello(identity, channels, addr, timeout, options).await
+}
+
+/// Like [`hello`], but also requests the keys that the member rejects.
+pub(crate) async fn hello_with_revoked_keys(
+    identity: &Identity,
+    channels: &Channels,
+    addr: &str,
+    timeout: Duration,
+) -> Result<pb::HelloResponse, Status> {
+    let options = pb::HelloRequest { with_revoked_keys: true, ..Default::default() };
+    send_hello(identity, channels, addr, timeout, options).await
 }
 
 async fn send_hello(
@@ -32,14 +44,14 @@ async fn send_hello(
     channels: &Channels,
     addr: &str,
     timeout: Duration,
-    with_health: bool,
+    options: pb::HelloRequest,
 ) -> Result<pb::HelloResponse, Status> {
     let channel = channels.get(addr, Purpose::Log).map_err(|e| Status::internal(e.to_string()))?;
     let request = pb::HelloRequest {
         bootstrap_digest: identity.digest.clone(),
         from_name: identity.node.name.clone(),
         from_node: identity.node_id,
-        with_health,
+        ..options
     };
 
     let mut client = peer_client(channel);

@@ -9,7 +9,7 @@ mod watched_connection;
 
 pub(crate) use channels::{Channels, MIN_CONNECT_TIMEOUT, Purpose, peer_client};
 pub(crate) use client::NetworkFactory;
-pub(crate) use hello::{hello, hello_with_health};
+pub(crate) use hello::{hello, hello_with_health, hello_with_revoked_keys};
 pub(crate) use peer_progress::PeerProgress;
 pub(crate) use server::{PeerService, serve};
 pub(crate) use watched_connection::WatchedConnection;

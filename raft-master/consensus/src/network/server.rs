@@ -1,7 +1,7 @@
 //! Handles requests from other members.
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
-use axum::middleware::from_fn;
+use axum::middleware::{Next, from_fn};
 use dm_net::{Peer as Caller, Security, track_request, unknown_path};
 use dm_proto::peer::{
     self as pb,
@@ -39,6 +39,8 @@ use crate::{
 /// Timeout for receiving the next chunk of a snapshot.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
+const HELLO_PATH: &str = "/raftdm.peer.v1.Peer/Hello";
+
 /// The peer service of one member.
 pub(crate) struct PeerService<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
@@ -55,18 +57,33 @@ pub(crate) struct PeerService<M: Machine> {
     pub state: AppliedState<M>,
     pub log_guard: Arc<LogGuard>,
     pub health: watch::Receiver<Option<pb::MasterHealth>>,
+    pub security: Security,
+    /// Cancelled once this member has asked the others for the revocations that it has missed.
+    pub knows_revocations: CancellationToken,
 }
 
 /// Serves peer requests until `stop`, then gives running requests one second to finish.
 pub(crate) async fn serve<M: Machine, I>(
     incoming: impl Stream<Item = io::Result<I>>,
     service: PeerService<M>,
-    security: Security,
     stop: CancellationToken,
 ) -> Result<(), tonic::transport::Error>
 where
     I: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
 {
+    // `Hello` does not wait, because masters that start together ask each other with it.
+    let knows_revocations = service.knows_revocations.clone();
+    let wait_for_revocations = move |request: axum::extract::Request, next: Next| {
+        let knows_revocations = knows_revocations.clone();
+        async move {
+            if request.uri().path() != HELLO_PATH {
+                knows_revocations.cancelled().await;
+            }
+            next.run(request).await
+        }
+    };
+
+    let security = service.security.clone();
     let service = PeerServer::new(service)
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE);
@@ -75,8 +92,8 @@ where
         Ok(request)
     };
     let service = Routes::new(InterceptedService::new(service, only_nodes));
-    let service =
-        Routes::from(service.into_axum_router().fallback(unknown_path).layer(from_fn(track_request)));
+    let router = service.into_axum_router().fallback(unknown_path).layer(from_fn(wait_for_revocations));
+    let service = Routes::from(router.layer(from_fn(track_request)));
 
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(5)))
@@ -182,6 +199,7 @@ impl<M: Machine> Peer for PeerService<M> {
             applied_index: *self.state.applied().borrow(),
             health: if request.with_health { self.health.borrow().clone() } else { None },
             leads: self.is_confirmed_leader(),
+            revoked_keys: if request.with_revoked_keys { self.security.revoked_keys() } else { Vec::new() },
         }))
     }
 

@@ -33,7 +33,7 @@ fn to_audited_command(entry: &AuditEntry) -> AuditedCommand {
 }
 
 /// Formats a Unix time in milliseconds as RFC 3339 in UTC, without trailing zeros in the fraction.
-fn format_time(ms: u64) -> Option<String> {
+pub(crate) fn format_time(ms: u64) -> Option<String> {
     let time = DateTime::from_timestamp_millis(i64::try_from(ms).ok()?)?;
     let text = time.format("%Y-%m-%dT%H:%M:%S%.3f").to_string();
     Some(format!("{}Z", text.trim_end_matches('0').trim_end_matches('.')))

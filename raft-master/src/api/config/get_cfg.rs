@@ -111,13 +111,13 @@ pub(crate) async fn this_master(
     let settings = &node.settings;
     let mut process = dm_net::process_facts(&settings.security, &settings.listen);
     process.has_secret_key = settings.vault.has_key();
-    GetMasterCfgResponse { cfg: settings.file.clone(), process: Some(process) }
+    GetMasterCfgResponse { cfg: settings.current_file(), process: Some(process) }
 }
 
 async fn fetch_master_config(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
     let settings = &ctx.node.settings;
     if name == settings.name {
-        return Ok(settings.file.clone());
+        return Ok(settings.current_file());
     }
     let member = ctx.node.consensus.members().into_iter().find(|m| m.name == name);
     let member = member.ok_or_else(|| {

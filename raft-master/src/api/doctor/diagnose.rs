@@ -17,6 +17,7 @@ use futures::{StreamExt, future::join_all, stream};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
+    access::access_findings,
     members::{format_name_list, process_findings, redundancy_findings},
     requests as ask,
     standbys::check_standbys,
@@ -74,10 +75,13 @@ pub(crate) async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<Dia
 /// Queries all online masters and workers and checks their redundancy, versions, security settings and
 /// clocks.
 async fn check_members(ctx: &LeaderContext, overview: &GetOverviewResponse) -> CheckOutcome {
+    let revoked_before = revoked_keys(ctx);
     let masters = overview.masters.iter().filter(|master| master.online);
     let workers = overview.workers.iter().filter(|worker| worker.online);
     let (masters, workers) = tokio::join!(
-        join_all(masters.map(|m| async move { (&m.name, ask::query_master(ctx, m).await) })),
+        join_all(
+            masters.map(|m| async move { (&m.name, ask::query_master(ctx, &m.name, &m.address).await) })
+        ),
         join_all(workers.map(|w| async move { (&w.name, ask::query_worker(ctx, &w.name).await) })),
     );
 
@@ -101,7 +105,12 @@ async fn check_members(ctx: &LeaderContext, overview: &GetOverviewResponse) -> C
         }
     }
     findings.extend(process_findings(&responders));
+    findings.extend(access_findings(&responders, &revoked_before, &revoked_keys(ctx)));
     CheckOutcome { findings, examined }
+}
+
+fn revoked_keys(ctx: &LeaderContext) -> BTreeSet<String> {
+    ctx.state(|state| state.revoked_keys.keys().cloned().collect())
 }
 
 /// Has the owners check each source and the targets of its tasks, and then the standby workers.

@@ -14,7 +14,7 @@ const CLOCK_TOLERANCE_MS: u64 = 5000;
 const MAX_LISTED_NAMES: usize = 8;
 
 /// The response of a master or worker to `doctor`.
-pub(super) struct MemberResponse {
+pub(crate) struct MemberResponse {
     pub name: String,
     pub is_master: bool,
     /// `None` if the member runs an earlier version.
@@ -198,7 +198,7 @@ fn member_findings(member: &MemberResponse, facts: &ProcessFacts) -> Vec<Finding
 }
 
 /// Formats names as `a, b and 3 more`.
-pub(super) fn format_name_list(mut names: Vec<&str>) -> String {
+pub(crate) fn format_name_list(mut names: Vec<&str>) -> String {
     let more = if names.len() > MAX_LISTED_NAMES {
         format!(" and {} more", names.len() - MAX_LISTED_NAMES)
     } else {

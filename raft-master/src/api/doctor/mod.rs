@@ -1,6 +1,7 @@
 //! `dmctl doctor`: looks for problems in the cluster, its sources and its targets.
 
+mod access;
 pub(super) mod diagnose;
-mod members;
-mod requests;
+pub(super) mod members;
+pub(super) mod requests;
 pub(super) mod standbys;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dm_proto::{
     pb::{
-        GetMasterCfgRequest, GetOverviewResponse, MasterView, SourceView, Stage, SubtaskState,
+        GetMasterCfgRequest, GetOverviewResponse, SourceView, Stage, SubtaskState,
         master_client::MasterClient,
     },
     worker::{ExamineRequest, ExamineResponse, ExaminedTask},
@@ -29,16 +29,19 @@ async fn with_deadline<T>(
 }
 
 /// Fetches the version, clock and security settings of a master.
-pub(super) async fn query_master(ctx: &LeaderContext, master: &MasterView) -> Result<MemberResponse, String> {
+pub(crate) async fn query_master(
+    ctx: &LeaderContext,
+    name: &str,
+    address: &str,
+) -> Result<MemberResponse, String> {
     let settings = &ctx.node.settings;
     let query = async {
-        let channel =
-            dial(&settings.security, &master.address, MEMBER_TIMEOUT).await.map_err(|e| e.to_string())?;
+        let channel = dial(&settings.security, address, MEMBER_TIMEOUT).await.map_err(|e| e.to_string())?;
         let before = now_ms();
         let response = MasterClient::new(channel).get_master_cfg(GetMasterCfgRequest {}).await;
         let facts = response.map_err(|status| status.message().to_owned())?.into_inner().process;
         Ok(MemberResponse {
-            name: master.name.clone(),
+            name: name.to_owned(),
             is_master: true,
             facts,
             request_span_ms: (before, now_ms()),
@@ -48,7 +51,7 @@ pub(super) async fn query_master(ctx: &LeaderContext, master: &MasterView) -> Re
 }
 
 /// Fetches the version, clock and security settings of a worker.
-pub(super) async fn query_worker(ctx: &LeaderContext, name: &str) -> Result<MemberResponse, String> {
+pub(crate) async fn query_worker(ctx: &LeaderContext, name: &str) -> Result<MemberResponse, String> {
     let before = now_ms();
     let response =
         with_deadline(Instant::now() + MEMBER_TIMEOUT, send_to_worker(ctx, name, ExamineRequest::default()))

@@ -62,7 +62,8 @@ impl Client {
     /// it because secrets are masked or removed before the HTTP response.
     fn privileged_request(&self) -> Request<()> {
         let mut request = self.request(());
-        request.extensions_mut().insert(Caller::default());
+        let caller = self.extensions.get::<Caller>().map(Caller::with_own_privileges);
+        request.extensions_mut().insert(caller.unwrap_or_default());
         request
     }
 

@@ -25,6 +25,7 @@ use crate::{
     outcome::{code, done, refused},
     password_change::change_password,
     reencryption::replace_configs,
+    revocations::revoke_keys,
     state::State,
     versions::known_version,
 };
@@ -114,6 +115,7 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
         }
         Body::Reencrypt(c) => Ok(replace_configs(state, &c.configs)),
         Body::ChangePassword(c) => Ok(change_password(state, c)),
+        Body::RevokeKeys(c) => Ok(revoke_keys(state, c, at)),
         Body::Note(_) => Ok(done(true, 0)),
         Body::PutDocument(c) => Ok(state.documents.put(c)),
         Body::RaiseVersion(c) => raise_version(state, c.version),

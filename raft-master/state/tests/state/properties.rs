@@ -96,6 +96,8 @@ fn body() -> impl Strategy<Value = Body> {
             let seen = dm_state::LoginFiles(seen.into_iter().map(|text| (text.into(), BTreeSet::new())).collect());
             Body::ChangePassword(raft::ChangePassword { configs: vec![file], files_digest: seen.digest(), ..Default::default() })
         }),
+        2 => (prop::collection::btree_map("[a-d]", "[xy]", 0..3), "[a-d]").prop_map(|(keys, caller_key)|
+            Body::RevokeKeys(raft::RevokeKeys { keys, caller_key })),
         1 => "[ab]{0,1}".prop_map(|reason| Body::SetRetired(raft::SetRetired { reason })),
         1 => (source(), 0..9i32).prop_map(|(source_id, stage)| Body::SetRelay(raft::SetRelay { source_id, stage })),
         1 => (task(), source(), 0..9u64, 1..4u64).prop_map(|(task, source_id, id, pos)| Body::RemoveOperator(
@@ -223,6 +225,21 @@ proptest! {
                 prop_assert_eq!(&state, &after);
             }
         }
+    }
+
+    #[test]
+    fn a_key_stays_revoked_and_one_key_always_remains(log in log()) {
+        let mut state = State::default();
+        for c in &log {
+            let before = state.revoked_keys.clone();
+            let outcome = apply(&mut state, c).unwrap();
+            prop_assert!(before.iter().all(|(key, entry)| state.revoked_keys.get(key) == Some(entry)));
+            prop_assert!(state.revoked_keys.len() < 4, "the last caller has lost its own key");
+            if let (Some(Body::RevokeKeys(c)), Some(Res::Done(_))) = (&c.body, outcome.result) {
+                prop_assert!(c.keys.keys().all(|key| state.revoked_keys.contains_key(key)));
+            }
+        }
+        prop_assert_eq!(dm_state::recovered(state.clone(), "new").revoked_keys, state.revoked_keys);
     }
 
     #[test]

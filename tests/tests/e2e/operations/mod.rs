@@ -1,6 +1,7 @@
 //! Tests the diagnosis, backup and repair of a cluster. `chaos/tests/chaos/incidents.rs` has the faults that need
 //! no task.
 
+mod access;
 mod backups;
 mod ca_change;
 mod cluster_files;

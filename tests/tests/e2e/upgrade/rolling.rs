@@ -4,11 +4,13 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
-    ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Release, Workload, WorkloadOptions, bin_dir,
-    call_http, check_workload, wait_until,
+    Authority, ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Release, Scratch, Workload,
+    WorkloadOptions, bin_dir, call_http, check_workload, replace_file, wait_until,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
+
+use crate::operations::wait_for_finding;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Each name is used for a schema, its source and its task.
@@ -32,10 +34,10 @@ struct RollingUpgrade {
 
 impl RollingUpgrade {
     /// Starts a cluster of the programs in `earliest`, with a task and a workload on each of its two workers.
-    async fn start(earliest: PathBuf) -> Result<Self> {
+    async fn start(earliest: PathBuf, options: ClusterOptions) -> Result<Self> {
         let installed = InstalledPrograms::new(&earliest)?;
         let programs = Some(installed.path().to_owned());
-        let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };
+        let options = ClusterOptions { masters: 3, workers: 2, programs, ..options };
         let fixture = Fixture::start_with(FixtureOptions::new(options)).await?;
         let mut this = Self { fixture, installed, earliest, workloads: Vec::new(), tables: 0 };
         for (name, worker) in NAMES.into_iter().zip(["w1", "w2"]) {
@@ -66,8 +68,8 @@ impl RollingUpgrade {
         self.install(if master { "dm-master" } else { "dm-worker" }, build)?;
         self.fixture.cluster.restart(member)?;
         if master {
-            let addr = self.fixture.cluster.member(member)?.addr();
-            let healthy = async || Ok(call_http(&addr, "GET", "/health", &Json::Null).await?.0 == 200);
+            let healthy =
+                async || Ok(self.fixture.cluster.http_get(member, "/health", "node").await?.0 == 200);
             wait_until(TIMEOUT, &format!("{member} to be healthy"), healthy).await?;
         }
         self.fixture.cluster.wait_ready().await?;
@@ -201,14 +203,67 @@ impl RollingUpgrade {
         self.assert_unharmed().await
     }
 
-    /// Upgrades the masters first, and changes the state with each mix of versions.
-    async fn upgrade_masters_first(&mut self) -> Result<()> {
+    /// Upgrades the masters first, and changes the state with each mix of versions. With `lost_certificate`, it also
+    /// tries to revoke that file's key with each mix.
+    async fn upgrade_masters_first(&mut self, lost_certificate: Option<&str>) -> Result<()> {
         for member in ["m1", "m2", "m3", "w1", "w2"] {
             self.restart_on_build(member, Build::Current).await?;
             self.assert_commands_work().await?;
             self.transfer_leadership(if member == "w1" { "m2" } else { "m1" }).await?;
+            if let Some(file) = lost_certificate {
+                self.install("dmctl", Build::Current)?;
+                self.check_revocation(member, file)
+                    .await
+                    .with_context(|| format!("after {member} was upgraded"))?;
+                self.install("dmctl", Build::Earliest)?;
+            }
         }
         self.assert_unharmed().await
+    }
+
+    /// Checks what becomes of a revocation of the viewer `eve` when the members up to `upgraded` run the current build.
+    async fn check_revocation(&self, upgraded: &str, file: &str) -> Result<()> {
+        const OLD_WORKER: &str = "The worker w2 runs an earlier version, and accepts revoked keys";
+        let cluster = &self.fixture.cluster;
+        let revoke = ["cluster", "revoke", file];
+        let accepting = async || {
+            let mut accepting = Vec::new();
+            for member in ["m1", "m2", "m3", "w1", "w2"] {
+                match cluster.http_get(member, "/status", "eve").await? {
+                    (200, _) => accepting.push(member),
+                    (_, body) => ensure!(body.contains("code=51200"), "{member}: {body}"),
+                }
+            }
+            Ok::<_, anyhow::Error>(accepting)
+        };
+
+        match upgraded {
+            // The current build leads, and m3 still runs the earlier one.
+            "m1" | "m2" => {
+                let forwarded = [cluster.tls_args("eve"), vec!["list-member".to_owned()]].concat();
+                cluster.dmctl_via_bare(&["m3"], &forwarded).await?.success()?;
+                for master in ["m1", "m3"] {
+                    let output = cluster.dmctl_at(master, &revoke).await?;
+                    ensure!(output.code == 1 && output.stderr.contains("Upgrade all masters"), "{output:?}");
+                }
+                ensure!(accepting().await?.len() == 5);
+            }
+            "m3" => {
+                let revoked = async || Ok(cluster.dmctl(&revoke).await?.stdout.contains(OLD_WORKER));
+                wait_until(TIMEOUT, "the revocation", revoked).await?;
+                ensure!(accepting().await? == ["w1", "w2"]);
+            }
+            "w1" => {
+                wait_until(TIMEOUT, "w1 to reject the key", async || Ok(accepting().await? == ["w2"]))
+                    .await?;
+                wait_for_finding(cluster, "revocations-differ", "revoked keys: worker w2").await?;
+            }
+            _ => {
+                wait_until(TIMEOUT, "w2 to reject the key", async || Ok(accepting().await?.is_empty()))
+                    .await?
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the masters have equal states, that none has raised an alarm, and that every row has arrived.
@@ -232,24 +287,38 @@ mod extended {
 
     #[tokio::test]
     async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
-        let mut rolling = RollingUpgrade::start(Release::V0_1.programs()?).await?;
+        let mut rolling = RollingUpgrade::start(Release::V0_1.programs()?, ClusterOptions::default()).await?;
         let outcome = rolling.upgrade().await;
-        rolling.fixture.cluster.attach_logs(outcome)
-    }
-
-    async fn upgrade_masters_first(release: Release) -> Result<()> {
-        let mut rolling = RollingUpgrade::start(release.programs()?).await?;
-        let outcome = rolling.upgrade_masters_first().await;
         rolling.fixture.cluster.attach_logs(outcome)
     }
 
     #[tokio::test]
     async fn a_cluster_of_release_0_3_is_upgraded_without_an_alarm() -> Result<()> {
-        upgrade_masters_first(Release::V0_3).await
+        let mut rolling = RollingUpgrade::start(Release::V0_3.programs()?, ClusterOptions::default()).await?;
+        let outcome = rolling.upgrade_masters_first(None).await;
+        rolling.fixture.cluster.attach_logs(outcome)
     }
 
+    /// This cluster has TLS and roles, and can revoke a key once its masters are upgraded.
     #[tokio::test]
     async fn a_cluster_of_release_0_4_is_upgraded_without_an_alarm() -> Result<()> {
-        upgrade_masters_first(Release::V0_4).await
+        let certificates = Scratch::new("certificates")?;
+        let dir = certificates.path();
+        let ca = Authority::new("ca")?;
+        replace_file(&dir.join("ca.pem"), &ca.pem)?;
+        ca.write_node_certificate(dir, "node", "dm")?;
+        ca.write_client_certificate(dir, "eve")?;
+        replace_file(&dir.join("roles.toml"), "cert-allowed-cn = ['dm']\nroles.viewer = ['eve']\n")?;
+        let args = vec![format!("--config={}", dir.join("roles.toml").display())];
+        let options = ClusterOptions {
+            certificates: Some(dir.to_owned()),
+            master_args: args.clone(),
+            worker_args: args,
+            ..ClusterOptions::default()
+        };
+
+        let mut rolling = RollingUpgrade::start(Release::V0_4.programs()?, options).await?;
+        let outcome = rolling.upgrade_masters_first(Some(&dir.join("eve.pem").to_string_lossy())).await;
+        rolling.fixture.cluster.attach_logs(outcome)
     }
 }

@@ -1,6 +1,7 @@
 //! Decides which leaders this worker follows. It rejects stale leaders, leaders that have lost a log entry, and other
 //! clusters, even after a restart.
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
 };
@@ -125,6 +126,17 @@ impl AuthorityStore {
             self.state.lock().accepted.masters = masters;
             self.flush();
         }
+    }
+
+    /// Returns the keys that any leader has reported as revoked.
+    pub fn revoked_keys(&self) -> BTreeSet<String> {
+        self.state.lock().accepted.revoked_keys.clone()
+    }
+
+    /// Stores further revoked keys. The earlier ones stay, because masters that were restored may have lost them.
+    pub fn add_revoked_keys(&self, keys: Vec<String>) {
+        self.state.lock().accepted.revoked_keys.extend(keys);
+        self.flush();
     }
 
     /// Returns the error of the last write, unless it has succeeded.

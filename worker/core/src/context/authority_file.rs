@@ -1,5 +1,6 @@
 //! Reads and writes `authority.json`, also on a full disk.
 use std::{
+    collections::BTreeSet,
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, PermissionsExt},
@@ -34,6 +35,9 @@ pub(super) struct AuthorityFile {
     /// The masters' client addresses according to the last leader.
     #[serde(default)]
     pub masters: Vec<String>,
+    /// The keys that any leader has reported as revoked.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub revoked_keys: BTreeSet<String>,
 }
 
 /// The stored form of the end of a [`LogHistory`].

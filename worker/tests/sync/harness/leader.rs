@@ -89,7 +89,7 @@ impl Leader {
                         },
                         _ = pings.tick() => {
                             id += 1;
-                            let ping = down::Body::Ping(Ping { id, masters: Vec::new() });
+                            let ping = down::Body::Ping(Ping { id, ..Ping::default() });
                             if send(&state, &down, |_| Some(ping)).await.is_err() { return }
                         }
                     }

@@ -73,10 +73,12 @@ async fn every_command_of_the_cluster_guide_works() {
                 assert_replicating(&source, &target, "moved").await;
             }
             "Add a user" => {
+                assert_eq!(before, after);
                 let command =
                     "dmctl --profile cluster/users/on-call/profile.toml --exit-code check-task task.yaml";
-                run_in_session(dm1, command).await;
+                run_in_session(dm1, &format!("until {command}; do sleep 0.2; done")).await;
             }
+            "Remove a user or a host" => assert_contains_all(&output, &["revoked its key", "user on-call"]),
             "Rotate the secret key" => {
                 let key = hosts[2].run_as_root(SECRET_KEY).await.unwrap();
                 assert!(key != first_key && key.len() == first_key.len());
@@ -114,7 +116,7 @@ async fn every_command_of_the_cluster_guide_works() {
         }
         checked.push(heading);
     }
-    assert_eq!(checked.len(), 11, "{checked:?}");
+    assert_eq!(checked.len(), 12, "{checked:?}");
 
     for host in &hosts[..3] {
         let log = host.run_as_root("journalctl -o cat -u dm-master -u dm-worker").await.unwrap();
