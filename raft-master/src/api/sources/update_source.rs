@@ -2,14 +2,15 @@
 use dm_proto::{
     config::{Endpoint, SourceConfig, is_same_config, with_flavor},
     error::{Code, Error},
-    pb::{CommonWorkerResponse, OperateSourceRequest},
+    pb::{CommonWorkerResponse, EventCause, OperateSourceRequest},
     raft::{PutSource, command::Body},
 };
 use tracing::info;
 
+use super::transfer_source::{move_source, wait_until_online};
 use crate::{
     api::{
-        locks::lock_sources,
+        locks::{lock_source, lock_sources},
         passwords::stale_copies_warning,
         workers::{
             check::{self, UNCHECKED_WARNING},
@@ -57,12 +58,15 @@ pub(super) async fn update(
             let needs = ctx.credential_needs();
             credentials.extend(needs.of(&id).iter().filter(|used| Some(*used) != replaced.as_ref()).cloned());
         }
-        let owner = owner.unwrap_or_default();
+        let mut owner = owner.unwrap_or_default();
         let yaml = match find_worker_for_check(ctx, &owner).await? {
             Some(worker) => {
                 let worker = worker_with_credentials(ctx, &id, &credentials, &worker)?;
                 let found = check::check_source(ctx, &worker, &id, &yaml).await?;
                 warnings.extend(found.warnings);
+                if !owner.is_empty() && worker != owner && transfer_before_update(ctx, &id, &worker).await? {
+                    owner = worker;
+                }
                 found.flavor.map_or(yaml.clone(), |flavor| with_flavor(&yaml, flavor))
             }
             None => {
@@ -81,4 +85,19 @@ pub(super) async fn update(
         rows.push(source_result(true, warnings.join("; "), &id, &owner));
     }
     Ok(rows)
+}
+
+/// Transfers a source to `worker`, which has the credential of its new file, so that the current worker never gets
+/// that file. Returns false if `worker` lacks the credential of the stored file. The scheduler then moves the source
+/// after the update.
+async fn transfer_before_update(ctx: &LeaderContext, id: &str, worker: &str) -> Result<bool, HandlerError> {
+    if !ctx.leader.workers.has_credentials(worker, ctx.credential_needs().of(id)) {
+        return Ok(false);
+    }
+
+    // The login is not checked as for `transfer-source`, because the stored password may be outdated.
+    let _lock = lock_source(ctx, id).await?;
+    let incarnation = wait_until_online(ctx, worker).await?;
+    move_source(ctx, id, worker, incarnation, EventCause::Transferred).await?;
+    Ok(true)
 }

@@ -108,7 +108,8 @@ mod smoke {
             ensure!(status == 200, "{response}");
             ensure!(call_api(&master, "GET", path, &Value::Null).await?.1 == shown);
         }
-        m.command(&["start-task", "shop"]).await?;
+        let (status, response) = call_api(&master, "POST", "/tasks/shop/start", &json!({})).await?;
+        ensure!(status == 200, "{response}");
         wait_for_output(&m.cluster, &["config", "task", "shop"], "credential: target").await?;
 
         // The masters have no key, so a file with a password could not be imported.
@@ -166,7 +167,8 @@ mod smoke {
 
 mod extended {
     use dm_tests::{
-        ClusterOptions, Database, DatabaseOptions, Flavor, InstalledPrograms, Release, SOURCE_USER, bin_dir,
+        ClusterOptions, Database, DatabaseOptions, Flavor, InstalledPrograms, Release, SOURCE_USER,
+        SourceFile, bin_dir,
     };
 
     use super::{super::account::add_worker, *};
@@ -207,6 +209,13 @@ mod extended {
         add_worker(&mut cluster, "w2", &account.with_file()).await?;
         submit(&cluster, &CREATE_SOURCE, &file).await?;
         ensure!(cluster.bound_worker(SOURCE).await?.as_deref() == Some("w2"));
+
+        // A source that changes from a stored password to the credential leaves the earlier worker.
+        let user = (SOURCE_USER.to_owned(), account.password(0));
+        cluster.create_source(&SourceFile { user, ..SourceFile::new("s2", &server) }).await?;
+        ensure!(cluster.bound_worker("s2").await?.as_deref() == Some("w1"));
+        submit(&cluster, &["operate-source", "update"], &source_yaml("s2", &server)).await?;
+        ensure!(cluster.bound_worker("s2").await?.as_deref() == Some("w2"));
         Ok(())
     }
 }
