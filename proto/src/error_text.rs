@@ -15,6 +15,15 @@ pub fn has_code(text: &str, code: Code) -> bool {
     code_numbers(text).any(|number| number == code.number())
 }
 
+/// Returns the number of the first database error that `text` quotes as `Error 1062 (23000)`.
+pub fn server_error_number(text: &str) -> Option<u16> {
+    let text = text.to_ascii_lowercase();
+    text.split("error ").skip(1).find_map(|rest| {
+        let (number, rest) = rest.split_once(" (")?;
+        if rest.get(5..)?.starts_with("):") { number.parse().ok() } else { None }
+    })
+}
+
 /// Removes the leading `startLocation: [..], endLocation: [..]` from an error message.
 pub fn strip_locations(mut message: &str) -> &str {
     for location in ["startLocation: [", "endLocation: ["] {

@@ -53,6 +53,7 @@ mod kinds;
 mod last_assignment;
 mod lock_wait;
 mod log_history;
+pub mod masking;
 pub mod metadata;
 mod public_key;
 pub mod status;

@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use dm_proto::{
     cutover::DEFAULT_TIMEOUT,
     error::shell_word,
+    masking::mask_passwords,
     pb::{CutoverOptions, DiffMode},
     raft::{AuditedAction, SetOperator, StartTask, UnlockShards, command::Body},
     worker::{ErrorOperator, OperatorKind, RowVerdictKind, ShardVerdict, Stage},
 };
-use dm_schema::lex::mask_passwords;
+use dm_schema::{SqlMode, lex::editable_statement};
 use dm_state::State;
 
 /// Commands are truncated to this length, because one command can name a thousand sources.
@@ -243,8 +244,11 @@ fn entry_with_sql(who: &str, what: &str, statements: &[String]) -> AuditedAction
 
 /// Formats the statements of a command, without their passwords, for the end of its entry.
 pub(crate) fn sql_suffix(statements: &[String]) -> String {
-    let masked =
-        statements.iter().map(|sql| mask_passwords(sql).unwrap_or_else(|_| "(invalid SQL)".to_owned()));
+    // An entry outlives its command in the replicated state, so it must not store a password either.
+    let masked = statements.iter().map(|sql| match editable_statement(sql, SqlMode::default()) {
+        Ok(line) => mask_passwords(&line).into_owned(),
+        Err(_) => "(invalid SQL)".to_owned(),
+    });
     match masked.collect::<Vec<_>>().join("; ") {
         sql if sql.is_empty() => sql,
         sql => format!(": {}", truncate(&sql, MAX_SQL_CHARS)),

@@ -20,6 +20,11 @@ const EXIT_USAGE: u8 = 2;
 /// The process exits this long after a stop signal even if the shutdown hangs.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// By default, glibc keeps the freed memory of large requests, once for each thread. The budget for requests holds only if
+/// that memory is reused or returned.
+const ALLOCATOR_SETTINGS: [(&str, &str); 2] =
+    [("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "262144")];
+
 /// Runs dm-master with the arguments of this process.
 pub fn main() -> ExitCode {
     if let Err(error) = dm_process::exit_with_parent() {
@@ -33,6 +38,11 @@ pub fn main() -> ExitCode {
     if options.print_sample_config {
         print!("{}", MasterFile::SAMPLE);
         return ExitCode::SUCCESS;
+    }
+
+    // This replaces the process, so it precedes reading the configuration, which may come from a pipe.
+    if let Err(error) = dm_process::ensure_environment(&ALLOCATOR_SETTINGS) {
+        eprintln!("cannot re-execute dm-master with MALLOC_ARENA_MAX set, so memory usage may be higher: {error}");
     }
 
     let print_config = options.print_config;

@@ -3,7 +3,7 @@ use std::{future::Future, io, sync::Arc, time::Duration};
 
 use axum::middleware::from_fn_with_state;
 use dm_consensus::{Consensus, FatalError, StartError};
-use dm_net::{Authentication, Listener, Peer, unknown_path, with_probes};
+use dm_net::{Authentication, Listener, MAX_REQUEST_BYTES, Peer, RequestBudget, unknown_path, with_probes};
 use dm_proto::{etcd::kv_server::KvServer, pb::master_server::MasterServer};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -21,8 +21,6 @@ use crate::{
     settings::Settings,
 };
 
-/// The size limit of a request. It is large because task files can have many rules.
-const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// The timeout of each step of a graceful shutdown. The sum stays below DM's 20 s.
 const SHUTDOWN_STEP_TIMEOUT: Duration = Duration::from_secs(4);
 const _: () = assert!(dm_consensus::SHUTDOWN_TIMEOUT.as_millis() < SHUTDOWN_STEP_TIMEOUT.as_millis());
@@ -109,7 +107,9 @@ impl Server {
             names: Arc::new(node.settings.host_names()),
             required_role: role_for_path,
         };
-        let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
+        let budget = RequestBudget::new(http::is_exempt_from_budget, http::refusal_response);
+        let app = app.fallback(unknown_path).layer(from_fn_with_state(budget, RequestBudget::check));
+        let app = app.layer(from_fn_with_state(authentication, Authentication::check));
         let probed = node.clone();
         let app = with_probes(app, move || http::is_ready(&probed));
 

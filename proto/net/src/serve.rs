@@ -22,6 +22,8 @@ use crate::{Peer, track_request};
 
 /// The idle time before an HTTP/2 ping, and also the timeout for its response.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// Limits the headers and the read buffer of HTTP/1, which any client can fill on each of its connections.
+const MAX_HEADER_BYTES: usize = 32 << 10;
 
 /// Serves `app` until `stop` is cancelled, then closes the port and waits for the requests in progress. Each
 /// request has its [`Peer`] as an extension.
@@ -56,7 +58,7 @@ where
 
     let mut builder = Builder::new(TokioExecutor::new());
     // hyper's header timeout would include the idle time before the request.
-    builder.http1().header_read_timeout(None);
+    builder.http1().header_read_timeout(None).max_buf_size(MAX_HEADER_BYTES);
     builder
         .http2()
         .timer(TokioTimer::new())

@@ -27,6 +27,6 @@ pub fn start_log(config: &LogConfig, filter: &str) -> io::Result<()> {
         Some(path) => Box::new(RotatingFile::open(path)?),
         None => Box::new(io::stderr()),
     };
-    let lines = LogLines::new(config.json, out).with_filter(filter.or(context));
+    let lines = LogLines::new(config, out).with_filter(filter.or(context));
     tracing_subscriber::registry().with(lines).try_init().map_err(io::Error::other)
 }

@@ -2,13 +2,14 @@
 //!
 //! The fields of the event come first, then those of its spans, from the innermost outwards. Only spans of
 //! level ERROR, which carry context such as the task and source, add fields. Spans of libraries use lower
-//! levels.
+//! levels. Every line has its passwords masked.
 use std::{
     fmt::{self, Write as _},
     io::Write,
 };
 
 use chrono::Local;
+use dm_proto::{config::LogConfig, masking::mask_passwords};
 use parking_lot::Mutex;
 use tracing::{
     Event, Level, Metadata, Subscriber,
@@ -21,6 +22,8 @@ use tracing_subscriber::{
     registry::{LookupSpan, Scope},
 };
 
+use crate::log_redaction::{may_log_rows, redact_field};
+
 /// Local time with its UTC offset, as in DM.
 const TIME_FORMAT: &str = "%Y/%m/%d %H:%M:%S%.3f %:z";
 
@@ -32,13 +35,19 @@ pub(crate) fn is_context_span(metadata: &Metadata<'_>) -> bool {
 /// Writes one line for each event.
 pub(crate) struct LogLines<W> {
     json: bool,
+    redact: bool,
     out: Mutex<W>,
 }
 
 impl<W: Write> LogLines<W> {
-    /// Creates a layer that writes JSON lines to `out` if `json` is set, and text lines otherwise.
-    pub(crate) fn new(json: bool, out: W) -> Self {
-        Self { json, out: Mutex::new(out) }
+    /// Creates a layer that writes to `out` in the format of `config`.
+    pub(crate) fn new(config: &LogConfig, out: W) -> Self {
+        Self { json: config.json, redact: config.redact, out: Mutex::new(out) }
+    }
+
+    /// Returns an empty set of fields for an event or a span.
+    fn fields_for(&self, metadata: &Metadata<'_>) -> Fields {
+        Fields { redact: self.redact && may_log_rows(metadata.target()), ..Fields::default() }
     }
 }
 
@@ -53,13 +62,13 @@ where
             return;
         }
 
-        let mut fields = Fields::default();
+        let mut fields = self.fields_for(span.metadata());
         attributes.record(&mut fields);
         span.extensions_mut().insert(fields);
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
-        let mut fields = Fields::default();
+        let mut fields = self.fields_for(event.metadata());
         event.record(&mut fields);
         fields.add_span_fields(context.event_scope(event));
 
@@ -75,6 +84,8 @@ where
 
 #[derive(Default)]
 struct Fields {
+    /// Whether the text of the fields may have row values that must not be logged.
+    redact: bool,
     message: String,
     others: Vec<(&'static str, String)>,
 }
@@ -125,10 +136,25 @@ impl Visit for Fields {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
+        let value = mask_passwords(value);
         match field.name() {
-            "message" => value.clone_into(&mut self.message),
-            name => self.others.push((name, value.to_owned())),
+            // A message is the first field, and a later field of that name is data.
+            "message" if self.message.is_empty() => self.message = value.into_owned(),
+            name if self.redact => self.others.push((name, redact_field(name, &value))),
+            name => self.others.push((name, value.into_owned())),
         }
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.others.push((field.name(), value.to_string()));
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.others.push((field.name(), value.to_string()));
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.others.push((field.name(), value.to_string()));
     }
 }
 
@@ -173,8 +199,12 @@ mod tests {
     }
 
     fn capture_log(json: bool, work: impl FnOnce()) -> String {
+        capture_with(&LogConfig { level: "info".into(), file: None, json, redact: false }, work)
+    }
+
+    fn capture_with(config: &LogConfig, work: impl FnOnce()) -> String {
         let out = SharedBuffer::default();
-        with_default(tracing_subscriber::registry().with(LogLines::new(json, out.clone())), work);
+        with_default(tracing_subscriber::registry().with(LogLines::new(config, out.clone())), work);
         let bytes = out.0.lock().clone();
         String::from_utf8(bytes).unwrap()
     }
@@ -201,6 +231,21 @@ mod tests {
         assert_eq!(line["message"], "unit starts");
         assert_eq!([&line["task"], &line["source"], &line["epoch"]], ["other", "mysql 1", "3"]);
         assert!(line.get("bytes").is_none());
+    }
+
+    #[test]
+    fn redaction_keeps_only_known_fields_numbers_and_codes() {
+        let config = LogConfig { level: "info".into(), file: None, json: false, redact: true };
+        let text = capture_with(&config, || {
+            let error = "Error 1062 (23000): Duplicate entry 'ada' for key 'PRIMARY'";
+            info!(target: "dm_worker_sync", table = "t", rows = 2, new_field = "ada", error, "failed");
+            info!(target: "dm_net::listener", error = "mysql://u:pw@h refused", "rejected");
+        });
+        assert!(
+            text.contains("[failed] [table=t] [rows=2] [new_field=?] [error=\"? Server error 1062.\"]\n"),
+            "{text}"
+        );
+        assert!(text.contains("[rejected] [error=\"mysql://u:******@h refused\"]\n"), "{text}");
     }
 
     #[test]

@@ -64,6 +64,10 @@ pub struct MasterFile {
     /// Minimum log level: `debug`, `info`, `warn`, `error` or `fatal`. Default: `info`.
     #[arg(short = 'L', long, value_name = "LEVEL")]
     pub log_level: Option<String>,
+    /// Keep row values and keys out of the log, which then has `?` for SQL statements and for the text of errors.
+    /// Default: `false`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub redact_info_log: Option<bool>,
     /// File with the cluster's secret key (64 hexadecimal digits), identical on every master. The key
     /// encrypts stored configurations and decrypts passwords from `dmctl encrypt`. During a rotation, the new key is on a
     /// further line.
@@ -239,6 +243,7 @@ impl MasterConfig {
             data_dir: Some(self.data_dir.display().to_string()),
             log_level: text(&self.log.level),
             log_file: self.log.file.as_ref().map(|f| f.display().to_string()),
+            redact_info_log: self.log.redact.then_some(true),
             log_format: text(self.log.format()),
             rpc_timeout: millis(self.rpc_timeout),
             lease_ttl: self.lease_ttl.and_then(millis),
@@ -352,7 +357,13 @@ impl MasterFile {
             wait_for_name: self.wait_for_name.unwrap_or(false),
             data_dir_is_empty: self.data_dir.as_deref() == Some(""),
             data_dir: non_empty(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
-            log: log_config(self.log_level, self.log_file, self.log_format, Code::MasterConfigToml)?,
+            log: log_config(
+                self.log_level,
+                self.log_file,
+                self.log_format,
+                self.redact_info_log,
+                Code::MasterConfigToml,
+            )?,
             rpc_timeout: duration("rpc-timeout", self.rpc_timeout, Duration::from_secs(30))?,
             lease_ttl,
             heartbeat_interval,

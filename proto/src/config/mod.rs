@@ -58,6 +58,7 @@ pub use long_flags::normalize_long_flags;
 pub use master::{Experimental, MasterConfig, MasterFile};
 pub use quantity::{parse_duration, parse_size};
 pub use rules::{BlockAllowConfig, ExtractConfig, ExtractFrom, RouteConfig, TablePattern};
+pub(crate) use secret::REDACTED;
 pub use secret::Secret;
 pub use secret_key::SecretKey;
 pub use security::{DatabaseTls, SslMode};
@@ -87,6 +88,8 @@ pub struct LogConfig {
     pub file: Option<std::path::PathBuf>,
     /// Whether each line is a JSON object instead of text.
     pub json: bool,
+    /// Whether text that may have row values is left out.
+    pub redact: bool,
 }
 
 impl LogConfig {
@@ -101,6 +104,7 @@ pub(crate) fn log_config(
     level: Option<String>,
     file: Option<String>,
     format: Option<String>,
+    redact: Option<bool>,
     code: Code,
 ) -> Result<LogConfig, Error> {
     let level = match level.as_deref().unwrap_or("info").to_ascii_lowercase().as_str() {
@@ -119,7 +123,8 @@ pub(crate) fn log_config(
         "json" => true,
         other => return Err(code.error(format!("log-format `{other}` is unknown; use `text` or `json`"))),
     };
-    Ok(LogConfig { level, file: file.filter(|f| !f.is_empty()).map(Into::into), json })
+    let file = non_empty(file).map(Into::into);
+    Ok(LogConfig { level, file, json, redact: redact.unwrap_or(false) })
 }
 
 /// Returns the names of the settings that are marked as present.

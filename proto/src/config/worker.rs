@@ -84,12 +84,13 @@ pub struct WorkerFile {
     /// Minimum log level: `debug`, `info`, `warn`, `error` or `fatal`. Default: `info`.
     #[arg(short = 'L', long, value_name = "LEVEL")]
     pub log_level: Option<String>,
+    /// Keep row values and keys out of the log, which then has `?` for SQL statements and for the text of errors.
+    /// Default: `false`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub redact_info_log: Option<bool>,
     /// No effect: the log is rotated at 512 MiB, and seven old files are kept.
     #[arg(skip)]
     pub log_rotate: Option<String>,
-    /// No effect: the log always has DDL statements, and the keys of rows that errors name.
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub redact_info_log: Option<bool>,
     /// No effect: use `lease-ttl` on the masters.
     #[arg(long, hide = true)]
     pub keepalive_ttl: Option<i64>,
@@ -153,6 +154,7 @@ impl WorkerConfig {
             credentials: Some(self.credentials.clone()).filter(|credentials| !credentials.is_empty()),
             log_level: Some(self.log.level.clone()),
             log_file: self.log.file.as_ref().map(|f| f.display().to_string()),
+            redact_info_log: self.log.redact.then_some(true),
             log_format: Some(self.log.format().to_owned()),
             join_token_path: self.join_token.as_ref().map(|token| token.path.display().to_string()),
             join_token_optional: self.join_token.as_ref().map(|token| token.optional),
@@ -193,7 +195,6 @@ impl WorkerFile {
         let ignored_keys = present_keys([
             ("keepalive-ttl", self.keepalive_ttl.is_some()),
             ("relay-keepalive-ttl", self.relay_keepalive_ttl.is_some()),
-            ("redact-info-log", self.redact_info_log == Some(true)),
         ]);
 
         let tls = TlsConfig::from_keys(TlsKeys {
@@ -232,7 +233,13 @@ impl WorkerFile {
             spool_limit_bytes: self.spool_limit_mb.unwrap_or(DEFAULT_SPOOL_LIMIT_MB).saturating_mul(1 << 20),
             cutover_hook: non_empty(self.cutover_hook).map(PathBuf::from),
             credentials,
-            log: log_config(self.log_level, self.log_file, self.log_format, Code::WorkerConfigToml)?,
+            log: log_config(
+                self.log_level,
+                self.log_file,
+                self.log_format,
+                self.redact_info_log,
+                Code::WorkerConfigToml,
+            )?,
             name,
             worker_addr,
             advertise_addr,

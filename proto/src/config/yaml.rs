@@ -8,12 +8,18 @@ use serde_saphyr::{Error as Yaml, Options, budget::BudgetBreach};
 /// most six levels.
 const MAX_DEPTH: usize = 16;
 const MAX_NODES: usize = 250_000;
+/// Aliases can expand a small file to more text than the largest request has.
+const MAX_TEXT_BYTES: usize = 16 << 20;
 
 /// Returns the parser options for all YAML input, which limit its depth and size.
 pub fn yaml_options() -> Options {
     serde_saphyr::options! {
         with_snippet: false,
-        budget: serde_saphyr::budget! { max_depth: MAX_DEPTH, max_nodes: MAX_NODES },
+        budget: serde_saphyr::budget! {
+            max_depth: MAX_DEPTH,
+            max_nodes: MAX_NODES,
+            max_total_scalar_bytes: MAX_TEXT_BYTES,
+        },
     }
 }
 
@@ -110,16 +116,15 @@ fn to_config_error(text: &str, label: &str, error: &Yaml) -> Error {
 /// Returns the key of the value on `line` (1-based): the key on that line, or the nearest less indented key
 /// above it.
 fn key_on_line(text: &str, line: u64) -> Option<String> {
-    let lines: Vec<&str> = text.lines().collect();
     let index = usize::try_from(line).ok()?.checked_sub(1)?;
-    let here = lines.get(index)?;
+    let here = text.lines().nth(index)?;
     if let Some(key) = leading_key(here) {
         return Some(key);
     }
 
     let indent = |line: &str| line.len() - line.trim_start_matches([' ', '-']).len();
-    let mut parents = lines[..index].iter().rev().filter(|above| indent(above) < indent(here).max(1));
-    parents.find_map(|parent| leading_key(parent))
+    let parent_indent = indent(here).max(1);
+    text.lines().take(index).filter(|above| indent(above) < parent_indent).filter_map(leading_key).last()
 }
 
 /// Returns the key with which `line` begins.

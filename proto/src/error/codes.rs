@@ -669,6 +669,15 @@ codes! {
     CertificateNotTrusted 51211 "dmctl" Internal Medium NeedsPerson,
         "No certificate was issued, because a host or a user does not trust the directory's CA.",
         "To change to this CA, run `dmctl cluster change-ca trust`. Otherwise restore ca.pem and ca.key from your backup.";
+    RequestTooLarge 51220 "dm-master" Internal Medium NeedsPerson,
+        "A request exceeds a limit on its size, its items or its nesting. Nothing was changed.",
+        "Split the request, or shorten the file or the statements that it contains.";
+    RequestBudgetExhausted 51221 "dm-master" Internal Medium Retryable,
+        "Other requests hold the memory that a request needs. Nothing was changed.",
+        "Repeat the request, and send large requests one at a time.";
+    RequestIncomplete 51222 "dm-master" Internal Medium Retryable,
+        "The body of a request ended early, or did not arrive in time. Nothing was changed.",
+        "Check the network, and repeat the request.";
     PasswordChangeInvalid 51230 "dm-master" Internal Medium NeedsPerson,
         "`change-password` lacks a new password or TLS file, or does not name exactly one stored account.",
         "Correct the command. `dmctl change-password --help` has examples.";

@@ -1,6 +1,7 @@
 //! The gRPC service of a master (`pb.Master`), defined by a table with one line per RPC.
 use std::{sync::Arc, time::Duration};
 
+use dm_net::mask_response;
 use dm_proto::{
     cutover::MAX_CHECK_TIME,
     metadata::FORWARDING_CLUSTER,
@@ -61,7 +62,8 @@ impl MasterService {
 
 /// Implements the service from lines of the form `rpc(request) -> response, role("command"), handler;`. The
 /// role is a function in `roles.rs`, and the command names the RPC in error messages. An optional
-/// `else fallback` can replace an error by a response.
+/// `else fallback` can replace an error by a response. The passwords in every result are masked here, for gRPC and
+/// for the HTTP APIs, which call this service.
 macro_rules! rpcs {
     (
         at_the_leader { $($rpc:ident($request:ty) -> $response:ident, $role:ident($command:literal), $handler:path $(, else $fallback:path)?;)* }
@@ -78,14 +80,17 @@ macro_rules! rpcs {
                 $(// dmctl sends a request ID, and tries its other masters only after an error.
                 if !request.metadata().contains_key(dm_proto::metadata::REQUEST_ID) {
                     let result = self.forwarder.serve(request, caller, time_limit(stringify!($rpc)), $handler, forward).await;
-                    return result.or_else(|status| $fallback(&status).map(Response::new).ok_or(status));
+                    let result = result.or_else(|status| $fallback(&status).map(Response::new).ok_or(status));
+                    return mask_response(stringify!($response), result);
                 })?
-                self.forwarder.serve(request, caller, time_limit(stringify!($rpc)), $handler, forward).await
+                let result = self.forwarder.serve(request, caller, time_limit(stringify!($rpc)), $handler, forward).await;
+                mask_response(stringify!($response), result)
             })*
 
             $(async fn $own(&self, request: Request<$own_request>) -> Result<Response<$own_response>, Status> {
                 let caller = authorize(&request, roles::$own_role(request.get_ref()), $own_command)?;
-                Ok(Response::new($own_handler(&self.node, &caller, request.into_inner()).await))
+                let response = $own_handler(&self.node, &caller, request.into_inner()).await;
+                mask_response(stringify!($own_response), Ok(Response::new(response)))
             })*
         }
 

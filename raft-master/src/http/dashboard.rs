@@ -125,7 +125,7 @@ async fn get_session(State(node): State<Arc<Node>>, Extension(caller): Extension
     }))
 }
 
-/// A JSON request body within the limits of [`request_body`].
+/// A JSON request body, which may be larger than axum's extractor allows.
 struct Body<T>(T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Body<T> {
@@ -133,7 +133,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Body<T> {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Response> {
         let body = request_body::read(request.into_body()).await;
-        let body = body.map_err(|error| invalid_request(error.status(), &error))?;
+        let body = body.map_err(|error| error_response(&error))?;
         Json::from_bytes(&body).map(|Json(value)| Self(value)).map_err(IntoResponse::into_response)
     }
 }

@@ -3,6 +3,7 @@ use std::sync::{Arc, LazyLock};
 
 use axum::{
     RequestPartsExt,
+    body::Body,
     extract::{Path, Query, Request},
     handler::Handler,
     http::{HeaderName, StatusCode, header, request::Parts},
@@ -77,11 +78,7 @@ impl Handler<(), ()> for MethodHandler {
     fn call(self, request: Request, (): ()) -> Self::Future {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
-            let body = match request_body::read(body).await {
-                Ok(body) => body,
-                Err(error) => return invalid_request(error.status(), &error),
-            };
-            match self.respond(parts, &body).await {
+            match self.respond(parts, body).await {
                 Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
                 Err(status) => error_response(&status),
             }
@@ -96,7 +93,7 @@ impl MethodHandler {
     }
 
     /// Calls the method, and returns its response as JSON.
-    async fn respond(self, mut parts: Parts, body: &[u8]) -> Result<Vec<u8>, Status> {
+    async fn respond(self, mut parts: Parts, body: Body) -> Result<Vec<u8>, Status> {
         let (input, output) = method_types(self.name)?;
         let message = decode_request(input, &mut parts, body).await?.encode_to_vec();
 
@@ -133,10 +130,10 @@ fn method_types(name: &str) -> Result<(MessageDescriptor, MessageDescriptor), St
 async fn decode_request(
     kind: MessageDescriptor,
     parts: &mut Parts,
-    body: &[u8],
+    body: Body,
 ) -> Result<DynamicMessage, Status> {
     let bad = |error: &dyn std::fmt::Display| Status::invalid_argument(error.to_string());
-    let mut json: Map<String, Value> = match body.trim_ascii() {
+    let mut json: Map<String, Value> = match request_body::read(body).await?.trim_ascii() {
         [] => Map::new(),
         body => serde_json::from_slice(body).map_err(|e| bad(&e))?,
     };

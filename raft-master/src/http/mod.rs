@@ -11,4 +11,5 @@ mod routes;
 mod v1;
 mod web_files;
 
+pub(crate) use request_body::{is_exempt_from_budget, refusal_response};
 pub(crate) use routes::{is_ready, routes};

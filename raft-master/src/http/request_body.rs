@@ -1,81 +1,29 @@
-//! Reads the JSON body of a request, within limits that protect the master's memory and stack.
+//! Connects the HTTP endpoints to the port's [`dm_net::RequestBudget`].
 use axum::{
-    body::{Body, Bytes},
+    body::{Body, Bytes, to_bytes},
     http::StatusCode,
+    response::{IntoResponse, Response},
 };
-use futures::StreamExt as _;
+use dm_net::MAX_REQUEST_BYTES;
+use tonic::Status;
 
-/// Task files grow with their rules, so this limit is generous.
-const MAX_BYTES: usize = 16 << 20;
-/// Limits the nesting, because the decoders of a body are recursive. No valid request has more than about ten levels.
-const MAX_DEPTH: usize = 32;
+use super::{json_rpc::error_response, v1::ApiError};
 
-/// The reason why a body was not read.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum BodyError {
-    #[error("the request body is larger than {} MiB", MAX_BYTES >> 20)]
-    TooLarge,
-    #[error("the request body has more than {MAX_DEPTH} levels of JSON arrays and objects")]
-    TooDeep,
-    #[error("the request body ended early")]
-    Incomplete,
+/// Returns the body, which the budget has already read and checked.
+pub(super) async fn read(body: Body) -> Result<Bytes, Status> {
+    to_bytes(body, MAX_REQUEST_BYTES).await.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-impl BodyError {
-    pub(super) fn status(&self) -> StatusCode {
-        match self {
-            Self::TooLarge | Self::TooDeep => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::Incomplete => StatusCode::BAD_REQUEST,
-        }
-    }
+/// Returns whether `path` is served whatever other requests hold. Monitoring must work during an overload, and reads no body.
+pub(crate) fn is_exempt_from_budget(path: &str) -> bool {
+    matches!(path, "/metrics" | "/status" | "/health")
 }
 
-/// Returns the complete body, unless it is too large or too deeply nested. There is no timeout here, because
-/// the HTTP server closes a connection whose body stalls.
-pub(super) async fn read(body: Body) -> Result<Bytes, BodyError> {
-    let mut chunks = body.into_data_stream();
-    let mut text = Vec::new();
-    while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(|_| BodyError::Incomplete)?;
-        if text.len() + chunk.len() > MAX_BYTES {
-            return Err(BodyError::TooLarge);
-        }
-        text.extend_from_slice(&chunk);
-    }
-    if is_too_deep(&text) { Err(BodyError::TooDeep) } else { Ok(text.into()) }
-}
-
-/// Returns true if the JSON text nests more than [`MAX_DEPTH`] arrays and objects.
-fn is_too_deep(json: &[u8]) -> bool {
-    let mut depth = 0usize;
-    let mut in_string = false;
-    let mut bytes = json.iter();
-    while let Some(byte) = bytes.next() {
-        match (byte, in_string) {
-            (b'"', _) => in_string = !in_string,
-            // An escaped quote does not end the string.
-            (b'\\', true) => _ = bytes.next(),
-            (b'[' | b'{', false) if depth == MAX_DEPTH => return true,
-            (b'[' | b'{', false) => depth += 1,
-            (b']' | b'}', false) => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-    }
-    false
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn the_limits_are_exact_and_strings_do_not_count_as_levels() {
-        let outcome = async |text: String| read(Body::from(text)).await.map(|_| ());
-        let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
-        assert_eq!(outcome(nested(MAX_DEPTH).repeat(2)).await, Ok(()));
-        assert_eq!(outcome(nested(MAX_DEPTH + 1)).await, Err(BodyError::TooDeep));
-        assert_eq!(outcome(format!(r#"["\"{}"]"#, nested(100))).await, Ok(()));
-        assert_eq!(outcome(" ".repeat(MAX_BYTES)).await, Ok(()));
-        assert_eq!(outcome(" ".repeat(MAX_BYTES + 1)).await, Err(BodyError::TooLarge));
+/// Builds the response to a request that the budget has refused, in the error format of the API at `path`.
+pub(crate) fn refusal_response(path: &str, status: StatusCode, error: Status) -> Response {
+    if path.starts_with("/api/v1/") {
+        ApiError { status, ..ApiError::from(error) }.into_response()
+    } else {
+        (status, error_response(&error)).into_response()
     }
 }

@@ -111,7 +111,10 @@ async fn show_progress(State(node): State<Arc<Node>>) -> Response {
         Err(problem) => Err(problem),
     };
     match response {
-        Ok(value) => Json(value).into_response(),
+        Ok(mut value) => {
+            dm_net::mask_json(&mut value);
+            Json(value).into_response()
+        }
         Err(HandlerError::NotLeader) => {
             let leadership = node.consensus.leadership().borrow().clone();
             match leadership.leader {

@@ -42,6 +42,7 @@ mod reload;
 mod reload_limits;
 mod replication_loops;
 mod reports;
+mod request_budget;
 mod rules;
 mod safety_nets;
 mod scale;

@@ -75,7 +75,7 @@ impl Journal {
         }
 
         if !step.event.is_empty() {
-            info!(stage = to.label(), "{}", step.event);
+            info!(stage = to.label(), step = step.event, "the cutover has completed a step");
         }
         self.report.step = None;
         if from != to {

@@ -78,7 +78,8 @@ mod tests {
             (settings.name.as_str(), settings.join.as_slice()),
             ("w1", &["10.0.0.1:8261".to_owned()][..])
         );
-        assert_eq!(settings.ignored_keys, ["keepalive-ttl", "relay-keepalive-ttl", "redact-info-log"]);
+        assert_eq!(settings.ignored_keys, ["keepalive-ttl", "relay-keepalive-ttl"]);
+        assert!(settings.log.redact);
     }
 
     #[test]

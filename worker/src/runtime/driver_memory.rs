@@ -1,5 +1,5 @@
 //! Limits the memory of the MySQL driver's buffer pool.
-use std::{env, io, os::unix::process::CommandExt, process::Command};
+use std::io;
 
 /// The driver pools 128 packet buffers, each of which keeps up to 4 MiB. This environment variable, read
 /// once, is the only way to lower that size.
@@ -15,13 +15,5 @@ const BUFFER_CAP_BYTES: &str = "0";
 /// # Errors
 /// Fails if the program cannot be executed. The driver then uses its default limit.
 pub(super) fn limit_driver_memory() -> io::Result<()> {
-    if env::var_os(BUFFER_CAP_VARIABLE).is_some() {
-        return Ok(());
-    }
-    let mut arguments = env::args_os();
-    let mut command = Command::new(env::current_exe()?);
-    if let Some(name) = arguments.next() {
-        command.arg0(name);
-    }
-    Err(command.args(arguments).env(BUFFER_CAP_VARIABLE, BUFFER_CAP_BYTES).exec())
+    dm_process::ensure_environment(&[(BUFFER_CAP_VARIABLE, BUFFER_CAP_BYTES)])
 }

@@ -1,8 +1,8 @@
 //! Accepts connections until the process ends.
 use std::{sync::Arc, time::Duration};
 
-use axum::{middleware::from_fn_with_state, serve::Listener};
-use dm_net::{Authentication, HostNames, Peer, unknown_path, with_probes};
+use axum::{middleware::from_fn_with_state, response::IntoResponse, serve::Listener};
+use dm_net::{Authentication, HostNames, Peer, RequestBudget, unknown_path, with_probes};
 use dm_proto::{
     config::Role, pb::worker_server::WorkerServer, worker::worker_session_server::WorkerSessionServer,
 };
@@ -35,7 +35,11 @@ where
         .add_service(worker_api)
         .into_axum_router()
         .merge(http::router(Arc::clone(&process)));
-    let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
+    let budget = RequestBudget::new(is_exempt_from_budget, |_, status, error| {
+        (status, format!("{}\n", error.message())).into_response()
+    });
+    let app = app.fallback(unknown_path).layer(from_fn_with_state(budget, RequestBudget::check));
+    let app = app.layer(from_fn_with_state(authentication, Authentication::check));
     dm_net::serve(listener, with_probes(app, move || process.is_ready()), closed).await;
 }
 
@@ -43,6 +47,12 @@ where
 /// others are read-only.
 fn required_role(path: &str) -> Role {
     if path.starts_with("/raftdm.worker.") { Role::Node } else { Role::Viewer }
+}
+
+/// Returns whether `path` is served whatever other requests hold. Only DM's `Worker` service reads a body from callers other
+/// than the leader.
+fn is_exempt_from_budget(path: &str) -> bool {
+    path.starts_with("/raftdm.worker.") || matches!(path, "/metrics" | "/status" | "/health" | "/ready")
 }
 
 /// Waits up to `time_limit` for all gRPC sessions with leaders to send their final report and close.

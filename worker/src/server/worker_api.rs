@@ -71,12 +71,13 @@ impl Worker for WorkerService {
             wanted.map(|(source, s)| subtask_status(source, s, current.contains(source))).collect();
 
         let msg = if status.is_empty() { "no sub task started" } else { "" };
-        Ok(Response::new(QueryStatusResponse {
+        let response = QueryStatusResponse {
             result: true,
             msg: msg.to_owned(),
             source_status: Some(source),
             sub_task_status: status,
-        }))
+        };
+        dm_net::mask_response("QueryStatusResponse", Ok(Response::new(response)))
     }
 
     async fn get_worker_cfg(

@@ -77,7 +77,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
         // The target has `sql_require_primary_key`, or is MySQL 5.6 without JSON. DM could not store its
         // checkpoint here either, so the missing table is only worth a warning.
         Some(Err(TargetError::Sql { code: ER_PARSE_ERROR | ER_TABLE_WITHOUT_PK, message, .. })) => {
-            tracing::warn!(source = %spec.source_id, task = %spec.task, %message, "cannot create DM's checkpoint table on the target");
+            tracing::warn!(source = %spec.source_id, task = %spec.task, error = %message, "cannot create DM's checkpoint table on the target");
         }
         Some(Err(error)) => return Err(error),
         _ => {}

@@ -34,6 +34,7 @@ pub(crate) async fn handle(
         }
     };
 
+    super::operator_statements::check_sql_size(request.schema.len())?;
     if request.sources.is_empty() {
         return Ok(refused("must specify at least one source".into()));
     }

@@ -1,15 +1,18 @@
 //! Splits and checks the statements of `binlog replace` and `binlog inject` before they are stored.
 use dm_proto::{
     error::{Code, Error},
+    masking::mask_passwords,
     pb::FailedTransaction,
 };
 use dm_schema::{
     ModelError, SqlMode, check_ddl_syntax,
     ddl::{DdlKind, parse},
-    lex::{editable_statement, mask_passwords, split_statements},
+    lex::{editable_statement, split_statements},
 };
 
 const MAX_QUOTED_CHARS: usize = 200;
+/// Each byte of a statement can be a token, which takes far more memory than the request's budget expects.
+const MAX_SQL_BYTES: usize = 1 << 20;
 /// Represents the default database of an event that the master does not know.
 const UNKNOWN_SCHEMA: &str = "unknown";
 const ANSI_QUOTES: SqlMode = SqlMode::from_bits(SqlMode::ANSI_QUOTES);
@@ -19,6 +22,8 @@ pub(super) fn checked_statements(
     texts: &[String],
     failed: Option<&FailedTransaction>,
 ) -> Result<Vec<String>, Error> {
+    check_sql_size(texts.iter().map(String::len).sum())?;
+
     let mut statements = Vec::new();
     for text in texts {
         let parts =
@@ -31,12 +36,21 @@ pub(super) fn checked_statements(
 
     for (index, sql) in statements.iter().enumerate() {
         check_for_event(sql, failed).map_err(|reason| {
-            let quoted: String =
-                mask_passwords(sql).unwrap_or_default().chars().take(MAX_QUOTED_CHARS).collect();
+            let quoted: String = mask_passwords(sql).chars().take(MAX_QUOTED_CHARS).collect();
             rejection(format!("statement {} [{quoted}] is invalid: {reason}", index + 1))
         })?;
     }
     Ok(statements)
+}
+
+/// Rejects SQL text that is too long to parse.
+pub(super) fn check_sql_size(bytes: usize) -> Result<(), Error> {
+    if bytes > MAX_SQL_BYTES {
+        return Err(
+            Code::RequestTooLarge.error(format!("the SQL text is larger than {} MiB", MAX_SQL_BYTES >> 20))
+        );
+    }
+    Ok(())
 }
 
 fn rejection(message: String) -> Error {

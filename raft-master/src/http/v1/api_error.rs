@@ -13,7 +13,7 @@ use super::schema::ErrorWithMessage;
 
 /// An error with its HTTP status.
 #[derive(Clone, Debug)]
-pub(super) struct ApiError {
+pub(in crate::http) struct ApiError {
     pub status: StatusCode,
     pub code: i32,
     pub message: String,
@@ -77,6 +77,7 @@ fn http_status(code: Option<Code>) -> StatusCode {
             | Code::OutcomeUnknown
             | Code::DiffFailed
             | Code::CutoverFailed
+            | Code::RequestBudgetExhausted
             | Code::SecretKeyMissing,
         ) => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::BAD_REQUEST,

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use axum::{Json, Router, response::Html, routing::get};
 
 use crate::{api::MasterService, node::Node};
+pub(super) use api_error::ApiError;
 use client::Client;
 use operations::Operations;
 

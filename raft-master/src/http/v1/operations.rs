@@ -4,7 +4,6 @@ use std::{cell::RefCell, future::Future, sync::Arc};
 
 use axum::{
     Router,
-    body::Body,
     extract::{Request, State},
     http::{HeaderValue, Method, StatusCode, header},
     response::{IntoResponse, Response},
@@ -193,7 +192,7 @@ async fn serve(
     }
 
     let parameters = Parameters::from_request(&mut parts, query).await?;
-    let body = read_body(body).await?;
+    let body = request_body::read(body).await?;
     let json = parts.headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok());
     // Browsers send other content types across origins without a preflight request, so a body must be declared as JSON.
     if !is_blank(&body)
@@ -207,6 +206,7 @@ async fn serve(
     let ignored = RefCell::default();
     let handling = handler(client.for_request(parts.extensions), parameters, &body, &ignored);
     *unknown = ignored.into_inner();
+    drop(body);
     handling?.await
 }
 
@@ -222,11 +222,6 @@ fn unknown_fields_warning(unknown: &[String]) -> Option<HeaderValue> {
     let names = names.join(", ").replace(is_unsafe_in_header, "?");
     let text = format!("299 - \"unknown fields were ignored: {names}\"");
     HeaderValue::try_from(text).ok()
-}
-
-async fn read_body(body: Body) -> Result<axum::body::Bytes, ApiError> {
-    let body = request_body::read(body).await;
-    body.map_err(|error| ApiError { status: error.status(), code: 0, message: error.to_string() })
 }
 
 /// Responds with 404 to a request for an unknown path.

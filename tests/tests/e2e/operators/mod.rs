@@ -3,5 +3,6 @@
 mod audit;
 mod incident;
 mod overwrite;
+mod secrets_in_output;
 mod skip;
 mod statements;

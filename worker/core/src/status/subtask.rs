@@ -205,7 +205,7 @@ impl SubtaskStatus {
         let previous = self.lock().findings.insert(check, shown.clone()).unwrap_or_default();
         if previous != shown {
             for finding in shown.iter().filter(|finding| !previous.contains(finding)) {
-                warn!(check, code = finding.code, "{}", finding.message);
+                warn!(check, code = finding.code, finding = finding.message, "a check has a new finding");
             }
             self.changes.notify();
         }

@@ -30,7 +30,7 @@ pub fn split_statements(sql: &str) -> Result<Vec<&str>, LexError> {
 pub fn editable_statement(sql: &str, mode: SqlMode) -> Result<String, LexError> {
     let sql = resolve_executable_comments(sql, mode, mode.is_mariadb())?;
     let text =
-        join_tokens(&tokenize(&sql, mode)?, |_, token| match (token.string_value(), token.identifier()) {
+        join_tokens(&tokenize(&sql, mode)?, |token| match (token.string_value(), token.identifier()) {
             (Some(value), _) if mode.no_backslash_escapes() || token.text.contains(char::is_control) => {
                 let national = if token.text.starts_with(['n', 'N']) { "N" } else { "" };
                 format!("{national}{}", quote_string(&value).replace('\t', "\\t"))
@@ -41,35 +41,14 @@ pub fn editable_statement(sql: &str, mode: SqlMode) -> Result<String, LexError> 
     Ok(text.trim_end_matches([';', ' ']).to_owned())
 }
 
-/// Returns the statement without its comments, and with `'******'` for each string that may contain a password.
-pub fn mask_passwords(sql: &str) -> Result<String, LexError> {
-    const OPTIONS: [&str; 4] = ["PASSWORD", "REMOTE_PASSWORD", "CONNECTION", "OPTION_LIST"];
-    const MARKERS: [&str; 4] = ["password=", "pwd=", "password \"", "password '"];
-
-    let tokens = tokenize(sql, SqlMode::default())?;
-    let identified = tokens.iter().position(|token| token.is_word("IDENTIFIED"));
-    Ok(join_tokens(&tokens, |index, token| {
-        let Some(value) = token.string_value().map(|value| value.to_ascii_lowercase()) else {
-            return token.text.to_owned();
-        };
-
-        let option = tokens[..index].iter().rfind(|token| !token.is_punct('=')).and_then(Token::identifier);
-        let is_secret = identified.is_some_and(|at| at < index)
-            || option.is_some_and(|name| OPTIONS.iter().any(|option| name.eq_ignore_ascii_case(option)))
-            || MARKERS.iter().any(|marker| value.contains(marker))
-            || value.split_once("://").is_some_and(|(_, rest)| rest.contains('@'));
-        if is_secret { "'******'" } else { token.text }.to_owned()
-    }))
-}
-
 /// Joins the formatted tokens, with one space wherever the original text has a gap.
-fn join_tokens(tokens: &[Token<'_>], format: impl Fn(usize, &Token<'_>) -> String) -> String {
+fn join_tokens(tokens: &[Token<'_>], format: impl Fn(&Token<'_>) -> String) -> String {
     let mut text = String::new();
     for (index, token) in tokens.iter().enumerate() {
         if index > 0 && tokens[index - 1].end < token.start {
             text.push(' ');
         }
-        text.push_str(&format(index, token));
+        text.push_str(&format(token));
     }
     text
 }

@@ -4,13 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_binlog::RowsKind;
 use dm_proto::{
     error::Code,
+    masking::mask_passwords,
     pb::{ChangedTable, FailedTransaction},
 };
-use dm_schema::{
-    SqlMode, TableName,
-    ddl::DdlKind,
-    lex::{editable_statement, mask_passwords},
-};
+use dm_schema::{SqlMode, TableName, ddl::DdlKind, lex::editable_statement};
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
@@ -54,7 +51,8 @@ pub(super) fn set_ddl_statement(transaction: &Transaction, failed: &mut FailedTr
 }
 
 /// Returns the DDL statement and its default database. Users with the viewer role can read the statement, so the result
-/// is `None` if the statement has row values or a password.
+/// is `None` if the statement has row values. It is also `None` for a statement with a password, whose masked text must not be
+/// offered for execution.
 fn ddl_statement(transaction: &Transaction) -> Option<(String, String)> {
     let is_unparseable =
         transaction.deferred_failure.as_ref().is_some_and(|f| f.error.is(Code::DdlUnparseable));
@@ -70,7 +68,7 @@ fn ddl_statement(transaction: &Transaction) -> Option<(String, String)> {
     };
 
     let text = editable_statement(sql, mode).ok().filter(|text| text.len() <= MAX_STATEMENT_BYTES)?;
-    let has_no_password = mask_passwords(&text).is_ok_and(|masked| masked == text);
+    let has_no_password = mask_passwords(&text) == text;
     if has_no_password { Some((text, schema.clone())) } else { None }
 }
 

@@ -195,7 +195,7 @@ async fn kill_connections(spec: &TargetSpec, ids: &[u64]) -> Result<(), TargetEr
                 message,
                 ..
             }) => {
-                tracing::warn!(source = %spec.source_id, id, %message, "cannot kill a target connection of the previous owner");
+                tracing::warn!(source = %spec.source_id, id, error = %message, "cannot kill a target connection of the previous owner");
             }
             Err(e) => return Err(e),
         }

@@ -362,7 +362,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                 if self.context.subtask.shard_mode == Some(ShardMode::Optimistic { strict: true }) {
                     return Err(advice.apply_to(error));
                 }
-                warn!(message = %error.error.message, is_conflict, "shard DDL is waiting for other shards");
+                warn!(reason = %error.error.message, is_conflict, "shard DDL is waiting for other shards");
                 (is_conflict, Some(advice))
             }
         };
