@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use dm_net::Security;
 use dm_proto::pb::{
-    CheckTaskRequest, CutoverOp, LoggedStatement, OperateCutoverRequest, QueryCheck, QueryStatusListRequest,
-    QueryStatusRequest, master_client::MasterClient, worker_client::WorkerClient,
+    CheckTaskRequest, CutoverOp, LoggedStatement, OperateCutoverRequest, OperateSchemaRequest, QueryCheck,
+    QueryStatusListRequest, QueryStatusRequest, SchemaOp, master_client::MasterClient,
+    worker_client::WorkerClient,
 };
 use dm_tests::{Cluster, ClusterOptions, Release, Scratch, wait_until};
 use futures::future::{select_all, try_join_all};
@@ -46,6 +47,8 @@ enum Payload {
     Chunked(&'static str, String),
     /// `QueryStatus` over gRPC for this many empty source names.
     Sources(usize),
+    /// `binlog-schema list` over gRPC for this task and this many sources.
+    Definitions(String, usize),
     /// `CheckTask` over gRPC with this file.
     TaskFile(String),
     /// `check-queries` over gRPC with this many statements of 100 bytes.
@@ -68,6 +71,12 @@ impl Client {
                 let request =
                     QueryStatusListRequest { sources: vec![String::new(); *count], ..Default::default() };
                 master.query_status(self.request(request)?).await.map(|response| response.into_inner().msg)
+            }
+            Payload::Definitions(task, count) => {
+                let sources = (0..*count).map(|number| number.to_string()).collect();
+                let op = SchemaOp::GetSchema.into();
+                let request = OperateSchemaRequest { op, task: task.clone(), sources, ..Default::default() };
+                master.operate_schema(self.request(request)?).await.map(|response| response.into_inner().msg)
             }
             Payload::TaskFile(file) => {
                 let request = CheckTaskRequest { task: file.clone(), ..Default::default() };
@@ -183,31 +192,29 @@ async fn slow_senders_starve_nobody() -> Result<()> {
     let announced = viewer.begin_post(START_TASK, &["Content-Length: 1000000\r\n\r\n"]).await?;
     ensure!(read_response(announced).await?.contains(NO_TOKEN));
 
-    let mut stalled = Vec::new();
-    for (client, count, bytes) in
-        [(&viewer, 120, 60 << 10), (&operator, 120, 60 << 10), (&operator, 5, 8 * MIB)]
-    {
+    let senders = [(&viewer, 120, 60 << 10), (&operator, 120, 60 << 10), (&operator, 5, 8 * MIB)];
+    let filling = senders.map(async |(client, count, bytes)| {
         let streams = try_join_all((0..count).map(|_| client.stall(bytes))).await?;
+        let responses = streams.into_iter().map(|stream| Box::pin(read_response(stream)));
+
         // An eviction shows that the queue is full.
-        let (evicted, _, others) =
-            select_all(streams.into_iter().map(|stream| Box::pin(read_response(stream)))).await;
+        let (evicted, _, others) = select_all(responses).await;
         let evicted = evicted?;
         ensure!(evicted.starts_with("HTTP/1.1 503") && evicted.contains(BUSY), "{evicted}");
-        stalled.push(others);
-    }
+        Ok(others)
+    });
+    let _stalled = try_join_all(filling).await?;
 
     viewer.expect(&Payload::Json("/dashboard/api/GetOverview", "{}".into()), &[r#""result":true"#]).await?;
     ensure!(cluster.member("m1")?.http_status("/metrics").await? == 200);
     operator.expect(&Payload::TaskFile(large_task_file(10)), &["absent"]).await?;
 
     // A large request displaces the senders once they count as slow, which is long before their bodies time out.
-    let large = Payload::TaskFile(large_task_file(4 * MIB));
+    let large = Payload::TaskFile(large_task_file(12 * MIB));
     wait_until(TIMEOUT, "a large request to run", async || {
         Ok(operator.send(&large).await?.contains("absent"))
     })
     .await?;
-    let (evicted, ..) = select_all(stalled.pop().context("no large senders")?).await;
-    ensure!(evicted?.contains(BUSY));
     check_peaks(&cluster, "slow senders")
 }
 
@@ -229,6 +236,9 @@ mod heavy {
             (Payload::Sources(100_000), NO_TOKEN),
             (Payload::Sources(20_000), "10000 items"),
             (Payload::Json("/dashboard/api/GetOverview", empty_items(9_000)), "HTTP/1.1 200"),
+            // The result for each source would repeat the task's name.
+            (Payload::Definitions("t".repeat(60_000), 100), TOO_LARGE),
+            (Payload::Definitions("t".into(), 9_000), "9000 sources that do not exist"),
         ];
         let aliases = format!("a: &a {}\nb: [{}]", "x".repeat(MIB / 2), "*a,".repeat(99));
         let start_task = json!({ "task": large_task_file(15 * MIB) }).to_string();

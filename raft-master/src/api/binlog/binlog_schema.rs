@@ -8,7 +8,9 @@ use dm_proto::{
 use futures::future::join_all;
 
 use crate::{
-    api::workers::{source_results::source_result, subtask_request::call_worker, tables},
+    api::workers::{
+        fan_out::fan_out_sources, source_results::source_result, subtask_request::call_worker, tables,
+    },
     context::LeaderContext,
     handler_error::HandlerError,
 };
@@ -19,12 +21,14 @@ pub(crate) async fn handle(
     request: OperateSchemaRequest,
 ) -> Result<OperateSchemaResponse, HandlerError> {
     let refused = |msg: String| OperateSchemaResponse { result: false, msg, sources: Vec::new() };
+    let sources =
+        fan_out_sources(&ctx, &request.sources, &[&request.task, &request.database, &request.table])?;
     let op = match SchemaOp::try_from(request.op) {
         Ok(SchemaOp::GetSchema) => DefinitionOp::DefinitionShow,
         Ok(SchemaOp::SetSchema) => DefinitionOp::DefinitionSet,
         Ok(SchemaOp::RemoveSchema) => DefinitionOp::DefinitionRemove,
         Ok(SchemaOp::ListSchema | SchemaOp::ListTable | SchemaOp::ListMigrateTargets) => {
-            let rows = request.sources.iter().map(|source| tables::list(&ctx, &request, source));
+            let rows = sources.iter().map(|source| tables::list(&ctx, &request, source));
             let sources = join_all(rows).await;
             return Ok(OperateSchemaResponse { result: true, msg: String::new(), sources });
         }
@@ -35,10 +39,10 @@ pub(crate) async fn handle(
     };
 
     super::operator_statements::check_sql_size(request.schema.len())?;
-    if request.sources.is_empty() {
+    if sources.is_empty() {
         return Ok(refused("must specify at least one source".into()));
     }
-    let rows = request.sources.iter().map(|source| operate_on_source(&ctx, &request, op, source));
+    let rows = sources.iter().map(|source| operate_on_source(&ctx, &request, op, source));
     Ok(OperateSchemaResponse { result: true, msg: String::new(), sources: join_all(rows).await })
 }
 

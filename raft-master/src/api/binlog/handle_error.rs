@@ -18,6 +18,7 @@ use crate::{
     api::{
         cutover::check_versions,
         workers::{
+            fan_out::distinct_sources,
             source_results::{source_failure, source_result},
             wait::{ExpectedReport, wait_for_reports},
         },
@@ -401,7 +402,7 @@ pub(crate) fn selected_sources(
             .with_workaround("Check the task and source names with `query-status`.")
             .into());
     }
-    Ok(if requested.is_empty() { all } else { requested.to_vec() })
+    Ok(if requested.is_empty() { all } else { distinct_sources(requested) })
 }
 
 #[cfg(test)]

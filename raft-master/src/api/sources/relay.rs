@@ -17,6 +17,7 @@ use tracing::info;
 
 use crate::{
     api::workers::{
+        fan_out::fan_out_sources,
         owner::{Owner, wait_for_owner},
         source_results::{source_failure, source_result, source_success, worker_errors},
     },
@@ -222,7 +223,8 @@ pub(crate) async fn purge(
         let msg = Error::new(Code::InvalidOperation, message).to_string();
         return Ok(PurgeWorkerRelayResponse { msg, ..Default::default() });
     }
-    let rows = request.sources.iter().map(|source| purge_source(&ctx, &request, source));
+    let sources = fan_out_sources(&ctx, &request.sources, &[&request.filename, &request.sub_dir])?;
+    let rows = sources.iter().map(|source| purge_source(&ctx, &request, source));
     Ok(PurgeWorkerRelayResponse { result: true, msg: String::new(), sources: join_all(rows).await })
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod check;
 pub(crate) mod credentials;
+pub(crate) mod fan_out;
 pub(crate) mod owner;
 pub(crate) mod source_access;
 pub(crate) mod source_results;

@@ -62,7 +62,7 @@ mod smoke {
             dmctl(&["doctor"]).await?,
             f.cluster.member("m1")?.log_text()?,
         ] {
-            ensure!(output.contains(TASK) && !output.contains(PASSWORD), "{output}");
+            ensure!(output.contains(SOURCE) && !output.contains(PASSWORD), "{output}");
         }
 
         let definition = f.target.rows("SHOW CREATE TABLE shop.t").await?.concat();
