@@ -42,7 +42,9 @@ pub fn main() -> ExitCode {
 
     // This replaces the process, so it precedes reading the configuration, which may come from a pipe.
     if let Err(error) = dm_process::ensure_environment(&ALLOCATOR_SETTINGS) {
-        eprintln!("cannot re-execute dm-master with MALLOC_ARENA_MAX set, so memory usage may be higher: {error}");
+        eprintln!(
+            "cannot re-execute dm-master with MALLOC_ARENA_MAX set, so memory usage may be higher: {error}"
+        );
     }
 
     let print_config = options.print_config;
