@@ -307,6 +307,19 @@ mod extended {
         for worker in [WORKER_ONLY, full] {
             wait_for_worker(&cluster, worker).await?;
         }
+
+        // The existing host is narrowed as the manual says. The cluster's version may still have to rise.
+        cluster.processes.remove(&(full, WORKER)).context("no worker")?.stop(TIMEOUT).await?;
+        cluster.wait_for_output(&format!("dmctl cluster remove-host {full}"), "revoked its key").await?;
+        let narrow = format!("mv etc/{full} etc/previous; dmctl cluster add-host {full} --worker-only");
+        cluster.shell(&narrow).await?;
+        cluster.start(full, WORKER).await?;
+        wait_for_worker(&cluster, full).await?;
+        for (files, reason) in [("previous", "code=51200"), (full, "has the role worker")] {
+            let command =
+                format!("dmctl --ssl-cert etc/{files}/node.pem --ssl-key etc/{files}/node.key list-member");
+            assert_fails(cluster.dir(), &command, reason).await?;
+        }
         Ok(())
     }
 }
