@@ -17,6 +17,7 @@ target-database:
   port: 4000
   user: "0123"
   password: "******"
+  credential: ""
   max-allowed-packet: 1000
   session: { FOREIGN_KEY_CHECKS: "0", sql_mode: "ANSI_QUOTES" }
 mysql-instances:
