@@ -33,6 +33,10 @@ done
 [ "${1:-}" = --demo ] || python3 -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
 # Screenshots of the web page need a Chinese font.
 [ "${1:-}" = --demo ] || [ -d /usr/share/fonts/truetype/wqy ] || missing="$missing fonts-wqy-microhei"
+# A test gives MariaDB a PAM configuration of its own.
+case ${1:-} in
+    --full | --extended) ls /usr/lib/*/libpam_wrapper.so >/dev/null 2>&1 || missing="$missing libpam-wrapper" ;;
+esac
 [ -n "$missing" ] || exit 0
 
 if [ "$(id -u)" -eq 0 ]; then

@@ -27,5 +27,9 @@ pub const CALLER_ROLE: &str = "raftdm-role";
 pub const CALLER_WORKER_HOSTS: &str = "raftdm-worker-hosts";
 /// The keys of that caller and of each master through which the request has come, separated by commas.
 pub const CALLER_KEYS: &str = "raftdm-caller-keys";
+/// The request ID of the operator's command for which a worker runs a check. The check may try a refused password again.
+pub const COMMAND: &str = "raftdm-command";
+/// `true` if the operator has given the passwords with that command.
+pub const SUPPLIES_PASSWORD: &str = "raftdm-supplies-password";
 /// The age of the oldest report in a `query-status` response, in milliseconds.
 pub const OLDEST_REPORT_MS: &str = "raftdm-oldest-report-ms";

@@ -3,9 +3,13 @@ use std::collections::BTreeMap;
 
 use dm_net::Caller;
 use dm_proto::metadata::{
-    ADOPT_META, CLUSTER, FORGET_META, HOPS, INCARNATION, REPEATED, REQUEST_ID, WITH_PASSWORDS,
+    ADOPT_META, CLUSTER, COMMAND, FORGET_META, HOPS, INCARNATION, REPEATED, REQUEST_ID, SUPPLIES_PASSWORD,
+    WITH_PASSWORDS,
 };
-use tonic::{Request, metadata::MetadataMap};
+use tonic::{
+    Request,
+    metadata::{MetadataMap, MetadataValue},
+};
 
 /// Metadata that a master forwards with a call.
 const FORWARDED_KEYS: [&str; 7] =
@@ -21,6 +25,8 @@ pub struct Call {
     pub hops: u32,
     /// The original client, even if the call was forwarded.
     pub caller: Caller,
+    /// Whether the request stores passwords that the operator has just given.
+    pub supplies_password: bool,
 }
 
 impl Call {
@@ -33,7 +39,8 @@ impl Call {
             kept.insert(REQUEST_ID, format!("{:032x}", rand::random::<u128>()));
         }
 
-        Self { metadata: kept, hops: text(HOPS).and_then(|h| h.parse().ok()).unwrap_or(0), caller }
+        let hops = text(HOPS).and_then(|h| h.parse().ok()).unwrap_or(0);
+        Self { metadata: kept, hops, caller, supplies_password: false }
     }
 
     /// Returns the request ID, which makes retries idempotent. It is empty for actions of the leader itself.
@@ -59,6 +66,19 @@ impl Call {
     /// Records that an attempt of this call may have taken effect.
     pub fn mark_retry(&mut self) {
         self.metadata.insert(REPEATED, "true".into());
+    }
+
+    /// Builds the request for a worker's check. It names the operator's command, for which the worker may try a refused
+    /// password again.
+    pub fn check_request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(Ok(id)) = self.metadata_value(REQUEST_ID).map(str::parse) {
+            request.metadata_mut().insert(COMMAND, id);
+        }
+        if self.supplies_password {
+            request.metadata_mut().insert(SUPPLIES_PASSWORD, MetadataValue::from_static("true"));
+        }
+        request
     }
 
     /// Builds the request that forwards this call to another master, with the caller and an incremented hop

@@ -4,6 +4,7 @@ mod advice;
 mod binding;
 mod locks;
 mod relay;
+mod resumes;
 mod runtime;
 mod server;
 mod subtask;

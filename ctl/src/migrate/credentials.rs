@@ -57,6 +57,7 @@ impl Server {
                 ssl_ca: file("ssl-ca"),
                 ssl_cert: file("ssl-cert"),
                 ssl_key: file("ssl-key"),
+                enable_cleartext_plugin: self.allows_cleartext,
                 replicas: Some(replicas.to_vec()),
                 ..CredentialConfig::default()
             };

@@ -2,7 +2,7 @@
 
 use super::credentials::ssl_mode;
 use super::option_file::PASSWORD_OWNER;
-use super::tls_options::{Options, TLS_FILES, Tls, choose_tls};
+use super::tls_options::{Options, TLS_FILES, Tls, choose_cleartext, choose_tls};
 use super::url::ServerUrl;
 use crate::terminal::{escape_controls, read_without_echo};
 use dm_proto::config::{Secret, read_tls_file};
@@ -54,6 +54,7 @@ pub(super) struct Server {
     pub tls: Tls,
     pub user: String,
     password: Option<Secret>,
+    pub allows_cleartext: bool,
     /// The program that prints the password. It takes precedence over `password`.
     pub password_command: Option<PathBuf>,
     /// The absolute paths of `ssl-ca`, `ssl-cert` and `ssl-key`.
@@ -87,6 +88,9 @@ impl Server {
             Tls::Preferred if host.starts_with('/') => Tls::Disabled,
             tls => tls,
         };
+        let is_verified = matches!(tls, Tls::Enabled(_)) && tls_files.contains_key("ssl-ca");
+        let allows_cleartext =
+            choose_cleartext(&own, file, is_verified || host.starts_with('/')).map_err(rejected)?;
 
         let user = url.user.clone().or_else(|| option("user").map(str::to_owned));
         let user = user.ok_or_else(|| side.invalid_url("it has no user, as in mysql://USER@HOST"))?;
@@ -108,6 +112,7 @@ impl Server {
             tls,
             user,
             password,
+            allows_cleartext,
             password_command: None,
             tls_files,
         })
@@ -182,6 +187,9 @@ impl Server {
         let password = self.password.as_ref().map_or("", Secret::expose);
         let mut block =
             json!({"host": self.host, "port": self.port, "user": self.user, "password": password});
+        if self.allows_cleartext {
+            block["enable-cleartext-plugin"] = json!(true);
+        }
 
         let Some(mode) = ssl_mode(self.tls) else { return block };
         block["security"] = json!(self.tls_files);

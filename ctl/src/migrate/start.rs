@@ -22,7 +22,8 @@ const FIXED_SETTINGS: [(&str, &str); 5] = [
     ("/mysql-instances/0/meta", "another setting of --from-position or --from-gtid"),
     ("/task-mode", "another setting of --copy-only"),
 ];
-const CONNECTION_KEYS: [&str; 6] = ["host", "port", "user", "password", "credential", "security"];
+const CONNECTION_KEYS: [&str; 7] =
+    ["host", "port", "user", "password", "credential", "security", "enable-cleartext-plugin"];
 
 impl Migration {
     /// Fails unless the `stored` task is an earlier run of this migration.

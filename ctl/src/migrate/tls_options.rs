@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 /// The options that name a file.
 pub(super) const TLS_FILES: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
 pub(super) const VERIFY_OPTION: &str = "ssl-verify-server-cert";
+/// `enable-cleartext-plugin`, without the prefix that an option file ignores.
+pub(super) const CLEARTEXT_OPTION: &str = "cleartext-plugin";
 const SECURITY_PREFIXES: [&str; 6] =
     ["ssl", "tls", "server-public-key", "restricted-auth", "password2", "password3"];
 
@@ -53,6 +55,20 @@ pub(super) fn choose_tls(url: &Options<'_>, file: &Options<'_>) -> Result<Tls, S
         );
     }
     Ok(tls)
+}
+
+/// Returns whether the server may request the password in cleartext. Fails if the URL allows that for a connection that
+/// does not protect it. An option file also serves other servers, so its option applies only where it is safe.
+pub(super) fn choose_cleartext(
+    url: &Options<'_>,
+    file: &Options<'_>,
+    is_protected: bool,
+) -> Result<bool, String> {
+    match parse_switch(url, CLEARTEXT_OPTION)? {
+        Some(true) if !is_protected => Err("`enable-cleartext-plugin` needs `ssl-ca` or a socket".into()),
+        Some(is_enabled) => Ok(is_enabled),
+        None => Ok(is_protected && parse_switch(file, CLEARTEXT_OPTION)? == Some(true)),
+    }
 }
 
 fn is_unsupported(key: &str, value: &str) -> bool {

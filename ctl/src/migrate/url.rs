@@ -1,6 +1,7 @@
 //! Parses MySQL's connection URLs. No error quotes a part of the URL, because in a malformed URL any part may belong to
 //! the password.
 
+use super::tls_options::CLEARTEXT_OPTION;
 use super::url_options::{REQUIRE_OPTION, canonical_name};
 use dm_proto::config::Secret;
 use percent_encoding::percent_decode_str;
@@ -136,6 +137,8 @@ fn parse_options(query: &str) -> Result<BTreeMap<&'static str, String>, String> 
             format!("its option number {number} is unknown, and may concern security{suggestion}")
         };
         let Some(key) = canonical_name(key).map_err(unknown)? else { continue };
+        // As on the command line of the mysql client, this switch needs no value.
+        let value = if key == CLEARTEXT_OPTION && !option.contains('=') { "true" } else { value };
         // MySQL Shell accepts a path in parentheses instead of percent-encoding.
         let literal = value.strip_prefix('(').and_then(|value| value.strip_suffix(')'));
         let value = literal.map_or_else(|| decode(value), |path| Ok(path.to_owned()))?;

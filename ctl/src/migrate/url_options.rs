@@ -1,9 +1,9 @@
 //! The options that drivers accept in a connection URL. Names are compared without case, `-` and `_`.
 
-use super::tls_options::VERIFY_OPTION;
+use super::tls_options::{CLEARTEXT_OPTION, VERIFY_OPTION};
 
 /// The name of each honoured option in an option file, and its other names.
-const HONOURED: [(&str, &str); 11] = [
+const HONOURED: [(&str, &str); 12] = [
     ("ssl-mode", "tls"),
     ("ssl-ca", "serversslcert sslrootcert"),
     ("ssl-cert", ""),
@@ -12,6 +12,7 @@ const HONOURED: [(&str, &str); 11] = [
     (REQUIRE_OPTION, ""),
     (VERIFY_OPTION, "verifyservercertificate sslverifycert sslverifyidentity"),
     ("tls-version", "tlsversions enabledtlsprotocols"),
+    (CLEARTEXT_OPTION, "enablecleartextplugin allowcleartextpasswords"),
     ("socket", "unixsocket socketpath localsocket"),
     ("user", "username"),
     ("password", "passwd"),

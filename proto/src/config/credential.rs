@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{DatabaseTls, security::SecurityYaml, tls_files::read_pem_file, units::parse_replica};
+use super::{
+    DatabaseTls, endpoint::check_cleartext_transport, security::SecurityYaml, tls_files::read_pem_file,
+    units::parse_replica,
+};
 use crate::error::{Code, Error};
 
 const MAX_NAME_CHARS: usize = 64;
@@ -35,6 +38,9 @@ pub struct CredentialConfig {
     pub ssl_key: Option<PathBuf>,
     /// Allowed common names for the server's certificate. Requires `ssl-ca`. Default: any name.
     pub cert_allowed_cn: Option<Vec<String>>,
+    /// Sends the password in cleartext if the server requests it (`mysql_clear_password`), as IAM, PAM and LDAP accounts
+    /// need. Requires `ssl-ca` or a Unix socket. Default: `false`.
+    pub enable_cleartext_plugin: bool,
     /// Addresses (`host:port`) of the target's replicas, which also receive the password, so that their lag can
     /// throttle a task.
     pub replicas: Option<Vec<String>>,
@@ -64,6 +70,8 @@ pub struct Credential {
     pub origin: PasswordOrigin,
     /// `None` means that connections are not encrypted.
     pub tls: Option<DatabaseTls>,
+    /// Whether the server may request the password in cleartext.
+    pub allows_cleartext: bool,
     /// The hosts and ports of further servers that may receive the password.
     pub replicas: Vec<(String, u16)>,
 }
@@ -121,6 +129,11 @@ impl CredentialConfig {
             return Err(Code::CredentialInvalid.error("a Unix socket cannot use TLS"));
         }
 
+        let allows_cleartext = self.enable_cleartext_plugin;
+        if allows_cleartext {
+            check_cleartext_transport(&self.host, tls.as_ref())?;
+        }
+
         let replicas = self.replicas.iter().flatten().map(|address| parse_replica(address));
         let replicas = replicas
             .collect::<Result<_, _>>()
@@ -133,6 +146,7 @@ impl CredentialConfig {
             user: self.user.clone(),
             origin,
             tls,
+            allows_cleartext,
             replicas,
         })
     }
@@ -195,6 +209,11 @@ mod tests {
             ("'/run/shop'", "''", "`password-file` is not a path"),
             ("user = 'dm'", "user = 'dm'\nssl-mode = 'VERIFY_CA'", "needs `ssl-ca`"),
             ("user = 'dm'", "user = 'dm'\nssl-ca = '/dev/null'", "cannot read `ssl-ca`"),
+            (
+                "user = 'dm'",
+                "user = 'dm'\nssl-mode = 'REQUIRED'\nenable-cleartext-plugin = true",
+                "or a Unix socket",
+            ),
             ("]:3307", "]", "is not `host:port`"),
             ("credentials.shop", "credentials.'a b'", "the name of a credential"),
         ] {

@@ -23,6 +23,8 @@ pub struct Endpoint {
     pub password: Secret,
     /// `None` means that connections are not encrypted.
     pub tls: Option<DatabaseTls>,
+    /// Whether the server may request the password in cleartext. Implies verified TLS or a Unix socket.
+    pub allows_cleartext: bool,
     /// The name of the workers' credential that supplies the password and the TLS settings. If it is set, `password`
     /// and `tls` are empty.
     pub credential: Option<String>,
@@ -62,6 +64,9 @@ pub(crate) struct DatabaseYaml {
     session: Option<BTreeMap<String, Option<String>>>,
     /// TLS for the connections to the server. Default: the connections are not encrypted.
     security: Option<SecurityYaml>,
+    /// Sends the password in cleartext if the server requests it (`mysql_clear_password`), as IAM, PAM and LDAP accounts
+    /// need. Requires `ssl-ca` or a Unix socket. Default: `false`.
+    enable_cleartext_plugin: Option<bool>,
 }
 
 impl DatabaseYaml {
@@ -99,22 +104,46 @@ impl DatabaseYaml {
                 .error(format!("{block}: a Unix socket cannot use TLS"))
                 .with_workaround("Remove `security`."));
         }
+        let allows_cleartext = self.enable_cleartext_plugin.unwrap_or(false);
         if let Some(name) = &credential {
-            check_credential(name, &password, tls.as_ref()).map_err(|error| error.annotate(block))?;
+            check_credential(name, &password, tls.as_ref(), allows_cleartext)
+                .map_err(|error| error.annotate(block))?;
         }
         warnings.extend(remarks.into_iter().map(|remark| format!("{block}: {remark}")));
 
+        if allows_cleartext {
+            check_cleartext_transport(&host, tls.as_ref()).map_err(|e| e.annotate(block))?;
+        }
+
         let session = self.session.unwrap_or_default().into_iter();
         let session = session.map(|(k, v)| (k.to_ascii_lowercase(), v.unwrap_or_default())).collect();
-        Ok((Endpoint { host, port, user, password, tls, credential }, session))
+        Ok((Endpoint { host, port, user, password, tls, allows_cleartext, credential }, session))
     }
+}
+
+/// Fails unless only the real server can read a password that is sent in cleartext.
+pub(super) fn check_cleartext_transport(host: &str, tls: Option<&DatabaseTls>) -> Result<(), Error> {
+    if host.starts_with('/') || tls.is_some_and(DatabaseTls::verifies_server) {
+        return Ok(());
+    }
+    Err(Code::CleartextUnprotected.error("`enable-cleartext-plugin` needs `ssl-ca` or a Unix socket"))
 }
 
 /// Fails if a block has a setting that its credential fixes. With a CA of its own, a task could have the password sent
 /// to an impostor of the server.
-fn check_credential(name: &str, password: &Secret, tls: Option<&DatabaseTls>) -> Result<(), Error> {
+fn check_credential(
+    name: &str,
+    password: &Secret,
+    tls: Option<&DatabaseTls>,
+    allows_cleartext: bool,
+) -> Result<(), Error> {
     credential::check_name(name)?;
-    for (key, is_set) in [("password", !password.is_empty()), ("security", tls.is_some())] {
+    let keys = [
+        ("password", !password.is_empty()),
+        ("security", tls.is_some()),
+        ("enable-cleartext-plugin", allows_cleartext),
+    ];
+    for (key, is_set) in keys {
         if is_set {
             let error =
                 Code::CredentialInvalid.error(format!("`credential` cannot be combined with `{key}`"));

@@ -38,6 +38,11 @@ impl DatabaseTls {
         ]
     }
 
+    /// Returns whether a CA must have signed the server's certificate.
+    pub fn verifies_server(&self) -> bool {
+        self.material.ca.is_some()
+    }
+
     /// Returns the value of `ssl-mode`, if the file sets it.
     pub fn mode(&self) -> Option<SslMode> {
         self.material.mode

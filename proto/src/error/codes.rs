@@ -690,6 +690,12 @@ codes! {
     PasswordChangeUnsupported 51233 "dm-master" Internal Medium NeedsPerson,
         "`change-password` needs cluster version 14, and a master runs an earlier version.",
         "Upgrade all masters, then run the command again. Until then, use `dmctl operate-source update FILE` for a source, and stop and start a task that is not switched.";
+    LoginsRefused 51240 "dm-worker" Internal High NeedsPerson,
+        "A server refuses new logins of a running task. Its open connections still work, but the task stops when it needs a new one.",
+        "If the password has changed, store the new one with the change-password command of dmctl. Otherwise repair the account, then run `dmctl doctor`.";
+    CleartextUnprotected 51241 "config" Internal Medium NeedsPerson,
+        "The password would be sent in cleartext to a server whose identity is not verified.",
+        "Set `ssl-ca`, preferably with `ssl-mode` VERIFY_IDENTITY, or connect through a Unix socket. Otherwise remove `enable-cleartext-plugin`.";
     CredentialMissing 51250 "dm-master" Internal High NeedsPerson,
         "No suitable worker has all the credentials that a source and its tasks name, with the same host, port and user.",
         "Define the credential under `[credentials.NAME]` in the configuration of the workers, and restart them. Workers of 0.4.0 and earlier must be upgraded first.";

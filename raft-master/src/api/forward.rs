@@ -112,6 +112,7 @@ impl Forwarder {
         request: Request<Q>,
         caller: Caller,
         time_limit: Duration,
+        supplies_password: bool,
         handle: impl Fn(LeaderContext, Q) -> H + Sync,
         forward: impl Fn(Client, Request<Q>) -> Forwarded<A> + Sync,
     ) -> Result<Response<A>, Status>
@@ -121,7 +122,8 @@ impl Forwarder {
         H: Future<Output = Result<R, HandlerError>> + Send + 'static,
         R: Into<Reply<A>>,
     {
-        let call = Call::new(request.metadata(), caller);
+        let mut call = Call::new(request.metadata(), caller);
+        call.supplies_password = supplies_password;
         let message = request.into_inner();
 
         let rpc = Rpc {

@@ -30,6 +30,8 @@ use crate::{alarms::retirement_error, node::Node};
 const SERVED_AFTER_RETIREMENT: [&str; 2] = ["operate_cluster", "save_snapshot"];
 /// The RPCs that wait for a worker's check, whose duration grows with the schema and with the round trip.
 const RUNS_CHECKS: [&str; 5] = ["start_task", "check_task", "update_task", "inspect_task", "operate_cutover"];
+/// The RPCs that store a password. Their checks try it even if one more failed login locks the account.
+const SUPPLIES_PASSWORD: [&str; 4] = ["start_task", "update_task", "operate_source", "change_password"];
 
 fn time_limit(rpc: &str) -> Duration {
     if RUNS_CHECKS.contains(&rpc) { CALL_TIMEOUT + MAX_CHECK_TIME } else { CALL_TIMEOUT }
@@ -79,11 +81,11 @@ macro_rules! rpcs {
                 };
                 $(// dmctl sends a request ID, and tries its other masters only after an error.
                 if !request.metadata().contains_key(dm_proto::metadata::REQUEST_ID) {
-                    let result = self.forwarder.serve(request, caller, time_limit(stringify!($rpc)), $handler, forward).await;
+                    let result = self.forwarder.serve(request, caller, time_limit(stringify!($rpc)), SUPPLIES_PASSWORD.contains(&stringify!($rpc)), $handler, forward).await;
                     let result = result.or_else(|status| $fallback(&status).map(Response::new).ok_or(status));
                     return mask_response(stringify!($response), result);
                 })?
-                let result = self.forwarder.serve(request, caller, time_limit(stringify!($rpc)), $handler, forward).await;
+                let result = self.forwarder.serve(request, caller, time_limit(stringify!($rpc)), SUPPLIES_PASSWORD.contains(&stringify!($rpc)), $handler, forward).await;
                 mask_response(stringify!($response), result)
             })*
 

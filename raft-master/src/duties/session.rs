@@ -180,6 +180,7 @@ impl Session {
         reported: &mut bool,
     ) -> StreamEnd {
         let mut assignments = self.leader.assignments.subscribe();
+        let mut login_turns = self.leader.login_turns.subscribe();
         let mut tick = tokio::time::interval(RESEND_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_up = Instant::now();
@@ -213,8 +214,11 @@ impl Session {
                     self.send_assignment(&down, &mut sent);
                 }
                 () = questions.wait_for_request() => self.send_binlog_end_requests(&down, &sent, &questions),
+                Ok(()) = login_turns.changed() => self.send_logins(&down, &mut sent),
                 _ = tick.tick() => {
                     self.send_assignment(&down, &mut sent);
+                    self.leader.login_turns.expire(Instant::now());
+                    self.send_logins(&down, &mut sent);
                     self.send_binlog_end_requests(&down, &sent, &questions);
                     self.send_verification_shares(&down, &mut sent);
                     self.send_ping(&down, &mut sent);
@@ -265,6 +269,10 @@ impl Session {
                     info!(worker = %self.worker, incarnation = self.incarnation, term = self.leader.term, "session with worker is open");
                 }
                 Some(report)
+            }
+            Some(up::Body::Logins(logins)) => {
+                self.leader.login_turns.update(&self.worker, logins, Instant::now());
+                None
             }
             Some(up::Body::Pong(_)) | None => None,
         };
@@ -330,8 +338,9 @@ impl Session {
             }
         };
 
-        let message =
-            Down { authority: self.authority(sent, index), body: Some(down::Body::Assignment(assignment)) };
+        let logins = self.leader.login_turns.for_worker(&self.worker);
+        let body = Some(down::Body::Assignment(assignment));
+        let message = Down { authority: self.authority(sent, index), body, logins: Some(logins.clone()) };
         let bytes = message.encoded_len();
         if bytes > MAX_MESSAGE_BYTES {
             // An oversized message would break the session, and the sources would fail over and break the
@@ -349,6 +358,7 @@ impl Session {
         if down.try_send(message).is_ok() {
             debug!(worker = %self.worker, revision = index, sources = own.source_count(), bytes, "assignment sent");
             sent.assignment = Some(own.clone());
+            sent.logins = Some(logins);
             sent.oversized_bytes = 0;
             sent.revision = index;
             sent.computed_index = index;
@@ -368,7 +378,8 @@ impl Session {
         }
         let Some(question) = questions.pending_message() else { return };
         let body = Some(down::Body::Question(question.clone()));
-        if down.try_send(Down { authority: self.authority(sent, sent.revision), body }).is_ok() {
+        if down.try_send(Down { authority: self.authority(sent, sent.revision), body, logins: None }).is_ok()
+        {
             questions.mark_sent(&question);
         }
     }
@@ -390,11 +401,28 @@ impl Session {
                 Err(_) => return,
             };
             let body = Some(down::Body::VerificationShares(body));
-            if down.try_send(Down { authority: self.authority(sent, sent.revision), body }).is_err() {
+            if down
+                .try_send(Down { authority: self.authority(sent, sent.revision), body, logins: None })
+                .is_err()
+            {
                 return;
             }
         }
         sent.shares = shares;
+    }
+
+    /// Sends the records and turns of logins if they have changed. If the queue is full, the next tick retries.
+    fn send_logins(&self, down: &mpsc::Sender<Down>, sent: &mut StreamState) {
+        let logins = Some(self.leader.login_turns.for_worker(&self.worker));
+        if logins == sent.logins || sent.revision == 0 || !self.node.consensus.quorum_fresh() {
+            return;
+        }
+
+        let message =
+            Down { authority: self.authority(sent, sent.revision), body: None, logins: logins.clone() };
+        if down.try_send(message).is_ok() {
+            sent.logins = logins;
+        }
     }
 
     /// Sends a ping if one is due, the worker has an assignment and this leader has a quorum.
@@ -417,8 +445,11 @@ impl Session {
             revoked_keys,
         };
         // Reuse the revision of the last assignment, because the worker would have to persist a higher one.
-        let message =
-            Down { authority: self.authority(sent, sent.revision), body: Some(down::Body::Ping(ping)) };
+        let message = Down {
+            authority: self.authority(sent, sent.revision),
+            body: Some(down::Body::Ping(ping)),
+            logins: None,
+        };
         if down.try_send(message).is_ok() {
             sent.record_ping();
             sent.masters = masters;

@@ -4,6 +4,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_proto::worker::LoginState;
+
 use crate::leader::{PingState, WorkerAssignment, WorkerShares};
 
 #[derive(Default)]
@@ -24,6 +26,8 @@ pub(super) struct StreamState {
     pub revoked_keys: usize,
     /// The shares of the background verification that were sent last.
     pub shares: Arc<WorkerShares>,
+    /// The records and turns of logins that were sent last.
+    pub logins: Option<LoginState>,
     pings: u64,
     last_ping: Option<Instant>,
     /// The ID and send time of the oldest unacknowledged ping.

@@ -12,6 +12,7 @@ mod credentials;
 mod cutover_stall;
 mod dial;
 mod lease;
+mod login_turns;
 mod logins;
 mod move_limit;
 mod observation;

@@ -14,9 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     answered_requests::AnsweredRequests, assignment::Assignments, config_summaries::ConfigSummaries,
-    credentials::CredentialCache, logins::Logins, move_limit::MoveLimit, offline_cause::OfflineCause,
-    operation_locks::OperationLocks, reserved_sources::ReservedSources, servers::ServerCache,
-    unreachable::UnreachableSources, verification_shares::WorkerShares, workers::ObservedWorkers,
+    credentials::CredentialCache, login_turns::LoginTurns, logins::Logins, move_limit::MoveLimit,
+    offline_cause::OfflineCause, operation_locks::OperationLocks, reserved_sources::ReservedSources,
+    servers::ServerCache, unreachable::UnreachableSources, verification_shares::WorkerShares,
+    workers::ObservedWorkers,
 };
 use crate::settings::Timing;
 
@@ -54,6 +55,8 @@ pub struct LeaderState {
     pub credentials: CredentialCache,
     /// Which workers can log in to these servers.
     pub logins: Logins,
+    /// The failed logins of accounts with a lockout policy, and the workers that wait to log in to them.
+    pub login_turns: LoginTurns,
     /// Requests that this leader has answered.
     pub answered: AnsweredRequests,
     /// The settings that the overview shows.
@@ -93,6 +96,7 @@ impl LeaderState {
             servers: ServerCache::default(),
             credentials: CredentialCache::default(),
             logins: Logins::default(),
+            login_turns: LoginTurns::default(),
             answered: AnsweredRequests::default(),
             config_summaries: ConfigSummaries::default(),
             proposed_switches: Mutex::default(),

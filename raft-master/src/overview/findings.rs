@@ -84,6 +84,8 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
     for risk in report.iter().flat_map(|report| &report.findings) {
         let summary = if risk.code == Code::NoProgress.number() {
             format!("{subject} makes no progress")
+        } else if risk.code == Code::LoginsRefused.number() {
+            format!("{subject} cannot open new connections")
         } else {
             format!("{subject}: a check found a risk to the data")
         };

@@ -55,6 +55,8 @@ pub struct DatabaseOptions {
     pub certificate: Option<Certificate>,
     /// See [`Self::with_slow_disk`].
     pub slow_disk: bool,
+    /// Additional environment variables of the server.
+    pub env: Vec<(String, String)>,
     /// Additional lines for the `[mysqld]` section of `my.cnf`. They come last, so they override the other
     /// settings.
     pub extra: Vec<String>,
@@ -69,6 +71,7 @@ impl Default for DatabaseOptions {
             server_id: None,
             certificate: None,
             slow_disk: false,
+            env: Vec::new(),
             extra: Vec::new(),
         }
     }

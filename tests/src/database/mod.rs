@@ -280,6 +280,9 @@ impl Database {
     async fn launch(&mut self) -> Result<()> {
         config::write(self.server, &self.options, self.server_id, self.port, self.scratch.path())?;
         let mut program = template::server_program(self.server, self.scratch.path())?;
+        for (name, value) in &self.options.env {
+            program = program.env(name, value);
+        }
         if self.options.slow_disk {
             program = slow_disk::preload(program, self.scratch.path())?;
         }

@@ -323,7 +323,7 @@ pub(super) fn rewrite_response(sql: &Statement<'_>, response: &mut Response, sta
             rows[0][1] = charsets::with_tidb_names(&rows[0][1]);
             rows[0][0] = rows[0][1].split('_').next().unwrap_or_default().to_owned();
         });
-    } else if sql.is(0, "SHOW CREATE") {
+    } else if sql.is(0, "SHOW CREATE") && !sql.is(0, "SHOW CREATE USER") {
         let clustered = |line: &str| match line.rsplit_once(')').filter(|_| line.starts_with("  PRIMARY KEY"))
         {
             Some((key, rest)) => format!("{key}) /*T![clustered_index] CLUSTERED */{rest}"),

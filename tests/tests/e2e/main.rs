@@ -28,6 +28,7 @@ mod join_token;
 mod large_databases;
 mod library;
 mod load_statements;
+mod logins;
 mod maintenance;
 mod master_latency;
 mod migrate;

@@ -200,12 +200,17 @@ pub(crate) fn reverse_files(
     Ok(SubtaskFiles { source_config: to_yaml(source)?, task_config: to_yaml(task)? })
 }
 
-fn connection_block(Endpoint { host, port, user, password, tls, credential }: &Endpoint) -> Value {
+fn connection_block(
+    Endpoint { host, port, user, password, tls, allows_cleartext, credential }: &Endpoint,
+) -> Value {
     if let Some(name) = credential {
         return json!({"host": host, "port": port, "user": user, "credential": name});
     }
 
     let mut block = json!({"host": host, "port": port, "user": user, "password": password.expose()});
+    if *allows_cleartext {
+        block["enable-cleartext-plugin"] = json!(true);
+    }
     if let Some(tls) = tls {
         block["security"] = tls.pem().into_iter().filter_map(|(key, pem)| Some((key, json!(pem?)))).collect();
         block["security"]["cert-allowed-cn"] = json!(tls.allowed_names());

@@ -1,10 +1,15 @@
-//! Errors of establishing a TLS connection.
+//! Errors of establishing a TLS connection, and of choosing an authentication plugin.
 
 use std::io;
 
 use rustls::{CertificateError, Error as Tls};
 
-/// The reason why a TLS connection could not be established. The message tells the operator what to change,
+/// The client plugin that sends the password as it is. IAM, PAM and LDAP accounts need it.
+pub const CLEARTEXT_PLUGIN: &str = "mysql_clear_password";
+/// The client plugin that MariaDB requests for a PAM account by default.
+const DIALOG_PLUGIN: &str = "dialog";
+
+/// The reason why a connection could not be established. The message tells the operator what to change,
 /// and never contains a private key.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
@@ -18,6 +23,9 @@ pub enum DialError {
     /// way.
     #[error("{0}")]
     Refused(String),
+    /// The server has requested an authentication plugin with this name, and has received no password.
+    #[error("{}", describe_declined_plugin(.0))]
+    PluginDeclined(String),
     /// The connection could not be opened or was lost. A retry may succeed.
     #[error("the connection was lost during the TLS handshake or the login: {0}")]
     Lost(#[source] io::Error),
@@ -31,6 +39,24 @@ impl From<io::Error> for DialError {
             Some(tls) => Self::Refused(describe_tls_error(tls)),
             None => Self::Lost(error),
         }
+    }
+}
+
+fn describe_declined_plugin(plugin: &str) -> String {
+    match plugin {
+        CLEARTEXT_PLUGIN => format!(
+            "the server requests the password in cleartext ({CLEARTEXT_PLUGIN}), and has not received it; if the \
+             account uses IAM, PAM or LDAP, set `enable-cleartext-plugin` in the file or the URL, and connect with \
+             `ssl-ca` or through a Unix socket"
+        ),
+        DIALOG_PLUGIN => format!(
+            "the server requests the authentication plugin {DIALOG_PLUGIN}, which is not supported; start MariaDB \
+             with `pam_use_cleartext_plugin`, and set `enable-cleartext-plugin` in the file or the URL"
+        ),
+        other => format!(
+            "the account uses the authentication plugin {other}; only caching_sha2_password, mysql_native_password, \
+             sha256_password, ed25519, parsec and {CLEARTEXT_PLUGIN} are supported"
+        ),
     }
 }
 

@@ -118,6 +118,8 @@ pub const CR_NOT_IMPLEMENTED: u16 = 2054;
 // Errors that only MariaDB has.
 pub const MARIADB_STATEMENT_TIMEOUT: u16 = 1969;
 pub const MARIADB_SLAVE_SAME_ID: u16 = 4052;
+/// The account has reached `max_password_errors`.
+pub const MARIADB_USER_IS_BLOCKED: u16 = 4150;
 pub const MARIADB_ACCOUNT_HAS_BEEN_LOCKED: u16 = 4151;
 
 // Errors that only TiDB has.

@@ -4,12 +4,14 @@ mod error;
 mod error_class;
 pub mod error_number;
 mod forward;
+pub mod lockout;
 mod login;
 mod multi_statement;
 mod packet;
 mod password;
 mod product;
 mod query;
+mod refused;
 mod server_identity;
 mod session;
 mod sha256;
@@ -17,16 +19,17 @@ mod signature;
 mod sql;
 mod tls;
 
-pub use error::DialError;
+pub use error::{CLEARTEXT_PLUGIN, DialError};
 pub use error_class::{
     ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large,
     is_unclassified_error,
 };
-pub use login::{LoginError, log_in};
+pub use login::{ACCESS_DENIED_STATE, LoginError, log_in};
 pub use multi_statement::{RowsOrError, query_until_error};
 pub use password::{Account, Password, PasswordError, PasswordProvider, PasswordSource};
 pub use product::Product;
 pub use query::Query;
+pub use refused::RefusalWatch;
 pub use server_identity::ServerIdentity;
 pub use session::{Session, UnpinnedVariable, open, pinned_value};
 pub use sha256::{PLUGIN as SHA256_PASSWORD, encrypt_password};

@@ -3,19 +3,49 @@
 
 use std::fmt;
 
+use mysql_async::ServerError;
+
 use crate::{
-    Account, Password, PasswordError, PasswordSource,
-    error_number::{ER_ACCESS_DENIED_ERROR, ER_ACCESS_DENIED_NO_PASSWORD_ERROR},
+    Account, DialError, Password, PasswordError, PasswordSource,
+    error_number::{
+        ER_ACCESS_DENIED_ERROR, ER_ACCESS_DENIED_NO_PASSWORD_ERROR, ER_ACCOUNT_HAS_BEEN_LOCKED,
+        ER_HOST_NOT_PRIVILEGED, ER_MUST_CHANGE_PASSWORD_LOGIN,
+        ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK, MARIADB_ACCOUNT_HAS_BEEN_LOCKED,
+        MARIADB_USER_IS_BLOCKED,
+    },
+    lockout, refused,
 };
+
+/// The SQLSTATE of a refused login.
+pub const ACCESS_DENIED_STATE: &str = "28000";
+/// The errors with which a server refuses an account, whatever the password.
+const ACCOUNT_ERRORS: [u16; 6] = [
+    ER_HOST_NOT_PRIVILEGED,
+    ER_MUST_CHANGE_PASSWORD_LOGIN,
+    ER_ACCOUNT_HAS_BEEN_LOCKED,
+    ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK,
+    MARIADB_ACCOUNT_HAS_BEEN_LOCKED,
+    MARIADB_USER_IS_BLOCKED,
+];
 
 /// How many passwords of a provider one login tries: the remembered one, a new one, and the previous one. Without a
 /// limit, a provider that signs a new token on each request would keep a refused login going.
 const MAX_PASSWORDS_PER_LOGIN: usize = 3;
 
 /// The error of a client that logs in.
-pub trait LoginError: fmt::Display + From<PasswordError> {
+pub trait LoginError: fmt::Display + From<PasswordError> + From<DialError> + Send + 'static {
     /// Returns the error number, if the server has returned the error.
     fn server_error(&self) -> Option<u16>;
+
+    /// Returns the server's message, if the server has returned the error.
+    fn server_message(&self) -> Option<&str>;
+
+    /// Creates the error of a refused login.
+    fn from_server(code: u16, message: String) -> Self;
+
+    /// Returns whether the client has abandoned the login because of the server's authentication plugin. MySQL counts
+    /// that as a failed login.
+    fn is_plugin_declined(&self) -> bool;
 
     /// Returns whether the server has refused the password. It reports a missing client certificate in the same way.
     fn is_refusal(&self) -> bool {
@@ -29,6 +59,21 @@ impl LoginError for mysql_async::Error {
             Self::Server(error) => Some(error.code),
             _ => None,
         }
+    }
+
+    fn server_message(&self) -> Option<&str> {
+        match self {
+            Self::Server(error) => Some(&error.message),
+            _ => None,
+        }
+    }
+
+    fn from_server(code: u16, message: String) -> Self {
+        Self::Server(ServerError { code, message, state: ACCESS_DENIED_STATE.to_owned() })
+    }
+
+    fn is_plugin_declined(&self) -> bool {
+        matches!(self, Self::Other(cause) if matches!(cause.downcast_ref(), Some(DialError::PluginDeclined(_))))
     }
 }
 
@@ -44,18 +89,56 @@ pub async fn log_in<T, E, Attempt>(
     attempt: impl Fn(Password) -> Attempt,
 ) -> Result<T, E>
 where
+    T: Send + 'static,
     E: LoginError,
-    Attempt: Future<Output = Result<T, E>>,
+    Attempt: Future<Output = Result<T, E>> + Send + 'static,
+{
+    // A refusal is reported only if no other password of the provider works, so that a rotation causes no report.
+    let mut last_refusal = None;
+    let result = try_passwords(account, source, attempt, &mut last_refusal).await;
+    if result.is_ok() {
+        refused::record(account, source, None);
+    } else if last_refusal.is_some() {
+        refused::record(account, source, last_refusal);
+    }
+    result
+}
+
+/// Returns the server's error if it means that the account cannot log in.
+fn describe_refusal(error: &impl LoginError) -> Option<String> {
+    let code = error.server_error()?;
+    if !error.is_refusal() && !ACCOUNT_ERRORS.contains(&code) {
+        return None;
+    }
+    Some(format!("Error {code}: {}", error.server_message()?))
+}
+
+async fn try_passwords<T, E, Attempt>(
+    account: Account<'_>,
+    source: &PasswordSource,
+    attempt: impl Fn(Password) -> Attempt,
+    last_refusal: &mut Option<String>,
+) -> Result<T, E>
+where
+    T: Send + 'static,
+    E: LoginError,
+    Attempt: Future<Output = Result<T, E>> + Send + 'static,
 {
     let provider = match source {
-        PasswordSource::Fixed(password) => return try_password(account, password, &attempt).await,
+        PasswordSource::Fixed(password) => {
+            let result = lockout::pass(account, password, false, attempt(password.clone())).await;
+            *last_refusal = result.as_ref().err().and_then(describe_refusal);
+            return result;
+        }
         PasswordSource::Provider(provider) => provider,
     };
 
     let mut refused = Vec::new();
     loop {
         let password = provider.password(account, &refused).await?;
-        let refusal = match try_password(account, &password, &attempt).await {
+        let result = lockout::pass(account, &password, true, attempt(password.clone())).await;
+        *last_refusal = result.as_ref().err().and_then(describe_refusal);
+        let refusal = match result {
             Ok(connection) => {
                 provider.record_accepted(&password);
                 return Ok(connection);
@@ -70,21 +153,4 @@ where
             return Err(PasswordError::Refused(refusal).into());
         }
     }
-}
-
-/// Sends one password to the server. Every login of the process passes through this function.
-async fn try_password<T, E, Attempt>(
-    account: Account<'_>,
-    password: &Password,
-    attempt: &impl Fn(Password) -> Attempt,
-) -> Result<T, E>
-where
-    E: LoginError,
-    Attempt: Future<Output = Result<T, E>>,
-{
-    let result = attempt(password.clone()).await;
-    if result.as_ref().is_err_and(E::is_refusal) {
-        tracing::debug!(%account, "the server has refused the password");
-    }
-    result
 }

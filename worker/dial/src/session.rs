@@ -3,13 +3,16 @@
 //! Servers differ in the variables that they have, and a proxy can report any version. So a new session reads its own
 //! variables, and changes only those that exist and have an unsuitable value.
 
+use std::sync::Arc;
+
 use mysql_async::{Conn, Error, Opts, OptsBuilder, Row, ServerError};
 
 use crate::{
+    lockout::{AccountGate, MAX_PASSWORD_ERRORS, Policy, SHOW_ACCOUNT},
     login::log_in,
     multi_statement::{RowsOrError, query_until_error},
     password::{Account, PasswordSource},
-    sql::connect,
+    sql::connect_by,
     tls::Tls,
 };
 
@@ -154,16 +157,36 @@ pub async fn open(
     let opts: Opts = opts.into();
     let user = opts.user().unwrap_or_default();
     let account = Account { host: opts.ip_or_hostname(), port: opts.tcp_port(), user };
+    let gate = AccountGate::of(account);
     let mut conn = log_in(account, password, |password| {
-        connect(OptsBuilder::from_opts(opts.clone()).pass(Some(password.expose())), tls)
+        let opts = OptsBuilder::from_opts(opts.clone()).pass(Some(password.expose()));
+        let tls = tls.cloned();
+        let gate = Arc::clone(&gate);
+        async move { connect_by(gate.route(), opts.into(), tls.as_ref()).await }
     })
     .await?;
 
-    let names: Vec<String> = PINNED_VARIABLES.iter().map(|(name, _)| format!("'{name}'")).collect();
+    let names = PINNED_VARIABLES.iter().map(|(name, _)| *name).chain([MAX_PASSWORD_ERRORS]);
+    let names: Vec<String> = names.map(|name| format!("'{name}'")).collect();
     let show = format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", names.join(", "));
-    let request = [&[FIRST_SETTINGS.to_owned(), show], statements].concat();
+    let reads_policy = gate.is_policy_due();
+    let mut request = vec![FIRST_SETTINGS.to_owned(), show];
+    if reads_policy {
+        // It precedes the caller's statements, which may begin a transaction.
+        request.push(SHOW_ACCOUNT.to_owned());
+    }
+    request.extend_from_slice(statements);
     let mut replies = query_until_error(&mut conn, &request).await?;
     let inherited = collect_rows(replies.drain(..replies.len().min(2)))?.pop().unwrap_or_default();
+
+    if reads_policy && !replies.is_empty() {
+        let definition = replies.remove(0);
+        gate.record_policy(definition.as_ref().ok().and_then(|rows| read_policy(rows, &inherited)));
+        if definition.is_err() && !statements.is_empty() {
+            // The error has ended the request before the caller's statements.
+            replies = query_until_error(&mut conn, statements).await?;
+        }
+    }
 
     // A refused setting ends its request, so the loop sends the remaining settings again.
     let mut pending = unsuitable_variables(inherited);
@@ -196,6 +219,18 @@ fn collect_rows(replies: impl IntoIterator<Item = RowsOrError>) -> Result<Vec<Ve
     Ok(replies.into_iter().collect::<Result<_, _>>()?)
 }
 
+fn text(row: &Row, index: usize) -> Option<String> {
+    let bytes = row.get_opt::<Vec<u8>, usize>(index)?.ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Returns the account's lockout policy, given the results of [`SHOW_ACCOUNT`] and of `SHOW VARIABLES`.
+fn read_policy(definition: &[Row], variables: &[Row]) -> Option<Policy> {
+    let limit = variables.iter().find(|row| text(row, 0).is_some_and(|name| name == MAX_PASSWORD_ERRORS));
+    let limit = limit.and_then(|row| text(row, 1));
+    Some(Policy::parse(&text(definition.first()?, 0)?, limit.as_deref()))
+}
+
 /// A variable that the session has inherited with an unsuitable value.
 struct PendingSetting {
     variable: &'static str,
@@ -206,11 +241,6 @@ struct PendingSetting {
 
 /// Returns the variables that have to change, given the result of `SHOW VARIABLES`.
 fn unsuitable_variables(inherited: Vec<Row>) -> Vec<PendingSetting> {
-    let text = |row: &Row, index| {
-        let bytes = row.get_opt::<Vec<u8>, usize>(index)?.ok()?;
-        Some(String::from_utf8_lossy(&bytes).into_owned())
-    };
-
     let mut pending = Vec::new();
     for row in inherited {
         let Some(name) = text(&row, 0) else { continue };

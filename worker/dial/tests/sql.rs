@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use dm_dial::{DialError, Tls, connect};
+use dm_dial::{DialError, Tls, connect, open};
 use dm_proto::config::SourceConfig;
 use dm_tests::{Authority, Certificate, Database, DatabaseOptions, Flavor, wait_until};
 use mysql_async::{Conn, Error, Opts, OptsBuilder, prelude::Queryable};
@@ -63,6 +63,53 @@ async fn accounts_with_sha256_password_can_log_in() -> Result<()> {
             let refused = connect(opts("wrong"), tls).await.unwrap_err();
             assert!(matches!(&refused, Error::Server(e) if e.code == 1045), "{refused}");
         }
+    }
+    Ok(())
+}
+
+/// MySQL counts every login that does not succeed, even one that the client abandons.
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_and_cancelled_logins_do_not_lock_an_account() -> Result<()> {
+    let database = Database::start(Flavor::MySql, DatabaseOptions::default()).await?;
+    let failures = async || {
+        let status = database.value::<(String, u64)>("SHOW GLOBAL STATUS LIKE 'Aborted_connects'").await;
+        status.map(|(_, count)| count)
+    };
+
+    for plugin in ["caching_sha2_password", "sha256_password"] {
+        let policy = "FAILED_LOGIN_ATTEMPTS 3 PASSWORD_LOCK_TIME 1";
+        let user = &plugin[..6];
+        database.run(&[&format!("CREATE USER {user} IDENTIFIED WITH {plugin} BY 'secret' {policy}")]).await?;
+        let log_in = async |password: &str| open(tcp(&database, user), &password.into(), None, &[]).await;
+        let count_accepted = async |password| {
+            let logins = futures::future::join_all((0..20).map(|_| log_in(password))).await;
+            logins.iter().filter(|login| login.is_ok()).count()
+        };
+
+        // The policy is unknown before the first login, so one wrong password costs two failures. The first login with
+        // sha256_password would cost the third.
+        if plugin == "caching_sha2_password" {
+            assert_eq!(count_accepted("mistyped").await, 0);
+        }
+        log_in("secret").await?;
+        let before = failures().await?;
+
+        for polls in 1..30 {
+            let mut login = Box::pin(log_in("secret"));
+            for _ in 0..polls {
+                if futures::poll!(&mut login).is_ready() {
+                    break;
+                }
+                tokio::time::sleep(Duration::ZERO).await;
+            }
+        }
+        assert_eq!(count_accepted("secret").await, 20);
+        assert_eq!(failures().await?, before, "{plugin}");
+
+        database.run(&[&format!("ALTER USER {user} IDENTIFIED BY 'rotated'")]).await?;
+        assert_eq!(count_accepted("secret").await, 0);
+        assert_eq!(failures().await?, before + 1, "{plugin}");
+        assert_eq!(count_accepted("rotated").await, 20);
     }
     Ok(())
 }

@@ -1,17 +1,16 @@
 //! Authenticates with `caching_sha2_password` (fast, or full with the server's RSA key),
-//! `mysql_native_password`, `sha256_password`, or MariaDB's `ed25519` and `parsec`. The server may switch
-//! between these plugins.
+//! `mysql_native_password`, `sha256_password`, `mysql_clear_password`, or MariaDB's `ed25519` and `parsec`.
+//! The server may switch between these plugins.
 
-use std::time::Duration;
-
+use dm_dial::DialError;
 use mysql_common::packets::parse_parsec_salt;
 use mysql_common::scramble::{
     create_response_for_ed25519, create_response_for_parsec, scramble_native, scramble_sha256,
 };
 
 use crate::{
-    config::Password,
-    error::{ReplicationError, ReplicationErrorKind},
+    config::{Password, ReplicationConfig},
+    error::ReplicationError,
     handshake::{ServerHandshake, split_at_nul},
     packet::{PacketStream, status},
 };
@@ -21,6 +20,7 @@ const NATIVE: &str = "mysql_native_password";
 const ED25519: &str = "client_ed25519";
 const PARSEC: &str = "parsec";
 const SHA256: &str = dm_dial::SHA256_PASSWORD;
+const CLEARTEXT: &str = dm_dial::CLEARTEXT_PLUGIN;
 
 /// The number of server packets after which authentication is abandoned.
 const MAX_ROUNDS: usize = 12;
@@ -32,19 +32,20 @@ const FAST_AUTH_SUCCEEDED: u8 = 0x03;
 const PERFORM_FULL_AUTH: u8 = 0x04;
 
 /// Sends the handshake response and continues the exchange until the server accepts or rejects the login.
-/// `timeout` applies to each read and write.
+/// The connect timeout applies to each read and write.
 pub(crate) async fn authenticate(
     packets: &mut PacketStream,
     greeting: &ServerHandshake,
-    user: &str,
+    config: &ReplicationConfig,
     password: &Password,
-    timeout: Duration,
 ) -> Result<(), ReplicationError> {
+    let timeout = config.connect_timeout;
+
     // This is only a guess. The server switches to the account's plugin if it differs.
     let mut plugin = if greeting.plugin == CACHING_SHA2 { CACHING_SHA2 } else { NATIVE };
     let mut nonce = greeting.nonce.clone();
     let auth_data = scramble(plugin, &nonce, password)?;
-    let mut response = greeting.response(user, plugin, &auth_data)?;
+    let mut response = greeting.response(&config.user, plugin, &auth_data)?;
     if packets.is_tls() {
         dm_dial::prepare_ssl_request(greeting.capabilities, &mut response)?;
     }
@@ -58,6 +59,10 @@ pub(crate) async fn authenticate(
             Some((&status::AUTH_SWITCH, rest)) => {
                 (plugin, nonce) = parse_auth_switch(rest)?;
                 let auth_data = match plugin {
+                    CLEARTEXT if config.allows_cleartext && packets.is_secure() => {
+                        [password.as_bytes(), &[0]].concat()
+                    }
+                    CLEARTEXT => return Err(DialError::PluginDeclined(CLEARTEXT.to_owned()).into()),
                     SHA256 if packets.is_secure() || password.as_bytes().is_empty() => {
                         [password.as_bytes(), &[0]].concat()
                     }
@@ -101,15 +106,7 @@ pub(crate) async fn authenticate(
 
 /// Returns the plugin and the nonce of an `AuthSwitchRequest`. Fails if the plugin is not supported.
 fn parse_auth_switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), ReplicationError> {
-    let unsupported = |name: &str| {
-        ReplicationError::new(
-            ReplicationErrorKind::Auth,
-            format!(
-                "the source account uses the authentication plugin {name}; only {CACHING_SHA2}, {NATIVE}, \
-                 {SHA256}, ed25519 and {PARSEC} are supported"
-            ),
-        )
-    };
+    let unsupported = |name: &str| ReplicationError::from(DialError::PluginDeclined(name.to_owned()));
     let Some((name, data)) = split_at_nul(packet) else {
         return Err(unsupported("mysql_old_password"));
     };
@@ -121,6 +118,7 @@ fn parse_auth_switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), Replicati
         b"client_ed25519" => (ED25519, 32),
         b"parsec" => (PARSEC, 32),
         b"sha256_password" => (SHA256, 20),
+        b"mysql_clear_password" => (CLEARTEXT, 0),
         other => return Err(unsupported(&String::from_utf8_lossy(other))),
     };
     Ok((plugin, data.get(..length).unwrap_or(data).to_vec()))

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dm_dial::{Account, log_in};
-use tokio::time::timeout;
+use dm_dial::{Account, lockout::timeout_login, log_in};
 
 use crate::{
     auth::authenticate,
@@ -34,25 +33,9 @@ impl Connection {
     /// See [`crate::ReplicationErrorKind`].
     pub async fn open(config: &ReplicationConfig) -> Result<Self, ReplicationError> {
         let io_timeout = config.connect_timeout;
-        let attempt = |password: Password| async move {
-            let stream = Socket::connect(&config.host, config.port).await.map_err(|e| {
-                ReplicationError::lost(format!("cannot connect to {}:{}: {e}", config.host, config.port))
-            })?;
-
-            let mut packets = PacketStream::new(stream);
-            let greeting = ServerHandshake::parse(&packets.read(io_timeout).await?)?;
-            greeting.check_flavor(config.flavor)?;
-            if let Some(tls) = &config.tls {
-                packets = packets.upgrade_to_tls(&greeting, tls, &config.host, io_timeout).await?;
-            }
-
-            authenticate(&mut packets, &greeting, &config.user, &password, io_timeout).await?;
-            packets.mark_authenticated();
-            Ok(Self { packets, greeting, io_timeout })
-        };
-
+        let attempt = |password| Box::pin(Self::attempt(config.clone(), password));
         let account = Account { host: &config.host, port: config.port, user: &config.user };
-        match timeout(io_timeout, Box::pin(log_in(account, &config.password, attempt))).await {
+        match timeout_login(io_timeout, Box::pin(log_in(account, &config.password, attempt))).await {
             Ok(result) => result,
             Err(_) => {
                 let ms = io_timeout.as_millis();
@@ -62,6 +45,25 @@ impl Connection {
                 )))
             }
         }
+    }
+
+    /// Connects and authenticates once.
+    async fn attempt(config: ReplicationConfig, password: Password) -> Result<Self, ReplicationError> {
+        let io_timeout = config.connect_timeout;
+        let stream = Socket::connect(&config.host, config.port).await.map_err(|e| {
+            ReplicationError::lost(format!("cannot connect to {}:{}: {e}", config.host, config.port))
+        })?;
+
+        let mut packets = PacketStream::new(stream);
+        let greeting = ServerHandshake::parse(&packets.read(io_timeout).await?)?;
+        greeting.check_flavor(config.flavor)?;
+        if let Some(tls) = &config.tls {
+            packets = packets.upgrade_to_tls(&greeting, tls, &config.host, io_timeout).await?;
+        }
+
+        authenticate(&mut packets, &greeting, &config, &password).await?;
+        packets.mark_authenticated();
+        Ok(Self { packets, greeting, io_timeout })
     }
 
     /// Returns the server version from the handshake.

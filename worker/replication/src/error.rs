@@ -4,7 +4,7 @@ use std::fmt;
 
 use dm_binlog::BinlogPosition;
 use dm_dial::{
-    DialError, LoginError, PasswordError, ServerErrorClass, classify_server_error,
+    ACCESS_DENIED_STATE, DialError, LoginError, PasswordError, ServerErrorClass, classify_server_error,
     error_number::{
         CR_NOT_IMPLEMENTED, ER_ACCESS_DENIED_ERROR, ER_ACCESS_DENIED_NO_PASSWORD_ERROR,
         ER_ACCOUNT_HAS_BEEN_LOCKED, ER_DBACCESS_DENIED_ERROR, ER_HOST_NOT_PRIVILEGED,
@@ -12,7 +12,7 @@ use dm_dial::{
         ER_PLUGIN_IS_NOT_LOADED, ER_PROCACCESS_DENIED_ERROR, ER_SECURE_TRANSPORT_REQUIRED,
         ER_SOURCE_FATAL_ERROR_READING_BINLOG, ER_SPECIFIC_ACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR,
         ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK, MARIADB_ACCOUNT_HAS_BEEN_LOCKED,
-        MARIADB_SLAVE_SAME_ID,
+        MARIADB_SLAVE_SAME_ID, MARIADB_USER_IS_BLOCKED,
     },
 };
 
@@ -154,6 +154,7 @@ impl From<DialError> for ReplicationError {
         let kind = match error {
             DialError::Lost(_) => ReplicationErrorKind::Lost,
             DialError::NotOffered | DialError::Refused(_) => ReplicationErrorKind::Tls,
+            DialError::PluginDeclined(_) => ReplicationErrorKind::Auth,
         };
         Self::new(kind, error.to_string())
     }
@@ -173,6 +174,23 @@ impl LoginError for ReplicationError {
     fn server_error(&self) -> Option<u16> {
         self.code
     }
+
+    fn server_message(&self) -> Option<&str> {
+        self.code.and(Some(&self.message))
+    }
+
+    fn from_server(code: u16, message: String) -> Self {
+        Self {
+            kind: classify(code, &message),
+            code: Some(code),
+            state: ACCESS_DENIED_STATE.to_owned(),
+            message,
+        }
+    }
+
+    fn is_plugin_declined(&self) -> bool {
+        self.kind == ReplicationErrorKind::Auth && self.code.is_none()
+    }
 }
 
 /// Classifies a server error.
@@ -190,6 +208,7 @@ fn classify(code: u16, message: &str) -> ReplicationErrorKind {
         | CR_NOT_IMPLEMENTED
         | ER_ACCOUNT_HAS_BEEN_LOCKED
         | ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK
+        | MARIADB_USER_IS_BLOCKED
         | MARIADB_ACCOUNT_HAS_BEEN_LOCKED => K::Auth,
         // The server rejects plaintext connections.
         ER_SECURE_TRANSPORT_REQUIRED => K::Tls,

@@ -17,6 +17,7 @@ use super::{
     retention::purge_periodically,
     shared_writer::SharedWriter,
 };
+use crate::resumes::Resumes;
 
 /// The retry delay on a full disk. It is long because reopening the log reads a whole file.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -61,6 +62,7 @@ impl RelayActor {
     async fn reconcile(&mut self) {
         let mut backoff = Backoff::default();
         let mut tried = None;
+        let mut resumes = Resumes::new(format!("relay {}", self.source_id));
         let shutdown = self.process.shutdown.clone();
         loop {
             let Some(desired) = self.desired.borrow_and_update().clone() else { break };
@@ -68,6 +70,7 @@ impl RelayActor {
                 break;
             }
 
+            resumes.observe(desired.resume_serial);
             let (interruption, ran_for) = match desired.resolve() {
                 Ok((Stage::Running, source)) => {
                     // An error stays visible during retries with the same desired state.
@@ -77,7 +80,7 @@ impl RelayActor {
                         backoff = Backoff::default();
                     }
                     let began = Instant::now();
-                    (self.attempt(&desired, source).await, began.elapsed())
+                    (resumes.scope(Box::pin(self.attempt(&desired, source))).await, began.elapsed())
                 }
                 Ok((stage, _)) => {
                     tried = None;

@@ -1,5 +1,6 @@
 //! gRPC and HTTP on one port.
 mod http;
+mod logins;
 mod serve;
 mod session;
 mod worker_api;

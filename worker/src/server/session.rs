@@ -1,6 +1,7 @@
 //! The gRPC service through which the leader controls this worker.
 use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
+use dm_dial::lockout::as_command;
 use dm_proto::worker::{
     AssignedCutover, CheckCutoverResponse, CheckRequest, CheckResponse, DefinitionRequest,
     DefinitionResponse, DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest, ExamineResponse,
@@ -17,6 +18,7 @@ use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, warn};
 
+use super::logins::{LoginExchange, command_of};
 use crate::relay::purge_on_request;
 
 /// The longest time between reports.
@@ -92,9 +94,8 @@ impl WorkerSession for SessionService {
             return Ok(Response::new((simulated.check_login)(dm_proto::error::Scope::Upstream).await));
         }
         let _running = self.process.statuses.announce_check();
-        Ok(Response::new(
-            dm_worker_check::run_pre_check(request.get_ref(), &self.process.profile_cache).await,
-        ))
+        let checking = dm_worker_check::run_pre_check(request.get_ref(), &self.process.profile_cache);
+        Ok(Response::new(as_command(command_of(&request), checking).await))
     }
 
     async fn check_target(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
@@ -102,13 +103,15 @@ impl WorkerSession for SessionService {
         if let Some(simulated) = dm_worker_core::simulation::simulated_source() {
             return Ok(Response::new((simulated.check_login)(dm_proto::error::Scope::Downstream).await));
         }
-        let checking = dm_worker_check::check_target_access(request.get_ref());
+        let checking =
+            as_command(command_of(&request), dm_worker_check::check_target_access(request.get_ref()));
         let response = self.process.shutdown.run_until_cancelled(checking).await;
         response.map(Response::new).ok_or_else(|| Status::unavailable("the worker is shutting down"))
     }
 
     async fn examine(&self, request: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
-        Ok(Response::new(dm_worker_check::run_doctor(&self.process, request.get_ref()).await))
+        let examining = dm_worker_check::run_doctor(&self.process, request.get_ref());
+        Ok(Response::new(as_command(command_of(&request), examining).await))
     }
 
     async fn tables(&self, request: Request<TablesRequest>) -> Result<Response<TablesResponse>, Status> {
@@ -200,16 +203,20 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
     let mut admitted = false;
     let mut kept = SessionConfigCache::default();
     let mut requests = EndRequests::new();
+    let mut logins = LoginExchange::new();
     loop {
         tokio::select! {
             message = down.message() => {
-                let Some(message) = message? else { return Ok(()) };
+                let Some(mut message) = message? else { return Ok(()) };
+                // The records come first, because the assignment in the same message starts logins.
+                logins.receive(process, message.logins.take());
                 handle_message(process, message, &mut kept, &mut requests, out)?;
                 if !admitted {
                     admitted = true;
                     changed.mark_changed();
                 }
             }
+            state = logins.next_message(process), if admitted => send(process, out, up::Body::Logins(state))?,
             _ = ticks.tick(), if admitted => {
                 send_report(process, &mut requests, out)?;
             }
@@ -307,7 +314,7 @@ fn handle_message(
             process.verification_shares.send_replace(shares);
             Ok(())
         }
-        // Ignore a message type of a later version.
+        // The message has only `logins`, or a type of a later version.
         None => admit(),
     }
 }

@@ -35,7 +35,7 @@ use super::{
     state::{AttemptPlan, State},
     takeovers::TakeoverHistory,
 };
-use crate::locks::watch_locks;
+use crate::{locks::watch_locks, resumes::Resumes};
 
 /// How long an attempt may drain and write its checkpoint before it is aborted. Aborting loses nothing,
 /// because the target records what was applied.
@@ -59,6 +59,7 @@ pub(crate) struct SubtaskActor {
     calls: mpsc::Receiver<DefinitionCall>,
     status: Arc<SubtaskStatus>,
     state: State<RunningAttempt>,
+    resumes: Resumes,
     takeovers: Arc<TakeoverHistory>,
     retry_hints: Arc<RetryHints>,
     apply_gate: Arc<ApplyGate>,
@@ -82,6 +83,7 @@ impl SubtaskActor {
             calls,
             status,
             state: State::New,
+            resumes: Resumes::new(format!("task {task}")),
             takeovers: Arc::default(),
             retry_hints: Arc::default(),
             apply_gate: Arc::default(),
@@ -121,6 +123,7 @@ impl SubtaskActor {
             let Some(desired) = desired else { break };
             self.pass_on_new_logins(&desired);
 
+            self.resumes.observe(desired.resume_serial);
             let purpose = self.purpose(&desired);
             match purpose {
                 Some(purpose) => self.start_attempt_if_due(&desired, purpose),
@@ -233,7 +236,7 @@ impl SubtaskActor {
         let drain = CancellationToken::new();
         let attempt = self.new_attempt(desired, drain.clone());
         let handle = match purpose {
-            Purpose::Units => tokio::spawn(attempt.run().in_current_span()),
+            Purpose::Units => tokio::spawn(self.resumes.scope(attempt.run()).in_current_span()),
             Purpose::Fence => tokio::spawn(attempt.fence().in_current_span()),
         };
         self.state = State::Attempting(RunningAttempt { plan, drain, handle, started: Instant::now() });

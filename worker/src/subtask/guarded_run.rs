@@ -13,7 +13,7 @@ use dm_worker_healing::verify_suspected_tables;
 use dm_worker_objects::keep_objects_current;
 use tracing::warn;
 
-use super::server_settings::report_server_settings;
+use super::{refused_logins::report_refused_logins, server_settings::report_server_settings};
 
 /// A pause waits at most this long for the last check of the guards.
 const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -73,6 +73,7 @@ pub(super) async fn run_with_guards(
             failover = RoleWatch::new(context).until_failover() => failover,
             end = Box::pin(healing) => end,
             never = checks => match never {},
+            never = Box::pin(report_refused_logins(context)) => match never {},
         }
     };
     let end = tokio::select! {

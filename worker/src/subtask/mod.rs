@@ -5,6 +5,7 @@ mod drain;
 mod failures;
 mod guarded_run;
 mod purpose;
+mod refused_logins;
 mod server_settings;
 mod state;
 mod takeovers;

@@ -114,7 +114,7 @@ impl Link {
         role: ConnectionRole,
         time_limit: Duration,
     ) -> Result<Self, TargetError> {
-        match timeout(time_limit, opening).await {
+        match dm_dial::lockout::timeout_login(time_limit, opening).await {
             Ok(Ok(conn)) => {
                 let activity = match &conn {
                     Transport::Server(conn) => address.activity.register(conn.id()),
@@ -340,6 +340,7 @@ async fn connect(address: &TargetAddress, statements: &[String]) -> mysql_async:
         .ip_or_hostname(address.host.clone())
         .tcp_port(address.port)
         .user(Some(address.user.clone()))
+        .enable_cleartext_plugin(address.allows_cleartext)
         .prefer_socket(false)
         .tcp_nodelay(true)
         .tcp_keepalive(Some(Duration::from_secs(5)))

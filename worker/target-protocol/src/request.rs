@@ -414,6 +414,7 @@ mod tests {
             user: String::new(),
             password: "".into(),
             tls: None,
+            allows_cleartext: false,
             session: Vec::new(),
         };
         let spec =

@@ -32,6 +32,8 @@ pub struct TargetAddress {
     pub password: dm_dial::PasswordSource,
     /// The TLS settings, or `None` for plaintext.
     pub tls: Option<dm_dial::Tls>,
+    /// Whether the server may request the password in cleartext, over TLS or a Unix socket.
+    pub allows_cleartext: bool,
     /// Session variables of the task's `target-database.session`, set before ours.
     pub session: Vec<(String, String)>,
     /// The connections to this address record their requests here.

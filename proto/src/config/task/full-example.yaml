@@ -18,6 +18,7 @@ target-database:
   user: "0123"
   password: "******"
   credential: ""
+  enable-cleartext-plugin: false
   max-allowed-packet: 1000
   session: { FOREIGN_KEY_CHECKS: "0", sql_mode: "ANSI_QUOTES" }
 mysql-instances:

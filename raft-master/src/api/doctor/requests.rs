@@ -140,7 +140,7 @@ async fn send_to_worker(
 ) -> Result<Option<ExamineResponse>, String> {
     let channel = ctx.leader.workers.get(worker).and_then(|observation| observation.channel);
     let mut client = worker_client(channel.ok_or("the worker is not connected to the leader")?);
-    match client.examine(request).await {
+    match client.examine(ctx.call.check_request(request)).await {
         Ok(response) => Ok(Some(response.into_inner())),
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
         Err(status) => Err(status.message().to_owned()),

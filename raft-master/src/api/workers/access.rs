@@ -97,7 +97,8 @@ async fn check_target(
     let channel = ctx.leader.workers.get(worker).and_then(|observation| observation.channel);
     let channel = channel.ok_or_else(|| no_response(worker, target, "it is not connected to the leader"))?;
 
-    match timeout(TARGET_TIMEOUT, worker_client(channel).check_target(request)).await {
+    match timeout(TARGET_TIMEOUT, worker_client(channel).check_target(ctx.call.check_request(request))).await
+    {
         Ok(Ok(response)) => Ok(Some(response.into_inner().items)),
         Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
         Ok(Err(status)) => Err(no_response(worker, target, status.message())),

@@ -56,7 +56,7 @@ pub(crate) async fn run_on_worker(
     };
 
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
-    match wait_for_check(ctx, worker, worker_client(channel).check(request)).await {
+    match wait_for_check(ctx, worker, worker_client(channel).check(ctx.call.check_request(request))).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) if status.code() == GrpcCode::InvalidArgument => Err(CheckNotRun(
             Error::new(

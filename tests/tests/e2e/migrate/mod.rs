@@ -4,6 +4,7 @@ mod access;
 mod after_exit;
 mod application;
 mod cascades;
+mod cleartext;
 mod connections;
 pub(crate) mod consequences;
 mod copy;

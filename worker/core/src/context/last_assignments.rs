@@ -4,19 +4,17 @@
 //! The file exists only for a worker that has outlived its leader. A worker that was stopped first cannot know what
 //! happened afterwards, and so must confirm nothing when it starts again.
 use std::{
-    fs::{self, File},
-    io::{self, Write as _},
+    fs, io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use dm_proto::worker::{Assignment, Authority, LastAssignment};
 use parking_lot::Mutex;
-use prost::Message as _;
 use tracing::warn;
-use xxhash_rust::xxh3::xxh3_64;
 
-/// The file has a checksum, followed by the encoded message.
+use super::message_file::{read_file, write_file};
+
 const FILE_NAME: &str = "last-assignment";
 
 /// The last assignments of the history that this worker follows, and of the previous history.
@@ -42,7 +40,7 @@ impl LastAssignments {
     /// Reads the file in `data_dir`. `accepted` is the highest authority that the worker has stored.
     pub fn open(data_dir: &Path, accepted: Option<&Authority>) -> Self {
         let path = data_dir.join(FILE_NAME);
-        let stored = read_file(&path).unwrap_or_else(|error| {
+        let stored: Option<LastAssignment> = read_file(&path).unwrap_or_else(|error| {
             warn!(path = %path.display(), %error, "ignoring the stored assignment");
             None
         });
@@ -139,29 +137,6 @@ fn generation(authority: &Authority) -> u64 {
 
 fn is_same_history(last: &LastAssignment, authority: &Authority) -> bool {
     last.cluster_id == authority.cluster_id && last.generation == generation(authority)
-}
-
-fn read_file(path: &Path) -> io::Result<Option<LastAssignment>> {
-    let bytes = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        bytes => bytes?,
-    };
-    match bytes.split_first_chunk() {
-        Some((checksum, message)) if u64::from_le_bytes(*checksum) == xxh3_64(message) => {
-            LastAssignment::decode(message).map(Some).map_err(io::Error::other)
-        }
-        _ => Err(io::Error::other("the checksum does not match")),
-    }
-}
-
-/// Writes the file in place. The write need not be atomic: a crash leaves a wrong checksum, and a worker without a
-/// valid file merely confirms nothing.
-fn write_file(path: &Path, last: &LastAssignment) -> io::Result<()> {
-    let message = last.encode_to_vec();
-    let mut file = File::create(path)?;
-    file.write_all(&xxh3_64(&message).to_le_bytes())?;
-    file.write_all(&message)?;
-    file.sync_all()
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {

@@ -5,6 +5,8 @@ mod authority_file;
 mod backoff;
 mod last_assignments;
 mod leader_contact;
+mod login_limits;
+mod message_file;
 mod process;
 mod profile_cache;
 mod recent_servers;

@@ -19,7 +19,7 @@ use tracing::info;
 
 use super::{
     AuthorityError, AuthorityStore, LeaderContact, ProfileCache, last_assignments::LastAssignments,
-    recent_servers::RecentServers,
+    login_limits::LoginLimits, recent_servers::RecentServers,
 };
 use crate::{metrics::Metrics, status::StatusRegistry};
 
@@ -42,6 +42,7 @@ pub struct Process {
     pub incarnation: u64,
     pub authority: AuthorityStore,
     pub last_assignments: LastAssignments,
+    pub login_limits: LoginLimits,
     /// The certificates and access rules.
     pub security: Security,
     pub statuses: StatusRegistry,
@@ -77,6 +78,7 @@ impl Process {
         metrics: Metrics,
     ) -> Self {
         Self {
+            login_limits: LoginLimits::open(authority.data_dir(), &settings.name),
             settings,
             incarnation: rand::random::<u64>().max(1),
             last_assignments: LastAssignments::open(authority.data_dir(), authority.highest().as_ref()),
@@ -129,6 +131,7 @@ impl Process {
     pub fn flush_files(&self) {
         self.authority.flush();
         self.last_assignments.flush(self.contact.is_silent());
+        self.login_limits.flush();
     }
 
     /// Returns the subtasks that the last assignment has told this worker to run. Only masters of earlier versions use it.

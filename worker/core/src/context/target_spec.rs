@@ -21,6 +21,7 @@ pub fn target_address(subtask: &SubtaskConfig) -> TargetAddress {
         user: target.user.clone(),
         password: login.password,
         tls: login.tls,
+        allows_cleartext: login.allows_cleartext,
         session: subtask.session.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
         activity: TargetActivity::default(),
     }

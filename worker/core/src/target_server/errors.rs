@@ -118,6 +118,7 @@ fn error_code(error: &TargetError) -> Code {
         | TargetError::DdlStillRunning { .. }
         | TargetError::DdlJob { .. } => Code::DatabaseInvalidConnection,
         TargetError::NoTls { .. }
+        | TargetError::PluginDeclined { .. }
         | TargetError::Sql {
             code:
                 ER_DBACCESS_DENIED_ERROR

@@ -20,7 +20,10 @@ pub use self::{
     timeout::QueryTimeout,
     usage::{read_connection_usage, read_spare_connections},
 };
-use crate::{credentials::login_for, failure::Failure};
+use crate::{
+    credentials::login_for,
+    failure::{Failure, from_mysql},
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -64,11 +67,13 @@ fn connect_with<'a>(
 ) -> BoxFuture<'a, Result<Conn, Failure>> {
     Box::pin(async move {
         let message = format!("cannot connect to {description} at {}:{}", server.host, server.port);
-        QueryTimeout::new(scope, CONNECT_TIMEOUT)
-            .with_code(Code::DatabaseOpen)
-            .query(&message, open_with(server, settings))
-            .await
-            .map(|session| session.conn)
+        match dm_dial::lockout::timeout_login(CONNECT_TIMEOUT, open_with(server, settings)).await {
+            Ok(Ok(session)) => Ok(session.conn),
+            Ok(Err(error)) => Err(from_mysql(&error, scope, message)),
+            Err(_) => {
+                Err(QueryTimeout::new(scope, CONNECT_TIMEOUT).with_code(Code::DatabaseOpen).expired(message))
+            }
+        }
     })
 }
 
@@ -83,14 +88,15 @@ fn open_with<'a>(
 ) -> BoxFuture<'a, mysql_async::Result<dm_dial::Session>> {
     Box::pin(async move {
         let settings: Vec<String> = settings.iter().copied().map(str::to_owned).collect();
+        let login = login_for(server);
         let opts = OptsBuilder::default()
             .ip_or_hostname(server.host.clone())
             .tcp_port(server.port)
             .user(Some(server.user.clone()))
+            .enable_cleartext_plugin(login.allows_cleartext)
             .prefer_socket(false)
             .tcp_keepalive(Some(Duration::from_secs(5)))
             .stmt_cache_size(0);
-        let login = login_for(server);
         dm_dial::open(opts, &login.password, login.tls.as_ref(), &settings).await
     })
 }

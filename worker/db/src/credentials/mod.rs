@@ -37,6 +37,8 @@ pub struct Login {
     pub password: PasswordSource,
     /// `None` means that connections are not encrypted.
     pub tls: Option<Tls>,
+    /// Whether the server may request the password in cleartext.
+    pub allows_cleartext: bool,
 }
 
 /// Returns how to log in to `server`. If this worker lacks the credential that `server` names, the login will fail
@@ -44,17 +46,19 @@ pub struct Login {
 pub fn login_for(server: &Endpoint) -> Login {
     let client = |tls: &Option<DatabaseTls>| tls.as_ref().map(DatabaseTls::client).cloned();
     let Some(name) = &server.credential else {
-        return Login { password: server.password.expose().into(), tls: client(&server.tls) };
+        let password = server.password.expose().into();
+        return Login { password, tls: client(&server.tls), allows_cleartext: server.allows_cleartext };
     };
 
     match find(name) {
         Some(provider) => {
             let tls = client(&provider.credential().tls);
-            Login { password: PasswordSource::Provider(provider), tls }
+            let allows_cleartext = provider.credential().allows_cleartext;
+            Login { password: PasswordSource::Provider(provider), tls, allows_cleartext }
         }
         None => {
             let provider = Arc::new(UndefinedCredential { name: name.clone() });
-            Login { password: PasswordSource::Provider(provider), tls: None }
+            Login { password: PasswordSource::Provider(provider), tls: None, allows_cleartext: false }
         }
     }
 }

@@ -90,6 +90,7 @@ fn replication_config(source: &SourceConfig, identity: &ServerInfo, start: Start
         user: from.user.clone(),
         password: login.password,
         tls: login.tls,
+        allows_cleartext: login.allows_cleartext,
         server_id: random_server_id(identity.server_id),
         flavor: identity.flavor,
         heartbeat: HEARTBEAT_INTERVAL,
@@ -154,7 +155,7 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
             .workaround(
                 "Check the user name, the password and the output of `SHOW CREATE USER` on the source. The \
              replication client supports the authentication plugins caching_sha2_password, \
-             mysql_native_password, ed25519 and parsec.",
+             mysql_native_password, sha256_password, ed25519, parsec and mysql_clear_password.",
             )
             .with_repair(Repair::Privileges)
     } else {

@@ -25,6 +25,7 @@ pub(crate) fn config(db: &Database, start: StartAt) -> ReplicationConfig {
         user: SOURCE_USER.into(),
         password: db.password().into(),
         tls: None,
+        allows_cleartext: false,
         server_id: 77,
         flavor: binlog_flavor(db.flavor()),
         heartbeat: Duration::from_millis(500),

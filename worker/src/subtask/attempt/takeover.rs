@@ -59,6 +59,7 @@ impl Attempt {
         if earlier.host == current.host && earlier.port == current.port && earlier.user == current.user {
             earlier.password = current.password;
             earlier.tls = current.tls;
+            earlier.allows_cleartext = current.allows_cleartext;
         }
         Ok(spec)
     }

@@ -111,6 +111,12 @@ pub enum TargetError {
         /// The reason.
         message: String,
     },
+    /// The account's authentication plugin is not supported, or is not enabled.
+    #[error("{message}")]
+    PluginDeclined {
+        /// The plugin, and what to do about it.
+        message: String,
+    },
     /// The server rejected a statement.
     #[error("{context}: Error {code} ({state}): {message}")]
     Sql {
@@ -226,6 +232,9 @@ impl TargetError {
             }
             mysql_async::Error::Server(e) => {
                 Self::Sql { code: e.code, state: e.state.clone(), message: e.message.clone(), context }
+            }
+            mysql_async::Error::Other(reason) if dm_dial::LoginError::is_plugin_declined(error) => {
+                Self::PluginDeclined { message: reason.to_string() }
             }
             mysql_async::Error::Other(reason) if reason.is::<dm_dial::DialError>() => {
                 Self::NoTls { message: reason.to_string() }

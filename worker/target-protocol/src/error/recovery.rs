@@ -46,6 +46,7 @@ impl TargetError {
             | Self::FenceNotHeld { .. }
             | Self::Unsupported { .. }
             | Self::NoTls { .. }
+            | Self::PluginDeclined { .. }
             | Self::Later { .. }
             | Self::Corrupt { .. }
             | Self::Misuse { .. } => Recovery::Manual,

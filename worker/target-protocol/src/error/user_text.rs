@@ -23,6 +23,7 @@ impl TargetError {
             Self::CheckFailed { .. } => "cannot write a row to the target without changing its values",
             Self::Lost { .. } | Self::Closed => "the connections to the target were lost",
             Self::Timeout { .. } => "the target does not respond",
+            Self::PluginDeclined { .. } => "cannot log in to the target",
             Self::NoTls { .. } => "cannot connect to the target with TLS",
             Self::NotOneServer { .. } | Self::FenceNotHeld { .. } | Self::Unsupported { .. } => {
                 "cannot guarantee that this target applies each change exactly once"

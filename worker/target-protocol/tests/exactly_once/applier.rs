@@ -57,6 +57,7 @@ fn applier_process() {
         user: TARGET_USER.to_owned(),
         password: var("PASSWORD").as_str().into(),
         tls: None,
+        allows_cleartext: false,
         session: Vec::new(),
     };
     let schema = var("SCHEMA");

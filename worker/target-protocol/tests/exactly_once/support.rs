@@ -31,6 +31,7 @@ pub(crate) fn spec(db: &Database, task: &str, epoch: u64, mode: TxnIdMode) -> Ta
         user: TARGET_USER.to_owned(),
         password: db.password().into(),
         tls: None,
+        allows_cleartext: false,
         session: Vec::new(),
     };
     TargetSpec::new(address, "dm_meta", task, "source-1", "cluster-a", epoch, 4, mode)

@@ -282,7 +282,7 @@ async fn send(
     let slot = down.reserve().await?;
     let mut state = state.lock();
     if let Some(body) = build(&mut state) {
-        slot.send(Down { authority: Some(state.authority.clone()), body: Some(body) });
+        slot.send(Down { authority: Some(state.authority.clone()), body: Some(body), logins: None });
     }
     Ok(())
 }
@@ -322,7 +322,8 @@ pub(crate) async fn assign_to_wrong_incarnation(
 ) -> Result<String> {
     let assignment = Assignment { worker: worker.to_owned(), incarnation: 1, ..Default::default() };
     let authority = Authority { cluster_id: cluster.to_owned(), term: 9, revision: 9, ..Default::default() };
-    let message = Down { authority: Some(authority), body: Some(down::Body::Assignment(assignment)) };
+    let message =
+        Down { authority: Some(authority), body: Some(down::Body::Assignment(assignment)), logins: None };
     let mut client = WorkerSessionClient::new(connect_to_worker(address).await?);
     let ended = async {
         let mut ups = client.session(tokio_stream::once(message)).await?.into_inner();

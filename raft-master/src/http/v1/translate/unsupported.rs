@@ -105,7 +105,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
     } = subtask;
 
     // Secrets are never shown.
-    let Endpoint { host, port, user, password: _, tls: _, credential } = target;
+    let Endpoint { host, port, user, password: _, tls: _, allows_cleartext, credential } = target;
     let common = [
         ("task-mode", *task_mode != back.task_mode),
         ("meta-schema", *meta_schema != back.meta_schema),
@@ -115,6 +115,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
             (host, port, user, credential)
                 != (&back.target.host, &back.target.port, &back.target.user, &back.target.credential),
         ),
+        ("enable-cleartext-plugin", *allows_cleartext != back.target.allows_cleartext),
         ("session", *session != back.session),
         ("timezone", *timezone != back.timezone),
         ("shard-mode", *shard_mode != back.shard_mode),

@@ -30,7 +30,11 @@ fn minimal_config(title: &str) -> Value {
         }),
         "The source file" => json!({ "source-id": "s", "from": database, "purge": {}, "checker": {} }),
         "dm-master.toml" => json!({ "master-addr": "m:1" }),
-        _ => json!({ "worker-addr": "w:1", "join": "m:1" }),
+        _ => json!({
+            "worker-addr": "w:1",
+            "join": "m:1",
+            "credentials": { "x": { "host": "h", "port": 1, "user": "u", "password-file": "/p" } },
+        }),
     }
 }
 

@@ -15,8 +15,17 @@ fn tables() -> impl Iterator<Item = TableName> {
 /// Returns the loaded store of a worker that has taken over in `epoch`.
 async fn take_over(server: &Database, target: &SharedConnection, epoch: u64) -> Result<LedgerStore> {
     server.run(&[&format!("UPDATE m.t_lane SET epoch = {epoch}")]).await?;
-    let (host, port, user, password, tls, session) = Default::default();
-    let address = TargetAddress { activity: Default::default(), host, port, user, password, tls, session };
+    let (host, port, user, password, tls, allows_cleartext, session) = Default::default();
+    let address = TargetAddress {
+        activity: Default::default(),
+        host,
+        port,
+        user,
+        password,
+        tls,
+        allows_cleartext,
+        session,
+    };
     let owner = OwnerSql::new(&TargetSpec::new(address, "m", "t", "s", "c", epoch, 1, TxnIdMode::Position));
     let status = Arc::new(SubtaskStatus::new("t", "s", ChangeSignal::default()));
     status.verification.update(|ledger| ledger.tables = Some(tables().collect()));
