@@ -30,7 +30,7 @@ async fn every_task_of_the_account_gets_the_password_and_none_is_resumed() -> Re
     migration
         .await?
         .run(async |m| {
-            m.target.run(&["ALTER USER dm_target FAILED_LOGIN_ATTEMPTS 3 PASSWORD_LOCK_TIME 1"]).await?;
+            m.target.run(&["ALTER USER dm_target FAILED_LOGIN_ATTEMPTS 2 PASSWORD_LOCK_TIME 1"]).await?;
             m.target.create_user("stranger", "own", "ALL").await?;
             for name in ["shop", "paused", "failed", "stranger"] {
                 create_table(m, name).await?;
@@ -54,7 +54,7 @@ async fn every_task_of_the_account_gets_the_password_and_none_is_resumed() -> Re
             let verified = async || anyhow::Ok(status(m, "shop").await?["verification"]["verified"].clone());
             wait_until(TIMEOUT, "the verified table", async || Ok(verified().await? == "1")).await?;
 
-            // A wrong password is not stored, and does not lock the account.
+            // A wrong password is not stored, and costs one failed login: a second one would lock the account.
             let typo = try_change(&m.cluster, &["--task", "shop"], "r0tated-typo").await?;
             assert_refused(&typo, 51231)?;
             ensure!(typo.stderr.contains("1045"), "{typo:?}");
