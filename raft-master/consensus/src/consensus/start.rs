@@ -168,7 +168,7 @@ impl<M: Machine> Consensus<M> {
 
         // The master opens its client port when this function returns, so that port waits for the revocations too.
         let mut tasks = vec![tokio::spawn(leadership_task), tokio::spawn(serving)];
-        Box::pin(revocations.ask_other_members()).await;
+        Box::pin(revocations.ask_at_start()).await;
         knows_revocations.cancel();
 
         let bootstrap = Bootstrap {

@@ -183,6 +183,13 @@ impl<M: Machine> Peer for PeerService<M> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let caller = membership.get_node(&request.from_node);
+
+        // Keys that this member has only heard of are left out, so that a false report does not spread.
+        let revoked_keys: Vec<String> = if request.with_revoked_keys {
+            self.state.with(|machine, _| machine.revoked_keys().into_iter().cloned().collect())
+        } else {
+            Vec::new()
+        };
         Ok(Response::new(pb::HelloResponse {
             node: Some(codec::node_to_pb(&self.identity.node)),
             node_id: self.identity.node_id,
@@ -199,7 +206,7 @@ impl<M: Machine> Peer for PeerService<M> {
             applied_index: *self.state.applied().borrow(),
             health: if request.with_health { self.health.borrow().clone() } else { None },
             leads: self.is_confirmed_leader(),
-            revoked_keys: if request.with_revoked_keys { self.security.revoked_keys() } else { Vec::new() },
+            revoked_keys,
         }))
     }
 
