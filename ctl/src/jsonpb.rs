@@ -9,8 +9,9 @@ use crate::failure::Failure;
 use crate::go_json::{self, INDENT, needs_unicode_escape};
 
 /// DM has no such fields. They are omitted when empty, so the status of a healthy task matches DM's output.
-const ADDED_FIELDS: [&str; 4] = [
+const ADDED_FIELDS: [&str; 5] = [
     "pb.ListTaskConfigsResponse.stages",
+    "pb.RegisterWorkerResponse.revokedKeys",
     "pb.SubTaskStatus.findings",
     "pb.SyncStatus.slowTables",
     "pb.SyncStatus.unsyncedReason",

@@ -148,7 +148,10 @@ async fn register_at(process: &Process, channel: Channel) -> Result<(), Register
     }
 
     match MasterClient::new(channel).register_worker(request).await {
-        Ok(response) if response.get_ref().result => Ok(()),
+        Ok(response) if response.get_ref().result => {
+            process.revoke_keys(response.into_inner().revoked_keys);
+            Ok(())
+        }
         Ok(response) => {
             let text = response.into_inner().msg;
             if is_transient_rejection(&text) {

@@ -287,11 +287,7 @@ fn handle_message(
             if !ping.masters.is_empty() {
                 process.authority.set_masters(ping.masters);
             }
-            if !ping.revoked_keys.is_empty() {
-                // The leader tells the operator that the keys are rejected here, which must survive a crash.
-                process.authority.add_revoked_keys(ping.revoked_keys);
-                process.security.revoke_keys(&process.authority.revoked_keys());
-            }
+            process.revoke_keys(ping.revoked_keys);
             send(process, out, up::Body::Pong(Pong { id: ping.id }))
         }
         Some(down::Body::Assignment(mut assignment)) => {

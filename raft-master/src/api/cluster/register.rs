@@ -45,7 +45,10 @@ pub(crate) async fn handle(
     if ctx.propose(Body::RegisterWorker(command)).await?.changed {
         info!(worker = %request.name, address = %request.address, incarnation, "worker has registered");
     }
-    Ok(RegisterWorkerResponse { result: true, ..Default::default() })
+
+    // A worker that follows a revoked master rejects this leader's pings, which also carry the keys.
+    let revoked_keys: Vec<String> = ctx.state(|state| state.revoked_keys.keys().cloned().collect());
+    Ok(RegisterWorkerResponse { result: true, revoked_keys, ..Default::default() })
 }
 
 /// Rejects a worker of another cluster, and a name that another process may still be using.

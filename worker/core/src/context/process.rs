@@ -184,6 +184,15 @@ impl Process {
         Ok(())
     }
 
+    /// Rejects these keys from now on. They are stored first, because the leader tells the operator that they are
+    /// rejected here, which must survive a crash.
+    pub fn revoke_keys(&self, keys: Vec<String>) {
+        if !keys.is_empty() {
+            self.authority.add_revoked_keys(keys);
+            self.security.revoke_keys(&self.authority.revoked_keys());
+        }
+    }
+
     /// Admits and applies an assignment. Fails if it is stale or addressed to another worker or incarnation.
     pub fn apply_assignment(
         &self,
