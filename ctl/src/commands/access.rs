@@ -179,9 +179,24 @@ async fn finish_removals(masters: &Masters<'_>, dir: &Path) -> Result<Report, Fa
         }
     }
 
-    let keys = finished.into_iter().map(|record| (record.key, record.holder)).collect();
-    match masters.revoke(RevokeKeysRequest { keys, authorities, ..Default::default() }, None).await {
+    // Only the keys of finished removals are revoked. Their members stay, because a name may have been added again.
+    let request_for = |records: &[Removal]| RevokeKeysRequest {
+        keys: records.iter().map(|record| (record.key.clone(), record.holder.clone())).collect(),
+        authorities: authorities.clone(),
+        ..Default::default()
+    };
+    match masters.revoke(request_for(&finished), None).await {
         Ok(new_notes) => notes.extend(new_notes),
+        Err(NotRevoked::Refused(_)) if finished.len() > 1 => {
+            for record in &finished {
+                match masters.revoke(request_for(std::slice::from_ref(record)), None).await {
+                    Ok(new_notes) => notes.extend(new_notes),
+                    Err(reason) => {
+                        failures.push(format!("{}: {}", record.holder, Failure::from(reason).text()));
+                    }
+                }
+            }
+        }
         Err(reason) => failures.push(Failure::from(reason).text()),
     }
     if !failures.is_empty() {

@@ -112,6 +112,11 @@ mod smoke {
         site.assert_fails("dmctl --profile lost-user/profile.toml list-member", &[REVOKED]).await?;
         site.assert_prints("dmctl audit", &["cluster revoke", "(user ada)"]).await?;
 
+        // The leader cannot reach this worker, so only the response to its registration has the keys.
+        site.start_program(third, WORKER, &[format!("--advertise-addr={third}:{}", free_port())])?;
+        site.wait_for(&request(LOST_HOST, third, worker_port, "/status"), REVOKED).await?;
+        site.kill(third, WORKER)?;
+
         // Members that restart alone have nobody to ask.
         for host in [down, second, third] {
             site.kill(host, MASTER)?;
@@ -253,4 +258,36 @@ async fn removals_survive_an_outage_and_a_restore_and_the_ca_is_a_way_back_in() 
     site.assert_prints(&lost_admin, &[REVOKED]).await?;
     ensure!(!site.run(&doctor).await?.contains(LOST_REVOCATIONS));
     Ok(())
+}
+
+#[tokio::test]
+async fn after_a_restore_a_key_in_use_does_not_keep_the_others_from_being_revoked() -> Result<()> {
+    let [host, gone, ..] = HOSTS;
+    let prepare = format!(
+        "dmctl cluster add-user ada --role admin; cp -r cluster/users/ada lost-user
+         dmctl cluster add-host {gone} --worker-only"
+    );
+    let mut site = Site::start(&[host], &prepare).await?;
+    let Site { client_port, worker_port, .. } = site;
+    site.start_program(gone, WORKER, &[])?;
+    site.wait_ready(1).await?;
+    site.run("dmctl snapshot save earlier; dmctl cluster remove-user ada").await?;
+    site.kill(gone, WORKER)?;
+    site.wait_for(&format!("dmctl cluster remove-host {gone}"), "revoked its key").await?;
+
+    // The restored master knows the removed worker again, and that worker runs.
+    site.kill(host, MASTER)?;
+    let recover = format!(
+        "rm -r data/{host}/master; dm-master recover --from earlier --force-new-cluster --config etc/{host}/dm-master.toml"
+    );
+    site.run(&recover).await?;
+    site.start_program(host, MASTER, &[])?;
+    site.start_program(gone, WORKER, &[])?;
+    let member = format!("cluster/hosts/{host}/node");
+    site.wait_for(&request(&member, gone, worker_port, "/status"), "\"name\"").await?;
+    let lost_user = request(LOST_USER, host, client_port, "/status");
+    site.wait_for(&lost_user, "\"name\"").await?;
+
+    site.wait_for("dmctl cluster finish-removals 2>&1 || true", "uses it").await?;
+    site.assert_prints(&lost_user, &[REVOKED]).await
 }
