@@ -23,9 +23,6 @@ const NEXT_CA: CaFiles = CaFiles { certificate: "next-ca.pem", key: "next-ca.key
 const PROMOTED_CA: CaFiles = CaFiles { certificate: NEXT_CA.certificate, key: CURRENT_CA.key };
 /// The CA that `finish` removes from every `ca.pem`. The file remains as the record of a completed change.
 const PREVIOUS_CA_FILE: &str = "previous-ca.pem";
-/// Members verify a certificate only when a connection is opened.
-const RESTART_ADVICE: &str = "Connections that were opened under the previous CA stay open. If a key has leaked, restart\n\
-                              every master and worker, one at a time, after you have installed the files.";
 
 /// Runs one step, and returns the next steps for the operator.
 pub(super) async fn run(args: &ClusterFilesArgs, step: CaStep, new_keys: bool) -> Result<String, Error> {
@@ -173,10 +170,7 @@ impl CaChange {
     async fn finish(&mut self) -> Result<String, Error> {
         if !self.directory.has(NEXT_CA.certificate) {
             if self.directory.has(PREVIOUS_CA_FILE) {
-                return Ok(format!(
-                    "The last change of the CA is finished.\n{RESTART_ADVICE}\n{}",
-                    self.install_advice()
-                ));
+                return Ok(format!("The last change of the CA is finished.\n{}", self.install_advice()));
             }
             return Err(self.out_of_order("no change of the CA is in progress", "trust"));
         }
@@ -209,7 +203,7 @@ impl CaChange {
         self.directory.delete_file(NEXT_CA.certificate)?;
 
         Ok(format!(
-            "Removed the previous CA from every ca.pem.\n{RESTART_ADVICE}\n{unchecked}Each user needs the new ca.pem: {}.\n{}",
+            "Removed the previous CA from every ca.pem.\n{unchecked}Each user needs the new ca.pem: {}.\n{}",
             self.users.join(", "),
             self.install_advice()
         ))

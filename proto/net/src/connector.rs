@@ -16,7 +16,7 @@ use tonic::codegen::Service;
 
 use crate::{
     Connection, ExpectedWorker, Subject, access::AccessWatch, credentials::Credentials,
-    join_token::JoinToken, tls_error::with_tls_hint, token_handshake, worker_only,
+    join_token::JoinToken, tls_context::TlsContext, tls_error::with_tls_hint, token_handshake, worker_only,
 };
 
 /// The connector that tonic uses for authenticated connections.
@@ -67,7 +67,8 @@ async fn connect_tls(
     credentials: &Credentials,
     worker: Option<&ExpectedWorker>,
 ) -> io::Result<Connection> {
-    let stream = handshake_tls(uri, credentials).await?;
+    let tls_context = credentials.tls_context();
+    let stream = handshake_tls(uri, &tls_context).await?;
     let address = stream.get_ref().0.peer_addr()?;
     let server = server_subject(&stream)?;
     worker_only::check_server(&server, worker)
@@ -75,7 +76,7 @@ async fn connect_tls(
 
     // The handshake has checked the name, so only a revocation leaves the server without a role.
     let revoked = format!("the key {} of its certificate is revoked", server.key);
-    let access = AccessWatch::new(&credentials.access, Arc::new(server))
+    let access = AccessWatch::new(&credentials.access, Arc::new(server), &tls_context)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, revoked))?;
     Ok(Connection::encrypted(stream, address.into(), Some(access)))
 }
@@ -87,7 +88,7 @@ pub(crate) fn server_subject(stream: &TlsStream<TcpStream>) -> io::Result<Subjec
 }
 
 /// Connects, and verifies the CA and the common name of the server's certificate.
-pub(crate) async fn handshake_tls(uri: &Uri, credentials: &Credentials) -> io::Result<TlsStream<TcpStream>> {
+pub(crate) async fn handshake_tls(uri: &Uri, tls_context: &TlsContext) -> io::Result<TlsStream<TcpStream>> {
     let stream = dial(uri, 443).await?;
 
     // The name is only sent to the server; `NodeVerifier` does not compare it.
@@ -95,7 +96,7 @@ pub(crate) async fn handshake_tls(uri: &Uri, credentials: &Credentials) -> io::R
         .or_else(|_| ServerName::try_from("node"))
         .map_err(io::Error::other)?;
 
-    let connecting = TlsConnector::from(Arc::clone(&credentials.tls_context().client)).connect(name, stream);
+    let connecting = TlsConnector::from(Arc::clone(&tls_context.client)).connect(name, stream);
     connecting.await.map_err(with_tls_hint)
 }
 

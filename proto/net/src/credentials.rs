@@ -64,7 +64,11 @@ impl Credentials {
     pub(crate) fn load(config: &TlsConfig, is_server: bool) -> Result<Self, Error> {
         let files = PemFiles::read(config)?;
         let tls_context = TlsContext::new(config, &files, is_server)?;
-        let rules = AccessRules { config: Arc::new(config.clone()), revoked_keys: BTreeSet::new() };
+        let rules = AccessRules {
+            config: Arc::new(config.clone()),
+            authority_keys: tls_context.authority_keys.clone(),
+            revoked_keys: BTreeSet::new(),
+        };
         Ok(Self {
             access: watch::Sender::new(rules),
             config_reader: OnceLock::new(),
@@ -174,12 +178,16 @@ impl Credentials {
     /// Uses these settings and files from now on. Fails if they would reject this process's own certificate.
     fn install(&self, config: &TlsConfig, files: &PemFiles) -> Result<(), Error> {
         let tls_context = TlsContext::new(config, files, self.is_server)?;
+
+        // The rules change first. They would otherwise close a new connection for trusting a CA that they lack.
+        self.access.send_if_modified(|rules| {
+            let has_changed = *rules.config != *config || rules.authority_keys != tls_context.authority_keys;
+            rules.config = Arc::new(config.clone());
+            rules.authority_keys.clone_from(&tls_context.authority_keys);
+            has_changed
+        });
         *self.tls_context.write() = Arc::new(tls_context);
         *self.files.write() = files.clone();
-        self.access.send_if_modified(|rules| {
-            let previous = std::mem::replace(&mut rules.config, Arc::new(config.clone()));
-            *previous != *config
-        });
         Ok(())
     }
 

@@ -188,14 +188,15 @@ async fn handshake(
         return Ok(connection.with_expiry(Expiry::new(slot, unidentified)));
     }
 
-    let acceptor = TlsAcceptor::from(credentials.tls_context().server.clone());
+    let tls_context = credentials.tls_context();
+    let acceptor = TlsAcceptor::from(tls_context.server.clone());
     let stream = acceptor.accept(stream).await.map_err(with_tls_hint)?;
     let (_, session) = stream.get_ref();
     let subject = session.peer_certificates().and_then(|chain| chain.first()).map(Subject::of).map(Arc::new);
     let identity = subject.clone().map_or(PeerIdentity::NoCertificate, PeerIdentity::Certificate);
 
     // The lifetime also ends a connection that nothing watches because its client gets a role only later.
-    let access = subject.and_then(|subject| AccessWatch::new(&credentials.access, subject));
+    let access = subject.and_then(|subject| AccessWatch::new(&credentials.access, subject, &tls_context));
     let max_lifetime = if access.is_some() { None } else { unidentified };
     Ok(Connection::encrypted(stream, peer(identity), access).with_expiry(Expiry::new(slot, max_lifetime)))
 }

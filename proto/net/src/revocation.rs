@@ -64,7 +64,7 @@ impl Security {
     pub async fn server_key(&self, address: &str) -> io::Result<String> {
         let credentials = self.credentials().ok_or_else(|| io::Error::other("TLS is not configured"))?;
         let uri: Uri = format!("https://{address}").parse().map_err(io::Error::other)?;
-        Ok(server_subject(&handshake_tls(&uri, credentials).await?)?.key)
+        Ok(server_subject(&handshake_tls(&uri, &credentials.tls_context()).await?)?.key)
     }
 
     /// Returns the holder of the first certificate in the PEM text of `file`. Fails unless a CA in `ssl-ca` has signed

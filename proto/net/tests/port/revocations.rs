@@ -70,6 +70,29 @@ async fn nothing_is_sent_to_a_server_with_a_revoked_key() {
     assert!(rejected.contains("of its certificate is revoked"), "{rejected}");
 }
 
+#[tokio::test]
+async fn removing_a_ca_closes_the_connections_that_it_has_authenticated() {
+    let leaked = Authority::new("leaked").unwrap();
+    let new = Authority::new("new").unwrap();
+    let server_dir = certificate_dir(&new);
+    let forged_dir = certificate_dir(&leaked);
+    for dir in [&server_dir, &forged_dir] {
+        replace_file(&dir.path().join("ca.pem"), &format!("{}{}", leaked.pem, new.pem)).unwrap();
+    }
+    let server = node(server_dir.path(), "node");
+    let address = serve(server.clone()).await;
+    let forged = connect(&node(forged_dir.path(), "node"), &address).await;
+    assert_eq!(fetch_on(forged.clone(), "/secret").await.unwrap(), "dm@127.0.0.1 node");
+
+    replace_file(&server_dir.path().join("ca.pem"), &new.pem).unwrap();
+    let is_closed = async || Ok(fetch_on(forged.clone(), "/secret").await.is_err());
+    tokio::select! {
+        closed = wait_until(TEST_TIMEOUT, "the connection to be closed", is_closed) => closed.unwrap(),
+        never = server.watch_certificates() => match never {},
+    }
+    assert_eq!(fetch(&server, &address, "/secret").await.unwrap(), "dm@127.0.0.1 node");
+}
+
 /// Neither file is valid with the previous version of the other.
 #[tokio::test]
 async fn a_new_common_name_and_its_grant_are_reloaded_together() {

@@ -79,9 +79,6 @@ async fn a_running_cluster_changes_its_ca_and_nobody_loses_access() -> Result<()
         if step != "trust" {
             assert_contains_all(&output, &["were not checked", &format!("{WORKER} on {second}")]);
         }
-        if step == "finish" {
-            assert_contains_all(&output, &["stay open. If a key has leaked, restart"]);
-        }
         for holder in holders {
             // The directory is ready for the next step, but the last host is not.
             if let Some(next) = next
