@@ -31,11 +31,11 @@ impl Side {
 }
 
 impl Server {
-    /// Returns the name of the credential for the TLS setting `tls`. It depends on all that the credential fixes, so
-    /// that a later run with another address does not redefine the credential which the stored task names.
+    /// Returns the name of the credential for the TLS setting `tls`. A later run with another address gets another
+    /// name, so it does not redefine the credential which the stored task names. Other paths of the TLS files do.
     pub(super) fn credential_name(&self, tls: Tls) -> String {
         let mode = ssl_mode(tls).map_or("", SslMode::as_str);
-        let files: Vec<String> = self.tls_files.iter().map(|(key, path)| format!("{key}={path}")).collect();
+        let files: Vec<String> = self.tls_files.keys().map(ToString::to_string).collect();
         let login = format!("{} {} {mode} {}", self.user, self.address(), files.join(" "));
         format!("{}-{}", self.side.name(), short_hash(&login))
     }

@@ -50,6 +50,18 @@ impl CredentialNeeds {
         self.0.get(source_id).unwrap_or(&NONE)
     }
 
+    /// Returns the other sources whose workers need the credential of a source, because they share a task or a cutover.
+    pub fn siblings(state: &State, source_id: &str) -> BTreeSet<String> {
+        let mut siblings = BTreeSet::new();
+        for group in source_groups(state) {
+            if group.sources.iter().any(|id| id.as_str() == source_id) {
+                siblings.extend(group.sources.into_iter().cloned());
+            }
+        }
+        siblings.remove(source_id);
+        siblings
+    }
+
     /// Returns, by source, the registered workers that lack one of its credentials.
     pub fn unfit_workers(
         &self,
@@ -209,12 +221,13 @@ fn source_groups(state: &State) -> Vec<SourceGroup<'_>> {
     let mut groups = Vec::new();
     for (name, task) in &state.tasks {
         // A task that is only stored must not keep the running tasks of its sources from a worker.
-        let started = task.subtasks.values().filter(|subtask| subtask.desired != Stage::Stopped);
+        let started = task.subtasks.iter().filter(|(_, subtask)| subtask.desired != Stage::Stopped);
         let task_files: BTreeMap<_, _> = started
-            .map(|subtask| (format!("task {name} {}", subtask.revision), subtask.config.clone()))
+            .clone()
+            .map(|(_, subtask)| (format!("task {name} {}", subtask.revision), subtask.config.clone()))
             .collect();
         if !task_files.is_empty() {
-            groups.push(SourceGroup { sources: task.subtasks.keys().collect(), task_files });
+            groups.push(SourceGroup { sources: started.map(|(id, _)| id).collect(), task_files });
         }
     }
 

@@ -1,6 +1,9 @@
 //! Lists the sources that a command affects, so the leader recomputes no others. An unlisted command affects everything.
 
-use dm_proto::raft::{self, command::Body};
+use dm_proto::{
+    raft::{self, command::Body},
+    worker::Stage,
+};
 
 use crate::state::State;
 
@@ -41,10 +44,11 @@ pub fn affected_sources(state: &State, body: &Body) -> Option<Vec<String>> {
 /// Returns whether a command can change the workers, the sources or their bindings, or where a source may run.
 pub fn affects_placement(state: &State, body: &Body) -> bool {
     // A source stays unbound while its subtasks are held. Setting their stage ends the hold, so the scheduler may then
-    // have to bind the source.
+    // have to bind the source. A subtask that was only stored begins to need its credentials.
     if let Body::SetStage(c) = body {
-        let mut subtasks = state.tasks.get(&c.task).into_iter().flat_map(|task| task.subtasks.keys());
-        return subtasks.any(|source_id| state.binding(source_id).is_none());
+        let mut subtasks = state.tasks.get(&c.task).into_iter().flat_map(|task| &task.subtasks);
+        return subtasks
+            .any(|(id, subtask)| subtask.desired == Stage::Stopped || state.binding(id).is_none());
     }
 
     !matches!(

@@ -62,6 +62,8 @@ pub(crate) struct OverloadProbe<'a> {
     rejected: BTreeSet<(String, u16)>,
     /// When to discover the replicas again. It is `None` if the target has refused to list them.
     next_discovery: Option<Instant>,
+    /// Whether the target has refused the stored login, which is then not tried again.
+    is_login_outdated: bool,
 }
 
 impl<'a> OverloadProbe<'a> {
@@ -73,6 +75,7 @@ impl<'a> OverloadProbe<'a> {
             replicas: Vec::new(),
             rejected: BTreeSet::new(),
             next_discovery: Some(Instant::now()),
+            is_login_outdated: false,
         }
     }
 
@@ -105,6 +108,7 @@ impl<'a> OverloadProbe<'a> {
             return Ok(None);
         }
         if let Some(maximum) = limits.max_target_latency
+            && !self.is_login_outdated
             && !self.target_responds_within(maximum).await?
         {
             return Ok(Some(Overload::TargetLatency));
@@ -124,9 +128,18 @@ impl<'a> OverloadProbe<'a> {
 
     /// Returns whether the target responds to `SELECT 1` in time on a new connection, as another client would
     /// experience it. Fails on connection errors that waiting cannot fix.
-    async fn target_responds_within(&self, maximum: Duration) -> Result<bool, Failure> {
-        let mut conn = match target_server::connect(&self.context.subtask).await {
+    async fn target_responds_within(&mut self, maximum: Duration) -> Result<bool, Failure> {
+        let subtask = &self.context.subtask;
+        // A copy from one snapshot keeps its login after `change-password`, and would start again if it failed here.
+        let keeps_login = subtask.task_mode == TaskMode::Full && subtask.target.credential.is_none();
+
+        let mut conn = match target_server::connect(subtask).await {
             Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => return Ok(false),
+            Err(failure) if keeps_login && failure.error.is(Code::DatabaseOpen) => {
+                warn!(%failure, "max-target-latency no longer throttles this copy, because its login is refused");
+                self.is_login_outdated = true;
+                return Ok(true);
+            }
             conn => conn?,
         };
         let response = tokio::time::timeout(maximum, conn.query_drop("SELECT 1")).await;

@@ -11,6 +11,11 @@ const MAX_IDENTICAL_FAILURES: u32 = 5;
 /// An attempt that runs this long resets the failure count.
 const HEALTHY_RUN_TIME: Duration = Duration::from_secs(60);
 
+const CONNECTION_CODES: [Code; 3] =
+    [Code::DatabaseOpen, Code::DatabaseBadConnection, Code::DatabaseInvalidConnection];
+/// The servers' errors for denied access (1045, 1698), an expired password (1820, 1862) and a locked account.
+const LOGIN_ERRORS: [u16; 7] = [1045, 1698, 1820, 1862, 3118, 3955, 4151];
+
 /// The condition for the next attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum RetryCondition {
@@ -53,11 +58,11 @@ impl FailureHistory {
         self.last.is_some()
     }
 
-    /// Returns whether the last failure is about a transaction, a table or the checkpoint, and not about a connection.
-    pub(super) fn last_concerns_data(&self) -> bool {
+    /// Returns whether the last failure is about a login or a connection, which new login settings may repair.
+    pub(super) fn last_concerns_login(&self) -> bool {
         self.last.as_ref().is_some_and(|last| {
-            let names_data = last.stop_point.is_some() || last.tables.is_some() || last.advises_reload;
-            names_data && !last.error.is(Code::DatabaseOpen)
+            CONNECTION_CODES.iter().any(|code| last.error.is(*code))
+                || last.server_error.is_some_and(|number| LOGIN_ERRORS.contains(&number))
         })
     }
 
@@ -133,6 +138,23 @@ mod tests {
             assert!(matches!(until, RetryCondition::Time(_)));
             // The paused stage makes the outage visible to operators.
             assert_eq!(stage, if n < 4 { Stage::Running } else { Stage::Paused });
+        }
+    }
+
+    #[test]
+    fn only_a_failed_login_or_connection_is_repaired_by_a_new_password() {
+        for (code, server_error, expected) in [
+            (Code::DatabaseOpen, None, true),
+            (Code::BinlogRead, Some(1045), true),
+            (Code::BinlogRead, None, false),
+            (Code::DatabaseQuery, Some(1142), false),
+            (Code::ForeignCluster, None, false),
+        ] {
+            let mut failure = Failure::new(code, "failed").retry_policy(RetryPolicy::Manual);
+            failure.server_error = server_error;
+            let mut failures = FailureHistory::default();
+            add(&mut failures, &failure, 0);
+            assert_eq!(failures.last_concerns_login(), expected, "{failure:?}");
         }
     }
 

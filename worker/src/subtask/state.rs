@@ -146,11 +146,11 @@ impl AttemptPlan {
 }
 
 impl Waiting {
-    /// Returns whether the subtask keeps waiting for the operator although it has new passwords. They cannot fix an
-    /// error in the data, and the operator may be in the middle of repairing it.
+    /// Returns whether the subtask keeps waiting for the operator although it has new passwords. They fix only
+    /// a login, and the operator may be in the middle of repairing any other error.
     fn outlasts_new_logins(&self, desired: &DesiredSubtask) -> bool {
         let RetryCondition::Resume(previous) = &self.until else { return false };
-        self.failures.last_concerns_data()
+        !self.failures.last_concerns_login()
             && previous.resume_serial == desired.resume_serial
             && previous.differs_only_in_logins(desired)
     }

@@ -26,7 +26,8 @@ pub(crate) fn advise_password_change(ctx: &LeaderContext, task: &str, file: &str
     error.with_workaround(advice)
 }
 
-/// Returns a warning if the `updated` file of a source has a new login, and a cutover has a copy of the `previous` one.
+/// Returns a warning if the `updated` file of a source has a new login or begins to use a credential, and a cutover has
+/// a copy of the `previous` login.
 pub(crate) fn stale_copies_warning(
     ctx: &LeaderContext,
     source_id: &str,
@@ -35,7 +36,9 @@ pub(crate) fn stale_copies_warning(
 ) -> Option<String> {
     let is_in_cutover =
         ctx.state(|state| state.cutovers.values().any(|cutover| cutover.uses_source(source_id)));
-    if !is_in_cutover || !has_other_login(updated, previous) {
+    let adopts_credential = previous.credential.is_none() && updated.credential.is_some();
+    let is_replaced = adopts_credential || has_other_login(updated, previous);
+    if !is_in_cutover || !is_replaced {
         return None;
     }
 
@@ -51,6 +54,10 @@ pub(crate) fn stale_copies_warning(
     })?;
 
     let command = Subject { source: None, task: Some(task) }.command();
+    if adopts_credential {
+        let owners = list_owners(&stale);
+        return Some(format!("the stored password remains in {owners}: whenever it changes, run {command}"));
+    }
     Some(format!("the previous password or TLS files remain in {}: run {command}", list_owners(&stale)))
 }
 

@@ -32,11 +32,14 @@ impl Plan {
         let SubjectFile { source_id, text, endpoint: current } = subject.read(ctx)?;
 
         if let Some(name) = &current.credential {
-            let message =
-                format!("{subject} has no stored password, because it uses the workers' credential `{name}`");
-            return Err(Code::PasswordChangeInvalid.error(message).with_workaround(
-                "Update the credential's file or program on the workers. They read it again after a refused login.",
-            ));
+            let mut copies = BTreeSet::new();
+            for (stored, owners) in files.0 {
+                let Some((_, endpoint)) = open_file(ctx, &stored, &owners) else { continue };
+                if endpoint.is_same_account(&current) && endpoint.credential.is_none() {
+                    copies.extend(owners);
+                }
+            }
+            return Err(credential_error(subject, name, &copies));
         }
 
         let mut warnings = Vec::new();
@@ -81,6 +84,30 @@ impl Plan {
     }
 }
 
+/// Returns the rejection of a subject that uses the credential `name`. `copies` still store a password of its account.
+fn credential_error(subject: &Subject, name: &str, copies: &BTreeSet<FileOwner>) -> Error {
+    let mut message =
+        format!("{subject} has no stored password, because it uses the workers' credential `{name}`");
+    let mut advice =
+        "Update the credential's file or program on the workers. They read it again after a refused login."
+            .to_owned();
+
+    if !copies.is_empty() {
+        message = format!("{message}; the account's password is still stored in {}", list_owners(copies));
+    }
+    let other = copies.iter().find_map(|owner| match owner {
+        FileOwner::Source(id) => Some(Subject { source: Some(id.clone()), task: None }),
+        FileOwner::Task(task) | FileOwner::Cutover(task) => {
+            Some(Subject { source: None, task: Some(task.clone()) })
+        }
+        FileOwner::Template(_) => None,
+    });
+    if let Some(other) = other {
+        advice = format!("{advice} For the stored copies, run {}.", other.command());
+    }
+    Code::PasswordChangeInvalid.error(message).with_workaround(advice)
+}
+
 /// Returns the decrypted text of a stored file and its endpoint.
 ///
 /// Sources and tasks were validated, and a leader can decrypt them. So an unusable file is a template, whose key may
@@ -107,5 +134,19 @@ pub(super) fn list_owners(owners: &BTreeSet<FileOwner>) -> String {
     match owners.len().saturating_sub(MAX_NAMED) {
         0 => named,
         more => format!("{named} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rejection_of_a_credential_names_the_remaining_copies() {
+        let subject = Subject { source: Some("s1".to_owned()), task: None };
+        let copies = BTreeSet::from([FileOwner::Task("back".to_owned())]);
+        let error = credential_error(&subject, "c", &copies);
+        assert!(error.message.ends_with("still stored in task back"), "{error}");
+        assert!(error.workaround.contains("change-password --task back"), "{error}");
     }
 }

@@ -14,7 +14,7 @@ use crate::{
         passwords::stale_copies_warning,
         workers::{
             check::{self, UNCHECKED_WARNING},
-            credentials::{named_credentials, worker_with_credentials},
+            credentials::{destination_for_credentials, named_credentials, worker_with_credentials},
             owner::find_worker_for_check,
             source_access::with_stored_secrets,
             source_results::source_result,
@@ -22,7 +22,7 @@ use crate::{
     },
     context::LeaderContext,
     handler_error::HandlerError,
-    leader::CredentialUse,
+    leader::{CredentialNeeds, CredentialUse},
 };
 
 /// The first cluster version that supports the command.
@@ -49,12 +49,12 @@ pub(super) async fn update(
         let yaml = with_stored_secrets(ctx, yaml, &stored)?;
         let SourceConfig { mut warnings, from, .. } = SourceConfig::parse(&yaml)?;
         let mut credentials = named_credentials(ctx, [&from])?;
+        let replaced = SourceConfig::parse(&stored).ok().and_then(|source| CredentialUse::of(&source.from));
+        let sibling_moves = plan_sibling_moves(ctx, &id, &from, replaced.as_ref())?;
 
         let owner = ctx.binding(&id).filter(|b| !ctx.is_dead(b)).map(|b| b.worker);
         if owner.is_some() {
             // The update must not leave running tasks without a worker that has their other credentials too.
-            let replaced =
-                SourceConfig::parse(&stored).ok().and_then(|source| CredentialUse::of(&source.from));
             let needs = ctx.credential_needs();
             credentials.extend(needs.of(&id).iter().filter(|used| Some(*used) != replaced.as_ref()).cloned());
         }
@@ -75,6 +75,10 @@ pub(super) async fn update(
             }
         };
 
+        for (sibling, worker) in sibling_moves {
+            transfer_before_update(ctx, &sibling, &worker).await?;
+        }
+
         // Skip an unchanged file, or the tasks would reconnect unnecessarily.
         if !is_same_config(&yaml, &stored)? {
             let put = PutSource { source_id: id.clone(), config: ctx.seal(&yaml), replaces: true };
@@ -85,6 +89,31 @@ pub(super) async fn update(
         rows.push(source_result(true, warnings.join("; "), &id, &owner));
     }
     Ok(rows)
+}
+
+/// Returns the sources that share a task with source `id` and whose workers lack the credential of its `updated` server,
+/// each with its next worker. Fails if one of them would be left without a worker.
+fn plan_sibling_moves(
+    ctx: &LeaderContext,
+    id: &str,
+    updated: &Endpoint,
+    replaced: Option<&CredentialUse>,
+) -> Result<Vec<(String, String)>, Error> {
+    let Some(added) = CredentialUse::of(updated).filter(|used| Some(used) != replaced) else {
+        return Ok(Vec::new());
+    };
+
+    let needs = ctx.credential_needs();
+    let mut moves = Vec::new();
+    for sibling in ctx.state(|state| CredentialNeeds::siblings(state, id)) {
+        let mut needed = needs.of(&sibling).clone();
+        needed.retain(|used| Some(used) != replaced);
+        needed.insert(added.clone());
+        if let Some(worker) = destination_for_credentials(ctx, &sibling, &needed)? {
+            moves.push((sibling, worker));
+        }
+    }
+    Ok(moves)
 }
 
 /// Transfers a source to `worker`, which has the credential of its new file, so that the current worker never gets

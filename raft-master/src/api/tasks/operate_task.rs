@@ -9,7 +9,7 @@ use dm_proto::{
 use dm_state::Binding;
 use tracing::info;
 
-use super::common::check_sources_enabled;
+use super::{common::check_sources_enabled, placement::move_sources_of_stored_subtasks};
 use crate::{
     api::{
         locks::lock_task,
@@ -95,6 +95,7 @@ async fn operate(
         TaskOp::Pause => set_stage(ctx, task, &sources, Stage::Paused, 0).await?,
         TaskOp::Resume => {
             check_sources_enabled(ctx, task, &sources)?;
+            move_sources_of_stored_subtasks(ctx, task, &sources).await?;
             set_stage(ctx, task, &sources, Stage::Running, safe_mode_until).await?
         }
         _ => remove_subtasks(ctx, task, &sources).await?,

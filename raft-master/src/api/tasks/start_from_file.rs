@@ -153,7 +153,7 @@ async fn check_and_start(
         }
 
         if !request.stopped {
-            move_sources_to_credentials(ctx, &config, &owners).await?;
+            move_sources_to_credentials(ctx, &task, &config, &requested).await?;
         }
         ctx.propose(Body::StartTask(command)).await?;
         info!(%task, sources = ?requested, stopped = request.stopped, "started the task");

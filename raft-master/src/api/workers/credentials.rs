@@ -29,7 +29,7 @@ pub(crate) fn named_credentials<'a>(
 }
 
 /// Returns the credentials of the target of `task` and of its `sources`, which each of their workers needs.
-pub(crate) fn task_credentials(
+fn task_credentials(
     ctx: &LeaderContext,
     task: &TaskConfig,
     sources: &[SourceAccess],
@@ -65,6 +65,22 @@ pub(crate) fn worker_with_credentials(
         live.push(preferred.to_owned());
     }
     workers.missing_credentials_error(source_id, needed, &live).map_or(Ok(preferred.to_owned()), Err)
+}
+
+/// Returns the worker to which a source must move to have the `needed` credentials. Returns `None` if its owner has
+/// them, or if it has no live owner. Fails if no live worker has them.
+pub(crate) fn destination_for_credentials(
+    ctx: &LeaderContext,
+    source_id: &str,
+    needed: &CredentialSet,
+) -> Result<Option<String>, Error> {
+    let Some(owner) = ctx.binding(source_id).filter(|binding| !ctx.is_dead(binding)) else {
+        let live = ctx.leader.workers.live(Instant::now());
+        return ctx.leader.workers.missing_credentials_error(source_id, needed, &live).map_or(Ok(None), Err);
+    };
+
+    let worker = worker_with_credentials(ctx, source_id, needed, &owner.worker)?;
+    Ok(if worker == owner.worker { None } else { Some(worker) })
 }
 
 /// Replaces each worker in `sources` that lacks a credential of `task`, so that the task can be checked.

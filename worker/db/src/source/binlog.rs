@@ -151,7 +151,7 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
     } else if error.kind == ReplicationErrorKind::Auth {
         // The servers report a missing REPLICATION SLAVE privilege like a wrong password, so a GRANT may be the repair
         // too.
-        failure
+        Failure { server_error: error.code, ..failure }
             .workaround(
                 "Check the user name, the password and the output of `SHOW CREATE USER` on the source. The \
              replication client supports the authentication plugins caching_sha2_password, \

@@ -111,7 +111,7 @@ pub fn check_access<'a>(
             switch,
             copies_accounts: subtask.objects.contains(&ObjectGroup::Accounts),
             is_same_host: source.from.host == subtask.target.host,
-            has_one_password: source.from.password == subtask.target.password,
+            has_one_password: access::has_one_password(&source.from, &subtask.target),
         };
         check.run()
     })
