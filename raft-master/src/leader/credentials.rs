@@ -242,3 +242,38 @@ fn source_groups(state: &State) -> Vec<SourceGroup<'_>> {
     }
     groups
 }
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::raft::{self, command::Body};
+    use dm_state::{Binding, CLUSTER_VERSION, affects_placement, apply, command};
+
+    use super::*;
+
+    #[test]
+    fn a_stored_subtask_counts_for_the_placement_only_once_it_is_resumed() {
+        let mut state = State { cluster_version: CLUSTER_VERSION, ..State::default() };
+        let sources = vec!["s1".to_owned(), "s2".to_owned()];
+        for id in &sources {
+            let put = raft::PutSource { source_id: id.clone(), ..Default::default() };
+            apply(&mut state, &command(0, Body::PutSource(put))).unwrap();
+        }
+        let store = raft::StartTask { task: "t".into(), sources, stopped: true, ..Default::default() };
+        apply(&mut state, &command(0, Body::StartTask(store))).unwrap();
+        for source in state.sources.values_mut() {
+            source.binding = Some(Binding { worker: "w".into(), incarnation: 1, epoch: 1 });
+        }
+
+        let resume = |id: &str| {
+            let (task, sources, stage) = ("t".to_owned(), vec![id.to_owned()], Stage::Running.into());
+            Body::SetStage(raft::SetStage { task, sources, stage, safe_mode_until: 0 })
+        };
+        apply(&mut state, &command(0, resume("s1"))).unwrap();
+        assert!(CredentialNeeds::siblings(&state, "s1").is_empty());
+        assert!(affects_placement(&state, &resume("s2")));
+
+        apply(&mut state, &command(0, resume("s2"))).unwrap();
+        assert_eq!(CredentialNeeds::siblings(&state, "s1"), BTreeSet::from(["s2".to_owned()]));
+        assert!(!affects_placement(&state, &resume("s2")));
+    }
+}

@@ -147,6 +147,6 @@ mod tests {
         let copies = BTreeSet::from([FileOwner::Task("back".to_owned())]);
         let error = credential_error(&subject, "c", &copies);
         assert!(error.message.ends_with("still stored in task back"), "{error}");
-        assert!(error.workaround.contains("change-password --task back"), "{error}");
+        assert!(error.workaround.to_string().contains("change-password --task back"), "{error}");
     }
 }

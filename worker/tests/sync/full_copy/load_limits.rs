@@ -42,6 +42,26 @@ async fn a_rejected_login_is_not_mistaken_for_a_slow_target() -> Result<()> {
     Ok(())
 }
 
+/// A copy from one snapshot keeps its login after `change-password`, and a failure would make it start again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_probe_does_not_end_a_copy_from_one_snapshot() -> Result<()> {
+    let mut fixture = load_fixture(Flavor::MariaDb, true, ROWS, 10).await?;
+    fixture.load_only();
+    set_load_limits(&mut fixture, "max-target-latency: 10s, max-rows-per-second: 1");
+    let leader = assign_task(&fixture, 1).await?;
+    let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
+    leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
+
+    fixture.target.run(&["ALTER USER dm_target IDENTIFIED BY 'another one'"]).await?;
+    wait_until(TIMEOUT, "the rejected probe", || async {
+        Ok(std::fs::read_to_string(fixture.log_path())?.contains("max-target-latency no longer throttles"))
+    })
+    .await?;
+    let running = |s: &SubtaskReport| s.stage() == Stage::Running && s.errors.is_empty();
+    leader.wait_for_subtask("the copy continues", TIMEOUT, running).await?;
+    Ok(())
+}
+
 /// Updates more rows than `max-history-length` allows, and waits until the load has noticed. A snapshot must be open.
 async fn exceed_history_length(fixture: &WorkerFixture) -> Result<()> {
     let updates: Vec<String> =
