@@ -4,7 +4,6 @@
 //! pattern it has a privilege.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_proto::config::Endpoint;
 use dm_proto::error::{Scope, shell_word};
 use dm_schema::TableName;
 use dm_worker_core::guards::format_name_list;
@@ -64,15 +63,6 @@ pub(super) struct AccessCheck<'a> {
     pub is_same_host: bool,
     /// The task has logged in to both servers with the same password. `None` if that is unknown.
     pub has_one_password: Option<bool>,
-}
-
-/// Returns whether the task logs in to both servers with the same password. Returns `None` if one of them uses a
-/// credential, whose password is in no file.
-pub(super) fn has_one_password(source: &Endpoint, target: &Endpoint) -> Option<bool> {
-    if source.credential.is_some() || target.credential.is_some() {
-        return None;
-    }
-    Some(source.password == target.password)
 }
 
 /// A user of the source with the privileges that it needs on the target.
@@ -500,24 +490,4 @@ fn grant_statements<'r>(rights: impl Iterator<Item = &'r Right>, account: &Accou
         .iter()
         .map(|text| format!("GRANT {text} TO {}", crate::definition::definer_sql(account)))
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn passwords_of_credentials_are_not_known_to_be_equal() {
-        let server = |login: &str| {
-            let file = format!("source-id: s\nfrom: {{host: h, port: 3306, user: u, {login}}}\n");
-            dm_proto::config::SourceConfig::parse(&file).unwrap().from
-        };
-        for (source, target, expected) in [
-            ("password: a", "password: a", Some(true)),
-            ("password: a", "password: b", Some(false)),
-            ("credential: a", "credential: b", None),
-            ("password: ''", "credential: b", None),
-        ] {
-            let found = super::has_one_password(&server(source), &server(target));
-            assert_eq!(found, expected, "{source}, {target}");
-        }
-    }
 }

@@ -25,7 +25,7 @@ mod writers;
 use std::collections::BTreeSet;
 
 use dm_proto::{
-    config::{ObjectGroup, SourceConfig, SubtaskConfig},
+    config::{Endpoint, ObjectGroup, SourceConfig, SubtaskConfig},
     pb,
 };
 use dm_worker_db::{failure::Failure, problem::Problem};
@@ -111,7 +111,7 @@ pub fn check_access<'a>(
             switch,
             copies_accounts: subtask.objects.contains(&ObjectGroup::Accounts),
             is_same_host: source.from.host == subtask.target.host,
-            has_one_password: access::has_one_password(&source.from, &subtask.target),
+            has_one_password: has_one_password(&source.from, &subtask.target),
         };
         check.run()
     })
@@ -134,4 +134,33 @@ pub fn diff_accounts<'a>(
         let differences = plans.iter().filter_map(|plan| report::difference(plan, &snapshot)).collect();
         Ok((plans.len() as u64, differences))
     })
+}
+
+/// Returns whether the task logs in to both servers with the same password. Returns `None` if one of them uses a
+/// credential, whose password is in no file.
+fn has_one_password(source: &Endpoint, target: &Endpoint) -> Option<bool> {
+    if source.credential.is_some() || target.credential.is_some() {
+        return None;
+    }
+    Some(source.password == target.password)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn passwords_of_credentials_are_not_known_to_be_equal() {
+        let server = |login: &str| {
+            let file = format!("source-id: s\nfrom: {{host: h, port: 3306, user: u, {login}}}\n");
+            super::SourceConfig::parse(&file).unwrap().from
+        };
+        for (source, target, expected) in [
+            ("password: a", "password: a", Some(true)),
+            ("password: a", "password: b", Some(false)),
+            ("credential: a", "credential: b", None),
+            ("password: ''", "credential: b", None),
+        ] {
+            let found = super::has_one_password(&server(source), &server(target));
+            assert_eq!(found, expected, "{source}, {target}");
+        }
+    }
 }
