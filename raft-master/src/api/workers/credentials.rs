@@ -12,14 +12,20 @@ use crate::{
     leader::{CredentialSet, CredentialUse},
 };
 
-/// The first cluster version in which every master can parse the key `credential`.
+/// The first cluster version in which every master can parse the keys `credential` and `enable-cleartext-plugin`.
 const CREDENTIALS_SINCE: u64 = 14;
 
-/// Returns the credentials that `servers` name. Fails if there are any, and a master could not read their files.
+/// Returns the credentials that `servers` name. Fails if a master could not read the files of `servers`.
 pub(crate) fn named_credentials<'a>(
     ctx: &LeaderContext,
     servers: impl IntoIterator<Item = &'a Endpoint>,
 ) -> Result<CredentialSet, Error> {
+    let servers: Vec<&Endpoint> = servers.into_iter().collect();
+    if servers.iter().any(|server| server.allows_cleartext) {
+        ctx.require_cluster_version(CREDENTIALS_SINCE)
+            .map_err(|error| error.annotate("the key `enable-cleartext-plugin`"))?;
+    }
+
     let named: CredentialSet = servers.into_iter().filter_map(CredentialUse::of).collect();
     if !named.is_empty() {
         ctx.require_cluster_version(CREDENTIALS_SINCE)
