@@ -339,11 +339,14 @@ async fn incompatible_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
 
     // An operator who knows that the other shards will follow can execute the DDL early.
     let [one, two] = system.sources.as_slice() else { bail!("two sources") };
-    let rename = "ALTER TABLE shop.t_1 CHANGE w x INT";
+    let rename = "ALTER TABLE shop.t_1 CHANGE w x INT COMMENT 'mysql://u:hunter2@h'";
     one.run(&[rename, "UPDATE shop.t_1 SET x = x + 1"]).await?;
-    let (lock, _) = system
+    let (lock, msg) = system
         .wait_for_lock("the next wait", |_, msg| msg.contains("has not reached this change yet"))
         .await?;
+    // A viewer can list the locks, so the password in the statement is masked.
+    let output = format!("{msg} {lock}");
+    ensure!(output.contains("mysql://u:******@h") && !output.contains("hunter2"), "{output}");
     let id = lock["ID"].as_str().context("the lock has no ID")?;
     let args = ["shard-ddl-lock", "unlock", id, "-s", SOURCES[0], "--action", "exec"];
     system.cluster.dmctl(&args).await?.success()?;
