@@ -11,9 +11,9 @@ use dm_proto::{
 const PLACEHOLDER: &str = "?";
 
 /// The fields that name an object, a member, a position or a state.
-const KEPT_FIELDS: &str = "address advice check cluster_id column connection event executed file folder from gtid \
-     gtids kind leader lock master method mode name next object op owner path place position previous routine server shard \
-     source sources stage table tables target task to transaction unit verdict version who worker";
+const KEPT_FIELDS: &str = "account address advice changed check cluster_id column connection credential event executed file \
+     folder from gtid gtids kind leader lock master method mode name next object op owner owners path place position previous \
+     routine server shard source sources stage table tables target task to transaction unit verdict version who worker";
 
 /// The modules that never see a row, nor an error of a database.
 const EXEMPT_MODULES: [&str; 6] =

@@ -74,6 +74,8 @@ fn other_statements(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<Strin
         pending.into_iter().chain(applied).filter(|(ddl, ..)| seen.insert(*ddl)).take(MAX_STATEMENTS);
     distinct
         .map(|(ddl, schema, table, id)| {
+            // The mask of the response might not recognise a password that is truncated.
+            let ddl = dm_proto::masking::mask_passwords(ddl);
             format!("[{ddl:.MAX_STATEMENT_CHARS$}] of `{schema}`.`{table}` of source {id}")
         })
         .collect()

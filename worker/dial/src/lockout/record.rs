@@ -114,6 +114,11 @@ impl LockoutRecord {
             self.refusals.clear();
         }
         self.refusals.retain(|refusal| !is_own(refusal));
+
+        // The other workers may have tried a new password before the server had it, so they get their attempts back.
+        if !login.was_accepted {
+            self.refusals.retain(|refusal| refusal.fingerprint != login.fingerprint);
+        }
         for refusal in &mut self.refusals {
             refusal.is_reset = true;
         }
@@ -225,6 +230,16 @@ mod tests {
             }
             assert_eq!(record.refusals.iter().filter(|refusal| refusal.worker == "w1").count(), 3);
         }
+    }
+
+    #[test]
+    fn a_standby_that_tried_a_new_password_too_early_may_use_it_later() {
+        let mut record = LockoutRecord { limit: 5, ..LockoutRecord::default() };
+        let early = Applicant { may_be_valid_now: true, ..standby(1, NEW) };
+        assert_eq!(refuse(&mut record, vec![early.clone(); 10]), 3);
+
+        record.add_success(&Applicant { was_accepted: false, ..owner(0, NEW) });
+        assert!(record.admits(&early));
     }
 
     #[test]
