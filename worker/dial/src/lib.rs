@@ -12,6 +12,7 @@ mod password;
 mod product;
 mod query;
 mod refused;
+mod replaced;
 mod server_identity;
 mod session;
 mod sha256;
@@ -30,6 +31,7 @@ pub use password::{Account, Password, PasswordError, PasswordProvider, PasswordS
 pub use product::Product;
 pub use query::Query;
 pub use refused::RefusalWatch;
+pub use replaced::{PasswordReplacement, current_password, without_replacements};
 pub use server_identity::ServerIdentity;
 pub use session::{Session, UnpinnedVariable, open, pinned_value};
 pub use sha256::{PLUGIN as SHA256_PASSWORD, encrypt_password};

@@ -13,7 +13,7 @@ use crate::{
         ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK, MARIADB_ACCOUNT_HAS_BEEN_LOCKED,
         MARIADB_USER_IS_BLOCKED,
     },
-    lockout, refused,
+    lockout, refused, replaced,
 };
 
 /// The SQLSTATE of a refused login.
@@ -93,6 +93,8 @@ where
     E: LoginError,
     Attempt: Future<Output = Result<T, E>> + Send + 'static,
 {
+    let source = &replaced::current_source(account, source);
+
     // A refusal is reported only if no other password of the provider works, so that a rotation causes no report.
     let mut last_refusal = None;
     let result = try_passwords(account, source, attempt, &mut last_refusal).await;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 use tokio::sync::watch;
 
-use crate::{Account, PasswordSource, lockout::fingerprint};
+use crate::{Account, PasswordSource, lockout::fingerprint, replaced::current_source};
 
 /// Checks with wrong passwords leave entries that no login removes. A refused poll soon restores its entry.
 const MAX_ENTRIES: usize = 4096;
@@ -35,20 +35,29 @@ pub(crate) fn record(account: Account<'_>, source: &PasswordSource, refusal: Opt
     });
 }
 
+/// Makes every watch look again, because its logins may now send another password.
+pub(crate) fn wake_watches() {
+    REFUSED.send_modify(|_| {});
+}
+
 /// Follows whether the server refuses the logins of this process with one account and password.
-pub struct RefusalWatch {
-    key: Key,
+pub struct RefusalWatch<'a> {
+    account: Account<'a>,
+    source: PasswordSource,
     refused: watch::Receiver<BTreeMap<Key, String>>,
 }
 
-impl RefusalWatch {
-    pub fn new(account: Account<'_>, source: &PasswordSource) -> Self {
-        Self { key: key(account, source), refused: REFUSED.subscribe() }
+impl<'a> RefusalWatch<'a> {
+    pub fn new(account: Account<'a>, source: &PasswordSource) -> Self {
+        Self { account, source: source.clone(), refused: REFUSED.subscribe() }
     }
 
     /// Returns the error of the last login if the server has refused it.
     pub fn current(&mut self) -> Option<String> {
-        self.refused.borrow_and_update().get(&self.key).cloned()
+        // The password is looked up afterwards, so that a replacement in between wakes the watch again.
+        self.refused.mark_unchanged();
+        let key = key(self.account, &current_source(self.account, &self.source));
+        self.refused.borrow().get(&key).cloned()
     }
 
     /// Waits until [`Self::current`] may have changed.

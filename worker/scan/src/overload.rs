@@ -2,8 +2,9 @@
 use std::{collections::BTreeSet, fmt, time::Duration};
 
 use dm_binlog::Flavor;
+use dm_dial::{Account, Password, current_password};
 use dm_proto::{
-    config::{Endpoint, SubtaskConfig, TaskMode},
+    config::{Endpoint, Secret, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
 use dm_worker_core::{context::SubtaskContext, target_server};
@@ -62,8 +63,10 @@ pub(crate) struct OverloadProbe<'a> {
     rejected: BTreeSet<(String, u16)>,
     /// When to discover the replicas again. It is `None` if the target has refused to list them.
     next_discovery: Option<Instant>,
-    /// Whether the target has refused the stored login, which is then not tried again.
-    is_login_outdated: bool,
+    /// The target's password, which its replicas share. `change-password` can replace it during a copy.
+    password: Secret,
+    /// Whether the target has refused the last login of the latency probe.
+    is_refused: bool,
 }
 
 impl<'a> OverloadProbe<'a> {
@@ -75,7 +78,8 @@ impl<'a> OverloadProbe<'a> {
             replicas: Vec::new(),
             rejected: BTreeSet::new(),
             next_discovery: Some(Instant::now()),
-            is_login_outdated: false,
+            password: context.subtask.target.password.clone(),
+            is_refused: false,
         }
     }
 
@@ -108,7 +112,6 @@ impl<'a> OverloadProbe<'a> {
             return Ok(None);
         }
         if let Some(maximum) = limits.max_target_latency
-            && !self.is_login_outdated
             && !self.target_responds_within(maximum).await?
         {
             return Ok(Some(Overload::TargetLatency));
@@ -130,18 +133,24 @@ impl<'a> OverloadProbe<'a> {
     /// experience it. Fails on connection errors that waiting cannot fix.
     async fn target_responds_within(&mut self, maximum: Duration) -> Result<bool, Failure> {
         let subtask = &self.context.subtask;
-        // A copy from one snapshot keeps its login after `change-password`, and would start again if it failed here.
-        let keeps_login = subtask.task_mode == TaskMode::Full && subtask.target.credential.is_none();
+        // A copy from one snapshot would start again if it failed here, between `ALTER USER` and `change-password`.
+        let has_one_snapshot = subtask.task_mode == TaskMode::Full;
 
         let mut conn = match target_server::connect(subtask).await {
             Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => return Ok(false),
-            Err(failure) if keeps_login && failure.error.is(Code::DatabaseOpen) => {
-                warn!(%failure, "max-target-latency no longer throttles this copy, because its login is refused");
-                self.is_login_outdated = true;
+            Err(failure) if has_one_snapshot && failure.error.is(Code::DatabaseOpen) => {
+                if !self.is_refused {
+                    warn!(%failure, "max-target-latency no longer throttles this copy, until a login succeeds");
+                }
+                self.is_refused = true;
                 return Ok(true);
             }
             conn => conn?,
         };
+        if std::mem::take(&mut self.is_refused) {
+            info!("max-target-latency throttles this copy again");
+        }
+
         let response = tokio::time::timeout(maximum, conn.query_drop("SELECT 1")).await;
         drop(tokio::time::timeout(maximum, conn.disconnect()).await);
         Ok(matches!(response, Ok(Ok(()))))
@@ -149,6 +158,7 @@ impl<'a> OverloadProbe<'a> {
 
     /// Checks the listed replicas, or else the discovered ones. Only a listed replica throttles while its lag is unknown.
     async fn find_lagging_replica(&mut self, maximum: Duration) -> Option<Overload> {
+        self.follow_password();
         let listed = &self.context.subtask.loader.target_replicas;
         let replicas = if listed.is_empty() {
             self.discover_if_due().await;
@@ -174,8 +184,23 @@ impl<'a> OverloadProbe<'a> {
         None
     }
 
+    /// Takes over a new password of the target, and gives the replicas that have refused the previous one another try.
+    fn follow_password(&mut self) {
+        let target = &self.context.subtask.target;
+        let account = Account { host: &target.host, port: target.port, user: &target.user };
+        let current = current_password(account, &Password::new(target.password.expose()));
+        if current.expose() == self.password.expose() {
+            return;
+        }
+
+        self.password = Secret::new(current.expose().to_owned());
+        self.rejected.clear();
+        self.next_discovery = Some(Instant::now());
+    }
+
     fn endpoint(&self, (host, port): &(String, u16)) -> Endpoint {
-        Endpoint { host: host.clone(), port: *port, ..self.context.subtask.target.clone() }
+        let password = self.password.clone();
+        Endpoint { host: host.clone(), port: *port, password, ..self.context.subtask.target.clone() }
     }
 
     async fn discover_if_due(&mut self) {

@@ -1,7 +1,7 @@
 //! The gRPC service through which the leader controls this worker.
 use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
-use dm_dial::lockout::as_command;
+use dm_dial::{lockout::as_command, without_replacements};
 use dm_proto::worker::{
     AssignedCutover, CheckCutoverResponse, CheckRequest, CheckResponse, DefinitionRequest,
     DefinitionResponse, DiffDetailsRequest, DiffDetailsResponse, Down, ExamineRequest, ExamineResponse,
@@ -95,7 +95,7 @@ impl WorkerSession for SessionService {
         }
         let _running = self.process.statuses.announce_check();
         let checking = dm_worker_check::run_pre_check(request.get_ref(), &self.process.profile_cache);
-        Ok(Response::new(as_command(command_of(&request), checking).await))
+        Ok(Response::new(as_command(command_of(&request), without_replacements(checking)).await))
     }
 
     async fn check_target(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
@@ -103,8 +103,8 @@ impl WorkerSession for SessionService {
         if let Some(simulated) = dm_worker_core::simulation::simulated_source() {
             return Ok(Response::new((simulated.check_login)(dm_proto::error::Scope::Downstream).await));
         }
-        let checking =
-            as_command(command_of(&request), dm_worker_check::check_target_access(request.get_ref()));
+        let checking = without_replacements(dm_worker_check::check_target_access(request.get_ref()));
+        let checking = as_command(command_of(&request), checking);
         let response = self.process.shutdown.run_until_cancelled(checking).await;
         response.map(Response::new).ok_or_else(|| Status::unavailable("the worker is shutting down"))
     }

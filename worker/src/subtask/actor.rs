@@ -4,9 +4,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_dial::PasswordReplacement;
 use dm_proto::{
     UnitKind,
-    config::{TaskConfig, TaskMode},
     error::{Code, with_subtask},
     worker::{DefinitionOp, DefinitionRequest, DefinitionResponse, DrainRequest, Stage},
 };
@@ -31,6 +31,7 @@ use super::{
     attempt::{Attempt, Configs},
     drain::wait_until_applied,
     failures::RetryCondition,
+    new_passwords::{outlasts_new_logins, replace_passwords},
     purpose::Purpose,
     state::{AttemptPlan, State},
     takeovers::TakeoverHistory,
@@ -48,6 +49,7 @@ struct RunningAttempt {
     drain: CancellationToken,
     handle: JoinHandle<AttemptResult>,
     started: Instant,
+    new_passwords: Vec<PasswordReplacement>,
 }
 
 /// Runs the attempts of one subtask, one at a time.
@@ -109,8 +111,9 @@ impl SubtaskActor {
             let stopping = self.process.stopping();
             if let State::Attempting(running) = &self.state {
                 let is_still_wanted = |desired: &DesiredSubtask| {
-                    running.plan.is_valid_for(desired, self.purpose(desired))
-                        || self.outlasts_new_logins(&running.plan, desired)
+                    let purpose = self.purpose(desired);
+                    running.plan.is_valid_for(desired, purpose)
+                        || outlasts_new_logins(&running.plan, desired, purpose, self.status.unit())
                 };
                 if stopping || !desired.as_ref().is_some_and(is_still_wanted) {
                     self.stop_attempt(desired.as_ref()).await;
@@ -162,18 +165,13 @@ impl SubtaskActor {
         Purpose::required_for(desired, self.takeovers.epoch(), self.takeovers.unsettled().is_some())
     }
 
-    /// Returns whether the running attempt continues on its open connections although it has outdated passwords. A dump
-    /// and a copy from one snapshot would otherwise start again from their first row.
-    fn outlasts_new_logins(&self, plan: &AttemptPlan, desired: &DesiredSubtask) -> bool {
-        self.purpose(desired) == Some(Purpose::Units)
-            && matches!(self.status.unit(), Some(UnitKind::Load | UnitKind::Dump))
-            && plan.desired.differs_only_in_logins(desired)
-            && TaskConfig::parse(&desired.task_config)
-                .is_ok_and(|task| matches!(task.mode, TaskMode::Full | TaskMode::Dump))
-    }
+    /// Gives new passwords to an attempt that outlasts them, and to the work that outlives an attempt, because a paused
+    /// or switched subtask starts none.
+    fn pass_on_new_logins(&mut self, desired: &DesiredSubtask) {
+        if let State::Attempting(running) = &mut self.state {
+            running.new_passwords = replace_passwords(&running.plan.desired, desired);
+        }
 
-    /// Gives new passwords to the work that outlives an attempt, because a paused or switched subtask starts none.
-    fn pass_on_new_logins(&self, desired: &DesiredSubtask) {
         let loaded = self.loaded.borrow().clone();
         let Some(loaded) = loaded.filter(|loaded| loaded.desired.differs_only_in_logins(desired)) else {
             return;
@@ -239,7 +237,9 @@ impl SubtaskActor {
             Purpose::Units => tokio::spawn(self.resumes.scope(attempt.run()).in_current_span()),
             Purpose::Fence => tokio::spawn(attempt.fence().in_current_span()),
         };
-        self.state = State::Attempting(RunningAttempt { plan, drain, handle, started: Instant::now() });
+        let started = Instant::now();
+        self.state =
+            State::Attempting(RunningAttempt { plan, drain, handle, started, new_passwords: vec![] });
     }
 
     fn new_attempt(&self, desired: &DesiredSubtask, drain: CancellationToken) -> Attempt {

@@ -14,7 +14,7 @@ const HEALTHY_RUN_TIME: Duration = Duration::from_secs(60);
 const CONNECTION_CODES: [Code; 3] =
     [Code::DatabaseOpen, Code::DatabaseBadConnection, Code::DatabaseInvalidConnection];
 /// The servers' errors for denied access (1045, 1698), an expired password (1820, 1862) and a locked account.
-const LOGIN_ERRORS: [u16; 7] = [1045, 1698, 1820, 1862, 3118, 3955, 4151];
+const LOGIN_ERRORS: [u16; 8] = [1045, 1698, 1820, 1862, 3118, 3955, 4150, 4151];
 
 /// The condition for the next attempt.
 #[derive(Debug, Clone, PartialEq)]
@@ -146,6 +146,9 @@ mod tests {
         for (code, server_error, expected) in [
             (Code::DatabaseOpen, None, true),
             (Code::BinlogRead, Some(1045), true),
+            (Code::DatabaseExecute, Some(1862), true),
+            (Code::DatabaseExecute, Some(4150), true),
+            (Code::DatabaseExecute, Some(1062), false),
             (Code::BinlogRead, None, false),
             (Code::DatabaseQuery, Some(1142), false),
             (Code::ForeignCluster, None, false),

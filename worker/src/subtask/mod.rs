@@ -4,6 +4,7 @@ mod attempt;
 mod drain;
 mod failures;
 mod guarded_run;
+mod new_passwords;
 mod purpose;
 mod refused_logins;
 mod server_settings;

@@ -10,6 +10,7 @@ use dm_state::{FileOwner, PASSWORD_CHANGES_SINCE, code::INVALID_TRANSITION};
 use tracing::info;
 
 use super::{
+    earlier_workers::check_worker_versions,
     plan::{Plan, list_owners},
     subject::{Subject, SubjectFile},
 };
@@ -43,6 +44,7 @@ pub(crate) async fn handle(
     let mut notes = Vec::new();
     if !plan.changed.is_empty() {
         check_possible(&ctx, &plan)?;
+        check_worker_versions(&ctx, &plan.changed).await?;
         if !request.skip_check {
             notes.push(try_login(&ctx, &subject, &plan).await?);
         }

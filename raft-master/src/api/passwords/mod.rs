@@ -2,6 +2,7 @@
 
 mod advice;
 pub(super) mod change_password;
+mod earlier_workers;
 mod plan;
 mod subject;
 

@@ -115,7 +115,7 @@ async fn a_copy_from_one_snapshot_does_not_start_again() -> Result<()> {
             let fill = "ALTER TABLE shop.t ADD padding TEXT; INSERT INTO shop.t SELECT seq, seq, REPEAT('x', 2000) FROM shop.seq_2_to_5000";
             m.source.run(&[fill, "REVOKE REPLICATION SLAVE ON *.* FROM dm_source"]).await?;
             m.task.mode = "full".into();
-            m.task.instance.push("loader: {max-rows-per-second: 20}".into());
+            m.task.instance.push("loader: {max-rows-per-second: 20, max-target-latency: 10s}".into());
             m.cluster.start_task(&m.task).await?;
             wait_until(TIMEOUT, "the first rows", async || {
                 Ok(m.target.value::<u32>("SELECT COUNT(*) FROM shop.t").await? > 0)
@@ -125,7 +125,18 @@ async fn a_copy_from_one_snapshot_does_not_start_again() -> Result<()> {
             // A new snapshot would have this change.
             m.source.run(&["UPDATE shop.t SET v = 0"]).await?;
             set_password(&m.target, TARGET_USER, &new_password(1)).await?;
+            let worker = m.cluster.member("w1")?;
+            wait_until(TIMEOUT, "the refused probe", async || {
+                Ok(worker.log_text()?.contains("max-target-latency no longer throttles"))
+            })
+            .await?;
+
+            // Only the running attempt logs this, after its probe has logged in with the new password.
             assert_eq!(change(&m.cluster, &["--task", "shop"], &new_password(1)).await?, "task shop");
+            wait_until(TIMEOUT, "a login with the new password", async || {
+                Ok(worker.log_text()?.contains("max-target-latency throttles this copy again"))
+            })
+            .await?;
             ensure!(status(m, "shop").await?["stage"] == "Running", "the copy has ended too early");
             m.command(&["limit-load", "shop", "--rows", "0"]).await?;
 
@@ -242,6 +253,28 @@ async fn a_task_that_was_paused_after_losing_its_target_is_fenced_with_the_new_p
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_task_that_has_stopped_at_a_locked_target_account_continues() -> Result<()> {
+    let options = FixtureOptions::between(pairs::MARIADB_TO_MARIADB, 1);
+    Migration::prepare(options, "shop", &["s1"], &["shop"])
+        .await?
+        .run(async |m| {
+            create_table(m, "shop").await?;
+            m.start_task().await?;
+            m.target.run(&["ALTER USER dm_target ACCOUNT LOCK", "KILL USER dm_target"]).await?;
+            m.source.run(&["INSERT INTO shop.t VALUES (2, 2)"]).await?;
+            wait_until(TIMEOUT, "the stop", async || Ok(status(m, "shop").await?["stage"] == "Paused"))
+                .await?;
+
+            set_password(&m.target, TARGET_USER, &new_password(1)).await?;
+            m.target.run(&["ALTER USER dm_target ACCOUNT UNLOCK"]).await?;
+            assert_eq!(change(&m.cluster, &["--task", "shop"], &new_password(1)).await?, "task shop");
+            m.target.wait_for_row("SELECT 1 FROM shop.t WHERE id = 2").await?;
+            Ok(())
+        })
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_source_with_a_credential_is_refused_and_left_alone() -> Result<()> {
     let cluster = Cluster::start(1, 0).await?;
     for (id, login) in [("stored", "password: old"), ("outside", "credential: vault")] {
@@ -261,6 +294,35 @@ mod extended {
     use dm_tests::{InstalledPrograms, Release};
 
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_command_is_refused_until_the_worker_of_the_task_is_upgraded() -> Result<()> {
+        let installed = InstalledPrograms::new(&Release::V0_4.programs()?)?;
+        installed.install("dmctl", &bin_dir()?)?;
+        installed.install("dm-master", &bin_dir()?)?;
+        let mut options = FixtureOptions::between(pairs::MARIADB_TO_MARIADB, 1);
+        options.cluster.programs = Some(installed.path().to_owned());
+        Migration::prepare(options, "shop", &["s1"], &["shop"])
+            .await?
+            .run(async |m| {
+                create_table(m, "shop").await?;
+                m.start_task().await?;
+                set_password(&m.target, TARGET_USER, &new_password(1)).await?;
+                let refusal = try_change(&m.cluster, &["--task", "shop"], &new_password(1)).await?;
+                assert_refused(&refusal, 51233)?;
+                ensure!(refusal.stderr.contains("Upgrade dm-worker w1"), "{refusal:?}");
+
+                installed.install("dm-worker", &bin_dir()?)?;
+                m.cluster.stop("w1").await?;
+                m.cluster.restart("w1")?;
+                m.cluster.wait_ready().await?;
+                wait_until(TIMEOUT, "the upgraded worker", async || {
+                    Ok(change(&m.cluster, &["--task", "shop"], &new_password(1)).await? == "task shop")
+                })
+                .await
+            })
+            .await
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_command_is_refused_until_all_masters_are_upgraded() -> Result<()> {

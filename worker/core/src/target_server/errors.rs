@@ -49,6 +49,9 @@ pub fn classify_target_error(error: &TargetError) -> Failure {
     // An unclassified error of a row change rarely has to do with the row, so the change must not be skipped. DDL may
     // be skipped, because TiDB also rejects some DDL statements with such an error.
     failure.forbids_skip |= failure.is_unclassified && !error.is_ddl_error();
+    if let TargetError::Sql { code, .. } = error {
+        failure.server_error = Some(*code);
+    }
     if let TargetError::Foreign { found, .. } = error {
         failure.owner_cluster = Some(found.clone());
     }

@@ -42,7 +42,7 @@ async fn a_rejected_login_is_not_mistaken_for_a_slow_target() -> Result<()> {
     Ok(())
 }
 
-/// A copy from one snapshot keeps its login after `change-password`, and a failure would make it start again.
+/// A copy from one snapshot waits for `change-password`, because a failure would make it start again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_probe_does_not_end_a_copy_from_one_snapshot() -> Result<()> {
     let mut fixture = load_fixture(Flavor::MariaDb, true, ROWS, 10).await?;
