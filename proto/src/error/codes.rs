@@ -688,7 +688,7 @@ codes! {
         "A password cannot change while a switch can still be undone, or while the workers confirm a restored task.",
         "Wait until the switch has completed or is undone, or until a worker has confirmed the task. Then run the same command again.";
     PasswordChangeUnsupported 51233 "dm-master" Internal Medium NeedsPerson,
-        "`change-password` needs cluster version 14, and a master runs an earlier version.",
+        "A master, or the worker of an affected source, runs a version without `change-password`.",
         "Upgrade all masters, then run the command again. Until then, use `dmctl operate-source update FILE` for a source, and stop and start a task that is not switched.";
     LoginsRefused 51240 "dm-worker" Internal High NeedsPerson,
         "A server refuses new logins of a running task. Its open connections still work, but the task stops when it needs a new one.",
