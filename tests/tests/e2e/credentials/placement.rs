@@ -1,9 +1,9 @@
 //! Which workers get a source with credentials, and where its password may go.
 
 use anyhow::{Result, ensure};
-use dm_tests::{Cluster, wait_until};
+use dm_tests::{Cluster, Fixture, FixtureOptions, Migration, SOURCE_USER, pairs, wait_until};
 
-use super::account::{Account, source_yaml, submit};
+use super::account::{Account, add_worker, source_yaml, submit};
 use crate::cutover::commands::TIMEOUT;
 
 const SOURCE: &str = "s1";
@@ -16,16 +16,59 @@ fn assert_rejected(outcome: Result<()>, text: &str) -> Result<()> {
     Ok(())
 }
 
-mod smoke {
-    use dm_tests::{
-        Authority, Fixture, FixtureOptions, Migration, SOURCE_USER, TARGET_USER, call_api, pairs,
+#[tokio::test(flavor = "multi_thread")]
+async fn a_further_source_of_a_task_starts_only_if_a_worker_has_the_credentials_of_both() -> Result<()> {
+    const SECOND: &str = "s2";
+    let mut options = FixtureOptions::between(pairs::MARIADB_TO_MARIADB, 0);
+    options.extra_sources.push(options.source.clone());
+    let fixture = Fixture::start_with(options).await?;
+    let mut task = fixture.task_file("shop", SOURCE, &["shop"]);
+    task.sources.push(SECOND.to_owned());
+    let Fixture { cluster, source, extra_sources, target } = fixture;
+
+    let scenario = async |m: &mut Migration| {
+        m.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.a (id INT PRIMARY KEY)"]).await?;
+        m.extra_sources[0].run(&["CREATE DATABASE shop", "CREATE TABLE shop.b (id INT PRIMARY KEY)"]).await?;
+        let first = Account::new("source", SOURCE_USER, &m.source, m.cluster.dir()).await?;
+        let second = Account::new("second", SOURCE_USER, &m.extra_sources[0], m.cluster.dir()).await?;
+        add_worker(&mut m.cluster, "w1", &first.with_file()).await?;
+        add_worker(&mut m.cluster, "w2", &second.with_file()).await?;
+        let second_file =
+            source_yaml(SECOND, &m.extra_sources[0]).replace("credential: source", "credential: second");
+        submit(&m.cluster, &CREATE_SOURCE, &source_yaml(SOURCE, &m.source)).await?;
+        submit(&m.cluster, &CREATE_SOURCE, &second_file).await?;
+
+        let task_file = m.task.yaml();
+        submit(&m.cluster, &["start-task", "-s", SOURCE], &task_file).await?;
+        m.cluster.wait_subtask(TIMEOUT, ("shop", SOURCE), ("Running", "Sync")).await?;
+
+        let start_second = ["start-task", "-s", SECOND];
+        assert_rejected(submit(&m.cluster, &start_second, &task_file).await, "code=51250")?;
+        ensure!(m.cluster.subtask("shop", SECOND).await?.is_none());
+        m.source.run(&["INSERT INTO shop.a VALUES (1)"]).await?;
+        m.target.wait_for_row("SELECT id FROM shop.a WHERE id = 1").await?;
+        ensure!(m.bound_worker().await? == "w1");
+
+        add_worker(&mut m.cluster, "w3", &(first.with_file() + &second.with_file())).await?;
+        submit(&m.cluster, &start_second, &task_file).await?;
+        m.wait_replicated().await?;
+        for id in [SOURCE, SECOND] {
+            let worker = m.cluster.bound_worker(id).await?;
+            ensure!(worker.as_deref() == Some("w3"), "source {id} is on {worker:?}");
+        }
+
+        m.source.run(&["INSERT INTO shop.a VALUES (2)"]).await?;
+        m.extra_sources[0].run(&["INSERT INTO shop.b VALUES (2)"]).await?;
+        m.target.wait_for_row("SELECT id FROM shop.a JOIN shop.b USING (id) WHERE id = 2").await
     };
+    Migration { cluster, source, extra_sources, target, task }.run(scenario).await
+}
+
+mod smoke {
+    use dm_tests::{Authority, TARGET_USER, call_api};
     use serde_json::{Value, json};
 
-    use super::{
-        super::account::{add_worker, task_yaml},
-        *,
-    };
+    use super::{super::account::task_yaml, *};
 
     async fn wait_for_output(cluster: &Cluster, command: &[&str], text: &str) -> Result<()> {
         wait_until(TIMEOUT, text, async || {
@@ -167,11 +210,10 @@ mod smoke {
 
 mod extended {
     use dm_tests::{
-        ClusterOptions, Database, DatabaseOptions, Flavor, InstalledPrograms, Release, SOURCE_USER,
-        SourceFile, bin_dir,
+        ClusterOptions, Database, DatabaseOptions, Flavor, InstalledPrograms, Release, SourceFile, bin_dir,
     };
 
-    use super::{super::account::add_worker, *};
+    use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn members_of_0_4_never_get_a_file_with_a_credential() -> Result<()> {

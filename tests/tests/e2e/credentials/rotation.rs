@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dm_tests::{Database, Fixture, Migration, SOURCE_USER, TARGET_USER, pairs, wait_until};
+use dm_tests::{Database, Fixture, FixtureOptions, Migration, SOURCE_USER, TARGET_USER, pairs, wait_until};
 use mysql_async::Conn;
 use tokio::{
     sync::Mutex,
@@ -202,6 +202,47 @@ async fn both_passwords_rotate_through_a_copy_a_switch_and_the_way_back() -> Res
             ensure!(stored_files > 0 || !member.is_master(), "the search cannot read the files of {name}");
         }
         Ok(())
+    };
+    Migration { cluster, source, extra_sources, target, task }.run(scenario).await
+}
+
+/// Waits until the relay log has every transaction of the source, which must be a MariaDB server.
+async fn wait_for_relay_log(m: &Migration) -> Result<()> {
+    let executed: String = m.source.value("SELECT @@gtid_binlog_pos").await?;
+    wait_until(TIMEOUT, &format!("the relay log to reach {executed}"), async || {
+        let status = m.cluster.dmctl(&["query-status", "-s", SOURCES[0]]).await?.json()?;
+        let relay = &status["sources"][0]["sourceStatus"]["relayStatus"];
+        ensure!(relay["stage"] == "Running" && relay["relayBinlogGtid"] == executed.as_str(), "{status}");
+        Ok(true)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relay_log_reconnects_with_the_rotated_password() -> Result<()> {
+    let fixture = Fixture::start_with(FixtureOptions::between(pairs::MARIADB_TO_MARIADB, 0)).await?;
+    let task = fixture.task_file(TASK, SOURCES[0], &["shop"]);
+    let Fixture { cluster, source, extra_sources, target } = fixture;
+
+    let scenario = async |m: &mut Migration| {
+        m.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+        let account = Account::new("source", SOURCE_USER, &m.source, m.cluster.dir()).await?;
+        add_worker(&mut m.cluster, "w1", &account.with_file()).await?;
+        submit(&m.cluster, &["operate-source", "create"], &source_yaml(SOURCES[0], &m.source)).await?;
+        m.start_task().await?;
+        m.command(&["start-relay", "-s", SOURCES[0]]).await?;
+        m.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
+        wait_for_relay_log(m).await?;
+
+        // The server changes first, so the worker is refused before it can know the new password.
+        account.change_server(1).await?;
+        account.disconnect().await?;
+        wait_until(TIMEOUT, "a refused login", async || Ok(count_refusals(m)? > 0)).await?;
+        m.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
+        account.change_file(1)?;
+
+        wait_for_relay_log(m).await?;
+        m.wait_same_data().await
     };
     Migration { cluster, source, extra_sources, target, task }.run(scenario).await
 }

@@ -95,8 +95,20 @@ async fn logs_after_incidents(flags: &[&str]) -> Result<String> {
     let insert = |key: &str| format!("INSERT INTO shop.t VALUES ('{MARKER}-{key}', '{MARKER}')");
     f.source.run(&["CREATE DATABASE shop", &table(40), &insert("load"), &insert("missed")]).await?;
     f.target.run(&["CREATE DATABASE shop", &table(2)]).await?;
+
+    // With this many readers, the load splits this table, and the bounds of its chunks are keys.
+    let many = format!(
+        "CREATE TABLE shop.many (id VARCHAR(40) PRIMARY KEY) \
+         SELECT CONCAT('{MARKER}-', seq) id FROM shop.seq_1_to_20000"
+    );
+    f.source.run(&[&many, "ANALYZE TABLE shop.many"]).await?;
+    let mut task = f.task_file(TASK, SOURCE, &["shop"]);
+    task.instance.push("mydumper: {threads: 32}".to_owned());
+    task.instance.push("validator-config-name: quick".to_owned());
+    task.extra.push("validators:\n  quick: {validate-interval: 200ms, row-error-delay: 1s}".to_owned());
+
     f.cluster.create_source(&f.source_file(SOURCE)).await?;
-    let file = f.cluster.write("task.yaml", &f.task_file(TASK, SOURCE, &["shop"]).yaml())?;
+    let file = f.cluster.write("task.yaml", &task.yaml())?;
     f.cluster.dmctl(&["start-task", file.to_str().context("the path is not UTF-8")?]).await?;
     wait_for_output(&["query-status", TASK], &format!("{MARKER}-load")).await?;
     f.target.run(&["ALTER TABLE shop.t MODIFY v VARCHAR(40)"]).await?;
@@ -109,9 +121,15 @@ async fn logs_after_incidents(flags: &[&str]) -> Result<String> {
 
     // A change misses its row, which the validation and a diff then report.
     dmctl(&["validation", "start", TASK]).await?;
+    wait_until(TIMEOUT, "the validation to run", async || {
+        let status = f.cluster.dmctl(&["validation", "status", TASK]).await?.json()?;
+        Ok(status["validators"][0]["validatorBinlog"].as_str().is_some_and(|text| !text.is_empty()))
+    })
+    .await?;
     commit(&f.target, &[&format!("DELETE FROM t WHERE id = '{MARKER}-missed'")]).await?;
     commit(&f.source, &[&format!("UPDATE t SET v = '{MARKER}2' WHERE id = '{MARKER}-missed'")]).await?;
     f.wait_synced(TIMEOUT, TASK, SOURCE).await?;
+    wait_for_output(&["validation", "show-error", TASK], "Expected rows not exist").await?;
     let diff = f.cluster.dmctl(&["diff", TASK]).await?;
     ensure!(diff.stdout.contains(&format!("{MARKER}-missed")), "{diff:?}");
     dmctl(&["diff", TASK, "--repair", "--yes"]).await?;

@@ -291,3 +291,64 @@ async fn after_a_restore_a_key_in_use_does_not_keep_the_others_from_being_revoke
     site.wait_for("dmctl cluster finish-removals 2>&1 || true", "uses it").await?;
     site.assert_prints(&lost_user, &[REVOKED]).await
 }
+
+#[tokio::test]
+async fn a_master_that_was_frozen_rejects_the_key_of_a_removed_user() -> Result<()> {
+    let [frozen, leader, third, _] = HOSTS;
+    let prepare = "dmctl cluster add-user ada --role admin; cp -r cluster/users/ada lost-user";
+    let mut site = Site::start(&[frozen, leader, third], prepare).await?;
+    let Site { client_port, peer_port, .. } = site;
+    site.start_program(leader, WORKER, &[])?;
+    site.wait_ready(1).await?;
+    site.run(&format!("dmctl cluster transfer-leader {leader}")).await?;
+    let mut connection = site.open_connection(LOST_USER, frozen, client_port).await?;
+
+    // The hosts keep their old files, so only the revocation can reject the key.
+    let master = &site.processes[&(frozen, MASTER)];
+    master.freeze()?;
+    let missing = format!("The master {frozen} does not respond");
+    site.assert_prints("dmctl cluster remove-user ada", &["revoked its key", &missing]).await?;
+    master.thaw()?;
+
+    site.wait_for(&request(LOST_USER, frozen, client_port, "/status"), REVOKED).await?;
+    assert_all_revoked(&site, &master_requests(LOST_USER, frozen, client_port, peer_port)).await?;
+    connection.wait_for_exit(TIMEOUT).await?;
+    site.wait_ready(1).await
+}
+
+#[tokio::test]
+async fn removals_between_the_steps_of_a_ca_change_hold_afterwards() -> Result<()> {
+    let [host, ..] = HOSTS;
+    let add_users = "dmctl cluster add-user ada --role admin; dmctl cluster add-user eve --role admin";
+    let mut site = Site::start(&[host], add_users).await?;
+    let Site { client_port, worker_port, .. } = site;
+    site.start_program(host, WORKER, &[])?;
+    site.wait_ready(1).await?;
+    let install = format!("install {host}");
+
+    // A copy of the directory gives both keys certificates from the new CA, which outlast the change.
+    site.run(&format!("dmctl cluster change-ca trust; {install}; cp -r cluster copy")).await?;
+    site.wait_for("dmctl cluster change-ca reissue --dir copy", "Issued certificates").await?;
+    let lost = ["copy/users/ada/user", "copy/users/eve/user"];
+    for holder in lost {
+        site.wait_for(&request(holder, host, client_port, "/status"), "\"name\"").await?;
+    }
+
+    for (user, step, outcome) in
+        [("ada", "reissue", "Issued certificates"), ("eve", "finish", "Removed the previous CA")]
+    {
+        site.assert_prints(&format!("dmctl cluster remove-user {user}"), &["revoked its key"]).await?;
+        site.wait_for(&format!("dmctl cluster change-ca {step}"), outcome).await?;
+        site.run(&format!("[ ! -e cluster/users/{user} ]; {install}")).await?;
+    }
+
+    // The names get their roles back, so only the revocations can reject the keys.
+    site.run(&format!("{add_users}; {install}")).await?;
+    site.wait_for("dmctl --profile cluster/users/eve/profile.toml list-member", host).await?;
+    for holder in lost {
+        for port in [client_port, worker_port] {
+            site.wait_for(&request(holder, host, port, "/status"), REVOKED).await?;
+        }
+    }
+    Ok(())
+}
