@@ -1,5 +1,6 @@
 //! Connects to the first responsive master, and retries requests on the others.
 
+use crate::error_parts::ErrorParts;
 use crate::failure::Failure;
 use crate::output::write_stderr;
 use dm_net::{MasterSurvey, Security};
@@ -183,13 +184,31 @@ fn connect_to_any<'a>(
             return Ok((master.address.clone(), client));
         }
 
-        let failures = survey.failures.iter().map(|(address, cause)| format!("{address}: {cause}"));
-        let foreign =
-            survey.masters.iter().map(|master| format!("{}: belongs to another cluster", master.address));
-        let causes: Vec<String> = failures.chain(foreign).collect();
-        let error = ErrorCode::CtlConnect.error(format!("can't connect to {}", addresses.join(",")));
-        Err(error.with_cause(format!("context deadline exceeded ({})", causes.join("; "))).into())
+        Err(connect_failure(addresses, &survey))
     })
+}
+
+/// Explains why no master of `survey` can be used.
+fn connect_failure(addresses: &[String], survey: &MasterSurvey) -> Failure {
+    let failures = survey.failures.iter().map(|(address, cause)| format!("{address}: {cause}"));
+    let foreign =
+        survey.masters.iter().map(|master| format!("{}: belongs to another cluster", master.address));
+    let causes = Vec::from_iter(failures.chain(foreign)).join("; ");
+    let error = ErrorCode::CtlConnect.error(format!("can't connect to {}", addresses.join(",")));
+    if !survey.has_rejection {
+        return error.with_cause(format!("context deadline exceeded ({causes})")).into();
+    }
+
+    // A failed handshake has no code, and so no workaround of its own.
+    let codes = [ErrorCode::KeyRevoked, ErrorCode::CallerNotLetIn, ErrorCode::JoinTokenRefused];
+    let mut errors = survey.failures.iter().filter_map(|(_, cause)| ErrorParts::parse(cause));
+    let rejection = errors.find(|parts| codes.iter().any(|code| code.number() == parts.code));
+    let workaround = match rejection {
+        Some(parts) if !parts.workaround.is_empty() => parts.workaround,
+        _ => "Check that dmctl and the masters have matching TLS settings or join tokens.",
+    };
+    let causes = causes.replace(&format!(", Workaround: {workaround}"), "");
+    error.with_cause(causes).with_workaround(workaround.to_owned()).into()
 }
 
 /// Splits a comma-separated list of addresses. Fails if the list is empty or an address has no port.
@@ -228,6 +247,20 @@ mod tests {
         assert!(connect_to_any(&security, &addresses, &mut None).await.is_err());
         // The clock is simulated. Four addresses take as long as one.
         assert!((2 * timeout..3 * timeout).contains(&started.elapsed()), "{:?}", started.elapsed());
+    }
+
+    #[test]
+    fn a_rejection_is_not_reported_as_a_network_problem() {
+        for code in [ErrorCode::KeyRevoked, ErrorCode::CallerNotLetIn] {
+            let rejection = code.error("rejected");
+            let failures =
+                vec![("a:1".to_owned(), rejection.to_string()), ("b:1".to_owned(), "timed out".to_owned())];
+            let survey = MasterSurvey { masters: Vec::new(), failures, has_rejection: true };
+            let text = connect_failure(&["a:1".to_owned(), "b:1".to_owned()], &survey).text();
+            assert!(text.starts_with("[code=48001:") && has_code(&text, code), "{text}");
+            let end = format!("rejected; b:1: timed out, Workaround: {}", code.entry().workaround);
+            assert!(text.ends_with(&end) && !text.contains("deadline"), "{text}");
+        }
     }
 
     #[test]

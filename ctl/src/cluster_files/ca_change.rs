@@ -15,7 +15,7 @@ use dm_proto::error::{Code, Error};
 use super::authority::{Authority, CURRENT_CA, CaFiles, Holder, generate_key, holders, trust_files};
 use super::bundle::{self, Certificate};
 use super::directory::Directory;
-use super::{install_command, running_members};
+use super::{install_command, removals, running_members};
 use crate::args::{CaStep, ClusterFilesArgs};
 
 const NEXT_CA: CaFiles = CaFiles { certificate: "next-ca.pem", key: "next-ca.key" };
@@ -132,6 +132,7 @@ impl CaChange {
         }
         let authority = Authority::open(&self.directory, self.days)?;
         let mut issued = 0;
+        let mut replaced = Vec::new();
         for holder in holders(&self.hosts, &self.users) {
             // After a completed step, the holders may have installed their files, which must remain the directory's.
             if promoted.is_some() && verify(&self.directory, holder, &next).is_ok() {
@@ -139,12 +140,17 @@ impl CaChange {
             }
             if new_keys {
                 self.directory.write(&holder.credential("key"), generate_key()?);
+                replaced.push(holder);
             }
             authority.issue(&mut self.directory, holder)?;
             issued += 1;
         }
 
         let unchecked = self.check_members("trust").await?;
+        // The record comes first, because nothing else names a key once its certificate is overwritten.
+        if !replaced.is_empty() {
+            removals::record_previous_keys(&self.directory, &replaced)?;
+        }
         self.directory.save()?;
         self.directory.delete_file(NEXT_CA.key)?;
 

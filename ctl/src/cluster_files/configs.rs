@@ -1,5 +1,7 @@
 //! Edits the configuration files and profiles in place, so that the operator's own keys and comments remain.
 
+use std::collections::BTreeSet;
+
 use dm_proto::config::{MasterConfig, MasterFile, WorkerFile};
 use dm_proto::error::{Code, Error};
 use toml_edit::{Array, DocumentMut, value};
@@ -126,6 +128,26 @@ pub(super) fn set_masters(
     Ok(())
 }
 
+/// Returns the roles that the hosts' files give the name `user`.
+pub(super) fn granted_roles(
+    directory: &Directory,
+    hosts: &[String],
+    user: &str,
+) -> Result<BTreeSet<String>, Error> {
+    let mut granted = BTreeSet::new();
+    for file in [MASTER_FILE, WORKER_FILE].map(|name| host_files(directory, hosts, name)).concat() {
+        let config = parse(directory, &file)?;
+        let Some(roles) = config.get("roles").and_then(|roles| roles.as_table_like()) else { continue };
+        for (role, names) in roles.iter() {
+            let Some(names) = names.as_array() else { continue };
+            if names.iter().any(|name| name.as_str().map(str::trim) == Some(user)) {
+                granted.insert(role.to_owned());
+            }
+        }
+    }
+    Ok(granted)
+}
+
 /// Gives `user` the role on all hosts, whose files must have passed [`check_hosts`].
 pub(super) fn grant_role(
     directory: &mut Directory,
@@ -163,12 +185,16 @@ pub(super) fn withdraw_role(directory: &mut Directory, hosts: &[String], user: &
 }
 
 fn edit(directory: &mut Directory, file: &str, change: impl FnOnce(&mut DocumentMut)) -> Result<(), Error> {
-    let mut document = directory.read(file)?.parse::<DocumentMut>().map_err(|error| {
-        let error =
-            Code::ClusterFiles.error(format!("{}: {}", directory.path(file).display(), error.message()));
-        error.with_workaround("Correct the file, which must be valid TOML.")
-    })?;
+    let mut document = parse(directory, file)?;
     change(&mut document);
     directory.write(file, document.to_string());
     Ok(())
+}
+
+fn parse(directory: &Directory, file: &str) -> Result<DocumentMut, Error> {
+    directory.read(file)?.parse::<DocumentMut>().map_err(|error| {
+        let error =
+            Code::ClusterFiles.error(format!("{}: {}", directory.path(file).display(), error.message()));
+        error.with_workaround("Correct the file, which must be valid TOML.")
+    })
 }

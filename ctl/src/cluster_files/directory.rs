@@ -1,5 +1,6 @@
 //! The directory of `cluster init`. Changes stay in memory until all of them are known to be valid.
 
+use super::authority::CURRENT_CA;
 use crate::files::{is_absent, read_file};
 use dm_proto::error::{Code, Error, shell_word};
 use std::collections::BTreeMap;
@@ -73,10 +74,22 @@ impl Directory {
             return Ok(text.clone());
         }
         read_file(&self.path(file).to_string_lossy()).map_err(|failure| {
-            Code::ClusterFiles
-                .error(failure.text())
-                .with_workaround("Set --dir to the directory with the cluster's files, including ca.key.")
+            Code::ClusterFiles.error(failure.text()).with_workaround(self.advice_for_unreadable(file))
         })
+    }
+
+    fn advice_for_unreadable(&self, file: &str) -> String {
+        if !self.path("hosts").is_dir() {
+            return "Set --dir to the directory with the cluster's files, including ca.key.".to_owned();
+        }
+        let restore = "Check the file's permissions, or restore it from your backup of the directory.";
+        if file == CURRENT_CA.key {
+            return format!(
+                "{restore} If the key is lost, change the CA, starting with `{}`.",
+                self.command("change-ca trust")
+            );
+        }
+        restore.to_owned()
     }
 
     pub(super) fn write(&mut self, file: &str, text: String) {

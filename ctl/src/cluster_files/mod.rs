@@ -132,16 +132,54 @@ fn add_user(args: &ClusterFilesArgs, user: &str, role: &str) -> Result<String, E
     let hosts = directory.list("hosts")?;
     configs::check_hosts(&directory, &hosts)?;
 
+    let warning = check_existing_role(&directory, &hosts, user, role)?;
+    let was_removed = removals::was_removed(&directory, Holder::User(user))?;
     configs::grant_role(&mut directory, &hosts, user, role)?;
     add_profile(&mut directory, &authority, user)?;
     let masters = configs::read_masters(&directory, &hosts)?;
     configs::set_masters(&mut directory, &masters, &[], &[user.to_owned()])?;
     directory.save()?;
 
+    let path = directory.path(&Holder::User(user).file(""));
+    let hand_over = format!("{user} a copy of the directory {}.", path.display());
+    let install = install_command(&directory, &hosts, None);
+    if was_removed {
+        return Ok(format!(
+            "{warning}A user {user} was removed earlier. A host with outdated files gives that user's role to the new key.\n\
+             So install the hosts' files first. Members later than 0.4.0 need no restart:\n\n{install}\n\n\
+             Only then give {hand_over}"
+        ));
+    }
     Ok(format!(
-        "Give {user} the directory {}.\nInstall the hosts' files. Members later than 0.4.0 need no restart:\n\n{}",
-        directory.path(&Holder::User(user).file("")).display(),
-        install_command(&directory, &hosts, None)
+        "{warning}Give {hand_over}\nInstall the hosts' files. Members later than 0.4.0 need no restart:\n\n{install}"
+    ))
+}
+
+/// Returns a warning if the name of a new user already has `role`, and fails if it has another one. The user's directory
+/// may have been moved away, or the certificate may have been issued by hand.
+fn check_existing_role(
+    directory: &Directory,
+    hosts: &[String],
+    user: &str,
+    role: &str,
+) -> Result<String, Error> {
+    let granted = configs::granted_roles(directory, hosts, user)?;
+    if let Some(other) = granted.iter().find(|other| other.as_str() != role) {
+        let message = format!("`{user}` already has the role {other} in the hosts' files");
+        return Err(Code::ClusterFiles.error(message).with_workaround(format!(
+            "Choose another name. To replace that user, restore {} from the user's copy or your backup, and run \
+             `{}` first. If the name has no certificate, delete it from `[roles]` in the hosts' files.",
+            directory.path("users").join(user).display(),
+            directory.command(&format!("remove-user {user}"))
+        )));
+    }
+
+    if granted.is_empty() {
+        return Ok(String::new());
+    }
+    Ok(format!(
+        "Warning: `{user}` already has the role {role} in the hosts' files. An earlier key with that name keeps\n\
+         its access. To end it, run `dmctl cluster revoke FILE` with the earlier certificate.\n"
     ))
 }
 

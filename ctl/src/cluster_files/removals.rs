@@ -3,12 +3,12 @@
 //! The record outlasts their files. A removal while the cluster is down is finished from it, and so is one that the
 //! masters have lost in a restore.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use dm_net::certificate_keys;
 use dm_proto::config::{Role, WorkerFile};
 use dm_proto::error::{Code, Error};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::authority::{Holder, holders};
 use super::configs::{self, MASTER_FILE, WORKER_FILE};
@@ -16,6 +16,11 @@ use super::directory::Directory;
 use super::install_command;
 
 const RECORD_FILE: &str = "removed.json";
+/// The keys that `change-ca reissue --new-keys` has replaced. Their holders may still have them.
+const PREVIOUS_KEYS_FILE: &str = "previous-keys.json";
+
+/// The fingerprints of the replaced keys of each `user NAME` and `host NAME`.
+type PreviousKeys = BTreeMap<String, Vec<String>>;
 
 /// A user or a host that was removed. The field names are a stored format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -24,12 +29,23 @@ pub(crate) struct Removal {
     pub holder: String,
     /// The fingerprint of the holder's key.
     pub key: String,
+    /// The fingerprints of the keys that the holder had before.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub previous_keys: Vec<String>,
     /// The name of the host's master, if it has one.
     pub master: Option<String>,
     /// The name of the host's worker, if it has one.
     pub worker: Option<String>,
     /// Whether the cluster has yet to confirm the revocation.
     pub pending: bool,
+}
+
+impl Removal {
+    /// Returns all keys of the holder, each with the holder's description, as a revocation names them.
+    pub(crate) fn keys(&self) -> BTreeMap<String, String> {
+        let keys = self.previous_keys.iter().chain([&self.key]);
+        keys.map(|key| (key.clone(), self.holder.clone())).collect()
+    }
 }
 
 /// The directory with its record of removals. Nothing changes on disk before [`Self::save`].
@@ -55,8 +71,11 @@ impl Removals {
     pub(crate) fn remove_user(&mut self, user: &str) -> Result<Removal, Error> {
         let holder = Holder::User(user);
         let mut users = self.directory.list("users")?;
-        self.check_exists(holder, user, &users)?;
         let hosts = self.directory.list("hosts")?;
+        if !users.iter().any(|other| other == user) {
+            self.check_has_no_role(&hosts, user)?;
+        }
+        self.check_exists(holder, user, &users)?;
         configs::check_hosts(&self.directory, &hosts)?;
 
         users.retain(|other| other != user);
@@ -115,10 +134,7 @@ impl Removals {
             Some(record) => *record = removal,
             None => self.records.push(removal),
         }
-        let text = serde_json::to_string_pretty(&self.records).map_err(|error| {
-            Code::Internal.error(format!("cannot format {RECORD_FILE}")).with_cause(error)
-        })?;
-        self.directory.write(RECORD_FILE, text + "\n");
+        write_json(&mut self.directory, RECORD_FILE, &self.records)?;
         self.directory.save()?;
 
         // The certificate goes last, because until the record is written, nothing else names the key.
@@ -140,6 +156,19 @@ impl Removals {
         pending_error(&self.directory, removal)
     }
 
+    /// Fails if `user`, whose files are not in the directory, still has a role.
+    fn check_has_no_role(&self, hosts: &[String], user: &str) -> Result<(), Error> {
+        let Some(role) = configs::granted_roles(&self.directory, hosts, user)?.pop_first() else {
+            return Ok(());
+        };
+        let path = self.directory.path("users").join(user);
+        let message = format!("user {user} has the role {role}, but {} is missing", path.display());
+        Err(Code::ClusterFiles.error(message).with_workaround(
+            "Restore that directory from the user's copy or your backup, and run the command again. If you have \
+             only the certificate, run `dmctl cluster revoke FILE`.",
+        ))
+    }
+
     fn check_exists(&self, holder: Holder<'_>, name: &str, existing: &[String]) -> Result<(), Error> {
         if existing.iter().any(|other| other == name) {
             return Ok(());
@@ -152,14 +181,20 @@ impl Removals {
         ))
     }
 
-    /// Reads the holder's key, and marks its files for deletion. Fails if somebody else has the same key.
+    /// Reads the holder's keys, and marks its files for deletion. Fails if somebody else has one of them.
     fn start_removal(&mut self, holder: Holder<'_>) -> Result<Removal, Error> {
         let key = self.key_of(holder)?;
+        let mut recorded: PreviousKeys = read_json(&self.directory, PREVIOUS_KEYS_FILE)?;
+        let previous_keys = recorded.remove(&describe(holder)).unwrap_or_default();
+
         let hosts = self.directory.list("hosts")?;
         let users = self.directory.list("users")?;
         for other in holders(&hosts, &users).filter(|other| describe(*other) != describe(holder)) {
             // The missing certificate of somebody else must not delay a revocation.
-            if self.key_of(other).is_ok_and(|other_key| other_key == key) {
+            if self
+                .key_of(other)
+                .is_ok_and(|other_key| other_key == key || previous_keys.contains(&other_key))
+            {
                 let message = format!("{} has the same key as {}", describe(holder), describe(other));
                 return Err(Code::RevocationRefused.error(message).with_workaround(
                     "First give the other one a certificate with a new key, and install it.",
@@ -168,7 +203,14 @@ impl Removals {
         }
 
         self.obsolete = Some(holder.file(""));
-        Ok(Removal { holder: describe(holder), key, master: None, worker: None, pending: true })
+        Ok(Removal {
+            holder: describe(holder),
+            key,
+            previous_keys,
+            master: None,
+            worker: None,
+            pending: true,
+        })
     }
 
     fn key_of(&self, holder: Holder<'_>) -> Result<String, Error> {
@@ -194,6 +236,33 @@ pub(super) fn check_not_pending(directory: &Directory, holder: Holder<'_>) -> Re
     }
 }
 
+/// Returns whether a holder with this name was removed before.
+pub(super) fn was_removed(directory: &Directory, holder: Holder<'_>) -> Result<bool, Error> {
+    let holder = describe(holder);
+    Ok(read_records(directory)?.iter().any(|record| record.holder == holder))
+}
+
+/// Saves the keys that the holders have on the disk, so that a removal also revokes them after they are replaced.
+pub(super) fn record_previous_keys(directory: &Directory, replaced: &[Holder<'_>]) -> Result<(), Error> {
+    let mut saved = directory.saved();
+    let mut recorded: PreviousKeys = read_json(&saved, PREVIOUS_KEYS_FILE)?;
+    for holder in replaced {
+        // `reissue` also replaces a lost certificate, whose key is unknown.
+        let file = holder.credential("pem");
+        if !saved.has(&file) {
+            continue;
+        }
+        let Some(key) = certificate_keys(&saved.read(&file)?).into_iter().next() else { continue };
+
+        let keys = recorded.entry(describe(*holder)).or_default();
+        if !keys.contains(&key) {
+            keys.push(key);
+        }
+    }
+    write_json(&mut saved, PREVIOUS_KEYS_FILE, &recorded)?;
+    saved.save()
+}
+
 fn pending_error(directory: &Directory, removal: &Removal) -> Error {
     let message = format!("{} is removed from the directory, but its key is not revoked yet", removal.holder);
     Code::RemovalPending.error(message).with_workaround(format!(
@@ -203,11 +272,22 @@ fn pending_error(directory: &Directory, removal: &Removal) -> Error {
 }
 
 fn read_records(directory: &Directory) -> Result<Vec<Removal>, Error> {
-    if !directory.has(RECORD_FILE) {
-        return Ok(Vec::new());
+    read_json(directory, RECORD_FILE)
+}
+
+/// Reads a record. A missing file means an empty one.
+fn read_json<T: DeserializeOwned + Default>(directory: &Directory, file: &str) -> Result<T, Error> {
+    if !directory.has(file) {
+        return Ok(T::default());
     }
-    serde_json::from_str(&directory.read(RECORD_FILE)?)
-        .map_err(|error| damaged(directory, RECORD_FILE, error))
+    serde_json::from_str(&directory.read(file)?).map_err(|error| damaged(directory, file, error))
+}
+
+fn write_json(directory: &mut Directory, file: &str, record: &impl Serialize) -> Result<(), Error> {
+    let text = serde_json::to_string_pretty(record)
+        .map_err(|error| Code::Internal.error(format!("cannot format {file}")).with_cause(error))?;
+    directory.write(file, text + "\n");
+    Ok(())
 }
 
 fn damaged(directory: &Directory, file: &str, cause: impl std::fmt::Display) -> Error {

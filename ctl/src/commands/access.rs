@@ -108,7 +108,7 @@ async fn remove(
 ) -> Result<Report, Failure> {
     let holder = removal.holder.clone();
     // The leader checks this too, but it may be down.
-    if masters.security.own_key().is_some_and(|own| own == removal.key) {
+    if masters.security.own_key().is_some_and(|own| removal.keys().contains_key(&own)) {
         let error = Code::RevocationRefused
             .error(format!("cannot remove {holder}, because you connect with its key"));
         return Err(error.with_workaround("Set --profile to the profile of another administrator.").into());
@@ -119,6 +119,11 @@ async fn remove(
         Ok(notes) => {
             removal.pending = false;
             report.lines.push(format!("Removed {holder}, and revoked its key."));
+            if !removal.previous_keys.is_empty() {
+                report
+                    .lines
+                    .push("Its keys from before `change-ca reissue --new-keys` are revoked too.".to_owned());
+            }
             report.lines.extend(notes);
         }
         Err(NotRevoked::ClusterDown(cause)) => {
@@ -181,7 +186,7 @@ async fn finish_removals(masters: &Masters<'_>, dir: &Path) -> Result<Report, Fa
 
     // Only the keys of finished removals are revoked. Their members stay, because a name may have been added again.
     let request_for = |records: &[Removal]| RevokeKeysRequest {
-        keys: records.iter().map(|record| (record.key.clone(), record.holder.clone())).collect(),
+        keys: records.iter().flat_map(Removal::keys).collect(),
         authorities: authorities.clone(),
         ..Default::default()
     };
@@ -213,17 +218,25 @@ async fn finish_removals(masters: &Masters<'_>, dir: &Path) -> Result<Report, Fa
 /// Revokes keys, each of which is given as a certificate file or as a fingerprint.
 async fn revoke(masters: &Masters<'_>, certificates: &[String]) -> Result<Report, Failure> {
     let mut keys = BTreeMap::new();
+    let mut lines = Vec::new();
     for word in certificates {
         if is_key_fingerprint(word) {
-            keys.insert(word.clone(), format!("certificate {}", &word[..8]));
+            keys.insert(word.clone(), format!("fingerprint {}", &word[..8]));
+            lines.push(format!("Revoked the key with the fingerprint {word}, if there is one."));
         } else {
             let holder = masters.security.verified_subject(word, &read_file(word)?)?;
+            lines.push(format!("Revoked the key of certificate {}: {}", holder.common_name, holder.key));
             keys.insert(holder.key, format!("certificate {}", holder.common_name));
         }
     }
 
-    let mut lines =
-        Vec::from_iter(keys.iter().map(|(key, holder)| format!("Revoked the key of {holder}: {key}")));
+    if certificates.iter().any(|word| is_key_fingerprint(word)) {
+        lines.push(
+            "A fingerprint is not checked against any certificate. If it is that of a certificate, and not of its key,\n\
+             nobody has lost access. `dmctl cluster revoke FILE` is safer."
+                .to_owned(),
+        );
+    }
     lines.extend(masters.revoke(RevokeKeysRequest { keys, ..Default::default() }, None).await?);
     Ok(Report { lines, error: None })
 }
@@ -232,7 +245,7 @@ impl Masters<'_> {
     /// Removes the holder's members from the cluster, revokes its key, and returns the leader's notes.
     async fn remove(&self, removal: &Removal, authorities: &[String]) -> Result<Vec<String>, NotRevoked> {
         let request = RevokeKeysRequest {
-            keys: BTreeMap::from([(removal.key.clone(), removal.holder.clone())]),
+            keys: removal.keys(),
             authorities: authorities.to_vec(),
             ..Default::default()
         };
@@ -321,8 +334,12 @@ impl Masters<'_> {
     }
 }
 
+/// Returns the error for an RPC that the server lacks. A worker and a master's peer port lack it too.
 fn earlier_version(action: &str) -> Failure {
-    let error =
-        Code::InvalidOperation.error(format!("the masters run an earlier version that cannot {action}"));
-    error.with_workaround("Upgrade all masters, then run the command again.").into()
+    let error = Code::InvalidOperation.error(format!(
+        "the masters run an earlier version that cannot {action}, or the address is not a master's client port"
+    ));
+    let advice = "Set --master-addr to the `master-addr` of a dm-master, whose port is 8261 by default. \
+                  Upgrade all masters if the address is right, then run the command again.";
+    error.with_workaround(advice).into()
 }

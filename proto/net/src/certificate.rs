@@ -5,13 +5,20 @@ use dm_proto::{config::WORKER_ONLY_SUFFIX, error::Error, key_fingerprint};
 use rustls::pki_types::{CertificateDer, UnixTime, pem::PemObject};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
+/// Removes the byte order marks that hide a PEM section from the parser. Concatenated files have several of them.
+pub(crate) fn without_byte_order_marks(pem: &[u8]) -> Vec<u8> {
+    let lines = pem.split_inclusive(|byte| *byte == b'\n');
+    lines.flat_map(|line| line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line)).copied().collect()
+}
+
 /// Parses the certificates in PEM data. Fails with `make_error()` if the data is invalid or has no
 /// certificate.
 pub(crate) fn parse_certificates(
     pem: &[u8],
     make_error: impl Fn() -> Error,
 ) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let pem = without_byte_order_marks(pem);
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let certificates = parsed.map_err(|error| make_error().with_cause(error))?;
     if certificates.is_empty() {
         return Err(make_error());

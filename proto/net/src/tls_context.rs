@@ -14,7 +14,7 @@ use rustls::{
 };
 
 use crate::{
-    certificate::{Subject, first_expiry, parse_certificates},
+    certificate::{Subject, first_expiry, parse_certificates, without_byte_order_marks},
     tls_error::describe_tls_error,
     verifier::NodeVerifier,
 };
@@ -80,7 +80,7 @@ impl TlsContext {
         }
         let roots = Arc::new(roots);
         let chain = parse_certificates(&files.cert, || cert_error("has no certificate (PEM)"))?;
-        let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|e| {
+        let key = PrivateKeyDer::from_pem_slice(&without_byte_order_marks(&files.key)).map_err(|e| {
             tls_file_error("ssl-key", &config.key, "has no private key (PEM, not encrypted)").with_cause(e)
         })?;
 
@@ -135,12 +135,14 @@ impl TlsContext {
 /// rejection.
 pub fn verify_certificate(certificate: &str, trusted: &str) -> Result<(), String> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(trusted.as_bytes()).flatten());
+    let trusted = without_byte_order_marks(trusted.as_bytes());
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&trusted).flatten());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto_provider())
         .build()
         .map_err(|_| "`ssl-ca` has no valid certificate")?;
 
-    let chain: Vec<_> = CertificateDer::pem_slice_iter(certificate.as_bytes()).flatten().collect();
+    let certificate = without_byte_order_marks(certificate.as_bytes());
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(&certificate).flatten().collect();
     let (own, intermediates) = chain.split_first().ok_or("it has no certificate (PEM)")?;
     let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
     verified.map(drop).map_err(|error| describe_tls_error(&error))

@@ -138,6 +138,24 @@ async fn callers_are_identified_or_rejected_with_a_reason() {
 }
 
 #[tokio::test]
+async fn files_with_byte_order_marks_are_accepted() {
+    let ca = Authority::new("ours").unwrap();
+    let dir = certificate_dir(&ca);
+    // The CA that matters is the second of two concatenated files.
+    let other = Authority::new("theirs").unwrap();
+    replace_file(&dir.path().join("ca.pem"), &format!("{}\u{feff}{}", other.pem, ca.pem)).unwrap();
+    for file in ["ca.pem", "node.pem", "node.key"] {
+        let path = dir.path().join(file);
+        let text = std::fs::read_to_string(&path).unwrap();
+        replace_file(&path, &format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
+    }
+
+    let security = node(dir.path(), "node");
+    let address = serve(security.clone()).await;
+    assert_eq!(fetch(&security, &address, "/secret").await.unwrap(), "dm@127.0.0.1 node");
+}
+
+#[tokio::test]
 async fn tls_mismatch_is_explained() {
     let ca = Authority::new("ours").unwrap();
     let dir = certificate_dir(&ca);

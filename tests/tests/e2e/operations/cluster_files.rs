@@ -176,6 +176,8 @@ async fn nothing_is_contacted_and_bad_input_changes_nothing() -> Result<()> {
         cp -r cluster mixed; cp cluster/hosts/dm1/node.key mixed/ca.key
         cp -r cluster edited; echo 'roles.viewer = 1' >> edited/hosts/w1/dm-worker.toml
         cp -r cluster keyless; rm keyless/users/admin/user.key
+        cp -r cluster no-ca; rm no-ca/ca.key
+        cp -r cluster moved; dmctl cluster add-user eve --role admin --dir moved; mv moved/users/eve eve
         printf '\xef\xbb\xbf# Saved on Windows.\r\nmaster-adr = "a:1"\r\n' > typo.toml
         echo cluster/hosts/w1/* | xargs basename -a | xargs; cat calls cluster/hosts/w1/dm-worker.toml"#;
     let output = shell(dir, prepare).await?;
@@ -204,10 +206,17 @@ async fn nothing_is_contacted_and_bad_input_changes_nothing() -> Result<()> {
         ("add-user on-call --role viewer --dir edited", "w1/dm-worker.toml"),
         ("renew-certs --dir mixed", "does not belong to ca.key"),
         ("renew-certs --dir keyless", "user.key"),
+        ("renew-certs --dir keyless", "restore it from your backup"),
+        ("renew-certs --dir no-ca", "`dmctl cluster change-ca trust --dir no-ca`"),
+        ("remove-user eve --dir moved", "has the role admin, but moved/users/eve is missing"),
+        ("add-user eve --role viewer --dir moved", "`eve` already has the role admin"),
         ("status --profile typo.toml", "line 2: unknown field `master-adr`"),
     ] {
         assert_fails(dir, &format!("dmctl cluster {command}"), reason).await?;
     }
     assert_eq!(shell(dir, CHECKSUMS).await?, before);
+
+    let output = shell(dir, "dmctl cluster add-user eve --role admin --dir moved").await?;
+    assert_contains_all(&output, &["Warning: `eve` already has the role admin", "a copy of the directory"]);
     Ok(())
 }

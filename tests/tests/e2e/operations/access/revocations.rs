@@ -167,6 +167,7 @@ async fn no_removal_locks_the_cluster_out_or_reaches_another_one() -> Result<()>
             "revoke two/users/ada/user.pem --profile cluster/users/eve/profile.toml".to_owned(),
             "requires admin",
         ),
+        (format!("list-access --master-addr {host}:{}", site.worker_port), "not a master's client port"),
         (format!("remove-host {host}"), "has the only master"),
         (format!("remove-host {spare} --dir shared"), "has the same key as"),
         (format!("remove-host {spare} --dir pods"), "uses it"),
@@ -180,10 +181,13 @@ async fn no_removal_locks_the_cluster_out_or_reaches_another_one() -> Result<()>
     // A certificate needs no directory, and its renewal is revoked with it. The manual's command gives its fingerprint.
     site.run("cp cluster/users/eve/user.pem old.pem; dmctl cluster renew-certs").await?;
     let fingerprint =
-        "openssl x509 -in old.pem -pubkey -noout | openssl pkey -pubin -outform der | sha256sum";
+        "openssl x509 -in old.pem -pubkey -noout | openssl pkey -pubin -outform der | sha256sum | cut -c1-64";
     let fingerprint = site.run(fingerprint).await?;
     site.assert_prints("dmctl cluster revoke old.pem", &[&fingerprint[..64]]).await?;
-    site.assert_fails("dmctl --profile cluster/users/eve/profile.toml list-member", &[REVOKED]).await
+    let by_fingerprint = format!("dmctl cluster revoke {fingerprint}");
+    site.assert_prints(&by_fingerprint, &["not checked against any certificate"]).await?;
+    let as_eve = "dmctl --profile cluster/users/eve/profile.toml list-member";
+    site.assert_fails(as_eve, &["code=48001", REVOKED, "a certificate with a new key"]).await
 }
 
 #[tokio::test]
@@ -317,6 +321,31 @@ async fn a_master_that_was_frozen_rejects_the_key_of_a_removed_user() -> Result<
 }
 
 #[tokio::test]
+async fn a_removal_also_revokes_the_keys_from_before_a_reissue() -> Result<()> {
+    let [host, gone, ..] = HOSTS;
+    let prepare = format!(
+        "dmctl cluster add-user ada --role admin; dmctl cluster add-host {gone} --worker-only
+         cp -r cluster/users/ada lost-user; cp -r cluster/hosts/{gone} lost-host; dmctl cluster change-ca trust"
+    );
+    let mut site = Site::start(&[host], &prepare).await?;
+    let [lost_user, lost_host] =
+        [LOST_USER, LOST_HOST].map(|holder| request(holder, host, site.client_port, "/status"));
+    site.start_program(host, WORKER, &[])?;
+    site.wait_ready(1).await?;
+    site.wait_for("dmctl cluster change-ca reissue --new-keys", "with new keys").await?;
+    site.assert_prints(&lost_user, &["\"name\""]).await?;
+
+    site.assert_prints("dmctl cluster remove-user ada", &["are revoked too"]).await?;
+    site.assert_prints(&lost_user, &[REVOKED]).await?;
+
+    site.kill(host, MASTER)?;
+    site.assert_fails(&format!("dmctl cluster remove-host {gone}"), &["code=51202"]).await?;
+    site.start_program(host, MASTER, &[])?;
+    site.wait_for("dmctl cluster finish-removals", "(2) are revoked").await?;
+    site.assert_prints(&lost_host, &[REVOKED]).await
+}
+
+#[tokio::test]
 async fn removals_between_the_steps_of_a_ca_change_hold_afterwards() -> Result<()> {
     let [host, ..] = HOSTS;
     let add_users = "dmctl cluster add-user ada --role admin; dmctl cluster add-user eve --role admin";
@@ -343,7 +372,7 @@ async fn removals_between_the_steps_of_a_ca_change_hold_afterwards() -> Result<(
     }
 
     // The names get their roles back, so only the revocations can reject the keys.
-    site.run(&format!("{add_users}; {install}")).await?;
+    site.assert_prints(&format!("{add_users}; {install}"), &["install the hosts' files first"]).await?;
     site.wait_for("dmctl --profile cluster/users/eve/profile.toml list-member", host).await?;
     for holder in lost {
         for port in [client_port, worker_port] {
