@@ -113,9 +113,11 @@ async fn run_on_cluster(root: Root, words: &[String]) -> u8 {
     let is_comparison = matches!(root.command, Some(Command::Diff(_) | Command::CheckQueries(_)));
     let is_cutover = matches!(root.command, Some(Command::Cutover(_)));
     let is_removal = matches!(root.command, Some(Command::Cluster(args::ClusterCommand::Removal(_))));
+    let is_password_change = matches!(root.command, Some(Command::ChangePassword(_)));
     let error_code = if is_comparison { DIFF_ERROR_CODE } else { ERROR_CODE };
     // These commands exit with 0 only for a result, so SIGTERM must not do so.
-    let signal_is_error = is_comparison || is_cutover || is_removal || root.exit_code == Some(true);
+    let signal_is_error =
+        is_comparison || is_cutover || is_removal || is_password_change || root.exit_code == Some(true);
     // These commands print tables on a terminal by default, so their errors are formatted too.
     let output =
         if is_comparison || is_cutover { root.output.or(Some(OutputFormat::Auto)) } else { root.output };

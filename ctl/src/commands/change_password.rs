@@ -86,12 +86,14 @@ pub(crate) async fn send_password_change(
 
 async fn read_password(context: &mut Context, file: Option<&str>) -> Result<String, Failure> {
     let text = match file {
+        None | Some("-") if std::io::stdin().is_terminal() => {
+            // The spinner would overwrite the prompt.
+            context.progress.clear();
+            let typed = read_without_echo("New password: ").await;
+            typed.map_err(|error| invalid("cannot read the password from the terminal").with_cause(error))?
+        }
         Some("-") => context.read_line().await?.unwrap_or_default(),
         Some(path) => read_file(path)?,
-        None if std::io::stdin().is_terminal() => context
-            .progress
-            .suspend(|| read_without_echo("New password: "))
-            .map_err(|error| invalid("cannot read the password from the terminal").with_cause(error))?,
         None => {
             let advice = "Add --password-file with a file, or with `-` for standard input.";
             return Err(invalid("there is no terminal on which to ask").with_workaround(advice).into());

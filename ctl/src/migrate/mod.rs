@@ -99,20 +99,31 @@ async fn run_on_cluster(
 
     // Without a directory, `--print-config` writes the files to standard output, and omits their passwords.
     let prints_files = plan.args.print_config == Some(None);
-    if !prints_files {
-        plan.source.prompt_for_password()?;
-        plan.target.prompt_for_password()?;
-    }
+    let prepare = async {
+        if !prints_files {
+            plan.source.prompt_for_password().await?;
+            plan.target.prompt_for_password().await?;
+        }
 
-    let cluster = start_private_cluster(&plan, choice).await?;
-    let masters = match &cluster {
-        Some(cluster) => cluster.directory().connect().await?,
-        None => connection::connect_to_masters(flags, None).await?,
+        let cluster = start_private_cluster(&plan, choice).await?;
+        let masters = match &cluster {
+            Some(cluster) => cluster.directory().connect().await?,
+            None => connection::connect_to_masters(flags, None).await?,
+        };
+        Ok::<_, Failure>((cluster, masters))
+    };
+
+    // The signals are caught before a prompt disables the echo. A handler cannot be removed, so this covers the start too.
+    let interrupts = Interrupts::default();
+    let (cluster, masters) = tokio::select! {
+        biased;
+        _ = interrupts.wait_for_exit_signal() => return Err(Failure::message("interrupted by a signal")),
+        prepared = Box::pin(prepare) => prepared?,
     };
 
     let output = if json.is_some() { OutputFormat::Json } else { OutputFormat::Table };
     let mut migration = Migration {
-        context: connection::new_context(masters, flags, Some(output), Interrupts::default())?,
+        context: connection::new_context(masters, flags, Some(output), interrupts)?,
         console: Console::new(json.is_some() || prints_files),
         data_dir: cluster.as_ref().map(|cluster| cluster.directory().path().to_owned()),
         plan,

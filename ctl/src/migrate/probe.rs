@@ -13,6 +13,9 @@ use dm_proto::pb::{InspectSourceRequest, InspectSourceResponse};
 use serde_json::json;
 use std::io::IsTerminal;
 
+/// The errors of MySQL (3118, 3955) and MariaDB (4150, 4151) for a locked account.
+const LOCKED_ACCOUNT_ERRORS: [u32; 4] = [3118, 3955, 4150, 4151];
+
 impl Migration {
     /// Connects to both servers and prints what they are. Returns the result for the source.
     pub(super) async fn probe_servers(&mut self) -> Result<InspectSourceResponse, Failure> {
@@ -72,6 +75,7 @@ async fn probe(
 ) -> Result<InspectSourceResponse, Failure> {
     let requested = server.tls;
     let mut cause = String::new();
+    let mut server_error = 0;
     for tls in requested.attempts() {
         server.tls = tls;
         let file = to_request(&json!({
@@ -93,26 +97,49 @@ async fn probe(
         if line.state() == CheckState::Success {
             return Ok(response);
         }
-        cause.clone_from(if line.cause.is_empty() { &line.message } else { &line.cause });
+        let reported = if line.cause.is_empty() { &line.message } else { &line.cause };
+        // The user has named a program, and has never seen the name of its credential.
+        let name = server.credential_name(tls);
+        cause = reported
+            .replace(&format!("credential {name}: "), "")
+            .replace(&format!(" (credential {name})"), "");
+        server_error = line.server_error;
         // Do not try again without TLS if the server itself has returned the error. The cause is then not a lack of
         // TLS, and a second failed login could lock the account.
-        if line.server_error != 0 {
+        if server_error != 0 {
             break;
         }
     }
 
     server.tls = requested;
+    let advice = connection_advice(server, server_error, &cause);
+    let message = format!("cannot connect to the {} {}", server.side.name(), server.address());
+    Err(Code::MigrationStopped.error(message).with_cause(cause).with_workaround(advice).into())
+}
+
+fn connection_advice(server: &Server, server_error: u32, cause: &str) -> String {
+    if LOCKED_ACCOUNT_ERRORS.contains(&server_error) {
+        return format!(
+            "As an administrator, run \"ALTER USER '{}'@'%' ACCOUNT UNLOCK;\" on the {}. Replace % if the account has \
+             another host. Check the password before you try again.",
+            server.user.replace('\'', "''"),
+            server.side.name()
+        );
+    }
+
     let origin = match &server.password_command {
+        Some(program) if cause.contains("gave no password") => {
+            return format!(
+                "Run {} by hand to see its error. It must print only the password and exit with 0, without a terminal.",
+                program.display()
+            );
+        }
         Some(program) => format!("the output of {}, which runs without a terminal", program.display()),
         None => {
             format!("the URL, {}, the option file, MYSQL_PWD or a prompt", server.side.password_variable())
         }
     };
-    let advice = format!(
-        "Check the host, the port, the user and `ssl-mode` in the URL. The password comes from {origin}."
-    );
-    let message = format!("cannot connect to the {} {}", server.side.name(), server.address());
-    Err(Code::MigrationStopped.error(message).with_cause(cause).with_workaround(advice).into())
+    format!("Check the host, the port, the user and `ssl-mode` in the URL. The password comes from {origin}.")
 }
 
 fn describe(server: &Server, response: &InspectSourceResponse) -> String {

@@ -119,7 +119,7 @@ impl Server {
     }
 
     /// Asks for the password if none is known. Without a terminal, the password stays empty.
-    pub(super) fn prompt_for_password(&mut self) -> Result<(), Error> {
+    pub(super) async fn prompt_for_password(&mut self) -> Result<(), Error> {
         let is_known = self.password.is_some() || self.password_command.is_some();
         if is_known || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
             return Ok(());
@@ -127,7 +127,7 @@ impl Server {
 
         let side = self.side.name();
         let prompt = format!("Password of {} on the {side} {}: ", self.user, self.address());
-        let typed = read_without_echo(&escape_controls(&prompt)).map_err(|error| {
+        let typed = read_without_echo(&escape_controls(&prompt)).await.map_err(|error| {
             let advice = format!("Set the environment variable {}.", self.side.password_variable());
             let message = format!("cannot read the password of the {side}");
             Code::MigrateArguments.error(message).with_cause(error).with_workaround(advice)

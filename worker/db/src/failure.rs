@@ -343,7 +343,9 @@ pub fn format_mysql_error(error: &mysql_async::Error) -> String {
 pub fn login_workaround(code: u16) -> Option<&'static str> {
     match code {
         ER_ACCESS_DENIED_ERROR => Some(
-            "Check the user name and the password. If the server requires TLS or the account has REQUIRE \
+            "Check the user name and the password. If the password of an existing source or task has changed, \
+             store the new one with `dmctl change-password --source SOURCE`, or for its target with \
+             `dmctl change-password --task TASK`. If the server requires TLS or the account has REQUIRE \
              SSL, add a `security` block. If the account has REQUIRE X509, ISSUER or SUBJECT, also set \
              `ssl-cert` and `ssl-key` in that block.",
         ),
@@ -418,21 +420,32 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<S
 
 /// Returns the failure of a login for which a credential has no password.
 fn credential_failure(cause: &PasswordError, scope: Scope, message: String) -> Failure {
-    let failure = Failure::new(Code::DatabaseOpen, message).scope(scope).cause(cause);
+    let failure = Failure::new(Code::DatabaseOpen, message)
+        .scope(scope)
+        .cause(cause)
+        .workaround(credential_workaround(cause));
     match cause {
-        PasswordError::Unavailable(_) => failure.retry_policy(RetryPolicy::Unreachable).workaround(
-            "Check the file, or run the program as the worker's user. A running task continues by itself.",
-        ),
+        PasswordError::Unavailable(_) => failure.retry_policy(RetryPolicy::Unreachable),
         PasswordError::Refused(_) => Failure { server_error: Some(ER_ACCESS_DENIED_ERROR), ..failure }
-            .retry_policy(RetryPolicy::Unreachable)
-            .workaround(
-                "Check that the file or the program has the account's current password, and that the TLS settings \
-                 meet the account's REQUIRE clause. A running task continues by itself.",
-            ),
-        PasswordError::Forbidden(_) => failure.retry_policy(RetryPolicy::Manual).workaround(
+            .retry_policy(RetryPolicy::Unreachable),
+        PasswordError::Forbidden(_) => failure.retry_policy(RetryPolicy::Manual),
+    }
+}
+
+/// Returns the workaround for a login for which a credential has no password.
+pub fn credential_workaround(cause: &PasswordError) -> &'static str {
+    match cause {
+        PasswordError::Unavailable(_) => {
+            "Check the file, or run the program as the worker's user. A running task continues by itself."
+        }
+        PasswordError::Refused(_) => {
+            "Check that the file or the program has the account's current password, and that the TLS settings \
+             meet the account's REQUIRE clause. A running task continues by itself."
+        }
+        PasswordError::Forbidden(_) => {
             "Define the credential with this host, port and user in the worker's configuration, and restart the \
-             worker. List the replicas of a target in the credential's `replicas`.",
-        ),
+             worker. List the replicas of a target in the credential's `replicas`."
+        }
     }
 }
 

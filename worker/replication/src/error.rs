@@ -86,11 +86,13 @@ pub struct ReplicationError {
     pub state: String,
     /// The server's message if there is one, and otherwise the client's description.
     pub message: String,
+    /// The credential's error, if it had no password for the login.
+    pub password_error: Option<Box<PasswordError>>,
 }
 
 impl ReplicationError {
     pub(crate) fn new(kind: ReplicationErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, code: None, state: String::new(), message: message.into() }
+        Self { kind, code: None, state: String::new(), message: message.into(), password_error: None }
     }
 
     /// Creates a retryable error for a failed or lost connection.
@@ -132,7 +134,7 @@ impl ReplicationError {
         };
         let state = String::from_utf8_lossy(state).into_owned();
         let message = String::from_utf8_lossy(message).into_owned();
-        Self { kind: classify(code, &message), code: Some(code), state, message }
+        Self { kind: classify(code, &message), code: Some(code), state, message, password_error: None }
     }
 }
 
@@ -166,7 +168,8 @@ impl From<PasswordError> for ReplicationError {
             PasswordError::Unavailable(_) | PasswordError::Refused(_) => ReplicationErrorKind::Lost,
             PasswordError::Forbidden(_) => ReplicationErrorKind::Auth,
         };
-        Self::new(kind, error.to_string())
+        let message = error.to_string();
+        Self { password_error: Some(Box::new(error)), ..Self::new(kind, message) }
     }
 }
 
@@ -185,6 +188,7 @@ impl LoginError for ReplicationError {
             code: Some(code),
             state: ACCESS_DENIED_STATE.to_owned(),
             message,
+            password_error: None,
         }
     }
 

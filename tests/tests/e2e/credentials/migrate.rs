@@ -32,7 +32,9 @@ async fn a_private_cluster_asks_the_programs_in_every_run() -> Result<()> {
     migrate(&target_url, &target.file, &[])?.expect(2, &["does not name an executable file"]).await?;
     migrate(&url(&user.target, ""), &target.program, &[])?.expect(2, &["it has a password"]).await?;
     let failing = Path::new("/bin/false");
-    migrate(&target_url, failing, &["--dry-run"])?.expect(2, &["/bin/false gave no password"]).await?;
+    migrate(&target_url, failing, &["--dry-run"])?
+        .expect(2, &["/bin/false gave no password", "Run /bin/false by hand"])
+        .await?;
 
     let mut run = migrate(&target_url, &target.program, &[])?;
     run.wait_for(&["Verified"]).await?;

@@ -27,6 +27,14 @@ async fn terminal_migrate_asks_shows_progress_and_stops_on_ctrl_c() -> Result<()
         terminal.wait_for_line(&["Copy the databases once", "[y/N]"]).await?;
         terminal.tmux(&["send-keys", "y", "Enter"]).await
     };
+
+    // Unlike bash's own prompt, the inner shell does not repair the terminal after the signal.
+    let interrupted = format!("dmctl migrate {url}/shop {url}/copy; test $? = 2 && test $mode = $(stty -g)");
+    terminal.start_command(&format!("sh -c 'trap : INT; mode=$(stty -g); {interrupted}'")).await?;
+    terminal.wait_for_line(&["Password of root", "source"]).await?;
+    terminal.press("C-c").await?;
+    ensure!(terminal.wait_for_exit().await?.1 == 0, "the terminal was not restored");
+
     start("--max-rows-per-second 500").await?;
     terminal.wait_for_line(&["░", " % Copying", "rows/s", "left"]).await?;
     terminal.press("C-c").await?;

@@ -51,6 +51,14 @@ async fn the_prompt_completes_and_remembers_commands_without_passwords() -> Resu
     terminal.tmux(&["run-shell", &format!("kill $(cat {}/pid)", fixture.cluster.dir().display())]).await?;
     ensure!(terminal.wait_for_exit().await?.1 == 0, "the terminal was not restored");
 
+    let interrupted =
+        "dmctl change-password --task shop --password-file -; test $? = 1 && test $mode = $(stty -g)";
+    terminal.start_command(&format!("sh -c 'trap : INT; mode=$(stty -g); {interrupted}'")).await?;
+    terminal.wait_for_line(&["New password:"]).await?;
+    terminal.tmux(&["send-keys", "hunter2", "C-c"]).await?;
+    let (text, code) = terminal.wait_for_exit().await?;
+    ensure!(code == 0 && !text.contains("hunter2"), "{code}: {text}");
+
     let script = r"printf 'audit\naudit\nexit\n' | script -qec 'exec dmctl' /dev/null | grep -c OUTCOME";
     ensure!(terminal.run(script).await? == "2", "a script under a pseudo-terminal must lose no line");
     Ok(())

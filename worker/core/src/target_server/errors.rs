@@ -11,7 +11,7 @@ use dm_dial::error_number::{
 use dm_proto::error::{Code, Scope};
 use dm_schema::{quote_identifier, quote_string};
 use dm_target::{DdlJobState, Recovery, TargetError};
-use dm_worker_db::failure::{Failure, RetryPolicy, TableDefect, login_workaround};
+use dm_worker_db::failure::{Failure, RetryPolicy, TableDefect, credential_workaround, login_workaround};
 use tracing::warn;
 
 use crate::context::Process;
@@ -92,6 +92,7 @@ fn retry_policy(error: &TargetError) -> RetryPolicy {
         TargetError::Fenced { epoch_found, .. } => RetryPolicy::Fenced(*epoch_found),
         // `Unanswered` is not in this list: the statement may be equally slow every time, so its retries are limited.
         TargetError::Lost { .. }
+        | TargetError::NoPassword { .. }
         | TargetError::Timeout { .. }
         | TargetError::DdlStillRunning { .. }
         | TargetError::DdlJob { .. } => RetryPolicy::Unreachable,
@@ -121,6 +122,7 @@ fn error_code(error: &TargetError) -> Code {
         | TargetError::DdlStillRunning { .. }
         | TargetError::DdlJob { .. } => Code::DatabaseInvalidConnection,
         TargetError::NoTls { .. }
+        | TargetError::NoPassword { .. }
         | TargetError::PluginDeclined { .. }
         | TargetError::Sql {
             code:
@@ -188,6 +190,7 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
         TargetError::NotOneServer { .. } => {
             "Set `target-database` to an address that always leads to the same server."
         }
+        TargetError::NoPassword { cause, .. } => credential_workaround(cause),
         TargetError::NoTls { .. } => {
             "Check the `security` block of `target-database`, and that TLS is enabled on the target."
         }

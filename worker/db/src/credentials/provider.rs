@@ -129,11 +129,13 @@ impl CredentialProvider {
 
     fn explain_missing_password(&self) -> PasswordError {
         let name = &self.credential().name;
+        let (PasswordOrigin::File(path) | PasswordOrigin::Program(path)) = &self.credential().origin;
         let memory = self.shared.memory.lock();
         match (&memory.read_error, memory.rotation.refusal()) {
             (Some(error), _) => PasswordError::Unavailable(format!("credential {name}: {error}")),
             (None, Some(refusal)) => PasswordError::Refused(format!(
-                "the server refuses the password of credential {name}: {refusal}"
+                "the server has refused the password from {} (credential {name}): {refusal}",
+                path.display()
             )),
             (None, None) => PasswordError::Unavailable(format!("credential {name} has not answered yet")),
         }

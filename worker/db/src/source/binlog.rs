@@ -15,7 +15,7 @@ use dm_replication::{
 
 use crate::{
     credentials::login_for,
-    failure::{Failure, PRIVILEGE_ERRORS, Repair, RetryPolicy},
+    failure::{Failure, PRIVILEGE_ERRORS, Repair, RetryPolicy, credential_workaround},
     server::ServerInfo,
 };
 
@@ -146,6 +146,8 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
             "Set gtid_mode=ON_PERMISSIVE on the source and run `resume-task`. Keep that mode until the \
              task has caught up.",
         )
+    } else if let Some(cause) = &error.password_error {
+        failure.workaround(credential_workaround(cause))
     } else if error.code.is_some_and(|code| PRIVILEGE_ERRORS.contains(&code)) {
         failure.missing_privilege()
     } else if error.kind == ReplicationErrorKind::Auth {

@@ -6,7 +6,7 @@ mod user_text;
 
 use std::time::Duration;
 
-use dm_dial::{ServerErrorClass, classify_server_error};
+use dm_dial::{PasswordError, ServerErrorClass, classify_server_error};
 
 pub(crate) use self::context::Operation;
 pub use self::{
@@ -88,6 +88,14 @@ pub enum TargetError {
         context: ErrorContext,
         /// The error of the driver or the server.
         message: String,
+    },
+    /// A credential has no password that the server accepts.
+    #[error("{context}: connection failed: {cause}")]
+    NoPassword {
+        /// The operation that failed.
+        context: ErrorContext,
+        /// The credential's error.
+        cause: PasswordError,
     },
     /// An operation timed out.
     #[error("{what} timed out after {after:?}")]
@@ -224,6 +232,10 @@ impl TargetError {
         operation: Operation,
     ) -> Self {
         let context = ErrorContext::new(connection, operation);
+        if let Some(cause) = PasswordError::find(error) {
+            return Self::NoPassword { context, cause: cause.clone() };
+        }
+
         match error {
             mysql_async::Error::Server(e)
                 if classify_server_error(e.code, &e.message) == ServerErrorClass::OutcomeUnknown =>
@@ -238,9 +250,6 @@ impl TargetError {
             }
             mysql_async::Error::Other(reason) if reason.is::<dm_dial::DialError>() => {
                 Self::NoTls { message: reason.to_string() }
-            }
-            mysql_async::Error::Other(reason) if reason.is::<dm_dial::PasswordError>() => {
-                Self::Lost { context, message: reason.to_string() }
             }
             other => Self::Lost { context, message: other.to_string() },
         }

@@ -26,6 +26,7 @@ impl TargetError {
             Self::Fenced { .. } => Recovery::Superseded,
             Self::Refused1242 { .. }
             | Self::Lost { .. }
+            | Self::NoPassword { .. }
             | Self::Timeout { .. }
             | Self::Unanswered { .. }
             | Self::DdlJob { .. }

@@ -6,7 +6,7 @@ impl TargetError {
     /// Returns what failed and on which object, without the internals of the protocol.
     pub fn user_message(&self) -> String {
         match self {
-            Self::Sql { context, .. } => return context.to_string(),
+            Self::Sql { context, .. } | Self::NoPassword { context, .. } => return context.to_string(),
             Self::Lost { context, .. } if context.operation == Operation::Connect => {
                 return context.to_string();
             }
@@ -46,6 +46,7 @@ impl TargetError {
         match self {
             Self::Sql { code, state, message, .. } => format!("Error {code} ({state}): {message}"),
             Self::Lost { message, .. } => message.clone(),
+            Self::NoPassword { cause, .. } => cause.to_string(),
             Self::Refused1242 { .. }
             | Self::RowsMissed { .. }
             | Self::Warned { .. }
