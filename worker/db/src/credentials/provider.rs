@@ -1,7 +1,7 @@
 //! Supplies the password of one credential to the logins, and decides when to read it again.
 use std::{sync::Arc, time::Duration};
 
-use dm_dial::{Account, Password, PasswordError, PasswordProvider};
+use dm_dial::{Account, Password, PasswordError, PasswordProvider, lockout::is_requested_by_command};
 use dm_proto::config::{Credential, PasswordOrigin, format_account};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -86,6 +86,12 @@ impl CredentialProvider {
         self.shared.memory.lock().rotation.choose(refused, Instant::now())
     }
 
+    /// Returns a refused answer before its delay has ended, if the operator may just have restored it on the server.
+    fn choose_for_command(&self, account: Account<'_>, refused: &[Password]) -> Option<Password> {
+        let answer = self.shared.memory.lock().rotation.refused_answer()?;
+        (!refused.contains(&answer) && is_requested_by_command(account, &answer)).then_some(answer)
+    }
+
     /// Starts a read unless one is running or has ended within `interval`. Waits for a running read until `deadline`.
     async fn refresh(&self, interval: Duration, deadline: Instant) {
         let shared = &self.shared;
@@ -104,7 +110,11 @@ impl CredentialProvider {
         let _ = timeout_at(deadline, is_reading.wait_for(|is_reading| !is_reading)).await;
     }
 
-    async fn wait_for_password(&self, refused: &[Password]) -> Result<Password, PasswordError> {
+    async fn wait_for_password(
+        &self,
+        account: Account<'_>,
+        refused: &[Password],
+    ) -> Result<Password, PasswordError> {
         let deadline = Instant::now() + LOGIN_WAIT;
         let intervals = self.intervals();
         loop {
@@ -117,7 +127,8 @@ impl CredentialProvider {
                 self.refresh(intervals.urgent, deadline).await;
             }
 
-            if let Some(password) = self.choose(refused) {
+            if let Some(password) = self.choose(refused).or_else(|| self.choose_for_command(account, refused))
+            {
                 return Ok(password);
             }
             if Instant::now() >= deadline {
@@ -178,7 +189,7 @@ impl PasswordProvider for CredentialProvider {
                 let message = format!("credential {} is for {own}, and not for {account}", credential.name);
                 return Err(PasswordError::Forbidden(message));
             }
-            self.wait_for_password(refused).await
+            self.wait_for_password(account, refused).await
         })
     }
 
@@ -196,9 +207,34 @@ impl PasswordProvider for CredentialProvider {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use dm_dial::lockout::{Command, as_command};
     use dm_proto::config::CredentialConfig;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_command_tries_a_refused_password_without_delay() {
+        let scratch = dm_tests::Scratch::new("credential").unwrap();
+        let path = scratch.path().join("password");
+        std::fs::write(&path, "restored\n").unwrap();
+        let config = CredentialConfig {
+            host: "db".into(),
+            port: 1,
+            user: "dm".into(),
+            password_file: Some(path),
+            ..CredentialConfig::default()
+        };
+        let provider = CredentialProvider::new(config.load("shop").unwrap());
+        let account = Account { host: "db", port: 1, user: "dm" };
+        provider.prefetch().await;
+        provider.record_refused(&Password::new("restored"), "denied");
+
+        let automatic = provider.password(account, &[]).await;
+        assert!(matches!(automatic, Err(PasswordError::Refused(_))), "{automatic:?}");
+
+        let doctor = Some(Command { id: 1, supplies_password: false });
+        assert_eq!(as_command(doctor, provider.password(account, &[])).await.unwrap().expose(), "restored");
+    }
 
     #[tokio::test]
     async fn logins_share_one_run_until_its_answer_is_refused() {

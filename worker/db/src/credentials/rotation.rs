@@ -69,8 +69,11 @@ impl Rotation {
             return;
         }
 
-        // Concurrent logins are refused together, and count as one.
-        if answer.refusal.as_ref().is_some_and(|refusal| now < refusal.retry_at) {
+        // Concurrent logins are refused together, and count as one. The latest message says how near the lock is.
+        if let Some(refusal) = &mut answer.refusal
+            && now < refusal.retry_at
+        {
+            message.clone_into(&mut refusal.message);
             return;
         }
         let earlier = answer.refusal.as_ref().map_or(0, |refusal| refusal.count);
@@ -89,6 +92,12 @@ impl Rotation {
             (Some(_), None) => return None,
         };
         (!refused.contains(candidate)).then(|| candidate.clone())
+    }
+
+    /// Returns the last answer if the server has refused it.
+    pub(super) fn refused_answer(&self) -> Option<Password> {
+        let answer = self.answer.as_ref()?;
+        answer.refusal.is_some().then(|| answer.password.clone())
     }
 
     /// Returns the server's error if it has refused the last answer.

@@ -3,6 +3,9 @@
 
 use std::{cell::RefCell, collections::BTreeSet};
 
+use super::fingerprint;
+use crate::{Account, Password};
+
 /// A command of the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Command {
@@ -26,6 +29,11 @@ tokio::task_local! {
 /// Runs `work`, whose first login to each account counts as a part of `command`. Tasks that it spawns are not included.
 pub fn as_command<F: Future>(command: Option<Command>, work: F) -> impl Future<Output = F::Output> {
     SCOPE.scope(Scope { command, tried: RefCell::default() }, work)
+}
+
+/// Returns whether the current login is part of a command that has not yet tried `password`.
+pub fn is_requested_by_command(account: Account<'_>, password: &Password) -> bool {
+    current(&account.to_string(), fingerprint(account, password)).is_some()
 }
 
 /// Returns the current command, unless it has already tried this password.

@@ -119,7 +119,7 @@ where
     let gate = Arc::clone(gate);
     let finishing = async move {
         let result = timeout(ATTEMPT_TIMEOUT, attempt).await.unwrap_or_else(|_| Err(timed_out("timed out")));
-        let result = record_outcome(&gate, &login, rotates, result);
+        let result = record_outcome(&gate, &login, result);
         drop(turn);
         result
     };
@@ -148,7 +148,7 @@ fn admit<E: LoginError>(gate: &AccountGate, fingerprint: u32, rotates: bool) -> 
     let message = format!(
         "Access denied for {} at an earlier login, which was not repeated ({})",
         gate.name,
-        state.record.describe(rotates)
+        state.record.describe()
     );
     Err(E::from_server(ER_ACCESS_DENIED_ERROR, message))
 }
@@ -157,7 +157,6 @@ fn admit<E: LoginError>(gate: &AccountGate, fingerprint: u32, rotates: bool) -> 
 fn record_outcome<T, E: LoginError>(
     gate: &AccountGate,
     login: &Applicant,
-    rotates: bool,
     result: Result<T, E>,
 ) -> Result<T, E> {
     remember_outcome(gate, login.fingerprint, result.as_ref().err());
@@ -172,7 +171,7 @@ fn record_outcome<T, E: LoginError>(
     };
 
     record.add_refusal(login);
-    let note = record.describe(rotates);
+    let note = record.describe();
     warn!(account = %gate.name, %error, "a login has failed: {note}");
     match error.server_error().zip(error.server_message()) {
         Some((code, message)) => Err(E::from_server(code, format!("{message} ({note})"))),

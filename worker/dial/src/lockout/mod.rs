@@ -14,7 +14,7 @@ mod record;
 pub use cluster::{
     SharedAccount, merge_from_leader, record_leader_contact, set_worker_name, shared_accounts, subscribe,
 };
-pub use command::{Command, as_command};
+pub use command::{Command, as_command, is_requested_by_command};
 pub use gate::timeout_login;
 pub use record::{LockoutRecord, Refusal};
 

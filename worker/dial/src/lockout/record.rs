@@ -145,23 +145,14 @@ impl LockoutRecord {
         }
     }
 
-    /// Tells the operator how near the lock is, and what causes another attempt. `rotates` is set for the password of a
-    /// credential, which repeats this text while it delays the next attempt, even that of a command.
-    pub(super) fn describe(&self, rotates: bool) -> String {
-        let failures = self.counted().count();
-        if rotates {
-            return format!(
-                "{} failed logins in a row lock the account, and it had {failures} at the time of this refusal; if the \
-                 refusal persists, give the account and the credential a new password",
-                self.limit
-            );
-        }
-
+    /// Tells the operator how near the lock is, and what causes another attempt.
+    pub(super) fn describe(&self) -> String {
         let next = if self.spare_failures() > 0 {
             "a refused password is tried again only for a command, such as doctor or resume-task"
         } else {
             "the next one locks it, so a refused password is tried again only for change-password or start-task"
         };
+        let failures = self.counted().count();
         format!("{} failed logins in a row lock the account, and it has {failures}; {next}", self.limit)
     }
 
@@ -272,6 +263,5 @@ mod tests {
         let mut record = LockoutRecord { limit: 5, ..LockoutRecord::default() };
         let early = Applicant { may_be_valid_now: true, ..standby(0, NEW) };
         assert_eq!(refuse(&mut record, vec![early; 100]), 3);
-        assert!(record.describe(true).contains("it had 3") && !record.describe(true).contains("doctor"));
     }
 }
