@@ -61,7 +61,9 @@ pub(super) fn pem_sections(pem: &[u8], kind: &str) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem);
     let mut kept = String::new();
     let mut is_inside = false;
-    for line in text.lines().map(str::trim_end) {
+    for line in text.lines() {
+        // In a concatenation of files, any section can begin with a byte order mark.
+        let line = line.trim_start_matches('\u{feff}').trim_end();
         let label = |prefix: &str| line.strip_prefix(prefix)?.strip_suffix("-----");
         if label("-----BEGIN ").is_some_and(|label| label.ends_with(kind)) {
             is_inside = true;
@@ -212,5 +214,17 @@ fn as_byte(node: &YamlNode) -> Option<u8> {
         YamlNode::Unsigned(n) => u8::try_from(*n).ok(),
         YamlNode::Signed(n) => u8::try_from(*n).ok(),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byte_order_marks_hide_no_certificate() {
+        let section = "-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n";
+        let file = format!("\u{feff}{section}").repeat(2);
+        assert_eq!(pem_sections(file.as_bytes(), "CERTIFICATE"), section.repeat(2).as_bytes());
     }
 }

@@ -664,7 +664,7 @@ codes! {
         "A user or a host is removed from the directory, but the cluster has not revoked its key yet.",
         "When the cluster has a leader again, run `dmctl cluster finish-removals`.";
     CaChangeOutOfOrder 51210 "dmctl" Internal Medium NeedsPerson,
-        "A step of `dmctl cluster change-ca` was refused, because the step before it is not complete in the directory or on a host.",
+        "A step of a change of the CA was refused, because the step before it is not complete in the directory or on a host.",
         "Run the steps `trust`, `reissue` and `finish` in this order, and install the files on all hosts after each.";
     CertificateNotTrusted 51211 "dmctl" Internal Medium NeedsPerson,
         "No certificate was issued, because a host or a user does not trust the directory's CA.",

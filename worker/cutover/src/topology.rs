@@ -46,12 +46,14 @@ impl Server {
         if failure.server_error != Some(ER_ACCESS_DENIED_ERROR) || self.endpoint.credential.is_some() {
             return failure;
         }
-        let subject = match self.key.as_str() {
-            TARGET => format!("--task {}", shell_word(&self.task)),
-            id => format!("--source {}", shell_word(id)),
+        let command = match self.key.as_str() {
+            TARGET => {
+                format!("`dmctl change-password --task {} --password-file FILE`", shell_word(&self.task))
+            }
+            id => format!("`dmctl change-password --source {} --password-file FILE`", shell_word(id)),
         };
         failure.workaround(format!(
-            "If the password has changed, store the new one with `dmctl change-password {subject} --password-file FILE`. \
+            "If the password has changed, store the new one with {command}. \
              The same command takes a new client certificate."
         ))
     }

@@ -17,11 +17,13 @@ use tracing::{info, warn};
 /// servers' roles log in every few seconds.
 pub(super) async fn report_refused_logins(context: &SubtaskContext) -> Infallible {
     let status = &context.status;
-    let source = format!("--source {}", shell_word(status.source_id()));
-    let task = format!("--task {}", shell_word(status.task()));
+    let for_source =
+        format!("`dmctl change-password --source {} --password-file FILE`", shell_word(status.source_id()));
+    let for_target =
+        format!("`dmctl change-password --task {} --password-file FILE`", shell_word(status.task()));
     tokio::select! {
-        never = report_server(status, &context.source.from, Scope::Upstream, &source) => never,
-        never = report_server(status, &context.subtask.target, Scope::Downstream, &task) => never,
+        never = report_server(status, &context.source.from, Scope::Upstream, &for_source) => never,
+        never = report_server(status, &context.subtask.target, Scope::Downstream, &for_target) => never,
     }
 }
 
@@ -37,12 +39,12 @@ impl Drop for ShownFinding<'_> {
     }
 }
 
-/// `selector` has the flag with which `dmctl change-password` selects the server.
+/// `change_password` is the quoted command that stores a new password for the server.
 async fn report_server(
     status: &SubtaskStatus,
     server: &Endpoint,
     scope: Scope,
-    selector: &str,
+    change_password: &str,
 ) -> Infallible {
     let check = if scope == Scope::Upstream { "source_logins" } else { "target_logins" };
     let shown = ShownFinding { status, check };
@@ -58,7 +60,7 @@ async fn report_server(
             );
             let remedy = match &server.credential {
                 Some(name) => format!("make the credential {name} supply the new one"),
-                None => format!("run `dmctl change-password {selector} --password-file FILE`"),
+                None => format!("run {change_password}"),
             };
             let advice =
                 format!("If the password has changed, {remedy}. Otherwise repair the account, then run `dmctl doctor`.");
