@@ -47,6 +47,40 @@ async fn a_changed_password_costs_the_whole_cluster_three_failed_logins() -> Res
     f.cluster.attach_logs(outcome)
 }
 
+/// A login can wait for seconds, for its turn or for a credential's program, and the application would wait as long.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_does_not_log_in_while_it_blocks_all_writes() -> Result<()> {
+    let options = FixtureOptions::between(pairs::MYSQL_80_TO_MARIADB, 1);
+    let scenario = async |m: &mut Migration| {
+        m.source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.log (line INT) ENGINE = MyISAM",
+                "INSERT INTO shop.log VALUES (1)",
+                // Without the binlog, the copy needs one snapshot, and locks the MyISAM table along with it.
+                "REVOKE REPLICATION SLAVE ON *.* FROM dm_source",
+                "GRANT SELECT, LOCK TABLES ON *.* TO dm_source",
+                "SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON",
+            ])
+            .await?;
+        m.task.mode = "full".into();
+        m.cluster.start_task(&m.task).await?;
+        m.target.wait_for_row("SELECT 1 FROM shop.log").await?;
+
+        // The server numbers its connections in the order of their logins.
+        let connection_of = async |statement: &str| {
+            let query =
+                format!("SELECT MAX(thread_id) FROM mysql.general_log WHERE argument LIKE '{statement}'");
+            m.source.value::<u64>(&query).await
+        };
+        let global_lock = connection_of("FLUSH%TABLES WITH READ LOCK").await?;
+        let table_lock = connection_of("LOCK TABLES `shop`.`log` READ").await?;
+        ensure!(table_lock < global_lock, "connection {table_lock} has logged in after {global_lock}");
+        Ok(())
+    };
+    Migration::prepare(options, "shop", &["s1"], &["shop"]).await?.run(scenario).await
+}
+
 async fn change_password_of_four_workers(f: &mut Fixture) -> Result<()> {
     f.target.run(&["ALTER USER dm_target FAILED_LOGIN_ATTEMPTS 5 PASSWORD_LOCK_TIME 1"]).await?;
     for task in TASKS {

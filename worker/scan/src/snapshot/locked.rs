@@ -35,6 +35,7 @@ pub(super) async fn open(
         [LockMethod::FlushTables, LockMethod::Tables, LockMethod::Global]
     };
     let tables: Vec<TableName> = snapshot.fingerprints.names().cloned().collect();
+    let read_lock = read_lock.connect(&context.source).await?;
     let mut lock = match WriteLock::acquire(context, &methods, &tables).await {
         Ok(lock) => lock,
         Err(failure) => {
@@ -44,7 +45,7 @@ pub(super) async fn open(
                 return Err(failure);
             }
 
-            read_lock.acquire(&context.source).await?;
+            read_lock.acquire().await?;
             return if unlocked::open(context, snapshot).await? { Ok(()) } else { Err(failure) };
         }
     };
@@ -54,7 +55,7 @@ pub(super) async fn open(
 
     let held = async {
         // A flush would wait for `read_lock`, so `read_lock` is acquired after the write lock.
-        read_lock.acquire(&context.source).await?;
+        read_lock.acquire().await?;
         let before = read_position(context, &mut lock.conn).await?;
         try_join_all(snapshot.conns.iter_mut().map(begin_snapshot)).await?;
 

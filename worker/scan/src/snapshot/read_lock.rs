@@ -57,11 +57,17 @@ impl ReadLock {
 
     /// Acquires the lock on a dedicated connection. Does nothing if there are no tables.
     pub async fn acquire(&self, source: &SourceConfig) -> Result<(), Failure> {
-        if self.tables.is_empty() {
-            return Ok(());
-        }
+        self.connect(source).await?.acquire().await
+    }
 
-        let mut conn = connect_for_scan(source).await?;
+    /// Opens the lock's connection, for a caller that acquires the lock while it blocks the application's writes. A login
+    /// can take seconds: it may run a credential's program, or wait for the logins of other workers.
+    pub(super) async fn connect(&self, source: &SourceConfig) -> Result<ConnectedLock<'_>, Failure> {
+        let conn = if self.tables.is_empty() { None } else { Some(connect_for_scan(source).await?) };
+        Ok(ConnectedLock { lock: self, conn })
+    }
+
+    async fn lock_tables(&self, mut conn: Conn) -> Result<(), Failure> {
         let list: Vec<String> = self.tables.iter().map(|name| format!("{name} READ")).collect();
         let locking = async {
             let wait = format!(
@@ -127,6 +133,22 @@ impl ReadLock {
             "finished reading the non-transactional tables and released their lock"
         );
         Ok(())
+    }
+}
+
+/// A [`ReadLock`] that can be acquired without another login.
+pub(super) struct ConnectedLock<'a> {
+    lock: &'a ReadLock,
+    /// `None` if the lock has no tables.
+    conn: Option<Conn>,
+}
+
+impl ConnectedLock<'_> {
+    pub(super) async fn acquire(self) -> Result<(), Failure> {
+        match self.conn {
+            Some(conn) => self.lock.lock_tables(conn).await,
+            None => Ok(()),
+        }
     }
 }
 
