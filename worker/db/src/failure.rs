@@ -9,7 +9,7 @@ use dm_dial::{
         ER_SPECIFIC_ACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR, ER_UNKNOWN_SYSTEM_VARIABLE,
         ER_WRONG_VALUE_FOR_VAR,
     },
-    is_unclassified_error,
+    is_login_error, is_unclassified_error,
 };
 use dm_proto::{
     advice::{Advice, Mark},
@@ -193,6 +193,11 @@ impl Failure {
 
     pub fn lacks_privilege(&self) -> bool {
         matches!(self.repair.as_deref(), Some(Repair::Privileges))
+    }
+
+    /// Returns whether the server has refused the password or the account.
+    pub fn is_refused_login(&self) -> bool {
+        self.server_error.is_some_and(is_login_error)
     }
 
     /// Marks the failure as caused by the definition of the target table with the quoted name `target`.

@@ -25,7 +25,7 @@ pub use error_class::{
     ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large,
     is_unclassified_error,
 };
-pub use login::{ACCESS_DENIED_STATE, LoginError, log_in};
+pub use login::{ACCESS_DENIED_STATE, LoginError, is_login_error, log_in};
 pub use multi_statement::{RowsOrError, query_until_error};
 pub use password::{Account, Password, PasswordError, PasswordProvider, PasswordSource};
 pub use product::Product;

@@ -9,7 +9,7 @@ use crate::{
     Account, DialError, Password, PasswordError, PasswordSource,
     error_number::{
         ER_ACCESS_DENIED_ERROR, ER_ACCESS_DENIED_NO_PASSWORD_ERROR, ER_ACCOUNT_HAS_BEEN_LOCKED,
-        ER_HOST_NOT_PRIVILEGED, ER_MUST_CHANGE_PASSWORD_LOGIN,
+        ER_HOST_NOT_PRIVILEGED, ER_MUST_CHANGE_PASSWORD, ER_MUST_CHANGE_PASSWORD_LOGIN,
         ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK, MARIADB_ACCOUNT_HAS_BEEN_LOCKED,
         MARIADB_USER_IS_BLOCKED,
     },
@@ -18,9 +18,12 @@ use crate::{
 
 /// The SQLSTATE of a refused login.
 pub const ACCESS_DENIED_STATE: &str = "28000";
+/// The errors with which a server refuses a password.
+const PASSWORD_ERRORS: [u16; 2] = [ER_ACCESS_DENIED_ERROR, ER_ACCESS_DENIED_NO_PASSWORD_ERROR];
 /// The errors with which a server refuses an account, whatever the password.
-const ACCOUNT_ERRORS: [u16; 6] = [
+const ACCOUNT_ERRORS: [u16; 7] = [
     ER_HOST_NOT_PRIVILEGED,
+    ER_MUST_CHANGE_PASSWORD,
     ER_MUST_CHANGE_PASSWORD_LOGIN,
     ER_ACCOUNT_HAS_BEEN_LOCKED,
     ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK,
@@ -49,7 +52,7 @@ pub trait LoginError: fmt::Display + From<PasswordError> + From<DialError> + Sen
 
     /// Returns whether the server has refused the password. It reports a missing client certificate in the same way.
     fn is_refusal(&self) -> bool {
-        matches!(self.server_error(), Some(ER_ACCESS_DENIED_ERROR | ER_ACCESS_DENIED_NO_PASSWORD_ERROR))
+        self.server_error().is_some_and(|code| PASSWORD_ERRORS.contains(&code))
     }
 }
 
@@ -106,10 +109,15 @@ where
     result
 }
 
+/// Returns whether a server's error number means that the account cannot log in.
+pub fn is_login_error(code: u16) -> bool {
+    PASSWORD_ERRORS.contains(&code) || ACCOUNT_ERRORS.contains(&code)
+}
+
 /// Returns the server's error if it means that the account cannot log in.
 fn describe_refusal(error: &impl LoginError) -> Option<String> {
     let code = error.server_error()?;
-    if !error.is_refusal() && !ACCOUNT_ERRORS.contains(&code) {
+    if !is_login_error(code) {
         return None;
     }
     Some(format!("Error {code}: {}", error.server_message()?))

@@ -65,8 +65,10 @@ pub(crate) struct OverloadProbe<'a> {
     next_discovery: Option<Instant>,
     /// The target's password, which its replicas share. `change-password` can replace it during a copy.
     password: Secret,
+    /// Whether the source has refused the last login of its probes.
+    is_refused_by_source: bool,
     /// Whether the target has refused the last login of the latency probe.
-    is_refused: bool,
+    is_refused_by_target: bool,
 }
 
 impl<'a> OverloadProbe<'a> {
@@ -79,11 +81,56 @@ impl<'a> OverloadProbe<'a> {
             rejected: BTreeSet::new(),
             next_discovery: Some(Instant::now()),
             password: context.subtask.target.password.clone(),
-            is_refused: false,
+            is_refused_by_source: false,
+            is_refused_by_target: false,
         }
     }
 
     pub(crate) async fn find_overload(&mut self, readers: u64) -> Result<Option<Overload>, Failure> {
+        if let Some(overload) = self.probe_source(readers).await? {
+            return Ok(Some(overload));
+        }
+
+        let subtask = &self.context.subtask;
+        if subtask.task_mode == TaskMode::Dump {
+            return Ok(None);
+        }
+        if let Some(maximum) = subtask.loader.max_target_latency
+            && !self.target_responds_within(maximum).await?
+        {
+            return Ok(Some(Overload::TargetLatency));
+        }
+        match subtask.loader.max_replica_lag {
+            Some(maximum) => Ok(self.find_lagging_replica(maximum).await),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns whether the copy would start again from its first row if a probe failed. A login is refused between
+    /// `ALTER USER` and `change-password`, which must not cost such a copy its snapshot.
+    fn has_one_snapshot(&self) -> bool {
+        matches!(self.context.subtask.task_mode, TaskMode::Full | TaskMode::Dump)
+    }
+
+    async fn probe_source(&mut self, readers: u64) -> Result<Option<Overload>, Failure> {
+        match self.find_source_overload(readers).await {
+            Err(failure) if self.has_one_snapshot() && failure.is_refused_login() => {
+                if !self.is_refused_by_source {
+                    warn!(%failure, "the source's load no longer throttles this copy, until a login succeeds");
+                }
+                self.is_refused_by_source = true;
+                Ok(None)
+            }
+            Ok(overload) if self.is_refused_by_source => {
+                info!("the source's load throttles this copy again");
+                self.is_refused_by_source = false;
+                Ok(overload)
+            }
+            result => result,
+        }
+    }
+
+    async fn find_source_overload(&mut self, readers: u64) -> Result<Option<Overload>, Failure> {
         let subtask = &self.context.subtask;
         let limits = &subtask.loader;
 
@@ -107,19 +154,7 @@ impl<'a> OverloadProbe<'a> {
                 return Ok(Some(Overload::SourceThreads));
             }
         }
-
-        if subtask.task_mode == TaskMode::Dump {
-            return Ok(None);
-        }
-        if let Some(maximum) = limits.max_target_latency
-            && !self.target_responds_within(maximum).await?
-        {
-            return Ok(Some(Overload::TargetLatency));
-        }
-        match limits.max_replica_lag {
-            Some(maximum) => Ok(self.find_lagging_replica(maximum).await),
-            None => Ok(None),
-        }
+        Ok(None)
     }
 
     async fn read_counter(&mut self, sql: &str) -> Result<u64, Failure> {
@@ -132,22 +167,18 @@ impl<'a> OverloadProbe<'a> {
     /// Returns whether the target responds to `SELECT 1` in time on a new connection, as another client would
     /// experience it. Fails on connection errors that waiting cannot fix.
     async fn target_responds_within(&mut self, maximum: Duration) -> Result<bool, Failure> {
-        let subtask = &self.context.subtask;
-        // A copy from one snapshot would start again if it failed here, between `ALTER USER` and `change-password`.
-        let has_one_snapshot = subtask.task_mode == TaskMode::Full;
-
-        let mut conn = match target_server::connect(subtask).await {
+        let mut conn = match target_server::connect(&self.context.subtask).await {
             Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => return Ok(false),
-            Err(failure) if has_one_snapshot && failure.error.is(Code::DatabaseOpen) => {
-                if !self.is_refused {
+            Err(failure) if self.has_one_snapshot() && failure.error.is(Code::DatabaseOpen) => {
+                if !self.is_refused_by_target {
                     warn!(%failure, "max-target-latency no longer throttles this copy, until a login succeeds");
                 }
-                self.is_refused = true;
+                self.is_refused_by_target = true;
                 return Ok(true);
             }
             conn => conn?,
         };
-        if std::mem::take(&mut self.is_refused) {
+        if std::mem::take(&mut self.is_refused_by_target) {
             info!("max-target-latency throttles this copy again");
         }
 

@@ -13,8 +13,6 @@ const HEALTHY_RUN_TIME: Duration = Duration::from_secs(60);
 
 const CONNECTION_CODES: [Code; 3] =
     [Code::DatabaseOpen, Code::DatabaseBadConnection, Code::DatabaseInvalidConnection];
-/// The servers' errors for denied access (1045, 1698), an expired password (1820, 1862) and a locked account.
-const LOGIN_ERRORS: [u16; 8] = [1045, 1698, 1820, 1862, 3118, 3955, 4150, 4151];
 
 /// The condition for the next attempt.
 #[derive(Debug, Clone, PartialEq)]
@@ -61,8 +59,7 @@ impl FailureHistory {
     /// Returns whether the last failure is about a login or a connection, which new login settings may repair.
     pub(super) fn last_concerns_login(&self) -> bool {
         self.last.as_ref().is_some_and(|last| {
-            CONNECTION_CODES.iter().any(|code| last.error.is(*code))
-                || last.server_error.is_some_and(|number| LOGIN_ERRORS.contains(&number))
+            CONNECTION_CODES.iter().any(|code| last.error.is(*code)) || last.is_refused_login()
         })
     }
 

@@ -18,6 +18,11 @@ async fn status(m: &Migration, task: &str) -> Result<Json> {
     m.cluster.subtask(task, "s1").await?.context("no subtask")
 }
 
+async fn wait_for_log(m: &Migration, text: &str) -> Result<()> {
+    let worker = m.cluster.member("w1")?;
+    wait_until(TIMEOUT, text, async || Ok(worker.log_text()?.contains(text))).await
+}
+
 async fn create_table(m: &Migration, schema: &str) -> Result<()> {
     let table = format!("CREATE TABLE {schema}.t (id INT PRIMARY KEY, v INT) SELECT 1 id, 1 v");
     m.source.run(&[&format!("CREATE DATABASE {schema}"), &table]).await
@@ -115,7 +120,9 @@ async fn a_copy_from_one_snapshot_does_not_start_again() -> Result<()> {
             let fill = "ALTER TABLE shop.t ADD padding TEXT; INSERT INTO shop.t SELECT seq, seq, REPEAT('x', 2000) FROM shop.seq_2_to_5000";
             m.source.run(&[fill, "REVOKE REPLICATION SLAVE ON *.* FROM dm_source"]).await?;
             m.task.mode = "full".into();
-            m.task.instance.push("loader: {max-rows-per-second: 20, max-target-latency: 10s}".into());
+            let limits = "max-rows-per-second: 20, max-target-latency: 10s, max-source-threads-running: 1000";
+            m.task.instance.push(format!("loader: {{{limits}}}"));
+            m.source.run(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON"]).await?;
             m.cluster.start_task(&m.task).await?;
             wait_until(TIMEOUT, "the first rows", async || {
                 Ok(m.target.value::<u32>("SELECT COUNT(*) FROM shop.t").await? > 0)
@@ -125,18 +132,21 @@ async fn a_copy_from_one_snapshot_does_not_start_again() -> Result<()> {
             // A new snapshot would have this change.
             m.source.run(&["UPDATE shop.t SET v = 0"]).await?;
             set_password(&m.target, TARGET_USER, &new_password(1)).await?;
-            let worker = m.cluster.member("w1")?;
-            wait_until(TIMEOUT, "the refused probe", async || {
-                Ok(worker.log_text()?.contains("max-target-latency no longer throttles"))
-            })
-            .await?;
+            wait_for_log(m, "max-target-latency no longer throttles").await?;
 
             // Only the running attempt logs this, after its probe has logged in with the new password.
             assert_eq!(change(&m.cluster, &["--task", "shop"], &new_password(1)).await?, "task shop");
-            wait_until(TIMEOUT, "a login with the new password", async || {
-                Ok(worker.log_text()?.contains("max-target-latency throttles this copy again"))
-            })
-            .await?;
+            wait_for_log(m, "max-target-latency throttles this copy again").await?;
+
+            // The source's probe logs in again only after it has lost its connection.
+            let probe = "SELECT MAX(thread_id) FROM mysql.general_log WHERE argument LIKE 'SHOW%Threads_running%'";
+            let probe: u64 = m.source.value(probe).await?;
+            set_password(&m.source, SOURCE_USER, &new_password(2)).await?;
+            m.source.run(&[&format!("KILL {probe}")]).await?;
+            wait_for_log(m, "the source's load no longer throttles").await?;
+            assert_eq!(change(&m.cluster, &["--source", "s1"], &new_password(2)).await?, "source s1");
+            wait_for_log(m, "the source's load throttles this copy again").await?;
+
             ensure!(status(m, "shop").await?["stage"] == "Running", "the copy has ended too early");
             m.command(&["limit-load", "shop", "--rows", "0"]).await?;
 
@@ -240,11 +250,7 @@ async fn a_task_that_was_paused_after_losing_its_target_is_fenced_with_the_new_p
             m.cluster.dmctl(&["pause-task", "shop"]).await?;
 
             assert_eq!(change(&m.cluster, &["--task", "shop"], &new_password(1)).await?, "task shop");
-            let worker = m.cluster.member("w1")?;
-            wait_until(TIMEOUT, "the fence", async || {
-                Ok(worker.log_text()?.contains("previous owners are fenced"))
-            })
-            .await?;
+            wait_for_log(m, "previous owners are fenced").await?;
             assert_eq!(m.target.rows("SELECT id FROM shop.t").await?, ["'1'"]);
             m.command(&["resume-task", "shop"]).await?;
             m.wait_same_data().await
