@@ -1,12 +1,17 @@
 //! Documents that the cluster stores for its users: task templates and the topology from a deployment tool.
 use dm_proto::{
-    config::{redact_secrets, restore_secrets},
+    config::{Endpoint, redact_secrets, restore_secrets},
     error::{Code, Error},
     pb::{DocumentOp, OperateDocumentRequest, OperateDocumentResponse},
     raft::{PutDocument, command::Body},
 };
+use dm_state::TASK_TEMPLATE;
 
-use crate::{api::tasks::common::stored_config, context::LeaderContext, handler_error::HandlerError};
+use crate::{
+    api::{tasks::common::stored_config, workers::credentials::named_credentials},
+    context::LeaderContext,
+    handler_error::HandlerError,
+};
 
 /// The first cluster version that supports the command.
 const MIN_CLUSTER_VERSION: u64 = 5;
@@ -39,6 +44,13 @@ async fn apply_operation(ctx: &LeaderContext, request: &OperateDocumentRequest) 
     }
 
     ctx.require_cluster_version(MIN_CLUSTER_VERSION)?;
+    // A master that cannot parse one template could list none. Removals and copies of a task have no text.
+    if kind == TASK_TEMPLATE
+        && let Ok(target) = Endpoint::from_file(&request.text)
+    {
+        named_credentials(ctx, [&target])?;
+    }
+
     let stored = ctx.state(|state| state.documents.get(kind, name).cloned());
     let text = match (op, stored) {
         (DocumentOp::CreateDocument | DocumentOp::PutDocument, None) => {

@@ -222,6 +222,7 @@ mod extended {
             masters: 2,
             workers: 1,
             programs: Some(programs.path().to_owned()),
+            master_args: vec!["--openapi".into()],
             ..Default::default()
         };
         let mut cluster = Cluster::start_with(options).await?;
@@ -243,10 +244,21 @@ mod extended {
         cluster.dmctl_at("m2", &["operate-leader", "evict"]).await?.success()?;
         wait_for_rejection(&cluster, "the key `credential`: a master of the cluster runs an earlier version")
             .await?;
+        let api = cluster.member("m1")?.addr();
+        let template = serde_json::json!({
+            "name": "shop", "task_mode": "all", "enhance_online_schema_change": true, "on_duplicate": "error",
+            "target_config": { "host": "127.0.0.1", "port": 1, "user": "dm", "password": "", "credential": "target" },
+            "table_migrate_rule": [{ "source": { "source_name": SOURCE, "schema": "shop", "table": "*" } }],
+            "source_config": { "source_conf": [{ "source_name": SOURCE }] },
+        });
+        let (_, response) = dm_tests::call_api(&api, "POST", "/tasks/templates", &template).await?;
+        ensure!(response.to_string().contains("runs an earlier version"), "{response}");
 
         cluster.kill9("m2")?;
         cluster.restart("m2")?;
         wait_for_rejection(&cluster, "is not defined on dm-worker w1").await?;
+        let (status, response) = dm_tests::call_api(&api, "POST", "/tasks/templates", &template).await?;
+        ensure!(status == 201, "{response}");
 
         add_worker(&mut cluster, "w2", &account.with_file()).await?;
         submit(&cluster, &CREATE_SOURCE, &file).await?;
