@@ -3,8 +3,10 @@
 //! A row's value was computed in the zone of the session that wrote it. `ALGORITHM=COPY` computes it again in the zone of
 //! the ALTER TABLE, and the other algorithms keep it. Each server version has its own rules for choosing the algorithm.
 use dm_schema::{
-    AlterClauses, Column, Generated, SqlMode, TableModel, TableName, TypeKind, ddl::defined_columns,
-    lex::tokenize_or_empty, quote_identifier,
+    AlterClauses, Column, Generated, TableModel, TableName, TypeKind,
+    alter_table::{AlterTable, Operation},
+    ddl::defined_columns,
+    quote_identifier,
 };
 use dm_target::DdlStep;
 use dm_worker_core::transaction::Statement;
@@ -149,12 +151,17 @@ fn unknown_recomputation_mismatch(name: &TableName, column: &Column) -> ResultMi
 
 /// Returns whether every server copies the table for this statement.
 fn requires_copy(sql: &str, table: &TableModel) -> bool {
-    let tokens = tokenize_or_empty(sql, SqlMode::default());
-    tokens.iter().any(|token| token.is_word("COPY"))
+    names_copy_algorithm(sql)
         || defined_columns(sql).iter().any(|defined| match &defined.previous {
             Some(previous) => table.column(previous).is_some_and(|old| old.ty.kind != defined.column.ty.kind),
             None => defined.column.generated == Generated::Stored,
         })
+}
+
+fn names_copy_algorithm(sql: &str) -> bool {
+    let Some(alter) = AlterTable::recognise(sql) else { return false };
+    let algorithm = alter.clauses_with(Operation::Algorithm).last().and_then(|clause| clause.first_operand());
+    algorithm.is_some_and(|name| name.is_word("COPY"))
 }
 
 /// Builds the query for one row that a copy of the table would change.
@@ -166,4 +173,15 @@ fn changed_row_query(table: &TableName, columns: &[&Column]) -> String {
     };
     let conditions: Vec<String> = columns.iter().map(is_unchanged).collect();
     any_row_query(table, &format!("WHERE NOT ({})", conditions.join(" AND ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_algorithm_clause_asks_for_a_copy() {
+        assert!(names_copy_algorithm("ALTER TABLE t ADD a INT, ALGORITHM = COPY"));
+        assert!(!names_copy_algorithm("ALTER TABLE copy ADD copy INT, ALGORITHM = INPLACE"));
+    }
 }
