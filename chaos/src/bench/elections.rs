@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Cluster, ClusterOptions, DatabaseOptions, Network, pairs, wait_until_value};
 
 use super::{
@@ -34,6 +34,9 @@ const ENVIRONMENTS: [Environment; 4] = [
 
 /// Prints a line of results for each environment whose name contains `only`.
 pub async fn run(fault_free_time: Duration, kills: u32, only: &str) -> Result<()> {
+    let names = ENVIRONMENTS.map(|setting| setting.name);
+    ensure!(names.iter().any(|name| name.contains(only)), "--only matches none of {names:?}");
+
     println!(
         "three masters: {} s of changes without a fault, then {kills} kills of the leader",
         fault_free_time.as_secs()
