@@ -149,6 +149,8 @@ pub enum Fault {
     MaintenanceRelayChanged,
     /// pt-online-schema-change is killed once or twice, and then runs to its end.
     MaintenanceSchemaChange,
+    /// The passwords change on all servers. One is stored in the masters, and the others are credentials.
+    MaintenancePasswords,
 }
 
 impl Fault {
@@ -305,6 +307,7 @@ pub(super) enum Procedure {
     FailOverRelayed,
     DamageRelay(RelayDamage),
     SchemaChange,
+    ChangePasswords,
 }
 
 impl Procedure {
@@ -323,6 +326,7 @@ impl Procedure {
             Fault::MaintenanceRelayTruncated => Self::DamageRelay(RelayDamage::Truncated),
             Fault::MaintenanceRelayChanged => Self::DamageRelay(RelayDamage::ChangedByte),
             Fault::MaintenanceSchemaChange => Self::SchemaChange,
+            Fault::MaintenancePasswords => Self::ChangePasswords,
             _ => return None,
         })
     }

@@ -1,4 +1,5 @@
 //! `dm-chaos run` injects seeded random faults under write load, checks the data and writes a report.
+mod accounts;
 mod address;
 mod altered_table;
 mod audit;
@@ -136,6 +137,7 @@ fn supported_faults(scenario: &Scenario, system: &System, warnings: &mut Vec<Str
         "disk" => system.disks,
         "clock" => system.clocks,
         "ops" => system.reports_digests && (system.disks || *fault != Fault::OpsWorkerReadOnly),
+        "maintenance" => system.accounts.is_some() || *fault != Fault::MaintenancePasswords,
         _ => true,
     };
     let (supported, unsupported): (Vec<Fault>, Vec<Fault>) =

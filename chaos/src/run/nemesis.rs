@@ -193,7 +193,11 @@ impl Nemesis {
         procedure: Procedure,
     ) -> Result<()> {
         let pause = Duration::from_millis(self.random.random_range(FAULT_INTERVAL_MS));
-        let whom = if matches!(procedure, Procedure::RestartTarget(_)) { "the target" } else { "a source" };
+        let whom = match procedure {
+            Procedure::RestartTarget(_) => "the target",
+            Procedure::ChangePasswords => "all servers",
+            _ => "a source",
+        };
         let began = self.timeline.seconds(Instant::now());
         let position = self.injected.len();
         self.injected

@@ -17,9 +17,11 @@ use mysql_async::prelude::Queryable;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use super::{
+    accounts::Accounts,
     address::ClientAddress,
     altered_table,
     ddl_writer::DdlWriter,
+    fault::Fault,
     history::{self, OperatorGate, SIDE_TASK, TaskOperators},
     options::{Options, Target},
     shards::{self, ShardWriter},
@@ -60,6 +62,8 @@ pub(crate) struct System {
     /// The TiDB stand-in between `to_target` and the target.
     _stand_in: Option<StandIn>,
     pub sessions: Vec<WorkerSession>,
+    /// The accounts of the main task, if the scenario changes their passwords. Otherwise it has the servers' usual ones.
+    pub accounts: Option<Accounts>,
     /// Whether each member's data directory is a separate file system.
     pub disks: bool,
     /// Whether each member's clock can be changed.
@@ -145,6 +149,16 @@ impl System {
             sources.push(start_source(n, server, has_gtids).await?);
         }
 
+        let mut accounts = None;
+        let mut worker_args = Vec::new();
+        if options.scenario.faults.contains(&Fault::MaintenancePasswords) && Accounts::are_supported().await?
+        {
+            let sources = [&sources[0], &sources[1]];
+            let created = Accounts::create(sources, &target, to_target.port(), options.target).await?;
+            worker_args.push(created.write_worker_config()?);
+            accounts = Some(created);
+        }
+
         let options = ClusterOptions {
             masters: MASTERS,
             workers: WORKERS,
@@ -152,6 +166,7 @@ impl System {
                 .into_iter()
                 .zip(sessions.iter().map(|session| session.proxy.port()))
                 .collect(),
+            worker_args,
             disks: disks.then_some(DISK_MIB),
             clocks,
             holds: options.force_duplicate,
@@ -171,6 +186,7 @@ impl System {
             to_target,
             _stand_in: stand_in,
             sessions,
+            accounts,
             disks,
             clocks,
             may_exit: BTreeSet::new(),
@@ -187,15 +203,18 @@ impl System {
         task.sources = self.sources.iter().map(|source| source.id.clone()).collect();
         task.target_port = self.to_target.port();
 
-        for (n, source) in self.sources.iter().enumerate() {
-            let mut file = SourceFile::new(&source.id, &source.database);
-            file.port = source.proxy.port();
-            file.gtid = source.has_gtids;
-            file.extra.push(format!("enable-relay: {}", n == RELAYED_SOURCE));
-            self.cluster.create_source(&file).await?;
+        for n in 0..self.sources.len() {
+            self.create_source(n).await?;
         }
 
-        let yaml = self.add_rules_per_source(task.yaml());
+        let yaml = match &self.accounts {
+            Some(accounts) => {
+                task.target_user = accounts.target.login();
+                accounts.target.name_credential(&task.yaml())?
+            }
+            None => task.yaml(),
+        };
+        let yaml = self.add_rules_per_source(yaml);
 
         let file = self.cluster.write(&format!("{TASK}.yaml"), &yaml)?;
         self.cluster.dmctl(&["start-task", &file.display().to_string()]).await?.success()?;
@@ -208,6 +227,29 @@ impl System {
             .wait_subtask(HEALTHY_TIMEOUT, (SIDE_TASK, &self.sources[0].id), ("Running", "Sync"))
             .await?;
         Ok(())
+    }
+
+    async fn create_source(&self, index: usize) -> Result<()> {
+        let source = &self.sources[index];
+        let mut file = SourceFile::new(&source.id, &source.database);
+        file.port = source.proxy.port();
+        file.gtid = source.has_gtids;
+        file.extra.push(format!("enable-relay: {}", index == RELAYED_SOURCE));
+
+        let Some(accounts) = &self.accounts else { return self.cluster.create_source(&file).await };
+        if index == 0 {
+            file.user = accounts.stored_source.login();
+            return self.cluster.create_source(&file).await;
+        }
+
+        file.user = accounts.credential_source.login();
+        let yaml = accounts.credential_source.name_credential(&file.yaml())?;
+        let path = self.cluster.write(&format!("{}.yaml", source.id), &yaml)?;
+        self.cluster
+            .dmctl(&["operate-source", "create", &path.display().to_string()])
+            .await?
+            .success()
+            .map(drop)
     }
 
     /// Replaces the shared block-allow list of the task file with one list per source, and adds each source's routes

@@ -1,5 +1,6 @@
 //! Performs the maintenance that servers undergo while a task runs for months. The task must get through each procedure by itself.
 mod late_replica;
+mod passwords;
 mod relay;
 mod restarts;
 mod schema_change;
@@ -43,6 +44,7 @@ impl Maintenance<'_> {
             Procedure::RestartTarget(change) => self.restart_target(change).await?,
             Procedure::LateReplica => Box::pin(self.fail_over_to_late_replica()).await?,
             Procedure::SchemaChange => Box::pin(self.change_schema()).await?,
+            Procedure::ChangePasswords => Box::pin(self.change_passwords()).await?,
             Procedure::PurgeRelayed | Procedure::FailOverRelayed | Procedure::DamageRelay(_) => {
                 return Box::pin(self.run_with_relayed_backlog(procedure)).await;
             }
