@@ -19,7 +19,7 @@ static KEYWORDS: LazyLock<Option<Regex>> =
 
 /// Matches the words before a secret string literal, and captures the literal's opening quote with its backslashes.
 static LITERAL_OPENING: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    // A space in these patterns stands for white space, an escaped line break or a comment.
+    // A space in these patterns matches white space, an escaped line break or a comment.
     let clauses = [
         r"(?:PASSWORD|OPTION_LIST|(?:\b|\\[nrt])CONNECTION(?: string)?)`?(?: +| *[=(] *)",
         r"SET +PASSWORD +FOR[^=]*= *",

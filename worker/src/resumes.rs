@@ -3,7 +3,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dm_dial::lockout::{Command, as_command};
 
-/// Returns the id of the command that `key` identifies. It is never 0, which stands for no command.
+/// Returns the id of the command that `key` identifies. It is never 0, which means no command.
 pub(crate) fn command_id(key: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);

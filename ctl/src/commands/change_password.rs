@@ -20,7 +20,7 @@ use crate::terminal::read_without_echo;
 /// How often a request is repeated while a switch or a restore delays it.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Runs the command. A refusal is a failure, so that a rotation script does not go on to discard the old password.
+/// Runs the command. A refusal is a failure, so that a rotation script does not then discard the old password.
 pub(super) async fn run_change_password(
     context: &mut Context,
     args: ChangePassword,

@@ -44,7 +44,7 @@ impl AccessRules {
 /// Fails the reads and writes of a connection once its peer has lost the role that it had at the handshake. A check of
 /// each request would not be enough, because a session between members is one request that lasts for months.
 ///
-/// The connection also fails once a CA that could have signed the peer's certificate is no longer trusted. Whoever has that
+/// The connection also fails once a CA that could have signed the peer's certificate is no longer trusted. The holder of that
 /// CA's key can create keys that nobody knows, and so nobody can revoke. A peer with a valid certificate connects again.
 pub(crate) struct AccessWatch {
     /// Completes when the role is lost, and is `None` afterwards.

@@ -30,7 +30,7 @@ pub(crate) struct StartOptions<'a> {
 }
 
 /// Runs the pre-check of the task file `task` concurrently on the worker of each source in `owners`, and
-/// merges the results. Another worker stands in for an owner that lacks a credential of the task.
+/// merges the results. Another worker replaces an owner that lacks a credential of the task.
 ///
 /// Failed checks are returned as items; an error means that a worker could not run them.
 pub(crate) async fn pre_check(

@@ -75,7 +75,7 @@ fn find(name: &str) -> Option<Arc<CredentialProvider>> {
     CREDENTIALS.get()?.get(name).cloned()
 }
 
-/// Stands in for a credential that this worker's configuration lacks.
+/// Replaces a credential that this worker's configuration lacks.
 #[derive(Debug)]
 struct UndefinedCredential {
     name: String,
