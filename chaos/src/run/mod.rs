@@ -170,6 +170,7 @@ async fn inject_and_check(
     system: &mut System,
     mut warnings: Vec<String>,
 ) -> Result<Report> {
+    let faults = supported_faults(&options.scenario, system, &mut warnings);
     let inventory = describe_cluster(system).await?;
     let timeline = Timeline::start();
     for warning in &warnings {
@@ -207,7 +208,6 @@ async fn inject_and_check(
     )?;
     let tasks = system.start_operators(&mut nemesis.random)?;
 
-    let faults = supported_faults(&options.scenario, system, &mut warnings);
     if options.each_once {
         nemesis.scheduled.clone_from(&faults);
         nemesis.scheduled.shuffle(&mut nemesis.random);
