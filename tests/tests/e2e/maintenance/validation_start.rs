@@ -17,10 +17,15 @@ async fn rows_that_were_changed_during_the_load_are_compared() -> Result<()> {
             m.task.instance.extend(["validator-config-name: quick", "loader: {max-rows-per-second: 100}"].map(str::to_owned));
             m.cluster.start_task(&m.task).await?;
 
-            m.target.wait_for_row("SELECT 1 FROM shop.large WHERE id = 20").await?;
-            m.source.run(&["UPDATE shop.large SET v = 1 WHERE id <= 20"]).await?;
+            // The readers compete for the rate limit, so the first batch can belong to any chunk.
+            m.target.wait_for_row("SELECT 1 FROM shop.large LIMIT 1").await?;
+            let first: u32 = m.target.value("SELECT MIN(id) FROM shop.large").await?;
+            let copied = format!("id BETWEEN {first} AND {first} + 19");
+            m.target.wait_for_row(&format!("SELECT COUNT(*) n FROM shop.large WHERE {copied} HAVING n = 20")).await?;
+
+            m.source.run(&[&format!("UPDATE shop.large SET v = 1 WHERE {copied}")]).await?;
             m.target.wait_for_row("SELECT 1 FROM shop.large HAVING SUM(v) = 20").await?;
-            m.target.run(&["UPDATE shop.large SET v = 2 WHERE id <= 20"]).await?;
+            m.target.run(&[&format!("UPDATE shop.large SET v = 2 WHERE {copied}")]).await?;
             // The checkpoint must have passed the changes, or a restarted stream would read them again.
             let position = m.source.value::<String>("SELECT @@gtid_binlog_pos").await?;
             let has_passed = format!("SELECT 1 FROM dm_meta.shop_checkpoint WHERE position_proof LIKE '%{position}%'");
