@@ -17,6 +17,7 @@ const GTID_SEARCH_TIMEOUT: QueryTimeout =
 /// Limits the events that are read at the start of a stream. Rotate, format description and GTID list events
 /// come first.
 const MAX_LEADING_EVENTS: usize = 8;
+const AT_FILE_START: &str = "at the start of a binlog file";
 
 /// Facts about a server's binlog that change if the binlog is reset or replaced. The field names are part of
 /// the checkpoint format.
@@ -220,8 +221,13 @@ async fn read_leading_events(
             Ok(bytes) => bytes,
             Err(error) => return Ok(Err(error)),
         };
-        let header = EventHeader::parse(&bytes)
-            .map_err(|e| corrupt_event_failure("at the position of the last applied transaction", e))?;
+        // In another file of the same name, the position can be inside an event. The server then sends the bytes there as
+        // if they were an event, which means that the expected event is missing, and not that the binlog is corrupt.
+        let header = match EventHeader::parse(&bytes) {
+            Ok(header) => header,
+            Err(_) if found.is_some() => break,
+            Err(error) => return Err(corrupt_event_failure(AT_FILE_START, error)),
+        };
         if matches!(header.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
             // The server has nothing more to send, so there is no event at this position.
             break;
@@ -243,9 +249,11 @@ async fn read_leading_events(
             break;
         }
 
-        let (header, event) = decoder
-            .decode(&bytes)
-            .map_err(|e| corrupt_event_failure("at the position of the last applied transaction", e))?;
+        let (header, event) = match decoder.decode(&bytes) {
+            Ok(decoded) => decoded,
+            Err(_) if found.is_some() => break,
+            Err(error) => return Err(corrupt_event_failure(AT_FILE_START, error)),
+        };
         if matches!(event, Event::Format(_)) {
             found = Some(BinlogStart {
                 created: header.timestamp,
@@ -270,7 +278,40 @@ async fn read_leading_events(
 
 #[cfg(test)]
 mod tests {
+    use dm_proto::error::Scope;
+    use dm_tests::{Database, DatabaseOptions, Server};
+
     use super::*;
+
+    /// A promoted replica can have a file with the name and the creation time of its previous primary's file.
+    #[tokio::test]
+    async fn a_position_inside_an_event_is_not_in_the_binlog() {
+        // The header of a query event with 64 bytes and no next position, as the zeros in a row can form one.
+        const FALSE_HEADER: [u8; 19] = [1, 2, 3, 4, 2, 5, 6, 7, 8, 64, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+
+        for kind in [Server::MySql80, Server::MariaDb] {
+            let server = Database::start(kind, DatabaseOptions::default()).await.unwrap();
+            let hex = FALSE_HEADER.map(|byte| format!("{byte:02x}")).concat();
+            let insert = format!("INSERT INTO d.t VALUES (CONCAT(x'{hex}', REPEAT('x', 100)))");
+            server.run(&["CREATE DATABASE d", "CREATE TABLE d.t (b BLOB)", &insert]).await.unwrap();
+
+            let index: String = server.value("SELECT @@log_bin_index").await.unwrap();
+            let files = std::fs::read_to_string(index).unwrap();
+            let file = files.lines().last().unwrap().rsplit('/').next().unwrap();
+            let bytes = std::fs::read(server.dir().join("data").join(file)).unwrap();
+            let begin = bytes.windows(FALSE_HEADER.len()).position(|window| window == FALSE_HEADER).unwrap();
+
+            let source = server.source_config().unwrap();
+            let identity = ServerInfo::at(&source.from, Scope::Upstream).await.unwrap();
+            let mut fingerprint = SourceFingerprint::read(&source, &identity, file).await.unwrap();
+            fingerprint.applied = Some(AppliedEvent { begin: begin as u64, ..AppliedEvent::default() });
+            assert!(!fingerprint.is_in_binlog(&source, &identity).await.unwrap(), "{kind}");
+
+            let start = StartAt::at_or_before(BinlogPosition::new(file, begin as u64));
+            let found = read_stream_start(&source, &identity, start, FirstEvent::Hash).await.unwrap();
+            assert!(!found.is_ok_and(|found| found.event.is_some()), "{kind}");
+        }
+    }
 
     /// Every format that a release has stored on a target must stay readable.
     #[test]
