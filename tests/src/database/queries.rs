@@ -29,6 +29,19 @@ impl Database {
         wait_until(START_TIMEOUT, query, async || Ok(!self.fetch(query).await?.is_empty())).await
     }
 
+    /// Returns the number of failed logins, including those that a client has abandoned, which count towards a lock too.
+    pub async fn failed_logins(&self) -> Result<u64> {
+        // The server sends a refusal before it counts it, and lists the session until it has done both.
+        let logging_in = "SELECT 1 FROM information_schema.PROCESSLIST WHERE COMMAND = 'Connect' AND USER <> 'system user'";
+        wait_until(START_TIMEOUT, "the logins in progress to end", async || {
+            Ok(self.fetch(logging_in).await?.is_empty())
+        })
+        .await?;
+
+        let (_, count): (String, u64) = self.value("SHOW GLOBAL STATUS LIKE 'Aborted_connects'").await?;
+        Ok(count)
+    }
+
     async fn fetch(&self, query: &str) -> Result<Vec<Row>> {
         let mut conn = self.conn().await?;
         let rows = within(STATEMENT_TIMEOUT, format!("{}: {query}", self.server), conn.query(query)).await?;

@@ -12,12 +12,6 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const LOGINS_REFUSED: u64 = 51240;
 const TASKS: [&str; 4] = ["t1", "t2", "t3", "t4"];
 
-/// Includes the logins that a client has abandoned, which count towards the lock too.
-async fn failed_logins(server: &Database) -> Result<u64> {
-    let (_, count): (String, u64) = server.value("SHOW GLOBAL STATUS LIKE 'Aborted_connects'").await?;
-    Ok(count)
-}
-
 async fn set_password(server: &Database, user: &str, password: &str) -> Result<()> {
     server.run(&["SET sql_log_bin = 0", &format!("ALTER USER {user} IDENTIFIED BY '{password}'")]).await
 }
@@ -96,7 +90,7 @@ async fn change_password_of_four_workers(f: &mut Fixture) -> Result<()> {
     for task in TASKS {
         f.wait_synced(TIMEOUT, task, task).await?;
     }
-    ensure!(failed_logins(&f.target).await? == 0, "a login with the right password has failed");
+    ensure!(f.target.failed_logins().await? == 0, "a login with the right password has failed");
 
     // All workers lose their connections, and notice it with the same transaction.
     set_password(&f.target, "dm_target", "rotated").await?;
@@ -110,7 +104,7 @@ async fn change_password_of_four_workers(f: &mut Fixture) -> Result<()> {
     let inserts = TASKS.map(|task| format!("INSERT INTO {task}.t VALUES (1);")).concat();
     f.source.run(&[&format!("BEGIN; {inserts} COMMIT")]).await?;
     wait_for_refusals(f).await?;
-    ensure!(failed_logins(&f.target).await? == 3);
+    ensure!(f.target.failed_logins().await? == 3);
 
     // The standby worker takes a source over under a new leader, and neither has seen a refusal itself.
     let leader = f.cluster.leader().await?;
@@ -122,7 +116,7 @@ async fn change_password_of_four_workers(f: &mut Fixture) -> Result<()> {
     })
     .await?;
     wait_for_refusals(f).await?;
-    ensure!(failed_logins(&f.target).await? == 3);
+    ensure!(f.target.failed_logins().await? == 3);
 
     let members = [f.cluster.names(true), f.cluster.names(false)].concat();
     for member in members.iter().filter(|member| ![&leader, &owner].contains(member)) {
@@ -133,13 +127,13 @@ async fn change_password_of_four_workers(f: &mut Fixture) -> Result<()> {
     }
     f.cluster.wait_ready().await?;
     wait_for_refusals(f).await?;
-    ensure!(failed_logins(&f.target).await? == 3);
+    ensure!(f.target.failed_logins().await? == 3);
 
     // A command gets one attempt in the whole cluster, but not the attempt that would lock the account.
     let file = f.cluster.write("t1.yaml", &f.task_file("t1", "t1", &["t1"]).yaml())?.display().to_string();
     for command in [&["doctor"][..], &["resume-task", "t1"], &["check-task", &file], &["doctor"]] {
         let output = f.cluster.dmctl(command).await?;
-        ensure!(failed_logins(&f.target).await? == 4, "after {command:?}");
+        ensure!(f.target.failed_logins().await? == 4, "after {command:?}");
         ensure!(output.stdout.contains("it has 4; the next one locks it"), "{output:?}");
     }
 
@@ -153,7 +147,7 @@ async fn change_password_of_four_workers(f: &mut Fixture) -> Result<()> {
         f.cluster.dmctl(&["resume-task", task]).await?.success()?;
     }
     f.wait_equal(TIMEOUT, &TASKS).await?;
-    ensure!(failed_logins(&f.target).await? == 4);
+    ensure!(f.target.failed_logins().await? == 4);
     Ok(())
 }
 
@@ -181,7 +175,7 @@ mod smoke {
             .run(async |m| {
                 m.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
                 m.start_task().await?;
-                let before = failed_logins(&m.source).await?;
+                let before = m.source.failed_logins().await?;
 
                 set_password(&m.source, "dm_source", "rotated").await?;
                 set_password(&m.target, "dm_target", "rotated").await?;
@@ -193,10 +187,10 @@ mod smoke {
                 }
 
                 // Each poll tries both servers, and only the target, which has no policy, receives the logins.
-                let polled = failed_logins(&m.target).await? + 4;
-                wait_until(TIMEOUT, "further polls", async || Ok(failed_logins(&m.target).await? >= polled))
+                let polled = m.target.failed_logins().await? + 4;
+                wait_until(TIMEOUT, "further polls", async || Ok(m.target.failed_logins().await? >= polled))
                     .await?;
-                ensure!(failed_logins(&m.source).await? == before + 1);
+                ensure!(m.source.failed_logins().await? == before + 1);
                 m.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
                 m.target.wait_for_row("SELECT 1 FROM shop.t").await?;
 
@@ -213,7 +207,7 @@ mod smoke {
                 m.command(&["pause-task", "shop"]).await?;
                 m.command(&["resume-task", "shop"]).await?;
                 m.wait_replicated().await?;
-                ensure!(failed_logins(&m.source).await? == before + 2);
+                ensure!(m.source.failed_logins().await? == before + 2);
                 Ok(())
             })
             .await

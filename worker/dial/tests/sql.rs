@@ -71,10 +71,6 @@ async fn accounts_with_sha256_password_can_log_in() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_and_cancelled_logins_do_not_lock_an_account() -> Result<()> {
     let database = Database::start(Flavor::MySql, DatabaseOptions::default()).await?;
-    let failures = async || {
-        let status = database.value::<(String, u64)>("SHOW GLOBAL STATUS LIKE 'Aborted_connects'").await;
-        status.map(|(_, count)| count)
-    };
 
     for plugin in ["caching_sha2_password", "sha256_password"] {
         let policy = "FAILED_LOGIN_ATTEMPTS 3 PASSWORD_LOCK_TIME 1";
@@ -92,7 +88,7 @@ async fn concurrent_and_cancelled_logins_do_not_lock_an_account() -> Result<()> 
             assert_eq!(count_accepted("mistyped").await, 0);
         }
         log_in("secret").await?;
-        let before = failures().await?;
+        let before = database.failed_logins().await?;
 
         for polls in 1..30 {
             let mut login = Box::pin(log_in("secret"));
@@ -104,11 +100,11 @@ async fn concurrent_and_cancelled_logins_do_not_lock_an_account() -> Result<()> 
             }
         }
         assert_eq!(count_accepted("secret").await, 20);
-        assert_eq!(failures().await?, before, "{plugin}");
+        assert_eq!(database.failed_logins().await?, before, "{plugin}");
 
         database.run(&[&format!("ALTER USER {user} IDENTIFIED BY 'rotated'")]).await?;
         assert_eq!(count_accepted("secret").await, 0);
-        assert_eq!(failures().await?, before + 1, "{plugin}");
+        assert_eq!(database.failed_logins().await?, before + 1, "{plugin}");
         assert_eq!(count_accepted("rotated").await, 20);
     }
     Ok(())
