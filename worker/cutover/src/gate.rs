@@ -26,14 +26,26 @@ use dm_worker_db::{
 };
 use futures::future::{BoxFuture, try_join_all};
 use mysql_async::{Conn, Error, ServerError, prelude::FromRow};
-use tokio::sync::Mutex;
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{position::Position, topology::Server};
+use super::{
+    position::Position,
+    stuck_sessions::{KILLED_AND_IDLE_SQL, StuckSessions},
+    topology::Server,
+};
 
 /// Triggers and counters are spread over this many connections.
 const CONNECTIONS: usize = 4;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Each takeover can leave one holder of a user lock stuck.
+const SPARE_LOCKS: usize = 3;
+/// How long the killed holder of a user lock may take to release it.
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A statement that waits for a metadata lock blocks all later statements on its table, so `lock_wait_timeout` is
 /// short.
 pub(crate) const SESSION_SETTINGS: &str = "SET SESSION lock_wait_timeout = 5, wait_timeout = 7200";
@@ -193,16 +205,43 @@ impl Link {
             .cause(cause)
     }
 
+    /// Adds the server's current process list to `stuck`.
+    pub(crate) async fn observe_killed_sessions(&self, stuck: &mut StuckSessions) -> Result<(), Failure> {
+        let killed_and_idle = self.rows("list the killed sessions", KILLED_AND_IDLE_SQL).await?;
+        stuck.observe(killed_and_idle, Instant::now());
+        Ok(())
+    }
+
     /// Takes a user lock, after killing its holder. The server releases the lock only after the holder's last statement.
+    /// A stuck holder runs no statement either, but keeps the lock for hours, so each lock has spares.
     async fn take_lock(&self, name: &str) -> Result<(), Failure> {
         let action = "take over from the previous coordinator";
-        let holders = self.rows::<Option<u64>>(action, format!("SELECT IS_USED_LOCK('{name}')")).await?;
-        let kills: Vec<String> = holders.into_iter().flatten().map(|id| format!("KILL {id}")).collect();
+        let still_held = || self.failure(action, format!("another connection holds the user lock {name}"));
+        let mut names = vec![name.to_owned()];
+        names.extend((1..=SPARE_LOCKS).map(|spare| format!("{name}.spare{spare}")));
+        let holders_sql = Vec::from_iter(names.iter().map(|name| format!("SELECT IS_USED_LOCK('{name}')")));
+        let holders_sql = holders_sql.join(" UNION ALL ");
+
+        let mut holders: Vec<Option<u64>> = self.rows(action, &holders_sql).await?;
+        let kills: Vec<String> = holders.iter().flatten().map(|id| format!("KILL {id}")).collect();
         self.execute_tolerating(action, &kills, &[ER_NO_SUCH_THREAD]).await?;
 
-        match self.rows::<Option<u8>>(action, format!("SELECT GET_LOCK('{name}', 5)")).await?.as_slice() {
+        let started = Instant::now();
+        let mut stuck = StuckSessions::default();
+        while holders.iter().flatten().any(|id| !stuck.contains(*id)) {
+            if started.elapsed() > LOCK_RELEASE_TIMEOUT {
+                return Err(still_held());
+            }
+            sleep(LOCK_POLL_INTERVAL).await;
+            self.observe_killed_sessions(&mut stuck).await?;
+            holders = self.rows(action, &holders_sql).await?;
+        }
+
+        let (free, _) =
+            names.iter().zip(&holders).find(|(_, holder)| holder.is_none()).ok_or_else(still_held)?;
+        match self.rows::<Option<u8>>(action, format!("SELECT GET_LOCK('{free}', 0)")).await?.as_slice() {
             [Some(1)] => Ok(()),
-            _ => Err(self.failure(action, format!("another connection holds the user lock {name}"))),
+            _ => Err(still_held()),
         }
     }
 }

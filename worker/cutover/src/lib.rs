@@ -20,6 +20,7 @@ mod schedule;
 mod sessions;
 mod statement_counts;
 mod steps;
+mod stuck_sessions;
 mod supervisor;
 mod topology;
 mod trigger_work;

@@ -10,7 +10,10 @@ use dm_worker_objects::EventState;
 use mysql_async::Row;
 use tokio::time::{Instant, sleep};
 
-use super::gate::{ACCESS_DENIED, Link, SESSION_SETTINGS};
+use super::{
+    gate::{ACCESS_DENIED, Link, SESSION_SETTINGS},
+    stuck_sessions::StuckSessions,
+};
 
 /// How long a stored program, a login or a prepared XA transaction may take to complete.
 pub(crate) const GRACE: Duration = Duration::from_millis(200);
@@ -63,8 +66,8 @@ pub(crate) struct WriterSessions {
 }
 
 impl WriterSessions {
-    /// Kills the writers' sessions and waits until they are gone. The caller must apply a timeout, because a large
-    /// transaction takes long to roll back.
+    /// Kills the writers' sessions and waits until they are gone or stuck. The caller must apply a timeout, because a
+    /// large transaction takes long to roll back.
     pub(crate) async fn disconnect(&self, link: &Link) -> Result<(), Failure> {
         // Without writers, the account may lack the privilege to kill, so nothing is killed. If a running event still
         // writes, the check of the binlog detects that.
@@ -74,6 +77,7 @@ impl WriterSessions {
 
         let started = Instant::now();
         let mut killed = BTreeSet::new();
+        let mut stuck = StuckSessions::default();
         let mut remaining = list_sessions(link).await?;
         loop {
             remaining.retain(|session| {
@@ -101,6 +105,12 @@ impl WriterSessions {
             let watched: BTreeSet<u64> = remaining.iter().map(|session| session.id).collect();
             remaining = list_sessions(link).await?;
             remaining.retain(|session| watched.contains(&session.id) || self.is_writer(session));
+
+            // Sessions normally end at once, so most pauses need not include this query.
+            if started.elapsed() > GRACE {
+                link.observe_killed_sessions(&mut stuck).await?;
+                remaining.retain(|session| !stuck.contains(session.id));
+            }
         }
     }
 

@@ -12,6 +12,7 @@ mod proxysql_hook;
 mod replicas;
 mod shared_servers;
 mod sources;
+mod stuck_sessions;
 mod switch;
 mod undo;
 mod way_back;
