@@ -215,7 +215,7 @@ if [ -n "$lint" ]; then
     ruff=$(./deploy/test-tools/python-tool.sh ruff)
     "$ruff" check --no-cache --quiet --extend-select ANN deploy
     "$ruff" format --no-cache --quiet --check --line-length 110 deploy/test-tools/*.py
-    (cd raft-master/web && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings --colors=off)
+    (cd raft-master/web && npx --yes @biomejs/biome@2.6.13 ci --error-on-warnings --colors=off)
     end
     begin 'clippy'
     # The optimised build makes this pass itself.

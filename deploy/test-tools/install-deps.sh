@@ -12,7 +12,7 @@ set -eu
 for_demo='mariadbd:mariadb-server mariadb:mariadb-client setpriv:util-linux cc:gcc flock:util-linux'
 for_tests='mydumper:mydumper openssl:openssl ps:procps chromium:chromium chromedriver:chromium-driver
 certutil:libnss3-tools tmux:tmux jq:jq xz:xz-utils faketime:faketime mkfs.ext4:e2fsprogs ip:iproute2 strace:strace curl:curl'
-for_lints='cc:gcc flock:util-linux shellcheck:shellcheck npx:npm'
+for_lints='cc:gcc flock:util-linux shellcheck:shellcheck'
 for_full='pt-online-schema-change:percona-toolkit mariadb-backup:mariadb-backup debootstrap:debootstrap'
 for_extended='buildah:buildah systemd-nspawn:systemd-container socat:socat iptables:iptables readelf:binutils
 prometheus:prometheus conntrack:conntrack'
@@ -24,6 +24,15 @@ case ${1:-} in
     --extended) needed="$for_demo $for_tests $for_full $for_extended" ;;
     *) echo "unknown option $1; use --demo, --lint, --full or --extended" >&2; exit 2 ;;
 esac
+
+# Node.js runs the linter of the web page. Debian's version is too old.
+if [ "${1:-}" = --lint ]; then
+    node_version=$(cat "$(dirname "$0")/../../.node-version")
+    if ! node --eval "process.exit(parseInt(process.versions.node) >= $node_version ? 0 : 1)"; then
+        echo "the lints need Node.js $node_version or later, with npx" >&2
+        exit 1
+    fi
+fi
 
 PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"
 missing=''

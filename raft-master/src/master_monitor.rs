@@ -1,10 +1,7 @@
 //! Checks this master, and exchanges the result with the others. Every master does this, so the results exist without
 //! a leader.
 
-use std::{
-    convert::Infallible,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use dm_consensus::Eligibility;
 use dm_proto::{
@@ -19,7 +16,7 @@ use crate::{alarms::active_alarm, leader::query_master, node::Node};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps [`Node::masters`] and this master's eligibility up to date. Never returns.
-pub(crate) async fn monitor_masters(node: &Node) -> Infallible {
+pub(crate) async fn monitor_masters(node: &Node) -> ! {
     let mut health = MasterHealth {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         key_fingerprints: node.settings.vault.key_fingerprints(),

@@ -131,10 +131,10 @@ impl Server {
             biased;
             fatal = fatal => Err(fatal),
             () = stop => Ok(()),
-            never = self.node.settings.security.watch_certificates() => match never {},
-            never = Box::pin(monitor_masters(&self.node)) => match never {},
+            never = self.node.settings.security.watch_certificates() => never,
+            never = Box::pin(monitor_masters(&self.node)) => never,
             // The simulation checks nothing that depends on the history.
-            never = history_recorder::maintain_history(&self.node), if !dm_net::is_simulated() => match never {},
+            never = history_recorder::maintain_history(&self.node), if !dm_net::is_simulated() => never,
             ended = &mut self.port => {
                 Err(FatalError::Engine(format!("the server on the client port stopped unexpectedly: {ended:?}")))
             }

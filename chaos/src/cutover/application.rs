@@ -211,7 +211,7 @@ impl Writer {
         }
     }
 
-    async fn write_until_error(&mut self) -> Result<std::convert::Infallible> {
+    async fn write_until_error(&mut self) -> Result<!> {
         self.started = Instant::now();
         let mut conn = Conn::new(self.login.clone()).await?;
         // From MySQL 8.0, XA RECOVER needs a privilege that other servers lack.

@@ -6,7 +6,6 @@ use dm_proto::{
     config::{Secret, parse_duration},
     cutover::Risk,
 };
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -212,7 +211,7 @@ fn parse_definer(text: &str) -> Result<(String, String), &'static str> {
 }
 
 /// Accepts any text, because clap would quote a rejected URL with its password.
-fn parse_secret(text: &str) -> Result<Secret, Infallible> {
+fn parse_secret(text: &str) -> Result<Secret, !> {
     Ok(Secret::new(text))
 }
 

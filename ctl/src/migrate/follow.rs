@@ -13,7 +13,6 @@ use dm_proto::pb::{
     Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverStage, DiffProgress, DiffStage,
     Severity, SubtaskState,
 };
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 /// The checklist reads many catalogs, so its interval doubles up to the maximum while its result stays the same.
@@ -59,7 +58,7 @@ impl Migration {
         &mut self,
         mut readiness: Readiness,
         shown_switch: &mut u64,
-    ) -> Result<Infallible, Failure> {
+    ) -> Result<!, Failure> {
         let mut shown_verdict: Option<SwitchReadiness> = None;
         let mut checked: Option<CheckedSwitch> = None;
         loop {

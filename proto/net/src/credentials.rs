@@ -1,7 +1,6 @@
 //! The certificates and the grants of a process, which are reloaded when their files change.
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -102,7 +101,7 @@ impl Credentials {
 
     /// Polls the certificate files and the configuration file forever. While one of them is invalid, its previous
     /// content remains in use.
-    pub(crate) async fn watch_files(self: &Arc<Self>) -> Infallible {
+    pub(crate) async fn watch_files(self: &Arc<Self>) -> ! {
         let files = self.files.read().clone();
         let mut last = Found { files: Ok(files), config: Ok(TlsConfig::clone(&self.config())) };
         loop {

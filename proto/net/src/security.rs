@@ -1,5 +1,5 @@
 //! The credentials of a process, and the checks that it applies to its peers.
-use std::{convert::Infallible, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use dm_proto::{
     config::{JoinTokenConfig, Role, TlsConfig},
@@ -202,7 +202,7 @@ impl Security {
     }
 
     /// Reloads the certificate files whenever they change. Never returns.
-    pub async fn watch_certificates(&self) -> Infallible {
+    pub async fn watch_certificates(&self) -> ! {
         match self.credentials() {
             Some(credentials) => credentials.watch_files().await,
             None => std::future::pending().await,

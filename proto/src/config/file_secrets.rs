@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn names_that_look_like_numbers_or_booleans_are_preserved() {
-        let names = "0001 2024_01 1.10 1e5 0x10 0o7 +5 -0 off ON y True 1_000.5 18446744073709551616 '0001' !!str\t7 8";
+        let names = "0001 2024_01 1.10 1e5 0x10 0o7 +5 -0 off ON y True 1_000.5 18446744073709551616 \
+            -9223372036854775809 0x10000000000000000 '0001' !!str\t7 8";
         for name in names.split(' ') {
             let file = format!(
                 "name: &n {name}\ntask-mode: all\nonline-ddl: Yes\ntarget-database: {{host: h, port: 0x10, user: *n, session: {{v: {name}}}}}\n\

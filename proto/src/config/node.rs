@@ -208,6 +208,15 @@ impl<'de> Visitor<'de> for NodeVisitor {
         Ok(YamlNode::Unsigned(value))
     }
 
+    // No setting is so large, so such a number is a name. `preserve_spelling` restores its digits.
+    fn visit_i128<E: de::Error>(self, value: i128) -> Result<YamlNode, E> {
+        Ok(YamlNode::Float(value as f64))
+    }
+
+    fn visit_u128<E: de::Error>(self, value: u128) -> Result<YamlNode, E> {
+        Ok(YamlNode::Float(value as f64))
+    }
+
     fn visit_f64<E: de::Error>(self, value: f64) -> Result<YamlNode, E> {
         Ok(YamlNode::Float(value))
     }

@@ -15,6 +15,8 @@ const MAX_TEXT_BYTES: usize = 16 << 20;
 pub fn yaml_options() -> Options {
     serde_saphyr::options! {
         with_snippet: false,
+        // Users' files and stored tasks have values such as `port: "3306"`.
+        coerce_quoted_scalars: true,
         budget: serde_saphyr::budget! {
             max_depth: MAX_DEPTH,
             max_nodes: MAX_NODES,

@@ -2,7 +2,7 @@
 //!
 //! Each follower checks the leader's address itself, and ends only its own lease. An election therefore needs a
 //! majority that has seen the exit, and one follower behind a rejecting firewall cannot depose a working leader.
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use dm_net::is_connection_refused;
 use futures::future::join_all;
@@ -45,12 +45,12 @@ pub(crate) struct LeaderExitWatch<M: Machine> {
 
 impl<M: Machine> LeaderExitWatch<M> {
     /// Checks the leader after each closed connection, until the future is dropped.
-    pub(crate) async fn run(self) -> Infallible {
+    pub(crate) async fn run(self) -> ! {
         loop {
             self.closed.notified().await;
             if self.replace_exited_leader().await.is_err() {
                 // The engine has stopped, and the task that watches its metrics reports that.
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
             sleep(PROBE_INTERVAL).await;
         }

@@ -4,7 +4,7 @@
 //! openraft's own timers stay enabled, but are not sufficient. Its heartbeat timeout equals the heartbeat
 //! interval. It also starts an election at a random time after the lease, and that range must be long
 //! compared with a round trip and two syncs, or votes are split. Here the voters take turns instead.
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use openraft::{Instant as _, Raft, errors::Fatal};
 use tokio::time::{Instant, sleep};
@@ -27,7 +27,7 @@ pub(crate) struct Timers<M: Machine> {
 
 impl<M: Machine> Timers<M> {
     /// Triggers heartbeats and elections until the future is dropped.
-    pub(crate) async fn run(self) -> Infallible {
+    pub(crate) async fn run(self) -> ! {
         let mut last_election = None;
         // `step` fails only if the engine has stopped. The task that watches the metrics reports that, so the error is
         // ignored here.

@@ -1,6 +1,5 @@
 //! Keeps a master's history up to date. The leader records it, and followers copy it.
 use std::{
-    convert::Infallible,
     error::Error,
     sync::Arc,
     time::{Duration, Instant},
@@ -32,7 +31,7 @@ const PAUSE_FACTOR: u32 = 20;
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Records the history while this master leads, and copies it from the leader otherwise. Never returns.
-pub(crate) async fn maintain_history(node: &Arc<Node>) -> Infallible {
+pub(crate) async fn maintain_history(node: &Arc<Node>) -> ! {
     let mut states = node.leader.subscribe();
     let mut leadership = node.consensus.leadership();
     let mut previous_leader = String::new();
@@ -47,7 +46,7 @@ pub(crate) async fn maintain_history(node: &Arc<Node>) -> Infallible {
             tokio::select! {
                 // The node owns the sender, so this cannot fail.
                 _ = states.changed() => {}
-                never = record_as_leader(node, state) => match never {},
+                never = record_as_leader(node, state) => never,
             }
             continue;
         }
@@ -56,16 +55,22 @@ pub(crate) async fn maintain_history(node: &Arc<Node>) -> Infallible {
         if let Some(leader) = &leader {
             previous_leader.clone_from(&leader.name);
         }
+        let following = async {
+            match leader {
+                Some(leader) => follow_leader(node, leader).await,
+                None => std::future::pending::<!>().await,
+            }
+        };
         tokio::select! {
             _ = states.changed() => {}
             Ok(()) = leadership.changed() => {}
-            Some(never) = async { Some(follow_leader(node, leader?).await) } => match never {},
+            never = following => never,
         }
     }
 }
 
 /// Periodically records source moves and a sample of each subtask.
-async fn record_as_leader(node: &Arc<Node>, leader: Arc<LeaderState>) -> Infallible {
+async fn record_as_leader(node: &Arc<Node>, leader: Arc<LeaderState>) -> ! {
     // No read barrier is needed, because the history is only displayed.
     let ctx = LeaderContext { node: Arc::clone(node), leader, call: Arc::default() };
     let mut moves = MoveTracker::default();
@@ -84,7 +89,7 @@ async fn record_as_leader(node: &Arc<Node>, leader: Arc<LeaderState>) -> Infalli
 }
 
 /// Copies the history from `leader`, and retries after errors.
-async fn follow_leader(node: &Node, leader: Member) -> Infallible {
+async fn follow_leader(node: &Node, leader: Member) -> ! {
     loop {
         let Err(error) = copy_history(node, &leader).await;
         // Errors are expected: a leader of an earlier version has no history, and a failed leader is soon
@@ -95,7 +100,7 @@ async fn follow_leader(node: &Node, leader: Member) -> Infallible {
 }
 
 /// Fetches the leader's complete history, then polls for new samples until a request fails.
-async fn copy_history(node: &Node, leader: &Member) -> Result<Infallible, Box<dyn Error + Send + Sync>> {
+async fn copy_history(node: &Node, leader: &Member) -> Result<!, Box<dyn Error + Send + Sync>> {
     let endpoint = Endpoint::from_shared(format!("http://{}", leader.client_addr))?;
     let channel = node.settings.security.connect_lazy(endpoint.connect_timeout(SAMPLE_INTERVAL));
     let mut client = MasterClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);

@@ -421,7 +421,7 @@ pub fn bin_dir() -> Result<PathBuf> {
         return Ok(dir.into());
     }
     let exe = std::env::current_exe()?;
-    // The executable is target/debug/deps/NAME-HASH or target/debug/NAME.
+    // The executable is target/debug/NAME, or a test program below target/debug/build.
     for dir in exe.ancestors().skip(1) {
         if dir.join("dm-master").is_file() && dir.join("dm-worker").is_file() && dir.join("dmctl").is_file() {
             return Ok(dir.to_owned());

@@ -1,5 +1,5 @@
 //! The state that all tables and chunks of a running diff share.
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use dm_proto::worker::DesiredDiff;
 use dm_target::DiffWriter;
@@ -133,7 +133,7 @@ impl DiffContext {
     }
 
     /// Adds and removes the permits of `readers`, according to the throughput.
-    pub(crate) async fn adapt_connections(&self) -> Result<Infallible, Failure> {
+    pub(crate) async fn adapt_connections(&self) -> Result<!, Failure> {
         let Servers { context, throttle, .. } = &self.servers;
         loop {
             let before = self.connections();

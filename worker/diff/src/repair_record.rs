@@ -3,7 +3,6 @@
 //! A repair copies each row there in its own transaction, on the server. The record outlives `--remove-meta`, because it
 //! may hold the only copy of a row.
 use std::{
-    convert::Infallible,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -100,7 +99,7 @@ impl RecordUpkeep {
 }
 
 /// Removes the rows that have become too old, for as long as the subtask exists.
-pub(crate) async fn prune_periodically(loaded: watch::Receiver<Option<Arc<LoadedSubtask>>>) -> Infallible {
+pub(crate) async fn prune_periodically(loaded: watch::Receiver<Option<Arc<LoadedSubtask>>>) -> ! {
     loop {
         tokio::time::sleep(PRUNE_INTERVAL).await;
         let Some(loaded) = loaded.borrow().clone() else { continue };

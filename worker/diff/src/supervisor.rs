@@ -71,7 +71,7 @@ pub fn supervise_diffs(
     Box::pin(async move {
         tokio::select! {
             () = supervising => {}
-            never = Box::pin(pruning) => match never {},
+            never = Box::pin(pruning) => never,
         }
     })
 }

@@ -1,5 +1,5 @@
 //! Prevents the source from purging the binlog that replication will need after the load.
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use dm_proto::error::Scope;
 use dm_replication::{BinlogClient, StartAt};
@@ -62,11 +62,7 @@ impl BinlogHold {
     }
 
     /// Replaces the connection periodically. A connection that is never read does not notice that it was killed.
-    pub(crate) async fn renew_periodically(
-        &mut self,
-        context: &SubtaskContext,
-        since: &ServerLocation,
-    ) -> Infallible {
+    pub(crate) async fn renew_periodically(&mut self, context: &SubtaskContext, since: &ServerLocation) -> ! {
         loop {
             tokio::time::sleep(RENEWAL_INTERVAL).await;
             let renewed = Self::open(context, since).await;

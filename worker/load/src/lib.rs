@@ -30,7 +30,7 @@ mod switches;
 mod target_queries;
 mod window;
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use dm_target::{Attachment, ResumeState, TargetError};
 use dm_worker_core::{
@@ -114,7 +114,7 @@ impl Unit for LoadUnit {
         let end = tokio::select! {
             biased;
             end = load.run(&mut resume, self.run_stream) => end,
-            never = load.report_periodically() => match never {},
+            never = load.report_periodically() => never,
         };
         load.publish_progress();
 
@@ -255,7 +255,7 @@ impl Load<'_> {
     }
 
     /// Publishes the progress periodically until the future is dropped.
-    async fn report_periodically(&self) -> Infallible {
+    async fn report_periodically(&self) -> ! {
         loop {
             self.publish_progress();
             let intervals = (self.ledger.progress.table_count() / TABLES_PER_PROGRESS_INTERVAL).clamp(1, 10);

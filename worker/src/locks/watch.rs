@@ -1,6 +1,5 @@
 //! Decides when the target is inspected, and keeps a lock wait in the status across retries and attempts.
 use std::{
-    convert::Infallible,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -41,7 +40,7 @@ impl ReportedWait {
 pub(crate) async fn watch_locks(
     status: Arc<SubtaskStatus>,
     desired: watch::Receiver<Option<DesiredSubtask>>,
-) -> Infallible {
+) -> ! {
     let mut reported: Option<ReportedWait> = None;
     let mut next_inspection = Instant::now();
     loop {

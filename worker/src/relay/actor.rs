@@ -52,7 +52,7 @@ impl RelayActor {
 
         tokio::select! {
             () = self.reconcile() => {}
-            never = purge_periodically(&process, &source_id, &status, desired) => match never {},
+            never = purge_periodically(&process, &source_id, &status, desired) => never,
         }
         self.process.metrics.relay.forget(&self.source_id);
     }

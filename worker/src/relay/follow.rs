@@ -32,7 +32,7 @@ impl RelayActor {
     /// Writes the source's binlog to the relay log until an error occurs, and returns it. Safe to cancel.
     pub(super) async fn follow(&mut self, source: Arc<SourceConfig>, serial: u64) -> Interruption {
         match self.connect_and_relay(&source, serial).await {
-            Ok(never) => match never {},
+            Ok(never) => never,
             Err(interruption) => interruption,
         }
     }
@@ -43,7 +43,7 @@ impl RelayActor {
         &mut self,
         source: &Arc<SourceConfig>,
         serial: u64,
-    ) -> Result<std::convert::Infallible, Interruption> {
+    ) -> Result<!, Interruption> {
         let metrics = self.process.metrics.relay.for_source(&self.source_id);
         let mut conn = source::connect(source).await?;
         let identity = ServerInfo::of_source(&mut conn).await?;
@@ -131,7 +131,7 @@ impl RelayActor {
         writer: &SharedWriter,
         client: BinlogClient,
         metrics: &SourceRelayMetrics,
-    ) -> Result<std::convert::Infallible, Interruption> {
+    ) -> Result<!, Interruption> {
         let mut reader = BinlogReader::start(BinlogFeed::from_client(client));
         let mut last_report = Instant::now();
         loop {

@@ -1,6 +1,5 @@
 //! Purges relay log files that no subtask needs.
 use std::{
-    convert::Infallible,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -82,7 +81,7 @@ pub(super) async fn purge_periodically(
     source_id: &str,
     status: &RelayStatus,
     desired: watch::Receiver<Option<DesiredRelay>>,
-) -> Infallible {
+) -> ! {
     let mut last_expiry = Instant::now();
     loop {
         tokio::time::sleep(DISK_CHECK_INTERVAL).await;

@@ -101,7 +101,7 @@ where
     // other workers.
     let result = tokio::select! {
         () = stop.cancelled() => Ok(()),
-        never = process.security.watch_certificates() => match never {},
+        never = process.security.watch_certificates() => never,
         failed = flush_authority(&process) => Err(anyhow!("internal error: cannot store the authority: {failed}")),
         // Registration ends only if the masters reject this worker.
         rejected = &mut registering => rejected.map_err(Into::into).and_then(|rejected| rejected.map_err(Into::into)),

@@ -1,5 +1,5 @@
 //! Runs a unit while the guards watch for hazards.
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use dm_proto::UnitKind;
 use dm_worker_core::{
@@ -45,7 +45,7 @@ pub(super) async fn run_with_guards(
         if context.status.unit() == Some(UnitKind::Sync) {
             context.drain.run_until_cancelled(keep_objects_current(context)).await;
         }
-        pending::<Infallible>().await
+        pending::<!>().await
     };
 
     let checks = async {
@@ -54,7 +54,7 @@ pub(super) async fn run_with_guards(
                 async { tokio::join!(report_server_settings(context), verify_in_background(context)) };
             context.drain.run_until_cancelled(Box::pin(checking)).await;
         }
-        pending::<Infallible>().await
+        pending::<!>().await
     };
 
     let healing = async {
@@ -72,14 +72,14 @@ pub(super) async fn run_with_guards(
             hazard = watch.until_hazard() => hazard,
             failover = RoleWatch::new(context).until_failover() => failover,
             end = Box::pin(healing) => end,
-            never = checks => match never {},
-            never = Box::pin(report_refused_logins(context)) => match never {},
+            never = checks => never,
+            never = Box::pin(report_refused_logins(context)) => never,
         }
     };
     let end = tokio::select! {
         // The objects must count as outdated before the first check of the guards, so their future is polled first.
         biased;
-        never = objects => match never {},
+        never = objects => never,
         hazard = Box::pin(hazard) => {
             context.drain.cancel();
             if let Err(error) = running.await {

@@ -1,5 +1,4 @@
 //! Reports the servers that refuse a running subtask's logins.
-use std::convert::Infallible;
 
 use dm_dial::{Account, RefusalWatch};
 use dm_proto::{
@@ -15,7 +14,7 @@ use tracing::{info, warn};
 
 /// Shows a finding for as long as the source or the target refuses logins. It opens no connection itself: the polls of the
 /// servers' roles log in every few seconds.
-pub(super) async fn report_refused_logins(context: &SubtaskContext) -> Infallible {
+pub(super) async fn report_refused_logins(context: &SubtaskContext) -> ! {
     let status = &context.status;
     let for_source =
         format!("`dmctl change-password --source {} --password-file FILE`", shell_word(status.source_id()));
@@ -40,12 +39,7 @@ impl Drop for ShownFinding<'_> {
 }
 
 /// `change_password` is the quoted command that stores a new password for the server.
-async fn report_server(
-    status: &SubtaskStatus,
-    server: &Endpoint,
-    scope: Scope,
-    change_password: &str,
-) -> Infallible {
+async fn report_server(status: &SubtaskStatus, server: &Endpoint, scope: Scope, change_password: &str) -> ! {
     let check = if scope == Scope::Upstream { "source_logins" } else { "target_logins" };
     let shown = ShownFinding { status, check };
     let account = Account { host: &server.host, port: server.port, user: &server.user };

@@ -27,7 +27,7 @@ struct LaneLoad {
 }
 
 /// Maps a token or table id to unacknowledged batches.
-type OpenBatches = IntMap<u64, SmallVec<[BatchRef; 1]>>;
+type OpenBatches = IntMap<u64, SmallVec<BatchRef, 1>>;
 
 /// Chooses each batch's lane and its dependencies: the earlier unacknowledged batches on other lanes that
 /// share a conflict token with it. Dependencies only point backwards, so they cannot form a cycle.

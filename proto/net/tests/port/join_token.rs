@@ -17,7 +17,7 @@ fn with_tokens(letters: &str, optional: bool) -> Security {
         writeln!(file, "{}", letter.to_string().repeat(32)).unwrap();
     }
     let config = JoinTokenConfig { path: file.path().into(), optional };
-    Security::default().with_join_token(Some(&config).filter(|_| !letters.is_empty())).unwrap()
+    Security::default().with_join_token((!letters.is_empty()).then_some(&config)).unwrap()
 }
 
 #[tokio::test]

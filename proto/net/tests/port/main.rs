@@ -36,7 +36,7 @@ fn config(dir: &Path, name: &str, nodes: &[&str]) -> TlsConfig {
     let file = |file: String| Some(dir.join(file).display().to_string());
     let nodes: Vec<String> = nodes.iter().map(|n| (*n).to_owned()).collect();
     let roles = Roles { viewer: vec!["eve".into()], ..Roles::default() };
-    let roles = Some(roles).filter(|_| !nodes.is_empty());
+    let roles = (!nodes.is_empty()).then_some(roles);
     let (ca, cert, key) = (file("ca.pem".into()), file(format!("{name}.pem")), file(format!("{name}.key")));
     TlsConfig::from_keys(TlsKeys { ca, cert, key, nodes: Some(nodes), roles }).unwrap().unwrap()
 }

@@ -88,7 +88,7 @@ async fn removing_a_ca_closes_the_connections_that_it_has_authenticated() {
     let is_closed = async || Ok(fetch_on(forged.clone(), "/secret").await.is_err());
     tokio::select! {
         closed = wait_until(TEST_TIMEOUT, "the connection to be closed", is_closed) => closed.unwrap(),
-        never = server.watch_certificates() => match never {},
+        never = server.watch_certificates() => never,
     }
     assert_eq!(fetch(&server, &address, "/secret").await.unwrap(), "dm@127.0.0.1 node");
 }
@@ -110,7 +110,7 @@ async fn a_new_common_name_and_its_grant_are_reloaded_together() {
     };
     tokio::select! {
         () = steps => {}
-        never = security.watch_certificates() => match never {},
+        never = security.watch_certificates() => never,
     }
     assert_eq!(security.config().unwrap().nodes, ["renamed"]);
     assert!(!security.certificate_status().unwrap().stale);

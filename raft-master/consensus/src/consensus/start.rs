@@ -304,8 +304,8 @@ async fn run_timers<M: Machine>(
             raft.runtime_config().elect(false);
             tracing::error!(%error, "this master must exit after a fatal error");
         }
-        never = timers.run() => match never {},
-        never = exit_watch.run() => match never {},
+        never = timers.run() => never,
+        never = exit_watch.run() => never,
     }
 }
 

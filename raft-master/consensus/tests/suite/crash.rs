@@ -41,7 +41,7 @@ async fn crash_child() {
     for (number, found) in held.iter().enumerate() {
         assert_eq!(*found, fingerprint(format!("command {number}").as_bytes()), "wrong order");
     }
-    for number in held.len().. {
+    for number in held.len()..usize::MAX {
         node.propose(format!("command {number}").into_bytes()).await.unwrap();
         report(format!("acked {}", number + 1));
     }

@@ -104,10 +104,7 @@ impl DmSwitchover {
     }
 
     async fn run_shell_line(&self, line: &str) -> Result<()> {
-        let exe = std::env::current_exe()?;
-        let built = exe.ancestors().find(|dir| dir.join("dmctl").is_file()).map(Path::to_owned);
-        let programs =
-            std::env::var_os("DM_BIN_DIR").map(Into::into).or(built).context("dmctl is not built")?;
+        let programs = dm_tests::bin_dir()?;
         let mut shell = tokio::process::Command::new("sh");
         shell.args(["-c", line]).current_dir(self.dir.path()).kill_on_drop(true);
         shell.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH")?));

@@ -149,7 +149,7 @@ fn str_or_empty(value: &Json) -> &str {
 /// Formats an alert as its name, its source or worker, and `(pending)` unless it is firing.
 fn format_alert(alert: &Json) -> String {
     let labels = &alert["labels"];
-    let pending = Some("(pending)").filter(|_| alert["state"] != "firing");
+    let pending = (alert["state"] != "firing").then_some("(pending)");
     let subject = labels["source_id"].as_str().or(labels["worker"].as_str());
     [labels["alertname"].as_str(), subject, pending].into_iter().flatten().collect::<Vec<_>>().join(" ")
 }

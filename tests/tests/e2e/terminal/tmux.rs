@@ -1,6 +1,6 @@
 //! Drives an interactive shell in tmux.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{ChildProcess, Program, Scratch, wait_until_value};
@@ -15,15 +15,6 @@ pub(crate) struct Terminal {
     scratch: Scratch,
 }
 
-/// Returns the directory that contains dmctl and the other binaries under test.
-pub(crate) fn binary_dir() -> Result<PathBuf> {
-    if let Some(dir) = std::env::var_os("DM_BIN_DIR") {
-        return Ok(dir.into());
-    }
-    let exe = std::env::current_exe()?;
-    Ok(exe.ancestors().find(|dir| dir.join("dmctl").is_file()).context("dmctl is not built")?.to_owned())
-}
-
 impl Terminal {
     /// Starts a shell of the given size in which `dmctl` connects to `masters`.
     pub(crate) async fn open(masters: &str, columns: usize, rows: usize) -> Result<Self> {
@@ -32,7 +23,7 @@ impl Terminal {
             Program::new("tmux").args(["-D", "-f", "/dev/null", "-S"]).arg(scratch.path().join("socket"));
         let server = server.env("LC_ALL", "C.UTF-8").output_to(scratch.path().join("output"));
         let terminal = Self { _server: server.start().context("tmux is not installed")?, scratch };
-        let path = format!("PATH={}:/usr/bin:/bin", binary_dir()?.display());
+        let path = format!("PATH={}:/usr/bin:/bin", dm_tests::bin_dir()?.display());
         let (masters, columns, rows) =
             (format!("DM_MASTER_ADDR={masters}"), columns.to_string(), rows.to_string());
         let session = ["new-session", "-d", "-x", &columns, "-y", &rows, "env", "-i", &path, &masters];

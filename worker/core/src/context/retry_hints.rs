@@ -96,7 +96,7 @@ impl RetryHints {
     /// the size is already at its minimum.
     pub fn shrink_batches(&self) -> bool {
         self.smaller_batches
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| (n < 4).then_some(n + 1))
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |n| (n < 4).then_some(n + 1))
             .is_ok()
     }
 

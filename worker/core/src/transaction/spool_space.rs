@@ -68,7 +68,7 @@ impl SpoolSpace {
     /// Fails if the reservation would exceed the quota.
     pub fn reserve(&self, bytes: u64) -> Result<(), Failure> {
         let add_within_limit = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.limit);
-        match self.total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_within_limit) {
+        match self.total.try_update(Ordering::Relaxed, Ordering::Relaxed, add_within_limit) {
             Ok(_) => {
                 self.own.fetch_add(bytes, Ordering::Relaxed);
                 Ok(())

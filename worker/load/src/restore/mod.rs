@@ -87,7 +87,7 @@ impl Restore<'_> {
         };
         tokio::select! {
             loaded = loader.run(&plan, &files) => loaded?,
-            never = binlog_hold.renew_periodically(context, &manifest.start) => match never {},
+            never = binlog_hold.renew_periodically(context, &manifest.start) => never,
         }
 
         self.finish(&plan, &manifest).await?;

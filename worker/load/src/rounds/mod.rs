@@ -17,7 +17,7 @@ pub(crate) mod row_filter;
 mod settle;
 pub(crate) mod state;
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, RowsEvent, TableMap};
 use dm_schema::TableName;
@@ -191,7 +191,7 @@ impl OnlineLoad for Rounds<'_> {
             // other.
             Box::pin(self.create_remaining_tables()).await?;
             self.load.indexes.run(&CancellationToken::new()).await?;
-            std::future::pending::<Result<Infallible, Failure>>().await
+            std::future::pending::<Result<!, Failure>>().await
         };
 
         tokio::select! {

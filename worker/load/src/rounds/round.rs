@@ -1,7 +1,6 @@
 //! One round: opens snapshots, brings the stream to their position, and copies key ranges for a limited time.
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -308,8 +307,8 @@ impl Rounds<'_> {
             let idle = tokio::select! {
                 idle = guard.run(copier.run(snapshot.conns, &plan)) => idle?,
                 () = context.drain.cancelled() => None,
-                never = self.end_in_time(started, earlier_batches, &blocked_at, &ending) => match never {},
-                never = binlog_hold.renew_periodically(context, &since) => match never {},
+                never = self.end_in_time(started, earlier_batches, &blocked_at, &ending) => never,
+                never = binlog_hold.renew_periodically(context, &since) => never,
             };
             Ok::<_, LoadHalt>(guard.close(idle.unwrap_or_default()).await?)
         };
@@ -354,7 +353,7 @@ impl Rounds<'_> {
         earlier_batches: u64,
         blocked_at: &OnceLock<Instant>,
         ending: &CancellationToken,
-    ) -> Infallible {
+    ) -> ! {
         let Load { ledger, throttle, .. } = self.load;
         let is_live = ledger.lock().header.is_live;
         let trial_end = throttle.readers.lock().is_searching().then(|| Instant::now() + TRIAL_TIME);

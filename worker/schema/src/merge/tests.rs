@@ -417,7 +417,7 @@ mod histories {
                         after.apply_alter(&script[s.done], SqlMode::default()).unwrap();
                         shape = s.notes.shape_while_waiting(&after, &script[s.done]);
                     }
-                    let shape = Some(table(&shape)).filter(|_| random.random_bool(0.95));
+                    let shape = random.random_bool(0.95).then(|| table(&shape));
                     OtherShard { name: i.to_string(), shape, is_waiting: s.waits, ..OtherShard::default() }
                 });
                 let others: Vec<OtherShard> = others.collect();
