@@ -42,11 +42,13 @@ pub enum Risk {
     Application,
     /// The background verification has found differences, which no diff has confirmed.
     BackgroundDiff,
+    /// The switch closes rows or columns that the task's rules have left on the source.
+    PartialCopy,
 }
 
 impl Risk {
     /// The values of `--allow`, in the order of the variants.
-    pub const NAMES: [&str; 11] = [
+    pub const NAMES: [&str; 12] = [
         "old-side-role",
         "new-side-role",
         "shared-accounts",
@@ -58,6 +60,7 @@ impl Risk {
         "accounts",
         "application",
         "background-diff",
+        "partial-copy",
     ];
 
     /// Returns the value of `--allow` for this risk.

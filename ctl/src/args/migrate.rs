@@ -14,6 +14,7 @@ Examples:
   dmctl migrate mysql://dm@old-host/shop,billing mysql://dm@new-host
   dmctl migrate mysql://dm@old-host/shop mysql://dm@new-host/shop_copy --once
   dmctl migrate mysql://dm@old-host/shop mysql://dm@new-host --cutover --reverse
+  dmctl migrate mysql://dm@old-host/shop mysql://dm@new-host --charset utf8mb4
 
 A URL can end in ?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE. A password that is not
 in the URL comes from DM_SOURCE_PASSWORD or DM_TARGET_PASSWORD, the option file,
@@ -75,6 +76,8 @@ pub struct MigrateArgs {
     #[command(flatten)]
     pub selection: SelectionArgs,
     #[command(flatten)]
+    pub transform: TransformArgs,
+    #[command(flatten)]
     pub large: LargeDatabaseArgs,
     #[command(flatten)]
     pub limits: LoadLimitArgs,
@@ -103,6 +106,28 @@ pub struct SelectionArgs {
     /// Give the views and stored programs of one definer another on the target, as in `root@localhost=admin@%`; can be repeated
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_definer)]
     pub definer: Vec<(String, String)>,
+}
+
+/// The flags of `migrate` by which the target's tables differ from the source's.
+#[derive(Debug, Default, Args)]
+#[command(next_help_heading = "Changes on the way (repeat them when you resume)")]
+pub struct TransformArgs {
+    /// Convert all databases, tables and text columns, as in `utf8mb4` or `utf8mb4:utf8mb4_bin`
+    #[arg(long, value_name = "utf8mb4[:COLLATION]")]
+    pub charset: Option<String>,
+    /// With --charset: `convert` latin1 values, or take their bytes as `utf8`, in all columns or in
+    /// `[DATABASE.]TABLE.COLUMN`; can be repeated. Default: convert, and stop at a value that looks like UTF-8.
+    #[arg(long, value_name = "[COLUMN=]CHOICE")]
+    pub latin1: Vec<String>,
+    /// Widen a column or add an index that is not unique, as in `shop.orders: MODIFY id BIGINT`; can be repeated
+    #[arg(long, value_name = "TABLE: CLAUSE")]
+    pub alter: Vec<String>,
+    /// Comma-separated columns to leave behind, as `[DATABASE.]TABLE.COLUMN`; can be repeated
+    #[arg(long, value_name = "COLUMNS")]
+    pub exclude_columns: Vec<String>,
+    /// Migrate only the rows that satisfy a condition, as in `shop.log: tenant_id = 7`; once for each table
+    #[arg(long = "where", value_name = "TABLE: CONDITION")]
+    pub conditions: Vec<String>,
 }
 
 /// The flags of `migrate` that save time.

@@ -41,8 +41,16 @@ impl Migration {
     /// are the databases that the source's account can see.
     pub(super) async fn check(&mut self, visible: &[String], is_new: bool) -> Result<(), Failure> {
         let response = self.inspect(is_new).await?;
-        let problems = find_problems(&self.plan, &response, visible, is_new);
+        let mut problems = find_problems(&self.plan, &response, visible, is_new);
+        let changed_rules = problems.iter_mut().find(|line| line.code == Code::TransformChanged.number());
+        let has_changed_rules = changed_rules.is_some();
+        if let Some(line) = changed_rules {
+            line.instruction = format!("{} {}", line.instruction, self.start_over_with_other_rules(is_new));
+        }
         let blockers = self.report_problems(&problems);
+        if has_changed_rules && !is_new {
+            self.print_data_dir();
+        }
 
         if !self.plan.source_facts.row_binlog && !self.plan.args.copy_only {
             return Err(self.no_binlog_error());
@@ -54,6 +62,17 @@ impl Migration {
 
         self.report_tables(&response);
         Ok(())
+    }
+
+    /// The target's tables have the definitions of the stored rules, so emptying them would not suffice.
+    fn start_over_with_other_rules(&self, is_new: bool) -> String {
+        let reset = "drop the target tables";
+        // Without a stored task, the data directory is new or temporary.
+        if is_new {
+            format!("To start over, {reset} and add --overwrite.")
+        } else {
+            self.start_over_after(reset)
+        }
     }
 
     fn report_tables(&mut self, response: &InspectTaskResponse) {
@@ -95,10 +114,28 @@ impl Migration {
             .map(qualified_names)
             .map(|(source, target)| json!({"source": source, "target": target}));
         self.record("tables", tables.collect());
+        self.report_changes_of_rules(response);
+        if let Some(verdict) = response.lines.iter().find(|line| line.name == "transform_latin1") {
+            self.console.entry(Tone::Strong, "Latin1", &verdict.message);
+            self.record("latin1", json!(verdict.message));
+        }
         if let Some(estimate) = response.lines.iter().find(|line| line.name == "estimate") {
             self.console.entry(Tone::Strong, "Estimate", &estimate.message);
             self.record("estimate", json!(estimate.message));
         }
+    }
+
+    /// Prints what the rules change. The worker's report is a summary, followed by one line for each table.
+    fn report_changes_of_rules(&mut self, response: &InspectTaskResponse) {
+        let Some(plan) = response.lines.iter().find(|line| line.name == "transform_plan") else { return };
+        let mut lines = plan.message.lines().map(str::trim);
+        self.console.entry(Tone::Strong, "Changes", lines.next().unwrap_or_default());
+
+        let tables = Vec::from_iter(lines);
+        for table in &tables {
+            self.console.detail(table);
+        }
+        self.record("changes", json!(tables));
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dm_proto::{
     CheckState,
-    error::{Error, shell_word},
+    error::{Code, Error, shell_word},
     pb::CheckLine,
 };
 use serde_json::json;
@@ -93,10 +93,16 @@ impl Migration {
             }
         };
 
+        let repeats_blocker = |line: &CheckLine| {
+            !is_blocker(line)
+                && problems.iter().any(|other| is_blocker(other) && other.message == line.message)
+        };
+
         let mut blockers = 0;
         let mut printed = BTreeSet::new();
         for line in problems {
             if is_postponed(line)
+                || repeats_blocker(line)
                 || (merges_grants && !line.grants.is_empty())
                 || !printed.insert(&line.message)
             {
@@ -107,7 +113,7 @@ impl Migration {
                 blockers += 1;
             }
             match line.state() {
-                CheckState::Failure => self.console.entry(Tone::Bad, "Blocker", &line.message),
+                CheckState::Failure => self.print_blocker(line),
                 CheckState::Success => self.console.entry(Tone::Strong, "Note", &line.message),
                 _ => self.console.entry(Tone::Warning, "Warning", &line.message),
             }
@@ -125,8 +131,19 @@ impl Migration {
             blockers += 1;
         }
 
-        // A blocker is not printed if a warning with the same message precedes it, but it must still count.
+        // A blocker that is not printed must still count.
         if is_refused { blockers.max(1) } else { blockers }
+    }
+
+    fn print_blocker(&self, line: &CheckLine) {
+        match line.message.split_once('\n') {
+            // The user copies the stored rules, so they must stay on one line.
+            Some((reason, flags)) if line.code == Code::TransformChanged.number() => {
+                self.console.entry(Tone::Bad, "Blocker", reason);
+                self.console.command(flags);
+            }
+            _ => self.console.entry(Tone::Bad, "Blocker", &line.message),
+        }
     }
 
     /// Saves the rejected definitions, and prints one remedy for all rejected objects.

@@ -125,6 +125,13 @@ impl Migration {
             return Ok(previous);
         }
 
+        // Without `--reverse`, the checklist warns about the way back only if the task can have none.
+        let options = self.plan.switch_options();
+        let lacks_way_back = |check: &CutoverCheck| {
+            check.name == "reverse" && check.state() != CutoverCheckState::CutoverCheckPassed
+        };
+        let reverse = options.reverse || !checks.iter().any(lacks_way_back);
+
         checks.retain(|check| {
             self.plan.args.switch.verbose
                 || check.is_consequence
@@ -143,14 +150,14 @@ impl Migration {
             _ => {
                 checks
                     .retain(|check| check.is_blocker() || self.shown_warnings.insert(check.message.clone()));
-                self.report_readiness(&checks);
+                self.report_readiness(&checks, &CutoverOptions { reverse, ..options });
                 if blockers.is_empty() { MAX_CHECK_INTERVAL } else { MIN_CHECK_INTERVAL }
             }
         };
         Ok(Some(CheckedSwitch { blockers, interval, due: Instant::now() + interval }))
     }
 
-    fn report_readiness(&self, checks: &[CutoverCheck]) {
+    fn report_readiness(&self, checks: &[CutoverCheck], advised: &CutoverOptions) {
         let task = &self.plan.task;
         let lines = render_checklist(checks, true, &self.console.screen());
         if checks.iter().any(CutoverCheck::is_blocker) {
@@ -168,10 +175,7 @@ impl Migration {
             "Ready",
             "The target is ready to switch, and keeps following the source.",
         );
-        self.console.command(&format!(
-            "{} --dry-run",
-            switch_command(task, &CutoverOptions { reverse: true, ..self.plan.switch_options() })
-        ));
+        self.console.command(&format!("{} --dry-run", switch_command(task, advised)));
         self.console.command(&format!("dmctl diff {task}"));
     }
 }

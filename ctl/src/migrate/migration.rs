@@ -81,12 +81,18 @@ impl Migration {
         Ok(Some(response.cfg))
     }
 
-    /// Repeats the `export DM_DATA_DIR` command that the advised commands need, unless this terminal has already set
-    /// the variable to the migration's directory.
+    /// Calls [`Self::print_data_dir`] if this run has followed the task, and may therefore have given advice.
     pub(super) fn print_access_after_exit(&self) {
+        if self.informed_leader.is_some() {
+            self.print_data_dir();
+        }
+    }
+
+    /// Prints the `export DM_DATA_DIR` command that the advised commands need, unless this terminal has already set
+    /// the variable to the migration's directory.
+    pub(super) fn print_data_dir(&self) {
         let exported = std::env::var_os("DM_DATA_DIR").and_then(|path| std::path::absolute(path).ok());
         if let Some(directory) = &self.data_dir
-            && self.informed_leader.is_some()
             && exported != self.data_dir
         {
             self.console.entry(Tone::Strong, "Next", "Other dmctl commands find this migration after:");

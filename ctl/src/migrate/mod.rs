@@ -23,6 +23,7 @@ mod start;
 mod status;
 mod switch;
 mod tls_options;
+mod transform;
 mod url;
 mod url_options;
 mod verify;

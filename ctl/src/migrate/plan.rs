@@ -3,13 +3,14 @@
 use super::option_file::OptionFile;
 use super::selection::{block_allow_list, name_pattern, qualify_objects};
 use super::server::{Server, Side, hide_passwords};
+use super::transform::parse_rules;
 use super::url::ServerUrl;
 use crate::args::MigrateArgs;
 use crate::output::write_stderr;
 use crate::private_cluster::{Credentials, migration_identity, short_hash};
 use dm_proto::config::{
-    DefinerMap, MIGRATE_BLOCK, ObjectGroup, Secret, SourceConfig, TaskConfig, parse_definers, with_tls_files,
-    with_values,
+    DefinerMap, MIGRATE_BLOCK, ObjectGroup, Secret, SourceConfig, TaskConfig, TransformConfig,
+    parse_definers, with_tls_files, with_values,
 };
 use dm_proto::cutover::Risk;
 use dm_proto::error::{Code, Error};
@@ -35,6 +36,7 @@ pub(super) struct Plan {
     pub stored_source_id: Option<String>,
     selection: Value,
     definers: DefinerMap,
+    transform: TransformConfig,
 }
 
 impl Plan {
@@ -63,6 +65,7 @@ impl Plan {
                 &target.databases,
             )?,
             definers: parse_definers(args.selection.definer.clone())?,
+            transform: parse_rules(&args.transform, &source.databases)?,
             args,
             task,
             source,
@@ -74,7 +77,10 @@ impl Plan {
         };
 
         SourceConfig::parse(&to_request(&plan.source_file())?)?;
-        TaskConfig::parse(&to_request(&plan.task_file())?)?;
+        // Only the source knows whether two names that differ in case are two tables, so the masters check that later.
+        let mut task_file = plan.task_file();
+        task_file["case-sensitive"] = json!(true);
+        TaskConfig::parse(&to_request(&task_file)?)?;
         Ok(plan)
     }
 
@@ -170,6 +176,10 @@ impl Plan {
             // only one of the two names of a swap.
             let selection = &self.args.selection;
             file["online-ddl"] = json!(!selection.tables.is_empty() || !selection.exclude.is_empty());
+        }
+        if !self.transform.is_empty() {
+            file["transform"] = self.transform.to_value();
+            file["online-ddl"] = json!(true);
         }
         if let Some(share) = &self.args.background_diff {
             file["diff"]["background"] = json!(share);

@@ -43,16 +43,21 @@ impl Migration {
     }
 
     pub(super) fn start_over_advice(&self) -> String {
+        let reset = if self.plan.backup_position().is_some() {
+            "restore the backup again"
+        } else {
+            "empty the target tables"
+        };
+        self.start_over_after(reset)
+    }
+
+    /// Returns the steps of a new start, of which `reset` is the first.
+    pub(super) fn start_over_after(&self, reset: &str) -> String {
         let remove = match &self.data_dir {
             Some(directory) => {
                 format!("delete the data directory {}", shell_word(&directory.to_string_lossy()))
             }
             None => format!("run `dmctl stop-task {}`", self.plan.task),
-        };
-        let reset = if self.plan.backup_position().is_some() {
-            "restore the backup again"
-        } else {
-            "empty the target tables"
         };
         format!("To start over, {reset}, {remove} and add --overwrite.")
     }
@@ -105,7 +110,8 @@ impl Migration {
         let wanted = self.plan.task_file();
         let limits =
             wanted["loaders"][MIGRATE_BLOCK].as_object().into_iter().flat_map(|limits| limits.keys());
-        let mut paths = vec![vec!["objects"], vec!["exclude-objects"], vec!["block-allow-list"]];
+        let mut paths =
+            vec![vec!["objects"], vec!["exclude-objects"], vec!["block-allow-list"], vec!["transform"]];
         paths.extend(CONNECTION_KEYS.map(|key| vec!["target-database", key]));
         paths.extend(limits.map(|key| vec!["loaders", MIGRATE_BLOCK, key]));
 
@@ -114,6 +120,9 @@ impl Migration {
             if wanted.get(key).is_some() {
                 paths.push(vec![key]);
             }
+        }
+        if wanted.get("transform").is_some() {
+            paths.push(vec!["online-ddl"]);
         }
         let args = &self.plan.args;
         if args.no_auto_repair || args.large.auto_repair {

@@ -4,7 +4,7 @@
 //! spellings, but change none. `golden/flag-advice.txt` shows the result for every sentence in the sources.
 
 /// The spellings of the settings, and their flags. Longer spellings come first.
-const SETTINGS: [(&str, &str); 13] = [
+const SETTINGS: [(&str, &str); 20] = [
     ("block-allow-list: do-dbs", "database"),
     ("block-allow-list: do-tables", "--tables"),
     ("block-allow-list: ignore-tables", "--exclude"),
@@ -18,6 +18,13 @@ const SETTINGS: [(&str, &str); 13] = [
     ("`objects`", "--objects"),
     ("`exclude-objects`", "--exclude-objects"),
     ("`max-history-length`", "--max-history-length"),
+    ("`transform.tables.exclude-columns`", "--exclude-columns"),
+    ("`transform.tables.latin1`", "--latin1"),
+    ("`transform.tables.alter`", "--alter"),
+    ("`transform.tables.where`", "--where"),
+    ("`transform.collation`", "--charset utf8mb4:COLLATION"),
+    ("`transform.charset`", "--charset"),
+    ("`transform.latin1`", "--latin1"),
 ];
 
 /// These words belong to the setting if a key in backticks follows them.

@@ -34,6 +34,7 @@ mod task;
 mod tls;
 mod tls_files;
 mod toml_text;
+mod transform;
 mod units;
 mod validator;
 mod worker;
@@ -72,6 +73,7 @@ pub use task::{
 pub use tls::{Role, Roles, TlsConfig, TlsKeys, WORKER_ONLY_SUFFIX};
 pub use tls_files::with_tls_files;
 pub use toml_text::decode as decode_toml;
+pub use transform::{CharsetConfig, Latin1Choice, TableTransform, TransformConfig};
 pub use units::{LoaderConfig, MydumperConfig, OnDuplicate, SyncerConfig};
 pub use validator::{ValidationMode, ValidatorConfig};
 pub use worker::{WorkerConfig, WorkerFile};

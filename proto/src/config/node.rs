@@ -10,6 +10,8 @@ use crate::error::{Code, Error};
 
 /// Keys whose values are never shown.
 const SECRET_KEYS: [&str; 2] = ["password", "ssl-key-base64"];
+/// The key of a map from column names to choices. A column may be called `password` or `security`.
+const COLUMN_MAP_KEY: &str = "latin1";
 
 /// Any YAML value.
 #[derive(Clone, Default, PartialEq)]
@@ -88,7 +90,7 @@ impl YamlNode {
         match self {
             Self::Map(items) => {
                 items.retain(|(key, value)| !matches!(value, Self::Secret(_)) && key != "security");
-                for (_, item) in items {
+                for (_, item) in items.iter_mut().filter(|(key, _)| key != COLUMN_MAP_KEY) {
                     item.remove_secrets();
                 }
             }
@@ -175,6 +177,18 @@ fn with_location(found: Spanned<YamlNode>) -> YamlNode {
     }
 }
 
+/// Turns the choices in a map of columns back into text, where a column's name has made them secrets.
+fn with_plain_choices(mut columns: YamlNode) -> YamlNode {
+    for (_, value) in columns.entries().into_iter().flatten() {
+        if let YamlNode::Secret(choice) = value
+            && matches!(choice.as_str(), "convert" | "utf8")
+        {
+            *value = YamlNode::Text(mem::take(choice));
+        }
+    }
+    columns
+}
+
 struct NodeVisitor;
 
 impl<'de> Visitor<'de> for NodeVisitor {
@@ -239,6 +253,8 @@ impl<'de> Visitor<'de> for NodeVisitor {
             // Always read a secret as text, or `0123` would lose its leading zero.
             let value = if SECRET_KEYS.iter().any(|secret| key.eq_ignore_ascii_case(secret)) {
                 items.next_value::<Option<String>>()?.map_or(YamlNode::Null, YamlNode::Secret)
+            } else if key == COLUMN_MAP_KEY {
+                with_plain_choices(with_location(items.next_value()?))
             } else {
                 with_location(items.next_value()?)
             };

@@ -702,4 +702,25 @@ codes! {
     CredentialInvalid 51251 "config" Internal Medium NeedsPerson,
         "A credential in a worker's configuration is invalid, or a source or task file names one together with a password or TLS settings.",
         "Correct the reported key.";
+    TransformInvalid 51260 "config" Internal Medium NeedsPerson,
+        "A rule that changes the schema or selects rows is invalid, or cannot be combined with another setting of the task.",
+        "Correct the reported rule.";
+    TransformChanged 51261 "dm-worker" Downstream High NeedsPerson,
+        "The rules that change the schema or select rows differ from those with which the target's tables were copied.",
+        "Start the task with the stored rules, which the message shows.";
+    TransformRefused 51262 "dm-worker" Internal High NeedsPerson,
+        "A rule cannot be applied exactly to a table of the source.",
+        "Correct or remove the reported rule.";
+    TransformDdl 51263 "sync-unit" Upstream High NeedsPerson,
+        "A DDL statement changes a table or a column so that the task's rules no longer apply to it.",
+        "Copy the table again with rules for its new definition.";
+    SuspectLatin1 51264 "dm-worker" Upstream High NeedsPerson,
+        "A value in a latin1 column looks like UTF-8, which a conversion would garble.",
+        "Choose whether the column's values are converted or taken as UTF-8, then start the task again.";
+    ConvertedKeysCollide 51265 "dm-worker" Downstream High NeedsPerson,
+        "Two rows of the source have the same key under the target's collation.",
+        "Change one of the rows on the source, or choose a collation that distinguishes them.";
+    ConditionUndecided 51266 "sync-unit" Internal High NeedsPerson,
+        "The condition that selects a table's rows cannot be evaluated for a row change.",
+        "Correct the reported cause, then run `resume-task`.";
 }

@@ -122,3 +122,25 @@ async fn balancing_moves_only_what_the_empty_worker_reads() {
         "an impossible move was attempted"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_with_rules_starts_only_once_every_worker_can_apply_them() {
+    let cluster = Cluster::start(1).await;
+    let mut later = join(&cluster, "w1", 101, Version::Reports(4)).await;
+    assert!(cluster.create_source(files::source("s1")).await.0);
+    let mut earlier = join(&cluster, "w2", 102, Version::Reports(3)).await;
+    let file = files::task("t1", &["s1"]) + "transform: {charset: utf8mb4}\n";
+
+    let refused = cluster.start_task(file.clone(), &[]).await;
+    assert!(!refused.result && refused.msg.contains("w2 runs an earlier version"), "{refused:?}");
+
+    kill(&cluster, &mut earlier).await;
+    let started = cluster.start_task(file, &[]).await;
+    assert!(started.result && started.sources[0].result, "{started:?}");
+
+    // A worker of that version that joins later does not get the source either.
+    let returned = join(&cluster, "w2", 103, Version::Reports(3)).await;
+    kill(&cluster, &mut later).await;
+    assert!(wait_for_format_error(&cluster).await.contains("format 4"));
+    assert!(returned.with(|s| s.epochs.is_empty()));
+}

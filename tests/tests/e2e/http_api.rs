@@ -58,6 +58,66 @@ async fn check_schema_updates(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn the_rules_of_a_task_apply_and_cannot_be_removed_over_http() -> Result<()> {
+    let (source, target) = tokio::try_join!(
+        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+    )?;
+    let table = "CREATE TABLE shop.t (id INT PRIMARY KEY, card INT)";
+    source.run(&["CREATE DATABASE shop", table, "INSERT INTO shop.t VALUES (1, 9), (2, 9)"]).await?;
+    let master_args = vec!["--openapi".into()];
+    let cluster =
+        Cluster::start_with(ClusterOptions { masters: 1, workers: 1, master_args, ..Default::default() })
+            .await?;
+    let master = cluster.member("m1")?.addr();
+
+    let source_config = json!({
+        "source_name": "s", "host": "127.0.0.1", "port": source.port(), "user": "root", "password": source.password(),
+        "enable_gtid": true, "enable": true,
+    });
+    call_api_ok(&cluster, "POST", "/sources", json!({ "source": source_config })).await?;
+    let rules = json!({ "charset": "utf8mb4", "tables": [
+        { "schema": "shop", "table": "t", "exclude_columns": ["card"], "where": "id > 1" },
+    ] });
+    let mut task = json!({
+        "name": "t", "task_mode": "all", "enhance_online_schema_change": false, "on_duplicate": "error",
+        "target_config": { "host": "127.0.0.1", "port": target.port(), "user": "root", "password": target.password() },
+        "table_migrate_rule": [
+            { "source": { "source_name": "s", "schema": "shop", "table": "*" }, "target": { "schema": "copy" } },
+        ],
+        "source_config": { "source_conf": [{ "source_name": "s" }] },
+        "transform": { "tables": [{ "schema": "shop", "table": "t", "exclude_column": ["card"] }] },
+    });
+    let (status, response) = call_api(&master, "POST", "/tasks", &json!({ "task": task })).await?;
+    ensure!(status == 400 && response.to_string().contains("exclude_columns"), "{status} {response}");
+
+    task["transform"] = rules.clone();
+    call_api_ok(&cluster, "POST", "/tasks", json!({ "task": task })).await?;
+    call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
+    wait_for_ids(&target, &[2]).await?;
+    call_api_ok(&cluster, "POST", "/tasks/t/stop", Value::Null).await?;
+
+    let mut stored = call_api_ok(&cluster, "GET", "/tasks/t", Value::Null).await?;
+    ensure!(stored["transform"] == rules && stored["enhance_online_schema_change"] == true, "{stored}");
+    stored["transform"] = json!({});
+    let (status, response) = call_api(&master, "PUT", "/tasks/t", &json!({ "task": stored })).await?;
+    ensure!(status == 400 && response.to_string().contains("Its stored rules are"), "{status} {response}");
+    let safe_mode = json!({ "safe_mode_time_duration": "1m" });
+    let (status, response) = call_api(&master, "POST", "/tasks/t/start", &safe_mode).await?;
+    ensure!(status == 400 && response["error_code"] == 51260, "{status} {response}");
+
+    // A client that does not know the field keeps the rules.
+    stored["transform"] = Value::Null;
+    stored["source_config"]["incr_migrate_conf"]["repl_threads"] = json!(3);
+    call_api_ok(&cluster, "PUT", "/tasks/t", json!({ "task": stored })).await?;
+    call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
+    source.run(&["INSERT INTO shop.t VALUES (0, 9), (3, 9)"]).await?;
+    wait_for_ids(&target, &[2, 3]).await?;
+    assert_eq!(target.rows("SELECT * FROM copy.t").await?, ["'2'", "'3'"]);
+    Ok(())
+}
+
 mod smoke {
     use super::*;
 

@@ -14,6 +14,9 @@ use dm_worker_db::{
 use mysql_async::Conn;
 use tokio::sync::OnceCell;
 
+/// Definitions that one request reads.
+pub(crate) const READ_BATCH_SIZE: usize = 200;
+
 #[derive(Default)]
 pub(crate) struct CatalogCache {
     tables: OnceCell<Vec<TableName>>,

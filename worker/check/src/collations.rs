@@ -5,7 +5,7 @@ use dm_binlog::Flavor;
 use dm_proto::error::Scope;
 use dm_schema::{TableName, collation::same_rules};
 use dm_target::Profile;
-use dm_worker_core::translation;
+use dm_worker_core::{rules::Rules, translation};
 use dm_worker_db::{
     catalog,
     failure::{Failure, from_mysql},
@@ -22,11 +22,12 @@ const MAX_TABLES_FOR_COLUMN_SCAN: usize = 1000;
 /// target lacks it.
 pub(crate) async fn check_collations(
     tables: &[&TableName],
+    rules: &Rules,
     source: &mut Conn,
     target: &Profile,
     items: &mut CheckItems,
 ) {
-    match collation_replacements(tables, source, target).await {
+    match collation_replacements(tables, rules, source, target).await {
         Ok(replaced) if replaced.is_empty() => items.pass(ITEM),
         Ok(replaced) => {
             let list: Vec<String> =
@@ -47,6 +48,7 @@ pub(crate) async fn check_collations(
 /// [`MAX_TABLES_FOR_COLUMN_SCAN`] tables.
 async fn collation_replacements(
     tables: &[&TableName],
+    rules: &Rules,
     source: &mut Conn,
     target: &Profile,
 ) -> Result<BTreeMap<String, String>, Failure> {
@@ -63,11 +65,17 @@ async fn collation_replacements(
         "" => schemas.contains(schema),
         table => tables.contains(&TableName::new(schema, table)),
     };
-    let used: BTreeSet<String> = used
+    let mut used: BTreeSet<String> = used
         .into_iter()
         .filter(|(schema, table, _)| is_migrated(schema, table))
-        .map(|(_, _, name)| name)
+        .map(|(_, _, name)| rules.transform.converted_collation(&name))
         .collect();
+    // The item `transform` refuses a named collation that the target lacks, so that one is never replaced.
+    if let Some(named) =
+        rules.transform.config().charset.as_ref().and_then(|charset| charset.collation.as_ref())
+    {
+        used.remove(named);
+    }
 
     // The flavour of the source does not affect the translation of collations.
     let dialect = translation::definition_dialect(Flavor::MySql, target);

@@ -7,7 +7,7 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::{
-    ExtractedColumn, SqlMode, TableDefaults, TableModel, TableName, TypeKind, becomes_innodb,
+    ExtractedColumn, SqlMode, TableDefaults, TableModel, TableName, TypeKind, ValueRules, becomes_innodb,
     extracted_column_errors, has_unchecked_generated_columns, incompatible_columns, narrower_columns,
 };
 use dm_target::Profile;
@@ -99,13 +99,19 @@ async fn compare_tables(
 
     let mut findings = Findings::default();
     for (route, (create, on_target)) in routes.iter().zip(on_source.into_iter().zip(on_target)) {
-        let extracted = rules.extracted_columns(&route.source)?;
+        let values = rules.value_rules(&route.source)?;
         let Some(create) = create else { continue };
         let model = parse_definition(&create, &route.source, Scope::Upstream)?;
         context.cache.insert_definition(&route.source, &create);
         if findings.unsupported.add_if_unsupported(&route.source, &model) {
             continue;
         }
+
+        // The item `transform` reports a rule that does not apply to the table.
+        let rule = rules.transform.rule_for(&route.source);
+        let Ok(create) = rule.rewrite_definition(&create) else { continue };
+        let copied = model.without_columns(rule.excluded_columns().iter().map(String::as_str));
+        let model = rule.apply(&model);
         findings.tables.add_source_table(&route.source, &model, &create, servers);
 
         let existing = definition_from_result(on_target)
@@ -121,9 +127,13 @@ async fn compare_tables(
             // definitions may differ, and are not compared.
             Some(_) if subtask.is_restored => {}
             Some(existing) => {
-                findings.columns.compare(&model, &existing.renamed(route.target.clone()), &extracted)
+                // The checklist of the switch says where a reverse task's target is narrower because of the rules.
+                let existing = rules.comparable_target(&route.source, &existing)?;
+                findings.columns.compare(&copied, &existing.renamed(route.target.clone()), &values)
             }
-            None if !extracted.is_empty() => findings.columns.add_missing_table(route, &extracted),
+            None if !values.extracted.is_empty() => {
+                findings.columns.add_missing_table(route, &values.extracted)
+            }
             None => findings.columns.add_table_to_create(&model, &create, subtask.task_mode, servers),
         }
     }
@@ -245,10 +255,11 @@ struct ColumnFindings {
 
 impl ColumnFindings {
     /// Compares a source table with its existing target table.
-    fn compare(&mut self, source: &TableModel, target: &TableModel, extracted: &[ExtractedColumn]) {
+    fn compare(&mut self, source: &TableModel, target: &TableModel, values: &ValueRules) {
+        let extracted = &values.extracted;
         self.advice.add_missing_columns(source, target, extracted);
-        self.errors.extend(incompatible_columns(source, target).iter().map(ToString::to_string));
-        self.narrow.extend(narrower_columns(source, target).iter().map(ToString::to_string));
+        self.errors.extend(incompatible_columns(source, target, values).iter().map(ToString::to_string));
+        self.narrow.extend(narrower_columns(source, target, values).iter().map(ToString::to_string));
         self.errors
             .extend(extracted_column_errors(source, target, extracted).iter().map(ToString::to_string));
     }
@@ -387,7 +398,7 @@ pub(super) async fn read_table_model(
     create.map(|create| parse_definition(&create, name, scope)).transpose()
 }
 
-fn parse_definition(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Failure> {
+pub(crate) fn parse_definition(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Failure> {
     TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default()).map_err(
         |e| {
             Failure::new(

@@ -40,6 +40,15 @@ pub(crate) struct CheckContext<'a> {
     pub is_new: bool,
     /// The task continues from a checkpoint. If a load has started without writing one, this and `is_new` are both false.
     pub resumes: bool,
+    /// The source tables whose `transform` entries differ from the stored ones, under the names in those entries.
+    pub restated_tables: Vec<TableName>,
+}
+
+impl CheckContext<'_> {
+    /// Returns whether no earlier pre-check has seen the `transform` rules for a source table.
+    pub(crate) fn is_rule_new(&self, source: &TableName) -> bool {
+        self.is_new || self.restated_tables.iter().any(|table| table.folded() == source.folded())
+    }
 }
 
 /// A table of the source and its name on the target.

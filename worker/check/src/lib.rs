@@ -42,6 +42,7 @@ mod target;
 mod target_access;
 mod target_rows;
 mod task_file;
+mod transform;
 mod truncated_scans;
 mod unsupported_tables;
 

@@ -6,7 +6,10 @@ use dm_proto::{
 };
 use dm_target::Profile;
 use dm_worker_core::{
-    added::ADDED_TABLES, checkpoint::check_stored_format, context::ProfileCache, rules::compile_event_filters,
+    added::ADDED_TABLES,
+    checkpoint::check_stored_format,
+    context::ProfileCache,
+    rules::{Rules, compile_event_filters},
 };
 use dm_worker_db::{connection::QueryTimeout, failure::Failure, problem::Problem, server::ServerInfo};
 use futures::future::BoxFuture;
@@ -18,12 +21,12 @@ use crate::{
     checkpoint, clusters,
     connections::{check_free_connections, source_connections_needed, target_connections_needed},
     context::{CheckContext, ConnectedServer, Servers},
-    deep_cascades, definitions, estimate, hazards, ignored,
+    deep_cascades, definitions, estimate, expressions, hazards, ignored,
     items::{CheckItems, PRE_CHECK_TIMEOUT, TARGET_COLUMNS},
     json_types, long_snapshots, loops, profile, server_uuid, session, source, source_history, start_point,
     tables, target, target_rows,
     task_file::parse_subtasks,
-    truncated_scans,
+    transform, truncated_scans,
 };
 
 /// Whether a pre-check also samples the source's rows, which takes time and can cause only warnings.
@@ -85,6 +88,12 @@ async fn run_all_checks(
         Err(failure) => return items.fail("task_config", &failure),
     };
     let subtask = subtasks.own.with_source(&source_config);
+    // Every check that compiles the rules would repeat this failure, most of them as a warning.
+    if !subtask.transform.is_empty()
+        && let Err(failure) = Rules::new(&subtask)
+    {
+        return items.fail(transform::ITEM, &failure);
+    }
 
     check_task(request, &source_config, &subtask, &subtasks.others, checked_target, depth, items).await;
     ignored::apply_ignored_items(&subtask.ignore_checks, items);
@@ -105,6 +114,7 @@ async fn check_task(
         // A dump writes nothing to the target, which need not exist.
         if let Some(source) = &mut source {
             hazards::check_hazards_of_dump(subtask, source, items).await;
+            expressions::check_where_of_dump(subtask, &mut source.conn, items).await;
         }
         return;
     }
@@ -147,6 +157,7 @@ async fn check_task(
         cache: CatalogCache::default(),
         is_new,
         resumes,
+        restated_tables: Vec::new(),
     };
     Box::pin(check_migration(&mut context, depth, target.format_error, items)).await;
 }
@@ -158,6 +169,13 @@ async fn check_migration(
     format_error: Option<Failure>,
     items: &mut CheckItems,
 ) {
+    // With a forgotten rule, the other checks would advise adding the excluded columns to the target.
+    if format_error.is_none()
+        && let Err(failure) = Box::pin(transform::stored_rules::check_stored_rules(context)).await
+    {
+        return items.fail(transform::ITEM, &failure);
+    }
+
     loops::check_replication_loops(context, items).await;
     let trial_conn = check_tables_and_hazards(context, items).await;
     check_server_pair(context, depth, items).await;

@@ -19,7 +19,7 @@ use crate::{
     context::{CheckContext, Route},
     expressions,
     items::CheckItems,
-    profile, sequences, table_map,
+    profile, sequences, table_map, transform,
 };
 
 const ITEM: &str = "table_schema";
@@ -74,12 +74,16 @@ pub(crate) async fn check_tables(context: &mut CheckContext<'_>, items: &mut Che
     if !resumes {
         clusters::check_galera_sequences(&rules, context.source, servers.target, items).await;
         let source_tables: Vec<&TableName> = routes.iter().map(|route| &route.source).collect();
-        collations::check_collations(&source_tables, context.source, servers.profile, items).await;
+        collations::check_collations(&source_tables, &rules, context.source, servers.profile, items).await;
         profile::check_name_case(servers.profile, &routes, items);
     }
 
     expressions::check_expression_filters(subtask, resumes, &rules, &routes, context.source, items).await;
+    if !resumes {
+        expressions::check_where(subtask, &rules, &tables, context.source, items).await;
+    }
     columns::check_columns(context, &rules, &routes, items).await;
+    Box::pin(transform::check_transform(context, &rules, &routes, items)).await;
 }
 
 /// Lists the source's views if the task migrates views. An error is only a warning.

@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{
-    config::{Endpoint, with_values},
+    config::{Endpoint, TransformConfig, with_values},
     worker::SubtaskFiles,
 };
 use dm_schema::{OnlineNames, TableName};
@@ -183,6 +183,13 @@ pub(crate) fn reverse_files(
     }
     task["mysql-instances"][0]["filter-rules"] = filters.keys().cloned().collect();
     task["filters"] = filters.into();
+
+    // The rules explain why the two sides differ. An entry may remain for a table that is no longer migrated.
+    let mut transform = TransformConfig { is_reversed: true, ..subtask.transform.clone() };
+    transform.tables.retain(|entry| forward.rules.migrates(&TableName::new(&entry.schema, &entry.table)));
+    if !transform.is_empty() {
+        task["transform"] = transform.to_value();
+    }
 
     if !subtask.definers.is_empty() {
         task["definers"] = subtask.definers.iter().map(|(old, new)| (new.clone(), json!(old))).collect();

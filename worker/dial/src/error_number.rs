@@ -26,11 +26,13 @@ pub const ER_DUP_FIELDNAME: u16 = 1060;
 pub const ER_DUP_ENTRY: u16 = 1062;
 pub const ER_PARSE_ERROR: u16 = 1064;
 pub const ER_NONUNIQ_TABLE: u16 = 1066;
+pub const ER_TOO_LONG_KEY: u16 = 1071;
 pub const ER_NO_SUCH_THREAD: u16 = 1094;
 pub const ER_KILL_DENIED_ERROR: u16 = 1095;
 /// TiDB and Percona XtraDB Cluster return this for errors that have no number of their own.
 pub const ER_UNKNOWN_ERROR: u16 = 1105;
 pub const ER_RECORD_FILE_FULL: u16 = 1114;
+pub const ER_TOO_BIG_ROWSIZE: u16 = 1118;
 /// The client's host matches no account.
 pub const ER_HOST_NOT_PRIVILEGED: u16 = 1130;
 pub const ER_PASSWORD_ANONYMOUS_USER: u16 = 1131;
@@ -59,6 +61,7 @@ pub const ER_UNKNOWN_COLLATION: u16 = 1273;
 pub const ER_NON_UPDATABLE_TABLE: u16 = 1288;
 /// A setting forbids the statement. A write gets this error under `read_only` or `super_read_only`.
 pub const ER_OPTION_PREVENTS_STATEMENT: u16 = 1290;
+pub const ER_DUPLICATED_VALUE_IN_TYPE: u16 = 1291;
 pub const ER_UNSUPPORTED_PS: u16 = 1295;
 pub const ER_GET_ERRMSG: u16 = 1296;
 pub const ER_UNKNOWN_TIME_ZONE: u16 = 1298;
@@ -89,6 +92,7 @@ pub const ER_EVENTS_DB_ERROR: u16 = 1577;
 pub const ER_WRONG_PARAMCOUNT_TO_NATIVE_FCT: u16 = 1582;
 pub const ER_FUNC_INEXISTENT_NAME_COLLISION: u16 = 1630;
 pub const ER_ACCESS_DENIED_NO_PASSWORD_ERROR: u16 = 1698;
+pub const ER_INDEX_COLUMN_TOO_LONG: u16 = 1709;
 pub const ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION: u16 = 1792;
 pub const ER_INNODB_ONLINE_LOG_TOO_BIG: u16 = 1799;
 pub const ER_INTERNAL_ERROR: u16 = 1815;

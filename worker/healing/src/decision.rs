@@ -19,8 +19,13 @@ const STATEMENT_ERRORS: [Code; 6] = [
     Code::TargetTableMissing,
 ];
 /// The errors of a row change that a new copy avoids, and that suggest no work of the user on the target.
-const ROW_ERRORS: [Code; 4] =
-    [Code::RowMissed, Code::RowImageIncomplete, Code::ColumnCountMismatch, Code::ReplayNotPossible];
+const ROW_ERRORS: [Code; 5] = [
+    Code::RowMissed,
+    Code::RowImageIncomplete,
+    Code::ColumnCountMismatch,
+    Code::ReplayNotPossible,
+    Code::ConditionUndecided,
+];
 /// The errors of a row change that DDL with another result can have caused.
 const ROW_ERRORS_AFTER_DDL: [Code; 4] =
     [Code::DatabaseExecute, Code::ValueTruncated, Code::TargetTableMissing, Code::ValueNotRepresentable];

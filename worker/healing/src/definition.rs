@@ -40,7 +40,12 @@ impl ExpectedTable {
 
         let dialect = definition_dialect(context.identity.flavor, &context.profile);
         let rules = Rules::for_attempt(context)?;
-        let sql = preview_target_definition(source_create, (source, target), &rules, &dialect, |_| {})?;
+        let sql = match preview_target_definition(source_create, (source, target), &rules, &dialect, |_| {}) {
+            Err(failure) if failure.error.is(Code::TransformRefused) => {
+                return Err(rejected(failure.message_with_cause()));
+            }
+            sql => sql?,
+        };
         let translated = parse_definition(&sql, target)?;
         if let Some(reason) = unsupported_table_reason(&translated).or_else(|| dialect.rejection_reason(&sql))
         {

@@ -271,7 +271,9 @@ async fn find_own_work(
 
     let is_marked = context.status.verification.read(|ledger| ledger.foreign_definition(target).is_some());
     let tracked = match tracked {
-        Some(tracked) if is_marked => tracked.model()?,
+        Some(tracked) if is_marked => {
+            registry.tracker.rules.transform.rule_for(source).apply(&tracked.model()?)
+        }
         _ => return find_restored_index(context, registry, source, target).await,
     };
 
@@ -295,7 +297,8 @@ async fn find_restored_index(
 
     let Some(on_source) = registry.source_catalog().read_definition(source).await? else { return Ok(None) };
     let Some(on_target) = registry.servers.target.read_definition(target).await? else { return Ok(None) };
-    let on_source = parse_definition(&on_source.create, source)?;
+    let rule = registry.tracker.rules.transform.rule_for(source);
+    let on_source = rule.apply(&parse_definition(&on_source.create, source)?);
     let on_target = parse_definition(&on_target, target)?;
 
     // An index disappears with its column. If the source lacks a column of an index, the index may have been the

@@ -10,6 +10,7 @@ use dm_worker_core::{
     checkpoint::{StoredTable, StoredTables},
     context::{Backoff, SubtaskContext},
     metrics::HealingAction,
+    rules::Rules,
     tables::{TableRegistry, compare_definition, printed_definition},
     target_server::TargetCatalog,
     verification::{self, Outcome, RowEffect, Suspicion, TableResult},
@@ -305,7 +306,11 @@ impl Healer<'_> {
 
         let may_rebuild = self.may_rebuild(suspect)?;
         let is_marked = context.status.verification.read(|ledger| ledger.foreign_definition(name).is_some());
-        if target_create.as_ref() == Some(source_create) && !is_marked {
+        // Under a rule, a table with the source's definition may lack the rule's results.
+        if target_create.as_ref() == Some(source_create)
+            && !is_marked
+            && Rules::for_attempt(context)?.transform.rule_for(source).is_identity()
+        {
             return Ok(DefinitionState::Equal);
         }
 

@@ -12,7 +12,7 @@ use dm_worker_core::{
     rules::Rules,
     tables::{Alteration, parse_definition, table_number},
     target_server::{OnlineLog, TargetCatalog},
-    translation::{self, rename_definition},
+    translation::{self, target_definition},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use dm_worker_scan::Throttle;
@@ -45,6 +45,7 @@ const READERS_PER_BUILD: usize = 4;
 /// created by the load, has no other writer, and is not part of any foreign key.
 pub(crate) async fn choose_deferred_indexes(
     context: &SubtaskContext,
+    rules: &Rules,
     plan: &LoadPlan,
     entries: &mut [ManifestTable],
 ) -> Result<(), Failure> {
@@ -53,7 +54,8 @@ pub(crate) async fn choose_deferred_indexes(
             continue;
         }
         let is_small = table.is_small || (1..MIN_ROWS_TO_DEFER).contains(&table.rows_estimate);
-        entry.defers_indexes = !is_small && has_deferrable_indexes(table.model());
+        let rule = rules.transform.rule_for(&table.source);
+        entry.defers_indexes = !is_small && has_deferrable_indexes(&rule.apply(table.model()));
     }
     if !entries.iter().any(|t| t.defers_indexes) {
         return Ok(());
@@ -353,9 +355,8 @@ fn missing_index_clauses(
     dialect: &Dialect,
 ) -> Result<Vec<String>, Failure> {
     let source = entry.source();
-    let model = parse_definition(&entry.create, &source)?;
-    let create =
-        translation::translate(dialect, &rename_definition(&entry.create, &source, &entry.target(), rules)?);
+    let model = rules.transform.rule_for(&source).apply(&parse_definition(&entry.create, &source)?);
+    let create = target_definition(&entry.create, &source, &entry.target(), rules, dialect)?;
 
     let is_missing = |line: &&str| {
         deferrable_index_name(line, &model)

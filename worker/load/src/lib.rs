@@ -3,6 +3,7 @@
 mod attempt;
 mod binlog_hold;
 mod chunk_id;
+mod collisions;
 mod copy;
 mod create_tables;
 mod deferrable_indexes;
@@ -23,6 +24,7 @@ mod prepare;
 mod reload;
 mod restore;
 mod rounds;
+mod ruled_tables;
 mod split;
 mod stall;
 mod start_location;
@@ -130,6 +132,9 @@ impl Unit for LoadUnit {
             }
             // The stream's own errors already have their advice, so only the errors of the copy get advice here.
             Err(failure) if failure.stop_point.is_none() && attachment.rejected_transactions().is_empty() => {
+                if let Some(collision) = Box::pin(load.explain_collision(&failure)).await {
+                    return Err(collision);
+                }
                 let failure = with_duplicate_advice(context, failure, attachment.failure().as_ref());
                 Err(load.retry_with_fallback(failure))
             }

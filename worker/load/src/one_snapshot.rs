@@ -51,6 +51,7 @@ async fn can_follow_binlog(load: &Load<'_>, conn: &mut Conn) -> Result<bool, Fai
     let SubtaskContext { identity, subtask, .. } = load.context;
     let is_unfiltered = subtask.filters.is_empty()
         && subtask.expressions.is_empty()
+        && !load.rules.transform.has_conditions()
         && load_selection(&load_rules_text(subtask)).is_none();
     let is_readable = identity.has_binlog()
         && identity.variable("binlog_format") == "ROW"

@@ -118,6 +118,7 @@ impl<'a> ExistingRows<'a> {
             &self.dialect,
         )?;
 
+        // A rule's collation can make keys equal, but the writer never replaces a row that differs on the source.
         let is_safe = is_replace_safe(&parse_definition(&translated, &table.target)?, &found, false);
         facts.add_if(!is_safe, Obstacle::OtherKeys);
         Ok(facts.permit(Consent::EarlierCopy).ok())

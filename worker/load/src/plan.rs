@@ -2,7 +2,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use dm_proto::{config::OnDuplicate, error::Code};
-use dm_schema::{ExtractedColumn, TableModel, TableName, WriteError};
+use dm_schema::{TableModel, TableName, ValueRules, WriteError};
 use dm_table_state::{Consent, Permit, TableFacts, action::Replace};
 use dm_target::LoadChunk;
 use dm_worker_core::rules::Rules;
@@ -12,7 +12,7 @@ use dm_worker_db::{
 };
 use dm_worker_scan::{
     CHUNK_BYTES, ChunkPlan, DatabaseList, KeyBound, MIN_CHUNK_ROWS, Snapshot, SplitKey, TableDefinition,
-    TableFingerprints, join_readers, lock_and_probe_size,
+    TableFingerprints, join_readers, list_tables, lock_and_probe_size,
 };
 use mysql_async::Conn;
 use parking_lot::Mutex;
@@ -173,8 +173,8 @@ pub(crate) struct LoadTable {
     pub source: TableName,
     pub target: TableName,
     pub definition: TableDefinition,
-    /// The columns that a route adds, which only the target has.
-    pub extracted: Vec<ExtractedColumn>,
+    /// The rules by which the target's values differ from the source's.
+    pub values: ValueRules,
     pub rows_estimate: u64,
     /// The average row length, according to the source's statistics.
     pub row_bytes: u64,
@@ -213,7 +213,7 @@ impl LoadTable {
             source,
             target,
             definition,
-            extracted: Vec::new(),
+            values: ValueRules::default(),
             rows_estimate: 0,
             row_bytes: 0,
             is_small: false,
@@ -269,7 +269,8 @@ impl LoadTable {
         let definition =
             TableDefinition::read_locked(conn, &TableFingerprints::default(), &size.name).await?;
         // Without statistics, only a probe shows whether deferring the indexes is worthwhile.
-        let needs_probe = size.rows == 0 && has_deferrable_indexes(&definition.model);
+        let rule = rules.transform.rule_for(&size.name);
+        let needs_probe = size.rows == 0 && has_deferrable_indexes(&rule.apply(&definition.model));
         let is_small = needs_probe && !lock_and_probe_size(conn, &size.name, MIN_CHUNK_ROWS).await?;
         Ok(Self { is_small, ..Self::with_size(rules, size, target, definition)? })
     }
@@ -281,7 +282,7 @@ impl LoadTable {
         definition: TableDefinition,
     ) -> Result<Self, Failure> {
         Ok(Self {
-            extracted: rules.extracted_columns(&size.name)?,
+            values: rules.value_rules(&size.name)?,
             rows_estimate: size.rows,
             row_bytes: size.row_bytes,
             reader: Some(0),
@@ -381,4 +382,23 @@ pub(crate) fn table_write_error(table: &LoadTable, error: &WriteError) -> Failur
             .with_source_definition(table.model()),
         _ => failure,
     }
+}
+
+/// Reads the current definitions of those source tables in `names` that exist.
+pub(crate) async fn plan_current_tables(
+    conn: &mut Conn,
+    rules: &Rules,
+    names: &[TableName],
+) -> Result<LoadPlan, Failure> {
+    let mut plan = LoadPlan::default();
+    for size in list_tables(conn).await?.iter().filter(|size| names.contains(&size.name)) {
+        let Some(target) = rules.load_target_of(&size.name)?.or(rules.target_of(&size.name)?) else {
+            continue;
+        };
+        let table = LoadTable::describe(conn, rules, size, target).await?;
+        table.definition.check_creatable(&table.source, &table.target)?;
+        plan.databases.read_if_missing(conn, &table.source.schema, &table.target.schema).await?;
+        plan.tables.push(table);
+    }
+    Ok(plan)
 }

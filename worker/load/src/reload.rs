@@ -30,8 +30,8 @@ use crate::{
     },
     manifest::{LoadManifest, ManifestTable},
     overwrite::TargetWriters,
-    plan::LoadTable,
-    prepare::{has_unfinished_load, plan_current_tables},
+    plan::{LoadTable, plan_current_tables},
+    prepare::has_unfinished_load,
     rounds::order::ForeignKeyOrder,
     target_queries::target_occupancies,
 };
@@ -307,7 +307,7 @@ fn check_stream(context: &SubtaskContext) -> Result<(), Failure> {
     if context.desired.borrow().as_ref().is_some_and(|desired| desired.switched) {
         return Err(switched_error(context));
     }
-    if context.switch_position().is_some() {
+    if context.writes_to_idle_side() {
         return Err(rejection(
             context,
             "a cutover has started it, and the application may have to return to its target",

@@ -2,10 +2,10 @@
 //!
 //! Tables keep their collations. A variable or a conversion with the target's default would not be comparable with
 //! their columns (error 1267), or would treat other strings as equal.
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use dm_schema::{
-    charset::charset_of_collation,
+    charset::{charset_of_collation, normalise_charset},
     lex::{Cursor, Token, TokenKind},
 };
 
@@ -125,6 +125,48 @@ impl LostDefaults<'_> {
                 || token.identifier().is_some_and(|name| self.binary_columns.contains(&name.to_lowercase()))
         })
     }
+}
+
+/// The character set of a function's result.
+pub(crate) struct ReturnedText {
+    pub charset: String,
+    pub collation: Option<String>,
+    /// The position of the CHARSET and COLLATE clauses in the body.
+    pub clauses: Range<usize>,
+}
+
+impl ReturnedText {
+    /// Finds the clauses in the body of a function as a server prints it.
+    pub(crate) fn find(tokens: &[Token<'_>]) -> Option<Self> {
+        let mut c = Cursor::new(tokens);
+        c.skip_parens();
+        if !c.eat_word("RETURNS") || !c.eat_any_word(&TEXT_TYPES) {
+            return None;
+        }
+
+        c.skip_parens();
+        let start = c.peek()?.start;
+        if !c.eat_word("CHARSET") {
+            return None;
+        }
+        let charset = normalise_charset(c.take()?.text);
+        let collation = if c.eat_word("COLLATE") { Some(c.take()?.text.to_lowercase()) } else { None };
+        Some(Self { charset, collation, clauses: start..tokens[c.index() - 1].end })
+    }
+}
+
+/// Returns the collations that a body applies to expressions, as opposed to those that follow a character set in a type.
+pub(crate) fn named_collations(tokens: &[Token<'_>]) -> Vec<String> {
+    let mut names = Vec::new();
+    for window in tokens.windows(4) {
+        let is_in_type = window[0].is_word("CHARSET") || window[0].is_word("SET");
+        if window[2].is_word("COLLATE") && !is_in_type {
+            names.extend(
+                window[3].identifier().or_else(|| window[3].string_value()).map(|name| name.to_lowercase()),
+            );
+        }
+    }
+    names
 }
 
 /// Returns the index of the type of each parameter and variable. The return type is omitted, because a server prints it

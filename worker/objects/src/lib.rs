@@ -9,6 +9,7 @@ mod definers;
 mod definition;
 mod diff;
 mod events;
+mod excluded_columns;
 mod kind;
 mod lost_clauses;
 mod need;

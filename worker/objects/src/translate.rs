@@ -3,14 +3,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_dial::{Query as _, error_number::ER_WRONG_VALUE_FOR_VAR, query_until_error};
 use dm_schema::{
-    charset::normalise_collation, collation::KnownCollations, lex::resolve_executable_comments, quote_string,
+    charset::{charset_of_collation, normalise_collation},
+    collation::KnownCollations,
+    lex::resolve_executable_comments,
+    quote_string,
 };
 use dm_worker_db::{catalog, problem::Problem, server::ServerInfo};
 use mysql_async::Conn;
 
 use super::{
-    collations::LostDefaults,
+    collations::{LostDefaults, ReturnedText, named_collations},
     definition::{Definition, ObjectKey},
+    excluded_columns::{Dependence, find_excluded_column},
     kind::ObjectKind,
     problem::OBJECTS,
     read::{ListedObject, ShownDefinition},
@@ -108,6 +112,11 @@ impl<'a> Translator<'a> {
         routed_schema: &str,
         table: Option<&str>,
     ) -> Result<Definition, String> {
+        let transform = self.routes.rules.transform.config();
+        if let Some(column) = find_excluded_column(transform, original, Dependence::ByName) {
+            return Err(format!("it uses the excluded column {column}"));
+        }
+
         let mut wanted = Definition { key: key.clone(), ..original.clone() };
         if key.kind == ObjectKind::View {
             wanted.body = self.routes.route_view(original, routed_schema);
@@ -131,6 +140,7 @@ impl<'a> Translator<'a> {
         }
         wanted.settings.sql_mode = kept.join(",");
 
+        self.convert_return_type(&mut wanted);
         self.keep_default_collations(&mut wanted);
         if self.target.is_tidb() && !wanted.settings.charset.starts_with("utf8") && !wanted.body.is_ascii() {
             // TiDB would take the bytes of a latin1 session for UTF-8, so the definition is sent in utf8mb4.
@@ -152,6 +162,28 @@ impl<'a> Translator<'a> {
         }
     }
 
+    /// Converts a function's result together with its database. A server prints the character set of the result even if
+    /// it is the database's default, and the function would then lose the characters that the columns can now store.
+    fn convert_return_type(&self, definition: &mut Definition) {
+        let original = &definition.database_collation;
+        if definition.key.kind != ObjectKind::Function || original.is_empty() {
+            return;
+        }
+
+        let transform = &self.routes.rules.transform;
+        let Some(result) = ReturnedText::find(&definition.tokens()) else { return };
+        let is_default = charset_of_collation(&normalise_collation(original)) == Some(&result.charset);
+        if !is_default {
+            return;
+        }
+
+        let collation = result.collation.as_ref().unwrap_or(original);
+        let converted = transform.converted_collation(collation);
+        if converted != *collation {
+            definition.body.replace_range(result.clauses, &format!("CHARSET utf8mb4 COLLATE {converted}"));
+        }
+    }
+
     /// Spells out the source's default collations where the target has others.
     fn keep_default_collations(&self, definition: &mut Definition) {
         let if_lost = |name: &str, default: Option<&String>| {
@@ -159,12 +191,15 @@ impl<'a> Translator<'a> {
             (normalise_collation(kept) != normalise_collation(default?)).then_some(kept)
         };
 
+        // Variables and conversions must be comparable with the columns, so they follow a conversion of the tables.
+        let transform = &self.routes.rules.transform;
+        let converted = |name: &str| transform.converted_collation(name);
         let source_default = self.defaults.utf8mb4.as_deref();
         let settings = &definition.settings;
         let lost = LostDefaults {
-            utf8mb4: source_default.and_then(|name| if_lost(name, self.utf8mb4.as_ref())),
+            utf8mb4: source_default.and_then(|name| if_lost(&converted(name), self.utf8mb4.as_ref())),
             database: if_lost(
-                &definition.database_collation,
+                &converted(&definition.database_collation),
                 self.database_collations.get(&definition.key.name.schema),
             ),
             literals_have_default: settings.charset == "utf8mb4"
@@ -210,6 +245,29 @@ impl<'a> Translator<'a> {
             let flag_advice =
                 "Change --tables or --exclude to include the table, or create it on the target.".to_owned();
             warnings.push(Problem { flag_advice, ..Problem::warning(OBJECTS, message, advice) });
+        }
+
+        let transform = &self.routes.rules.transform;
+        if let Some(column) = find_excluded_column(transform.config(), original, Dependence::AllColumns) {
+            let message = format!(
+                "{key} has SELECT * or an INSERT without a column list, and the target lacks the excluded column {column}"
+            );
+            let advice = "On the target, such a statement returns fewer columns or fails. List its columns on the source.";
+            warnings.push(Problem::warning(OBJECTS, message, advice));
+        }
+
+        let is_converted = |name: &String| {
+            !name.starts_with("utf8mb4")
+                && !name.starts_with("uca")
+                && transform.converted_collation(name) != *name
+        };
+        if let Some(name) = named_collations(&original.tokens()).into_iter().find(is_converted) {
+            let message = format!(
+                "{key} has COLLATE {name}, which fails with error 1253 on a column that is converted to utf8mb4"
+            );
+            let advice = "Check the expression. If it uses a column, put CONVERT(... USING ...) around that column on \
+                          the source.";
+            warnings.push(Problem::warning(OBJECTS, message, advice));
         }
 
         warnings

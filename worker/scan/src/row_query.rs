@@ -7,7 +7,7 @@ use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
 use dm_worker_db::{
     connection::QueryTimeout,
-    failure::{Failure, from_mysql},
+    failure::{Failure, RetryPolicy, from_mysql},
 };
 use futures::FutureExt as _;
 
@@ -18,7 +18,7 @@ use super::{
 
 /// If no row arrives for this long, the source hangs or the connection is half-open.
 const ROW_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(300));
-/// The errors that an invalid filter condition causes.
+/// The errors that an invalid filter condition causes. A retry would send the same condition.
 const INVALID_FILTER_ERRORS: [u16; 2] = [ER_BAD_FIELD_ERROR, ER_PARSE_ERROR];
 const INVALID_FILTER_WORKAROUND: &str = "Check `where` in the task's `mydumpers`, which applies to every table, and \
      the table's `insert-value-expr`, in which column names may need backticks. Then start the task again.";
@@ -106,7 +106,7 @@ impl RowQuery<'_> {
                 mysql_async::Error::Server(e)
                     if INVALID_FILTER_ERRORS.contains(&e.code) && !self.filters.is_empty() =>
                 {
-                    failure.workaround(INVALID_FILTER_WORKAROUND)
+                    failure.workaround(INVALID_FILTER_WORKAROUND).retry_policy(RetryPolicy::Manual)
                 }
                 _ => failure,
             }

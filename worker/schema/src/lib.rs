@@ -18,6 +18,7 @@ mod merge;
 mod model;
 mod name;
 mod quote;
+pub mod reshape;
 mod row;
 mod sql_mode;
 mod transcode;
@@ -26,7 +27,10 @@ pub use charset::normalise_charset;
 pub use default_collations::{DefaultCollations, reset_early_collation};
 pub use dialect::{Dialect, ServerVersion, Servers};
 pub use engine::{becomes_innodb, convert_to_innodb, is_transactional};
-pub use expression::{BoundExpression, EvaluationError, Expression, ExpressionError, SUPPORTED_EXPRESSIONS};
+pub use expression::{
+    BoundCondition, BoundExpression, EvaluationError, Expression, ExpressionError, RowCondition,
+    SUPPORTED_EXPRESSIONS,
+};
 pub use filter::{
     AllowReason, BlockAllowList, BlockAllowRules, CopySelection, EVENT_NAMES, EventFilter, EventRule,
     EventTypes, ExtractRule, FilterAction, FilterDecision, FilterError, NEVER as NEVER_EVENTS, NamePart,
@@ -43,8 +47,8 @@ pub use merge::{
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,
     TableDefaults, TableModel, TableOption, TypeKind, Verbatim, check_ddl_syntax, create_table_from_map,
-    format_foreign_key, format_on_one_line, implicit_timestamp_attributes, keeps_values, repair_show_create,
-    utf8_alias_offsets, with_portable_types,
+    format_foreign_key, format_key, format_on_one_line, implicit_timestamp_attributes, keeps_values,
+    repair_show_create, utf8_alias_offsets, with_portable_types,
 };
 pub use name::TableName;
 pub use quote::{quote_identifier, quote_string};
@@ -52,10 +56,12 @@ pub use quote::{quote_identifier, quote_string};
 pub use row::BrokenTokens;
 pub use row::{
     CheckStatement, CheckedRow, ColumnFit, EncodedChange, ExecutionMode, ExpectedResult, ExtractedColumn,
-    Incomparable, KeyConflict, LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, OrderRule,
-    ROW_EXISTENCE_BIT, RowChange, RowComparer, RowFinder, RowImage, RowKind, RowWriter, RowWriterOptions,
-    ScanStatement, SqlFragments, StrictModeNeeds, TableTokenReason, TokenMode, WriteError, diff,
-    extracted_column_errors, has_unchecked_generated_columns, incompatible_columns, narrower_columns,
+    Incomparable, KeyConflict, Latin1Class, LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason,
+    OrderRule, ROW_EXISTENCE_BIT, RowChange, RowComparer, RowFinder, RowImage, RowKind, RowWriter,
+    RowWriterOptions, ScanStatement, SqlFragments, StrictModeNeeds, TableTokenReason, TextReading, TokenMode,
+    ValueRules, WriteError, classify_latin1, diff, extracted_column_errors, has_unchecked_generated_columns,
+    incompatible_columns, narrower_columns, show_latin1_readings,
 };
+pub use row::{CollatedKeys, CollisionSearch, KeyChange, KeyCollision};
 pub use sql_mode::{ALLOW_ZERO_DATES_SQL, SqlMode};
 pub use transcode::Transcoder;

@@ -49,6 +49,17 @@ impl Transcoder {
         })
     }
 
+    /// Returns the first character of `text` that the character set lacks. Only single-byte tables are consulted,
+    /// because the standard's encoders for the others omit codes that the servers have.
+    pub(crate) fn missing_character(self, text: &str) -> Option<char> {
+        let Self::Table(table) = self else { return None };
+        let is_unmappable = |text: &str| table.encode(text).2;
+        if !table.is_single_byte() || !is_unmappable(text) {
+            return None;
+        }
+        text.chars().find(|c| is_unmappable(c.encode_utf8(&mut [0; 4])))
+    }
+
     /// Converts stored bytes to UTF-8. Returns `None` if they are invalid or no exact mapping is known, which
     /// for some character sets applies to all non-ASCII text. UTF-8 input is returned without validation.
     pub fn to_utf8(self, stored: &[u8]) -> Option<Cow<'_, [u8]>> {

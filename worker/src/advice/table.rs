@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use dm_proto::{UnitKind, error::shell_word};
 use dm_schema::{
-    ALLOW_ZERO_DATES_SQL, Column, LosslessChange, SqlMode, TableModel, TableName, WriteError,
+    ALLOW_ZERO_DATES_SQL, Column, LosslessChange, SqlMode, TableModel, TableName, ValueRules, WriteError,
     add_for_one_shard,
     charset::default_collation,
     incompatible_columns,
@@ -32,6 +32,8 @@ struct FailedTable<'a> {
     context: &'a SubtaskContext,
     rules: Rules,
     source: TableModel,
+    /// The result of the task's `transform` for `source`, which has the columns that the target needs.
+    ruled: TableModel,
     /// The definition of `source` as SQL.
     create: String,
     target: TableName,
@@ -118,7 +120,9 @@ impl<'a> FailedTable<'a> {
             .filter(|(model, _)| tracked.is_none_or(|tracked| tracked.has_same_column_layout(model)));
         let definition = printed.or_else(|| tracked.map(|model| (model.clone(), model.to_create())));
         let current = current.map(|(model, _)| model);
-        Ok(definition.map(|(source, create)| Self { context, rules, source, create, target, current }))
+        let Some((source, create)) = definition else { return Ok(None) };
+        let ruled = rules.transform.rule_for(&name).apply(&source);
+        Ok(Some(Self { context, rules, source, ruled, create, target, current }))
     }
 
     /// Returns whether the target table may have the rows of other shards.
@@ -136,7 +140,8 @@ impl<'a> FailedTable<'a> {
     fn misspelling_advice(&self, existing: &TableModel) -> Option<String> {
         let current = self.current.as_ref()?;
         let is_misspelt = |(tracked, actual): &(&Column, &Column)| {
-            existing.column(&tracked.name).is_none()
+            self.ruled.column(&tracked.name).is_some()
+                && existing.column(&tracked.name).is_none()
                 && current.column(&tracked.name).is_none()
                 && existing.column(&actual.name).is_some()
                 && self.source.column(&actual.name).is_none()
@@ -167,7 +172,7 @@ impl<'a> FailedTable<'a> {
         let wanted = StoredTable::from_create(&self.target, create).model()?;
         let names = match column {
             Some(name) => vec![name.to_owned()],
-            None => narrow_columns(&self.source, existing),
+            None => narrow_columns(&self.ruled, existing, &self.rules.value_rules(&self.source.name)?),
         };
         let change =
             names.iter().find_map(|name| lossless_change(existing.column(name)?, wanted.column(name)?));
@@ -244,10 +249,13 @@ impl<'a> FailedTable<'a> {
                 let missing = wanted.columns.iter().filter(|column| existing.column(&column.name).is_none());
                 missing.map(add_for_one_shard).collect()
             }
-            TableDefect::Missing => add_clauses(&self.source, existing, &create),
+            TableDefect::Missing => add_clauses(&self.ruled, existing, &create),
             TableDefect::Narrow(Some(column)) => modify_clauses(std::slice::from_ref(column), &create),
-            TableDefect::Narrow(None) => modify_clauses(&narrow_columns(&self.source, existing), &create),
-            TableDefect::RequiredColumn => nullable_clauses(&self.source, existing),
+            TableDefect::Narrow(None) => modify_clauses(
+                &narrow_columns(&self.ruled, existing, &self.rules.value_rules(&self.source.name)?),
+                &create,
+            ),
+            TableDefect::RequiredColumn => nullable_clauses(&self.ruled, existing),
         };
         if clauses.is_empty() {
             return Ok(None);
@@ -297,12 +305,13 @@ fn modify_clauses(columns: &[String], create: &str) -> Vec<String> {
 }
 
 /// Returns the columns that cannot hold every value of the source.
-fn narrow_columns(source: &TableModel, existing: &TableModel) -> Vec<String> {
-    let incompatible = incompatible_columns(source, existing).into_iter().filter_map(|error| match error {
-        WriteError::DoesNotFit(misfit) => Some(*misfit),
-        _ => None,
-    });
-    incompatible.chain(narrower_columns(source, existing)).map(|misfit| misfit.column).collect()
+fn narrow_columns(source: &TableModel, existing: &TableModel, values: &ValueRules) -> Vec<String> {
+    let incompatible =
+        incompatible_columns(source, existing, values).into_iter().filter_map(|error| match error {
+            WriteError::DoesNotFit(misfit) => Some(*misfit),
+            _ => None,
+        });
+    incompatible.chain(narrower_columns(source, existing, values)).map(|misfit| misfit.column).collect()
 }
 
 /// Returns the clauses that allow NULL in the columns for which neither the source nor the target has a value.

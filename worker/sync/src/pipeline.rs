@@ -48,7 +48,7 @@ use super::{
         fingerprint_candidates::{FinalEvent, FingerprintCandidates},
         writer::CheckpointWriter,
     },
-    ddl::{DdlExecutor, DdlOrigins, register_shards},
+    ddl::{DdlExecutor, DdlOrigins, register_shards, track_wider_tables},
     hold::HoldPoint,
     pending_operators::PendingOperators,
     rows::{applier::RowApplier, batcher::Batcher, side_effects::SideEffectGuard},
@@ -210,6 +210,7 @@ impl<'a> Pipeline<'a> {
         self.source_runs.current_start = tables.source_catalog().start_time().await?;
         tables.list_source_tables().await;
         tables.read_charsets().await?;
+        track_wider_tables(self.context, tables).await;
 
         if self.state.stage_changed_definitions().await {
             self.checkpoint.write().await?;

@@ -145,6 +145,9 @@ pub struct Batch {
     pub is_provisional: bool,
     /// Queries for the read-ahead, which may never run.
     pub reads: PageReads,
+    /// Caller-defined descriptions of rows, each with the id of its table. They are never sent, but
+    /// [`crate::Attachment::rejected_rows`] returns them if the target rejects the batch.
+    pub described_rows: Vec<(u64, Vec<u8>)>,
     /// The chunks from [`Batch::append_chunk`], each with the index of its first statement.
     pub(crate) appended_chunks: Vec<(usize, ChunkMark)>,
     /// Set for each part of a split transaction except the last. `txns` is then empty.
@@ -247,6 +250,7 @@ impl Batch {
         self.checks.extend(other.checks.into_iter().map(|c| Check { statement: first + c.statement, ..c }));
         self.changes_session |= other.changes_session;
         self.changes_time_zone |= other.changes_time_zone;
+        self.described_rows.extend(other.described_rows);
         self.rows += other.rows;
     }
 

@@ -10,7 +10,7 @@ use crate::{
     request::{Request, Swap, lost_commits_guard},
     resume::CheckpointUpdate,
     shared::{ControlLane, Shared},
-    spec::{MAIN_STREAM, RULES_ROW, TABLES_ROW},
+    spec::{MAIN_STREAM, RULES_ROW, TABLES_ROW, TRANSFORM_ROW},
     txn::TxnId,
     witness::LaneSeqs,
 };
@@ -160,6 +160,17 @@ impl Shared {
         state.has_surplus_lanes = false;
         state.checkpointed = executed;
         Ok(())
+    }
+
+    /// Stores `rules` and the stamp of their format in one transaction.
+    pub(crate) async fn write_transform(
+        &self,
+        control: &mut ControlLane,
+        rules: &[u8],
+    ) -> Result<(), TargetError> {
+        self.state().control_done.has_transform = true;
+        let sql = meta_rows::extra_row_sql(&self.spec, &self.names, TRANSFORM_ROW, rules);
+        self.send_control_request(control, &[], |request| request.record(&sql)).await
     }
 
     /// Sets how many lane rows `stream` must have, so that a takeover can detect a deleted row. The next

@@ -139,6 +139,7 @@ impl Lane {
                     let part = work.batch.part.iter().map(|p| &p.txn);
                     shared.state().rejected_transactions =
                         work.batch.txns.iter().chain(part).cloned().collect();
+                    shared.state().rejected_rows.append(&mut work.batch.described_rows);
                 }
                 return Err(error.with_batch_context(&work.batch));
             }

@@ -3,7 +3,10 @@
 use crate::error::TargetError;
 use crate::executed::ExecutedSet;
 use crate::txn::{TxnId, TxnIdMode};
-use crate::{batch::PartMark, format::LOADING_STAMP};
+use crate::{
+    batch::PartMark,
+    format::{LOADING_STAMP, TRANSFORM_STAMP},
+};
 
 /// Contents of a `done` column: `set[|part ORDINAL CHECKSUM TXN][|lanes STREAM:COUNT,...]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,13 +18,22 @@ pub(crate) struct LaneProgress {
     /// On the control lane only: the number of lane rows that each stream must have. A deleted row must be
     /// detected, because the transactions in its `done` column would be applied twice.
     pub(crate) roster: Vec<(u32, u32)>,
-    /// On the control lane only: whether the text begins with [`LOADING_STAMP`].
+    /// On the control lane only: whether the text has [`LOADING_STAMP`].
     pub(crate) is_loading: bool,
+    /// On the control lane only: whether the text has [`TRANSFORM_STAMP`]. That stamp comes first, because earlier
+    /// versions read only the first one.
+    pub(crate) has_transform: bool,
 }
 
 impl LaneProgress {
     pub(crate) fn empty(mode: TxnIdMode, generation: u64) -> Self {
-        Self { set: ExecutedSet::empty(mode, generation), part: None, roster: Vec::new(), is_loading: false }
+        Self {
+            set: ExecutedSet::empty(mode, generation),
+            part: None,
+            roster: Vec::new(),
+            is_loading: false,
+            has_transform: false,
+        }
     }
 
     /// Formats the value of the `done` column.
@@ -29,6 +41,9 @@ impl LaneProgress {
         let mut out = if self.set.is_empty() { String::new() } else { self.set.to_string() };
         if self.is_loading {
             out.insert_str(0, LOADING_STAMP);
+        }
+        if self.has_transform {
+            out.insert_str(0, TRANSFORM_STAMP);
         }
         if let Some(part) = &self.part {
             out.push_str(&format!("|part {} {:016x} {}", part.ordinal, part.checksum, part.txn));
@@ -47,6 +62,8 @@ impl LaneProgress {
         };
 
         let mut done = Self::empty(mode, generation);
+        done.has_transform = text.starts_with(TRANSFORM_STAMP);
+        let text = text.trim_start_matches(TRANSFORM_STAMP);
         done.is_loading = text.starts_with(LOADING_STAMP);
         let mut sections = text.trim_start_matches(LOADING_STAMP).split('|');
         match sections.next() {
@@ -115,6 +132,10 @@ mod tests {
             done.set.insert(&txn).unwrap();
             done.part = Some(PartMark { txn, ordinal: 12, checksum: 0xfeed });
             done.roster = vec![(0, 4), (1, 2)];
+            assert_eq!(LaneProgress::parse(mode, 3, &done.text()).unwrap(), done);
+            done.is_loading = true;
+            done.has_transform = true;
+            assert!(done.text().starts_with("mariadb=;format 4 was written by a later version"));
             assert_eq!(LaneProgress::parse(mode, 3, &done.text()).unwrap(), done);
         }
         assert!(LaneProgress::parse(TxnIdMode::Position, 3, "|unknown x").is_err());

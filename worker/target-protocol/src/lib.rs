@@ -82,8 +82,8 @@ pub use round_trip::RoundTripTime;
 pub use seal::SealSql;
 pub use session::{WRITER_VARIABLE, session_statements, writer_mark};
 pub use spec::{
-    LOAD_STREAM, Limits, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, SEAL_ROW, TABLES_ROW, TargetAddress,
-    TargetSpec,
+    LOAD_STREAM, Limits, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, SEAL_ROW, TABLES_ROW, TRANSFORM_ROW,
+    TargetAddress, TargetSpec,
 };
 pub use times::{ExecutionTimes, TableCost};
 pub use txn::{TxnId, TxnIdMode};

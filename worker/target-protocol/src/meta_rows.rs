@@ -14,7 +14,7 @@ use crate::{
     names::{CONTROL_LANE, MetaNames, stream_of},
     results::ResultSets,
     resume::CheckpointRow,
-    spec::{DAMAGE_ROW, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, SEAL_ROW, TargetSpec},
+    spec::{DAMAGE_ROW, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, SEAL_ROW, TRANSFORM_ROW, TargetSpec},
     txn::{TxnId, TxnIdMode},
 };
 
@@ -61,6 +61,7 @@ pub(crate) struct StoredMeta {
     pub(crate) meta_was_removed: bool,
     pub(crate) damage: Option<Vec<u8>>,
     pub(crate) is_sealed: bool,
+    pub(crate) transform: Option<Vec<u8>>,
     pub(crate) ddl: Vec<DdlRecord>,
     pub(crate) load: Option<LoadState>,
 }
@@ -88,6 +89,7 @@ impl StoredMeta {
             extra_row(META_REMOVED_ROW),
             extra_row(DAMAGE_ROW),
             extra_row(SEAL_ROW),
+            extra_row(TRANSFORM_ROW),
             format!(
                 "SELECT `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, `session`, `definitions` FROM {} \
                  WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} ORDER BY `txn`, `ordinal`",
@@ -119,6 +121,7 @@ impl StoredMeta {
             meta_was_removed: results.first::<Row>()?.is_some(),
             damage: results.first()?,
             is_sealed: results.first::<Row>()?.is_some(),
+            transform: results.first()?,
             ddl: results
                 .rows()?
                 .into_iter()

@@ -74,6 +74,8 @@ pub(crate) struct State {
     pub(crate) has_unfinished_ddl: bool,
     /// The transactions of the request that the target rejected.
     pub(crate) rejected_transactions: Vec<TxnId>,
+    /// The [`crate::Batch::described_rows`] of all requests that the target rejected.
+    pub(crate) rejected_rows: Vec<(u64, Vec<u8>)>,
     /// The index of the rejected statement in a multi-statement DDL.
     pub(crate) rejected_statement: usize,
     /// The number of index builds that were sent on their own connections, and have had no response.

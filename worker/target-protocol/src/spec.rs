@@ -18,6 +18,8 @@ pub const META_REMOVED_ROW: u32 = 1002;
 pub(crate) const DAMAGE_ROW: u32 = 1003;
 /// The checkpoint row that exists if a cutover has put the target in charge.
 pub const SEAL_ROW: u32 = 1004;
+/// The checkpoint row that holds the rules by which the target's tables differ from the source's.
+pub const TRANSFORM_ROW: u32 = 1005;
 
 /// Where the target is and how to log in.
 #[derive(Clone)]

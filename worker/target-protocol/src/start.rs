@@ -99,10 +99,11 @@ impl Shared {
         let generation = self.state().generation + 1;
         let executed = executed.with_generation(generation);
 
-        // The control row keeps only its roster and the stamp of an unfinished load.
+        // The control row keeps only its roster and its stamps.
         let mut control_done = LaneProgress::empty(mode, generation);
         control_done.roster.clone_from(&self.state().control_done.roster);
         control_done.is_loading = self.state().control_done.is_loading && !finish;
+        control_done.has_transform = self.state().control_done.has_transform;
         if finish {
             control_done.roster.retain(|(stream, _)| *stream != LOAD_STREAM);
         }

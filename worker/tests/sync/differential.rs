@@ -32,6 +32,7 @@ mod script;
 mod servers;
 mod side_effects;
 mod snapshot;
+mod transform;
 
 use std::collections::BTreeMap;
 
@@ -69,6 +70,8 @@ enum Input {
     DuringLoad(u64),
     /// A case in which a second client owns parts of the target.
     SharedTarget(u64),
+    /// A case whose task has `transform` rules.
+    Transformed(u64),
     Script(String),
 }
 
@@ -95,14 +98,19 @@ fn inputs() -> Result<Vec<(Setup, Input)>> {
 
 fn selected_scripts() -> Result<Option<Vec<(Setup, String)>>> {
     let Some(path) = std::env::var_os("RAFT_DM_DIFFERENTIAL_SCRIPTS") else { return Ok(None) };
+    parse_scripts(&std::fs::read_to_string(path)?).map(Some)
+}
+
+/// Splits cases in their printed form into the servers and the script of each.
+fn parse_scripts(text: &str) -> Result<Vec<(Setup, String)>> {
     let parse = |case: &str| {
         let (header, script) = case.split_once('\n').context("a case has no steps")?;
         let [source, target, gtid] = header.split_whitespace().collect::<Vec<_>>()[..] else {
             bail!("expected `servers SOURCE TARGET gtid=BOOLEAN`: {header}")
         };
-        Ok(Some((((source.parse()?, target.parse()?), gtid == "gtid=true"), script.to_owned())))
+        Ok((((source.parse()?, target.parse()?), gtid == "gtid=true"), script.to_owned()))
     };
-    format!("\n{}", std::fs::read_to_string(path)?).split("\nservers ").skip(1).map(parse).collect()
+    format!("\n{text}").split("\nservers ").skip(1).map(parse).collect()
 }
 
 fn selected_seeds(fixed: &[u64]) -> Result<Vec<u64>> {
@@ -204,6 +212,7 @@ async fn run_case(
             Input::Seed(seed) => run_random_steps(&mut case, grammar, *seed, heals).await?,
             Input::DuringLoad(seed) => run_steps_during_load(&mut case, grammar, *seed, heals).await?,
             Input::SharedTarget(seed) => run_steps_on_shared_target(&mut case, grammar, *seed).await?,
+            Input::Transformed(seed) => transform::run_steps_with_rules(&mut case, grammar, *seed).await?,
             Input::Script(script) => case.run_steps(script).await?,
         }
         case.finish().await
@@ -280,7 +289,7 @@ impl CaseResult {
 fn read_grammar() -> Result<String> {
     Ok(match std::env::var_os("RAFT_DM_DIFFERENTIAL_GRAMMAR") {
         Some(path) => std::fs::read_to_string(path)?,
-        None => include_str!("differential/grammar.txt").to_owned(),
+        None => [include_str!("differential/grammar.txt"), transform::GRAMMAR].concat(),
     })
 }
 
@@ -298,7 +307,10 @@ async fn run_cases(inputs: &[(Setup, Input)], heals: bool) -> Result<Vec<CaseRes
         let (script, outcome) =
             Box::pin(run_case(&mut servers, &Grammar::parse(&grammar, source)?, input, heals)).await;
         let name = match input {
-            Input::Seed(seed) | Input::DuringLoad(seed) | Input::SharedTarget(seed) => format!("seed {seed}"),
+            Input::Seed(seed)
+            | Input::DuringLoad(seed)
+            | Input::SharedTarget(seed)
+            | Input::Transformed(seed) => format!("seed {seed}"),
             Input::Script(_) => format!("script {}", number + 1),
         };
         results.push(CaseResult::print(name, *setup, &script, &outcome, heals));
@@ -360,11 +372,21 @@ mod extended {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn few_migrations_with_healing_stop() -> Result<()> {
-        let inputs = inputs_for_seeds((40_000..).take(MIN_CASES_FOR_STOP_RATE).collect(), Input::Seed);
-        let parts = inputs.chunks(inputs.len().div_ceil(6)).map(|part| Box::pin(run_cases(part, true)));
+        let seeds = (40_000..).take(MIN_CASES_FOR_STOP_RATE).collect();
+        run_concurrently(&inputs_for_seeds(seeds, Input::Seed), true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn many_migrations_with_rules() -> Result<()> {
+        let seeds = selected_seeds(&Vec::from_iter(50_000..50_240))?;
+        run_concurrently(&inputs_for_seeds(seeds, Input::Transformed), false).await
+    }
+
+    async fn run_concurrently(inputs: &[(Setup, Input)], heals: bool) -> Result<()> {
+        let parts = inputs.chunks(inputs.len().div_ceil(6)).map(|part| Box::pin(run_cases(part, heals)));
         let results: Vec<CaseResult> =
             futures::future::try_join_all(parts).await?.into_iter().flatten().collect();
-        let failed = check_shares(&results, true)?;
+        let failed = check_shares(&results, heals)?;
         ensure!(failed.len() * 100 < results.len() * MAX_FAILED_PERCENT, "too many cases failed: {failed:?}");
         Ok(())
     }

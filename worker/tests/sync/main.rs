@@ -13,4 +13,5 @@ mod rows;
 mod selection;
 mod settings;
 mod stream;
+mod transform;
 mod validator;

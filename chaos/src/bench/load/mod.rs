@@ -1,5 +1,6 @@
 //! Compares the full load with other tools on the same data. Every copy goes into a new server.
 mod background_impact;
+mod conversion;
 pub mod impact;
 mod impact_setup;
 mod rivals;
@@ -51,6 +52,9 @@ pub struct Options {
     /// Also measure the programs in this directory, such as those of an earlier release, and print the speed ratio.
     #[arg(long, value_name = "DIR")]
     pub baseline: Option<PathBuf>,
+    /// Create the tables in latin1, and compare a load that converts them to utf8mb4 with a plain load, not with other tools.
+    #[arg(long, conflicts_with = "baseline")]
+    pub convert: bool,
     /// Measure all versions and tools in turn this often, and compare their medians.
     #[arg(long, default_value_t = 1)]
     pub repeat: usize,
@@ -70,6 +74,7 @@ impl Options {
             connections: vec![4],
             rivals: vec![Rival::Mydumper],
             baseline: None,
+            convert: false,
             repeat: 1,
             setting: Setting::default(),
         }
@@ -104,7 +109,10 @@ pub struct LoadResults {
 
 /// Runs the benchmark, and prints each result as soon as it is measured.
 pub async fn run(options: &Options) -> Result<LoadResults> {
-    let tables = options.shape.tables(options.tables, options.rows);
+    let mut tables = options.shape.tables(options.tables, options.rows);
+    for table in &mut tables {
+        table.is_latin1 = options.convert;
+    }
     let rows: u64 = tables.iter().map(|table| u64::from(table.rows)).sum();
     let (from, to) = options.servers.pair();
     println!("{:?}, {from} to {to}: {rows} rows in {} tables", options.shape, tables.len());
@@ -114,9 +122,20 @@ pub async fn run(options: &Options) -> Result<LoadResults> {
     let bench = Bench { options, source, tables };
     let mut figures = LoadResults::default();
     for &connections in &options.connections {
-        bench.measure_in_turn(connections, &mut figures).await?;
+        if options.convert {
+            bench.measure_conversion(connections, rows).await?;
+        } else {
+            bench.measure_in_turn(connections, &mut figures).await?;
+        }
     }
     Ok(figures)
+}
+
+/// Whether a load keeps the character sets, or converts them to utf8mb4.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LoadKind {
+    Plain,
+    Converting,
 }
 
 struct Bench<'a> {
@@ -145,10 +164,13 @@ impl Bench<'_> {
 
         for _ in 0..(*repeat).max(1) {
             for (index, &distance) in distances.iter().enumerate() {
-                our_runs[index].push(self.measure_raft_dm(connections, distance, None).await?);
+                our_runs[index]
+                    .push(self.measure_raft_dm(connections, distance, None, LoadKind::Plain).await?);
                 if baseline.is_some() {
                     print!("  baseline:");
-                    let run = self.measure_raft_dm(connections, distance, baseline.clone()).await?;
+                    let run = self
+                        .measure_raft_dm(connections, distance, baseline.clone(), LoadKind::Plain)
+                        .await?;
                     baseline_runs[index].push(run.time);
                 }
             }
@@ -190,6 +212,7 @@ impl Bench<'_> {
         connections: u32,
         distance: Option<u64>,
         programs: Option<PathBuf>,
+        kind: LoadKind,
     ) -> Result<LoadMeasurement> {
         let target = self.start_target().await?;
         let cluster = Cluster::start_with(ClusterOptions {
@@ -200,12 +223,17 @@ impl Bench<'_> {
         })
         .await?;
 
-        let copied = self.copy(&cluster, &target, connections, distance).await;
+        let copied = self.copy(&cluster, &target, connections, distance, kind).await;
         if copied.is_err() {
             cluster.keep();
         }
         let ours = copied.with_context(|| cluster.log_tails())?;
-        within(TIMEOUT, "compare the databases", self.compare(&target)).await?;
+        match kind {
+            LoadKind::Plain => within(TIMEOUT, "compare the databases", self.compare(&target)).await?,
+            LoadKind::Converting => {
+                within(TIMEOUT, "compare the text", self.compare_converted(&target)).await?
+            }
+        }
         Ok(ours)
     }
 
@@ -216,6 +244,7 @@ impl Bench<'_> {
         target: &Database,
         connections: u32,
         distance: Option<u64>,
+        kind: LoadKind,
     ) -> Result<LoadMeasurement> {
         let names = schemas(&self.tables);
         for name in &names {
@@ -237,6 +266,9 @@ impl Bench<'_> {
                 task.instance = ["mydumper", "loader", "syncer"]
                     .map(|unit| format!("{unit}-thread: {connections}"))
                     .to_vec();
+                if kind == LoadKind::Converting {
+                    task.extra.push("transform: {charset: utf8mb4}".to_owned());
+                }
                 cluster.start_task(&task).await?;
             }
             anyhow::Ok(())

@@ -67,6 +67,8 @@ pub(crate) struct Table {
     pub schema: String,
     pub name: String,
     pub rows: u32,
+    /// Whether the text is latin1, with some characters outside ASCII, instead of utf8mb4.
+    pub is_latin1: bool,
     kind: TableTemplate,
 }
 
@@ -79,8 +81,9 @@ impl Table {
         conn.query_drop(format!("CREATE DATABASE IF NOT EXISTS {}", self.schema)).await?;
         let name = self.qualified_name();
         let (columns, _) = self.kind;
+        let charset = if self.is_latin1 { "latin1" } else { "utf8mb4" };
         Ok(conn
-            .query_drop(format!("CREATE TABLE {name} ({columns}) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4"))
+            .query_drop(format!("CREATE TABLE {name} ({columns}) ENGINE=InnoDB DEFAULT CHARSET={charset}"))
             .await?)
     }
 
@@ -93,6 +96,9 @@ impl Table {
         conn.query_drop(format!("USE {}", self.schema)).await?;
 
         let (_, values) = self.kind;
+        // ASCII alone would need no conversion, so one of the sixteen digits of a hash becomes another character.
+        let hash = if self.is_latin1 { "REPLACE(SHA2(i, 256), 'a', 'ñ')" } else { "SHA2(i, 256)" };
+        let values = values.replace("SHA2(i, 256)", hash);
         for before in (0..self.rows).step_by(ROWS_PER_INSERT as usize) {
             let first = before + 1;
             let last = self.rows.min(before + ROWS_PER_INSERT);
@@ -124,10 +130,16 @@ impl Shape {
 
         let rows = rows.unwrap_or(usual_rows);
         let schema = |n| if self == Self::ManySources { format!("sbtest{n}") } else { "sbtest".to_owned() };
-        let table = |n| Table { schema: schema(n), name: format!("sbtest{n}"), rows, kind };
+        let table = |n| Table { schema: schema(n), name: format!("sbtest{n}"), rows, is_latin1: false, kind };
         let mut tables: Vec<Table> = (1..=count.unwrap_or(usual_count)).map(table).collect();
         if self == Self::EightTables {
-            tables.push(Table { schema: schema(0), name: "wide".to_owned(), rows: rows / 4, kind: WIDE });
+            tables.push(Table {
+                schema: schema(0),
+                name: "wide".to_owned(),
+                rows: rows / 4,
+                is_latin1: false,
+                kind: WIDE,
+            });
         }
         tables
     }

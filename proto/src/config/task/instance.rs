@@ -12,6 +12,7 @@ use crate::{
         non_empty,
         rules::{BlockAllowYaml, RouteYaml},
         source::strip_empty_gtid_ranges,
+        transform::TransformYaml,
         units::{LoaderYaml, MydumperYaml, SyncerYaml},
         validator::{ValidatorConfig, ValidatorYaml},
     },
@@ -37,6 +38,7 @@ pub(super) struct SharedSettings {
     pub definers: super::DefinerMap,
     pub exclude_objects: Vec<String>,
     pub shard_mode: Option<ShardMode>,
+    pub transform: TransformYaml,
 }
 
 /// The named blocks of one section, such as `routes`, and the names that instances have referred to.
@@ -266,6 +268,7 @@ pub(super) fn resolve_instance(
         routes,
         filters,
         expressions,
+        transform: common.transform.for_source(&source, common.case_sensitive)?,
         ignore_checks: common.ignore_checks.clone(),
         start: start_position(instance.meta, common, &source, warnings)?,
         mydumper,

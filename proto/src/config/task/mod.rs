@@ -32,7 +32,7 @@ pub struct TaskConfig {
     /// The task name. It is unique in the cluster and prefixes the task's tables in the meta schema.
     pub name: String,
     pub mode: TaskMode,
-    /// The pre-checks whose failures are ignored. `all` means every check except `added_tables`.
+    /// The pre-checks whose failures are ignored. `all` means every check except `added_tables` and `transform`.
     pub ignore_checks: BTreeSet<String>,
     /// One subtask per source, in file order.
     pub subtasks: Vec<SubtaskConfig>,
@@ -68,6 +68,8 @@ pub struct SubtaskConfig {
     pub filters: Vec<FilterConfig>,
     /// The row filters, in the order of `expression-filters`.
     pub expressions: Vec<ExpressionFilterConfig>,
+    /// How the target's tables differ from the source's.
+    pub transform: super::TransformConfig,
     /// A copy of [`TaskConfig::ignore_checks`].
     pub ignore_checks: BTreeSet<String>,
     /// The start position of an incremental task. `None` means the source's position when the task starts.

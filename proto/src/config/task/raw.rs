@@ -5,6 +5,7 @@ use crate::config::diff::DiffYaml;
 use crate::config::endpoint::DatabaseYaml;
 use crate::config::filters::{ExpressionFilterYaml, FilterYaml};
 use crate::config::rules::{BlockAllowYaml, RouteYaml};
+use crate::config::transform::TransformYaml;
 use crate::config::units::{LoaderYaml, MydumperYaml, SyncerYaml};
 use crate::config::validator::ValidatorYaml;
 use crate::config::yaml::Section;
@@ -30,7 +31,8 @@ pub(super) struct TaskYaml {
     /// With `shard-mode: optimistic`, stop the task at a DDL statement that cannot be merged immediately.
     /// Default: `false`.
     pub strict_optimistic_shard_mode: Option<bool>,
-    /// Pre-checks whose failures are reported as warnings only. `all` means every check except `added_tables`.
+    /// Pre-checks whose failures are reported as warnings only. `all` means every check except `added_tables` and
+    /// `transform`.
     #[schemars(extend("x-values" = CHECK_ITEMS[..]))]
     pub ignore_checking_items: Option<Vec<String>>,
     /// Database on the target that stores the task's checkpoint. Default: `dm_meta`.
@@ -65,8 +67,10 @@ pub(super) struct TaskYaml {
     pub definers: Option<BTreeMap<String, String>>,
     /// The views and stored programs that `objects` does not include, each as `DATABASE.NAME` on the source.
     pub exclude_objects: Option<Vec<String>>,
+    /// Rules by which the target's tables differ from the source's: character set, types, columns and rows.
+    pub transform: Option<TransformYaml>,
     /// Recognise schema changes made with gh-ost and pt-online-schema-change: skip the tools' own tables, and
-    /// alter the original table on the target. Default: `true`.
+    /// alter the original table on the target. Always on with `transform`. Default: `true`.
     pub online_ddl: Option<bool>,
     /// Regular expressions for the shadow tables that replace an altered table. The single capture group
     /// matches the name of the original table. Default: `^_(.+)_(?:new|gho)$`.

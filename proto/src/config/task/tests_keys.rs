@@ -13,6 +13,8 @@ use super::{TaskConfig, raw::TaskYaml};
 use crate::config::without_secrets;
 
 const EXAMPLE: &str = include_str!("full-example.yaml");
+/// The keys of `transform`, which the full example's shard mode rules out.
+const TRANSFORM_EXAMPLE: &str = include_str!("../transform/example.yaml");
 
 /// A deserializer that supplies a dummy value for every field and records its path. `*` stands for a block
 /// name or a list item.
@@ -88,6 +90,15 @@ impl<'de> Deserializer<'de> for KeyCollector<'_> {
         visitor.visit_seq(SingleItem(Some(KeyCollector { path, found: self.found })))
     }
 
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_enum(serde::de::value::StrDeserializer::new(variants[0]))
+    }
+
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_bool(false)
     }
@@ -113,7 +124,7 @@ impl<'de> Deserializer<'de> for KeyCollector<'_> {
     }
 
     forward_to_deserialize_any! {
-        i8 i16 i32 i128 u128 f32 f64 char str string bytes byte_buf unit unit_struct newtype_struct tuple tuple_struct enum identifier
+        i8 i16 i32 i128 u128 f32 f64 char str string bytes byte_buf unit unit_struct newtype_struct tuple tuple_struct identifier
         ignored_any
     }
 }
@@ -146,9 +157,11 @@ fn the_full_example_has_every_key() {
     let mut known = BTreeSet::new();
     TaskYaml::deserialize(KeyCollector { path: String::new(), found: &mut known }).unwrap();
     assert!(known.len() > 120 && known.contains("/validators/*/mode"), "{known:?}");
-    let tree = serde_json::to_value(crate::config::parse_yaml_tree(EXAMPLE).unwrap()).unwrap();
     let mut present = BTreeSet::new();
-    collect_key_paths(&tree, "", &known, &mut present);
+    for example in [EXAMPLE, TRANSFORM_EXAMPLE] {
+        let tree = serde_json::to_value(crate::config::parse_yaml_tree(example).unwrap()).unwrap();
+        collect_key_paths(&tree, "", &known, &mut present);
+    }
     // Inline blocks and the legacy list name have the same keys as their sections.
     let elsewhere = [
         ("/mysql-instances/*/mydumper/", "/mydumpers/*/"),

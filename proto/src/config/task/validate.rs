@@ -8,7 +8,7 @@ use super::{
     raw::TaskYaml,
 };
 use crate::{
-    config::{non_empty, unsupported_setting, yaml},
+    config::{non_empty, transform, unsupported_setting, yaml},
     error::{Code, Error},
 };
 use schemars::{Schema, schema_for};
@@ -99,6 +99,7 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
         definers: parse_definers(task.definers.take().unwrap_or_default())?,
         exclude_objects: task.exclude_objects.take().unwrap_or_default(),
         shard_mode,
+        transform: task.transform.take().unwrap_or_default(),
     };
 
     let instances = task.mysql_instances.take().unwrap_or_default();
@@ -118,6 +119,8 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
         subtasks.push(subtask);
     }
 
+    common.transform.check_sources(&seen)?;
+    subtasks.iter().try_for_each(transform::check_settings)?;
     sections.reject_unused(&mut warnings)?;
     warnings.extend(super::extracts::extract_mismatch_warnings(&subtasks));
     if subtasks.iter().any(|subtask| subtask.syncer.safe_mode && subtask.shard_mode.is_some()) {
@@ -131,8 +134,8 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     Ok(TaskConfig { name, mode, ignore_checks: common.ignore_checks, subtasks, warnings })
 }
 
-/// Validates the online DDL settings. Returns `None` if `online-ddl` is false and `online-ddl-scheme` is
-/// unset.
+/// Validates the online DDL settings. Returns `None` if `online-ddl` is false, and neither `online-ddl-scheme` nor
+/// `transform` overrides that.
 fn validate_online_ddl(
     task: &TaskYaml,
     warnings: &mut Vec<String>,
@@ -162,7 +165,13 @@ fn validate_online_ddl(
     if !scheme.is_empty() {
         warnings.push("`online-ddl-scheme` is deprecated: use `online-ddl`".to_owned());
     }
-    let is_on = task.online_ddl.unwrap_or(true) || !scheme.is_empty();
+
+    // A shadow table matches no rule, so the swap would replace a transformed table with a plain copy.
+    let transforms = task.transform.as_ref().is_some_and(|block| !block.is_empty());
+    if transforms && task.online_ddl == Some(false) {
+        warnings.push("`online-ddl: false` has no effect in a task with `transform`".to_owned());
+    }
+    let is_on = task.online_ddl.unwrap_or(true) || !scheme.is_empty() || transforms;
     Ok(is_on.then_some(OnlineDdlConfig { shadow, trash }))
 }
 

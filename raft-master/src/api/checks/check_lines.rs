@@ -54,6 +54,7 @@ fn related_setting(item: &CheckItem) -> Vec<&str> {
         "target_privilege" => vec!["target-database", "user"],
         "meta_position" => vec!["mysql-instances", "meta"],
         "start_time" | "dump_lock" => vec!["task-mode"],
+        "transform" | "transform_plan" => vec!["transform"],
         "online_ddl" => vec!["online-ddl"],
         "table_map" | "rules" | "table_schema" | "table_keys" | "table_engine" | "foreign_keys"
         | "sequences" | "collations" | "added_tables" | "target_columns" | "long_snapshot" => {

@@ -12,10 +12,13 @@ use super::{
     shared_rules,
 };
 use crate::{
-    api::workers::{
-        check::{self, CheckNotRun},
-        credentials::choose_workers_for_task,
-        source_access::{SourceAccess, owner_access},
+    api::{
+        tasks::transform::check_transform_supported,
+        workers::{
+            check::{self, CheckNotRun},
+            credentials::choose_workers_for_task,
+            source_access::{SourceAccess, owner_access},
+        },
     },
     context::LeaderContext,
     handler_error::HandlerError,
@@ -53,6 +56,8 @@ pub(crate) async fn pre_check_on(
     start: StartOptions<'_>,
     sources: &[SourceAccess],
 ) -> Result<Vec<CheckItem>, HandlerError> {
+    check_transform_supported(ctx, task)?;
+
     let StartOptions { remove_meta, start_time } = start;
     let running = &loop_candidates(ctx, name, sources);
     let checks = sources.iter().map(|SourceAccess { id, config, worker }| async move {

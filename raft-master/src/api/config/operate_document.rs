@@ -8,7 +8,10 @@ use dm_proto::{
 use dm_state::TASK_TEMPLATE;
 
 use crate::{
-    api::{tasks::common::stored_config, workers::credentials::named_credentials},
+    api::{
+        tasks::{common::stored_config, transform::check_transform_supported},
+        workers::credentials::named_credentials,
+    },
     context::LeaderContext,
     handler_error::HandlerError,
 };
@@ -49,6 +52,9 @@ async fn apply_operation(ctx: &LeaderContext, request: &OperateDocumentRequest) 
         && let Ok(target) = Endpoint::from_file(&request.text)
     {
         named_credentials(ctx, [&target])?;
+    }
+    if kind == TASK_TEMPLATE {
+        check_transform_supported(ctx, &request.text)?;
     }
 
     let stored = ctx.state(|state| state.documents.get(kind, name).cloned());

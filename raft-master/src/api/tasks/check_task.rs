@@ -23,6 +23,8 @@ use crate::{
 
 /// The informational item that lists the target table of each source table.
 const TABLE_MAP_ITEM: &str = "table_map";
+/// The informational item that lists what the task's `transform` changes in each table.
+const TRANSFORM_PLAN_ITEM: &str = "transform_plan";
 /// The informational item that lists the target's capabilities. It is the same for all sources.
 const TARGET_PROFILE_ITEM: &str = "target_profile";
 
@@ -61,7 +63,9 @@ pub(crate) async fn handle(
     {
         msg.push_str(&format!("\ntarget: {}", item.message));
     }
-    for item in items.iter().filter(|item| item.name == TABLE_MAP_ITEM) {
+    for item in
+        items.iter().filter(|item| [TABLE_MAP_ITEM, TRANSFORM_PLAN_ITEM].contains(&item.name.as_str()))
+    {
         msg.push_str(&format!("\n{}", item.message));
     }
     Ok(CheckTaskResponse { result: report.passed, msg })

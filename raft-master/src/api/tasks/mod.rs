@@ -9,4 +9,5 @@ mod placement;
 pub(crate) mod reload;
 mod start_from_file;
 pub(crate) mod start_task;
+pub(crate) mod transform;
 pub(crate) mod update_task;

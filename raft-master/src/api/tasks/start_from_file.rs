@@ -17,6 +17,7 @@ use super::common::{
     start_recreates_subtask, stored_config,
 };
 use super::placement::move_sources_to_credentials;
+use super::transform::check_safe_mode_allowed;
 use crate::{
     api::{
         checks::{
@@ -88,6 +89,7 @@ async fn check_and_start(
         return Ok(StartOutcome { result: false, rows: foreign, warnings: Vec::new() });
     }
     check_start_time(&config, &request.start_time)?;
+    check_safe_mode_allowed(&config, request.safe_mode_seconds)?;
 
     let task = config.name.clone();
     let _lock = lock_task(ctx, &task).await?;

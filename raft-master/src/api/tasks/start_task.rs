@@ -2,6 +2,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::{
+    config::TaskConfig,
     error::{Code, Error, shell_word},
     pb::{OperateTaskRequest, StartTaskRequest, StartTaskResponse, TaskOp},
     worker::Stage,
@@ -11,6 +12,7 @@ use super::{
     common::{start_recreates_subtask, stored_config},
     operate_task,
     start_from_file::{safe_mode_end, start_from_file},
+    transform::check_safe_mode_allowed,
 };
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
@@ -25,6 +27,10 @@ pub(crate) async fn handle(
     }
 
     let plan = plan_start(&ctx, &request)?;
+    if request.safe_mode_seconds > 0 {
+        check_safe_mode_allowed(&TaskConfig::parse(&plan.file)?, request.safe_mode_seconds)?;
+    }
+
     let mut response = StartTaskResponse { result: true, ..Default::default() };
     if !plan.start.is_empty() {
         let file = StartTaskRequest { task: plan.file, sources: plan.start, ..request.clone() };

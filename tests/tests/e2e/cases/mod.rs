@@ -28,8 +28,23 @@ case_files!(
     target_only_rows,
     target_only_rows_on_mariadb,
     repairs,
+    changed_rules,
     excluded_tables,
     rejected_ddl,
+    transformed_tables,
+    transformed_tables_on_mariadb,
+    transformed_mariadb_types,
+    transformed_ddl,
+    transformed_ddl_on_mariadb,
+    wider_columns,
+    matching_rows,
+    matching_rows_on_mariadb,
+    latin1_readings,
+    narrower_way_back,
+    addresses_as_text,
+    colliding_keys,
+    colliding_keys_on_80,
+    partial_switch,
     healing_and_foreign_rows
 );
 

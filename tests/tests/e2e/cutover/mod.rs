@@ -14,5 +14,6 @@ mod shared_servers;
 mod sources;
 mod stuck_sessions;
 mod switch;
+mod transformed;
 mod undo;
 mod way_back;

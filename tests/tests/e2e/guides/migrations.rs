@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Starts two servers. The source has an application with the account `app`, and the task's accounts have no privileges.
-async fn start_servers(servers: [Server; 2]) -> Result<User> {
+pub(super) async fn start_servers(servers: [Server; 2]) -> Result<User> {
     let options = DatabaseOptions::default().line("log-slave-updates");
     let user = User::between(servers.map(|server| (server, options.clone()))).await?;
     for server in [&user.source, &user.target] {
@@ -22,7 +22,7 @@ async fn start_servers(servers: [Server; 2]) -> Result<User> {
 }
 
 /// Runs the next command, and repeats it after each of the at most two scripts that it prints.
-async fn follow_scripts(reader: &mut Reader<'_>, user: &User) -> Result<Run> {
+pub(super) async fn follow_scripts(reader: &mut Reader<'_>, user: &User) -> Result<Run> {
     let mut run = reader.run_next()?;
     for _ in 0..2 {
         if run.passes_check().await? {
@@ -35,7 +35,7 @@ async fn follow_scripts(reader: &mut Reader<'_>, user: &User) -> Result<Run> {
 }
 
 /// Places an order, which only `open` may accept.
-async fn assert_in_charge(open: &Database, closed: &Database) -> Result<()> {
+pub(super) async fn assert_in_charge(open: &Database, closed: &Database) -> Result<()> {
     const ORDER: &str = "INSERT INTO shop.orders VALUES ()";
     ensure!(run_as(closed, "app", ORDER).await.is_err(), "the idle side accepts writes");
     run_as(open, "app", ORDER).await?;

@@ -7,3 +7,4 @@ mod migrations;
 pub(crate) mod reader;
 mod shards;
 mod shown_output;
+mod transform;

@@ -52,7 +52,8 @@ impl<'a> Reader<'a> {
         }
         let without_comment =
             |line: &str| line.split_once(" # ").map_or(line, |(command, _)| command).to_owned();
-        let remaining = shell_lines(&text).into_iter().map(without_comment).collect();
+        let with_joined_lines = text.replace("\\\n", "");
+        let remaining = shell_lines(&with_joined_lines).into_iter().map(without_comment).collect();
         let blocks = |language| code_blocks(&text, language).map(str::to_owned).collect();
         let mut reader = Self {
             user,

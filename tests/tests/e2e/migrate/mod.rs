@@ -17,4 +17,6 @@ mod refusals;
 mod rehearsal;
 mod selection;
 mod switch;
+mod transform;
+mod transformed_tables;
 pub(crate) mod user;

@@ -12,8 +12,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::routes::READ_BATCH_SIZE;
-use crate::{context::Route, items::CheckItems};
+use crate::{catalog_cache::READ_BATCH_SIZE, context::Route, items::CheckItems};
 
 const ITEM: &str = "auto_increment_ID";
 /// Only this many shards of a source are reported for each target table, because two already show that their values can

@@ -3,6 +3,7 @@
 //! Translation rules are never complete, so the target itself decides: each distinct definition is created as a scratch
 //! table and dropped again.
 mod counters;
+mod limits;
 mod objects;
 mod routes;
 mod shapes;
@@ -27,13 +28,15 @@ use mysql_async::Conn;
 use tokio::sync::mpsc::Receiver;
 
 pub use self::trial::print_on_target;
-pub(crate) use self::{objects::rehearse_objects, shards::report_shard_definitions};
 use self::{
-    routes::{READ_BATCH_SIZE, missing_tables},
+    limits::ExceededLimits,
+    routes::missing_tables,
     shapes::{DefinitionGroup, DefinitionGroups},
-    trial::{STALL_TIMEOUT, is_exempt, is_tried},
+    trial::{STALL_TIMEOUT, TrialVerdict, is_exempt, is_tried},
 };
+pub(crate) use self::{objects::rehearse_objects, shards::report_shard_definitions};
 use crate::{
+    catalog_cache::READ_BATCH_SIZE,
     context::{CheckContext, Route},
     items::CheckItems,
 };
@@ -52,6 +55,8 @@ struct TrialReport {
     omitted: BTreeMap<String, Vec<TableName>>,
     /// The CREATE TABLE of each entry of `rejected` that has one, as the basis of a substitute.
     rejected_sql: String,
+    /// The limits of the target that tables exceed under the task's `transform`.
+    limits: ExceededLimits,
     /// The error that ended the trial early, if any.
     error: Option<Failure>,
 }
@@ -109,7 +114,7 @@ async fn try_definitions(
 
     let source_flavor = ServerInfo::of_source(context.source).await?.flavor;
     let dialect = translation::definition_dialect(source_flavor, profile);
-    let groups = read_definitions(context, missing, &dialect, report).await?;
+    let groups = read_definitions(context, &rules, missing, &dialect, report).await?;
     let mut tried = Vec::new();
     for group in &groups {
         if let Some(sql) = report.translate(group, &rules, &dialect)? {
@@ -127,15 +132,28 @@ async fn try_definitions(
         let verdict = next_verdict(&mut verdicts)
             .await?
             .ok_or_else(|| Failure::internal("the trial has ended early"))?;
-        if let Some(error) = verdict?
-            && let Some(first) = group.tables.first()
-        {
-            // The user knows the table by its real name, not by the scratch name.
-            let message = error
-                .message
-                .replace(&scratch.schema, &first.target.schema)
-                .replace(&scratch.table, &first.target.table);
-            report.reject(group, &sql, &format!("Error {} ({}): {message}", error.code, error.state));
+        let verdict = verdict?;
+        let Some(first) = group.tables.first() else { continue };
+        let is_ruled = !rules.transform.rule_for(&first.source).is_identity();
+
+        match verdict {
+            TrialVerdict::Rejected(error) => {
+                // The user knows the table by its real name, not by the scratch name.
+                let message = error
+                    .message
+                    .replace(&scratch.schema, &first.target.schema)
+                    .replace(&scratch.table, &first.target.table);
+                report.reject(group, &sql, &format!("Error {} ({}): {message}", error.code, error.state));
+                if is_ruled {
+                    report.limits.add_rejection(first, &sql, error.code)?;
+                }
+            }
+            TrialVerdict::Accepted(Some(created)) if is_ruled => {
+                if let Some(reason) = report.limits.add_adjustments(group, &sql, &created)? {
+                    report.reject(group, &sql, &reason);
+                }
+            }
+            TrialVerdict::Accepted(_) => {}
         }
     }
 
@@ -157,6 +175,7 @@ async fn next_verdict(
 /// that conflict between tables, which a single scratch table cannot reveal.
 async fn read_definitions(
     context: &mut CheckContext<'_>,
+    rules: &Rules,
     routes: Vec<Route>,
     dialect: &Dialect,
     report: &mut TrialReport,
@@ -183,7 +202,15 @@ async fn read_definitions(
                     ));
                 }
             }
-            groups.add(route.clone(), create);
+
+            if !rules.transform.config().is_empty() {
+                report.limits.add_references(&route.source, &create)?;
+            }
+            if rules.transform.entry_for(&route.source).is_some() {
+                groups.add_alone(route.clone(), create);
+            } else {
+                groups.add(route.clone(), create);
+            }
         }
     }
     Ok(groups.groups)
@@ -209,8 +236,18 @@ impl TrialReport {
             affected.extend(group.tables.iter().map(|route| route.target.clone()));
         };
         let names = (&first.source, &first.target);
-        let sql =
-            translation::preview_target_definition(&group.create, names, rules, dialect, record_omission)?;
+        let sql = match translation::preview_target_definition(
+            &group.create,
+            names,
+            rules,
+            dialect,
+            record_omission,
+        ) {
+            Ok(sql) => sql,
+            // The item `transform` reports a rule that does not apply to the table.
+            Err(failure) if failure.error.is(Code::TransformRefused) => return Ok(None),
+            Err(failure) => return Err(failure),
+        };
 
         let Some(reason) = dialect.rejection_reason(&sql) else { return Ok(Some(sql)) };
         self.reject(group, &sql, &reason);
@@ -254,6 +291,7 @@ impl TrialReport {
             items.warn(ITEM, message, "The load stops at a table that the target rejects, and names it.");
         }
 
+        items.list_mut().extend(self.limits.weakened_indexes_warning(ITEM));
         if self.rejected.is_empty() {
             return items.pass(ITEM);
         }
@@ -267,9 +305,11 @@ impl TrialReport {
         if resumes {
             items.warn(ITEM, message, advice);
         } else {
+            let (advice, flag_advice) = self.limits.extend_advice(advice);
             let failure =
                 Failure::new(Code::DefinitionRejected, message).scope(Scope::Downstream).workaround(advice);
-            items.add(Problem { rejected_sql: self.rejected_sql, ..Problem::from_failure(ITEM, &failure) });
+            let problem = Problem::from_failure(ITEM, &failure);
+            items.add(Problem { rejected_sql: self.rejected_sql, flag_advice, ..problem });
         }
     }
 }

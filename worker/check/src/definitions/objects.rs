@@ -1,6 +1,6 @@
 //! Pre-check that the target accepts the views and stored programs, on scratch copies of the tables that it lacks.
 
-use dm_proto::error::Scope;
+use dm_proto::error::{Code, Scope};
 use dm_worker_core::{rules::Rules, target_server, translation};
 use dm_worker_db::{
     failure::{Failure, from_mysql},
@@ -64,10 +64,15 @@ async fn try_objects(context: &mut CheckContext<'_>) -> Result<Vec<Problem>, Fai
         let to = route.target;
         let mut scratch_sql = None;
         if let Some(create) = create.filter(|create| !is_exempt(create, &name)) {
-            let sql =
-                translation::preview_target_definition(&create, (&name, &to), &rules, &dialect, |_| {})?;
-            let rewritten = rewrite_for_scratch_table(&sql, &rehearsal.scratch_table(&to));
-            scratch_sql = Some(rewritten.map_err(|e| failed(Scope::Downstream, e))?);
+            match translation::preview_target_definition(&create, (&name, &to), &rules, &dialect, |_| {}) {
+                Ok(sql) => {
+                    let rewritten = rewrite_for_scratch_table(&sql, &rehearsal.scratch_table(&to));
+                    scratch_sql = Some(rewritten.map_err(|e| failed(Scope::Downstream, e))?);
+                }
+                // The item `transform` reports a rule that does not apply to the table.
+                Err(failure) if failure.error.is(Code::TransformRefused) => {}
+                Err(failure) => return Err(failure),
+            }
         }
         missing.push((to, scratch_sql));
     }

@@ -13,9 +13,6 @@ use mysql_async::Conn;
 
 use crate::context::Route;
 
-/// Definitions that one request reads from the source.
-pub(super) const READ_BATCH_SIZE: usize = 200;
-
 /// Lists the tables that the load would create. For merged shards, the first shard supplies the definition.
 pub(super) async fn missing_tables(
     rules: &Rules,

@@ -36,6 +36,11 @@ impl DefinitionGroups {
         if let Some(group) = self.groups.get_mut(index) {
             return group.tables.push(route);
         }
+        self.add_alone(route, create);
+    }
+
+    /// Adds a table that no other table can represent, because it has rules of its own.
+    pub(super) fn add_alone(&mut self, route: Route, create: String) {
         self.groups.push(DefinitionGroup { create, tables: vec![route] });
     }
 }

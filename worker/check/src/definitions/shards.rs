@@ -18,9 +18,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     counters::report_counters,
-    routes::{READ_BATCH_SIZE, routed_tables, without_existing},
+    routes::{routed_tables, without_existing},
 };
 use crate::{
+    catalog_cache::READ_BATCH_SIZE,
     context::{CheckContext, Route},
     items::CheckItems,
 };

@@ -31,7 +31,7 @@ use dm_worker_db::{
     failure::{Failure, from_mysql},
 };
 use futures::future::BoxFuture;
-use mysql_async::{Conn, Error, ServerError};
+use mysql_async::{Conn, Error, Row, ServerError};
 use tokio::sync::mpsc;
 use tracing::{Instrument as _, warn};
 use xxhash_rust::xxh3::xxh3_64;
@@ -48,8 +48,34 @@ const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120
 const UNRELATED_ERRORS: [u16; 4] =
     [ER_DBACCESS_DENIED_ERROR, ER_BAD_DB_ERROR, ER_TABLE_EXISTS_ERROR, ER_TABLEACCESS_DENIED_ERROR];
 
-/// The result for the next candidate: the target's error if it rejects the definition. A failure ends the trial.
-pub(super) type TrialResult = Result<Option<ServerError>, Failure>;
+/// The target's response to a definition.
+pub(super) enum TrialVerdict {
+    /// The table is inspected only for a task that has a `transform`.
+    Accepted(Option<CreatedTable>),
+    Rejected(ServerError),
+}
+
+/// A scratch table. Outside strict mode, a server adjusts some definitions instead of rejecting them.
+pub(super) struct CreatedTable {
+    /// The output of SHOW CREATE TABLE.
+    pub printed: String,
+    /// The number and the message of each warning or note.
+    pub warnings: Vec<(u16, String)>,
+}
+
+impl CreatedTable {
+    fn from_replies(warnings: &[Row], definition: &[Row]) -> Option<Self> {
+        let parse = |row: &Row| {
+            let message: Vec<u8> = row.get_opt(2)?.ok()?;
+            Some((row.get_opt(1)?.ok()?, String::from_utf8_lossy(&message).into_owned()))
+        };
+        let printed = catalog::definition_from_result(Some(definition.to_vec()))?;
+        Some(Self { printed, warnings: warnings.iter().filter_map(parse).collect() })
+    }
+}
+
+/// The result for the next candidate. A failure ends the trial.
+pub(super) type TrialResult = Result<TrialVerdict, Failure>;
 
 /// Returns whether the trial that reports as `item` applies to the task.
 pub(super) fn is_tried(item: &str, subtask: &SubtaskConfig, profile: &Profile) -> bool {
@@ -90,6 +116,7 @@ pub(super) fn start_trial(
         scratch: scratch_table(subtask),
         schema: ScratchSchema::new(subtask, profile),
         batch,
+        inspects_tables: !subtask.transform.is_empty(),
         results,
     };
 
@@ -215,6 +242,8 @@ struct Trial {
     scratch: TableName,
     schema: ScratchSchema,
     batch: usize,
+    /// Whether the warnings and the definition of each scratch table are read.
+    inspects_tables: bool,
     results: mpsc::Sender<TrialResult>,
 }
 
@@ -261,7 +290,12 @@ impl Trial {
         mut created_schema: bool,
         mut remaining: &[String],
     ) -> Result<(), Error> {
-        let drop_table = format!("DROP TABLE IF EXISTS {}", self.scratch.quoted());
+        let mut follow_up = Vec::new();
+        if self.inspects_tables {
+            follow_up.extend(["SHOW WARNINGS".to_owned(), catalog::show_create_table_sql(&self.scratch)]);
+        }
+        follow_up.push(format!("DROP TABLE IF EXISTS {}", self.scratch.quoted()));
+
         while !remaining.is_empty() && !self.results.is_closed() {
             let mut statements = Vec::new();
             let mut bytes = 0;
@@ -270,13 +304,14 @@ impl Trial {
                 if bytes > MAX_BATCH_BYTES && !statements.is_empty() {
                     break;
                 }
-                statements.extend([rewrite_for_scratch_table(candidate, &self.scratch)?, drop_table.clone()]);
+                statements.push(rewrite_for_scratch_table(candidate, &self.scratch)?);
+                statements.extend_from_slice(&follow_up);
             }
 
-            // Each candidate has two replies, to its CREATE TABLE and its DROP TABLE.
-            for replies in query_until_error(conn, &statements).await?.chunks(2) {
-                let rejection = match replies {
-                    [Err(error)] if is_rejection(error) => Some(error.clone()),
+            // Each candidate has a reply to its CREATE TABLE, and one to each statement that follows it.
+            for replies in query_until_error(conn, &statements).await?.chunks(1 + follow_up.len()) {
+                let verdict = match replies {
+                    [Err(error)] if is_rejection(error) => TrialVerdict::Rejected(error.clone()),
                     // The check of another source has ended, and has dropped the meta schema that it had created. The
                     // schema is created again, and this candidate is retried.
                     [.., Err(error)] if error.code == ER_BAD_DB_ERROR => {
@@ -284,11 +319,14 @@ impl Trial {
                         break;
                     }
                     [.., Err(error)] => return Err(Error::Server(error.clone())),
-                    _ => None,
+                    [_, Ok(warnings), Ok(definition), _] => {
+                        TrialVerdict::Accepted(CreatedTable::from_replies(warnings, definition))
+                    }
+                    _ => TrialVerdict::Accepted(None),
                 };
                 remaining = &remaining[1..];
                 // If the check has ended, the loop ends too.
-                let _ = self.results.send(Ok(rejection)).await;
+                let _ = self.results.send(Ok(verdict)).await;
             }
         }
 

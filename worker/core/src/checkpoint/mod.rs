@@ -17,6 +17,7 @@ mod start;
 mod stored;
 mod stored_format;
 mod switch_start;
+mod transform;
 mod unapplied_ddl;
 mod verify_source;
 
@@ -41,6 +42,7 @@ pub use self::{
     },
     stored_format::{check_stored_format, checkpoint_tables_sql},
     switch_start::{StartDefinitions, start_on_current_server},
+    transform::{TransformChange, TransformCheck, read_stored_transform},
     unapplied_ddl::scan_unapplied_ddl,
     verify_source::{SourceVerification, check_binlog_retained, verify_source_fingerprint},
 };

@@ -61,12 +61,13 @@ pub async fn complete_reload_advice(failure: Failure, context: &SubtaskContext, 
     }
 
     let lacks_binlog = LOST_BINLOG_CODES.iter().any(|code| failure.error.is(*code));
-    let failure =
-        if lacks_binlog && is_loaded && context.subtask.task_mode.syncs() && copies_rows_unchanged(context) {
-            failure.edit_workaround(|advice| advice + " " + repair_instructions())
-        } else {
-            failure
-        };
+    // The repair begins with an incremental task, which cannot have a `transform`.
+    let can_repair = context.subtask.transform.is_empty() && copies_rows_unchanged(context);
+    let failure = if lacks_binlog && is_loaded && context.subtask.task_mode.syncs() && can_repair {
+        failure.edit_workaround(|advice| advice + " " + repair_instructions())
+    } else {
+        failure
+    };
 
     let names = match tokio::time::timeout(LIST_TABLES_TIMEOUT, list_target_tables(context)).await {
         Ok(Ok(names)) if !names.is_empty() => names,

@@ -91,6 +91,10 @@ fn other_server_error(
     if !was_idle || *executed != executed.without_explicit() {
         return Ok(failure);
     }
+    // The advice below starts an incremental task, which cannot have a `transform`.
+    if !context.subtask.transform.is_empty() {
+        return Ok(failure);
+    }
     Ok(failure.edit_workaround(|reload| {
         Advice::from(format!(
             "{SAME_SERVER_ALTERNATIVE} with a new identity on its own binlog files, run `dmctl stop-task`, set \

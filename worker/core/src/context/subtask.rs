@@ -61,6 +61,12 @@ impl SubtaskContext {
         self.desired.borrow().as_ref()?.start_position.clone()
     }
 
+    /// Returns whether the application may have to return to the target. The reverse task of a transformed migration
+    /// always counts, because the original tables cannot be created again from the transformed ones.
+    pub fn writes_to_idle_side(&self) -> bool {
+        self.switch_position().is_some() || self.subtask.transform.is_reversed
+    }
+
     /// Returns a copy that does not share `target_connection`, and so does not keep that connection open.
     pub fn with_own_connection(&self) -> Self {
         Self { target_connection: SharedConnection::new(self.subtask.target.clone()), ..self.clone() }

@@ -58,6 +58,10 @@ pub struct LostCascade {
 }
 
 impl LostCascade {
+    pub(super) fn new(key: &ForeignKeyRules, change: ParentChange, reason: &'static str) -> Self {
+        Self { child: key.child.clone(), parent: key.parent.clone(), change, reason }
+    }
+
     /// Returns a lost ON UPDATE and a lost ON DELETE cascade for a foreign key whose parent table is
     /// excluded. Both are assumed because only the target still has the key, so its actions on the source are
     /// unknown.
@@ -95,7 +99,9 @@ pub async fn read_cascading_keys(source: &mut Conn) -> Result<Vec<ForeignKeyRule
 
 /// Returns the referential actions of `key` that change child rows, each with the parent change that starts
 /// it.
-fn cascading_actions(key: &ForeignKeyRules) -> impl Iterator<Item = (ParentChange, ReferentialAction)> {
+pub(super) fn cascading_actions(
+    key: &ForeignKeyRules,
+) -> impl Iterator<Item = (ParentChange, ReferentialAction)> {
     [(ParentChange::Update, key.on_update), (ParentChange::Delete, key.on_delete)]
         .into_iter()
         .filter(|(_, action)| *action != ReferentialAction::Restrict)
@@ -117,12 +123,7 @@ pub fn lost_to_filters(keys: &[ForeignKeyRules], subtask: &SubtaskConfig, rules:
     for key in keys {
         for (change, _) in wanted_actions(key, rules) {
             if let Some(reason) = filter_reason(key, change, subtask, rules) {
-                lost.push(LostCascade {
-                    child: key.child.clone(),
-                    parent: key.parent.clone(),
-                    change,
-                    reason,
-                });
+                lost.push(LostCascade::new(key, change, reason));
             }
         }
     }

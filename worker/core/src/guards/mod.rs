@@ -4,6 +4,7 @@
 mod automation;
 mod binlog_filters;
 pub mod cascades;
+pub mod condition_cascades;
 pub mod damage;
 mod hazard;
 mod idle_side;

@@ -1,6 +1,6 @@
 //! Hashes the rules that decide which rows a target table gets. The verification records store these hashes, so their
 //! input must not change: every verified table would become outdated.
-use dm_proto::config::{ExpressionFilterConfig, FilterAction, FilterConfig, SubtaskConfig};
+use dm_proto::config::{ExpressionFilterConfig, FilterAction, FilterConfig, SubtaskConfig, TransformConfig};
 use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ pub(crate) fn hash_task_rules(subtask: &SubtaskConfig) -> u64 {
     };
     let events = Vec::from_iter(subtask.filters.iter().map(with_patterns));
     let expressions = Vec::from_iter(subtask.expressions.iter().map(with_table));
-    hash(&json!([load_rules_text(subtask), events, expressions]))
+    hash_with_transform(json!([load_rules_text(subtask), events, expressions]), &subtask.transform)
 }
 
 /// Returns a hash of a source table's name and of the rules that affect its rows.
@@ -44,7 +44,22 @@ pub(crate) fn hash_table_rules(
     let extracted = rules.extracted_columns(source)?;
     let extracted = Vec::from_iter(extracted.iter().map(|column| json!([column.column, column.value])));
     let load = json!([rules.selects_for_load(source), rules.condition]);
-    Ok(hash(&json!([source.schema, source.table, events, expressions, extracted, load])))
+
+    let entry = rules.transform.entry_for(source);
+    let transform = TransformConfig {
+        charset: subtask.transform.charset.clone(),
+        tables: entry.into_iter().cloned().collect(),
+        ..subtask.transform
+    };
+    Ok(hash_with_transform(
+        json!([source.schema, source.table, events, expressions, extracted, load]),
+        &transform,
+    ))
+}
+
+/// Without a `transform`, the result is the hash that earlier releases have stored.
+fn hash_with_transform(rules: Value, transform: &TransformConfig) -> u64 {
+    if transform.is_empty() { hash(&rules) } else { hash(&json!([rules, transform.to_value()])) }
 }
 
 fn describe_event_filter(filter: &FilterConfig) -> Value {

@@ -1,14 +1,17 @@
 //! Decides which tables and rows a subtask migrates, and what the tables are called on the target.
+mod conditions;
 mod expressions;
 pub(crate) mod hashes;
 mod lookalikes;
 mod online_names;
 pub(crate) mod row_filter;
 mod stored;
+mod transform;
 
 pub use self::{
     expressions::RowImageKind,
     stored::{load_rules_text, load_selection, parse_rules_text, rules_text},
+    transform::TransformRules,
 };
 pub(crate) use self::{
     hashes::{hash_table_rules, hash_task_rules},
@@ -41,6 +44,7 @@ pub struct Rules {
     pub router: Router,
     pub events: EventFilter,
     pub expressions: ExpressionRules,
+    pub transform: TransformRules,
     online: OnlineNames,
     pub lookalikes: Lookalikes,
     selection: CopySelection,
@@ -102,6 +106,7 @@ impl Rules {
         Ok(Self {
             events: compile_event_filters(&subtask.filters, subtask.case_sensitive)?,
             expressions: ExpressionRules::new(&subtask.expressions, subtask.case_sensitive)?,
+            transform: TransformRules::new(&subtask.transform, subtask.case_sensitive)?,
             selection: compile_load_selection(&subtask.mydumper.tables, subtask.case_sensitive)?,
             condition: subtask.mydumper.condition.clone(),
             time_zone: subtask.timezone.clone(),
@@ -133,6 +138,7 @@ impl Rules {
             events: compile_event_filters(&[], case_sensitive)?,
             expressions: ExpressionRules::new(&[], case_sensitive)?,
             online: online_names::compile_online_names(shadow, trash).map_err(invalid)?,
+            transform: TransformRules::default(),
             selection: CopySelection::default(),
             lookalikes: Lookalikes::default(),
             previous_rules: None,
@@ -268,11 +274,12 @@ impl Rules {
             && self.loaded_tables.as_ref().is_none_or(|tables| tables.contains(source))
     }
 
-    /// Returns the SQL conditions that a table's rows must satisfy to be loaded: the expression filters and
-    /// `where`.
+    /// Returns the SQL conditions that a table's rows must satisfy to be loaded: the expression filters,
+    /// `where` and the row condition.
     pub fn load_conditions(&self, model: &TableModel) -> Result<Vec<String>, Failure> {
         let mut conditions = self.expressions.load_conditions(model, self.time_zone.as_deref())?;
         conditions.extend(self.where_condition());
+        conditions.extend(self.transform.bind_condition(model)?.map(|condition| condition.to_sql()));
         Ok(conditions)
     }
 
@@ -444,7 +451,7 @@ impl Rules {
     }
 
     /// Returns whether no event filter, expression filter or `where` condition excludes any row change of a
-    /// table.
+    /// table. A row condition of the `transform` does not count, because it states which rows the target has.
     pub fn keeps_all_rows(&self, source: &TableName) -> bool {
         self.dml_verdicts(source).iter().all(|verdict| *verdict == FilterDecision::Keep)
             && self.expressions.filter_names(source).next().is_none()

@@ -1,9 +1,9 @@
-//! Applies event filters and expression filters to the row events of one table.
+//! Applies event filters and expression filters to the row events of one table, and holds its row condition.
 use std::sync::Arc;
 
 use dm_binlog::{RowsEvent, RowsKind};
 use dm_proto::error::Code;
-use dm_schema::{FilterDecision, RowChange, TableName};
+use dm_schema::{BoundCondition, FilterDecision, RowChange, TableName};
 use dm_worker_db::failure::Failure;
 
 use crate::rules::{
@@ -18,6 +18,7 @@ pub struct RowFilter {
     on_update: EventAction,
     on_delete: EventAction,
     expressions: Arc<[BoundRule]>,
+    condition: Option<Arc<BoundCondition>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,6 +50,17 @@ impl RowFilter {
     #[must_use]
     pub fn with_expressions(self, expressions: Arc<[BoundRule]>) -> Self {
         Self { expressions, ..self }
+    }
+
+    /// Adds the table's row condition.
+    #[must_use]
+    pub(crate) fn with_condition(self, condition: Option<BoundCondition>) -> Self {
+        Self { condition: condition.map(Arc::new), ..self }
+    }
+
+    /// Returns the condition that the target's rows satisfy.
+    pub fn condition(&self) -> Option<&BoundCondition> {
+        self.condition.as_deref()
     }
 
     /// Returns whether an expression filter calls `NOW()` or a similar function.

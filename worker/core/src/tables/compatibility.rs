@@ -8,10 +8,27 @@ use dm_proto::{
 use dm_schema::{ALLOW_ZERO_DATES_SQL, MisfitKind, TableModel, TableName, WriteError, is_transactional};
 use dm_worker_db::failure::{Failure, TableDefect};
 
+use super::latin1_advice::{latin1_choice_advice, latin1_definition_advice, not_utf8_advice};
+
 /// Converts a row writer's error into a failure with a matching code and workaround.
 pub fn unwritable_table_error(source: &TableName, target: &TableName, error: WriteError) -> Failure {
     let message = format!("cannot write rows of {source} to {target} on the target");
     let failure = match &error {
+        // A skip would lose the row, and the next value of the column would stop the task again.
+        WriteError::DoesNotFit(misfit) if misfit.kind == MisfitKind::SuspectLatin1 => {
+            Failure::new(Code::SuspectLatin1, message)
+                .workaround(latin1_choice_advice(source, &misfit.column))
+                .without_skip()
+        }
+        WriteError::DoesNotFit(misfit) if misfit.kind == MisfitKind::Latin1Definition => {
+            Failure::new(Code::SuspectLatin1, message)
+                .workaround(latin1_definition_advice(source, &misfit.column))
+                .without_skip()
+        }
+        WriteError::DoesNotFit(misfit) if misfit.kind == MisfitKind::NotUtf8 => {
+            Failure::new(Code::ValueNotRepresentable, message)
+                .workaround(not_utf8_advice(source, &misfit.column))
+        }
         WriteError::DoesNotFit(misfit) if misfit.remedy.is_some() => {
             Failure::new(Code::ValueNotRepresentable, message)
                 .workaround(misfit.remedy.clone().unwrap_or_default())
@@ -33,7 +50,8 @@ pub fn unwritable_table_error(source: &TableName, target: &TableName, error: Wri
             .table_defect(target.quoted(), TableDefect::Missing),
         _ => Failure::new(Code::ColumnCountMismatch, message).workaround(tracked_definition_advice(source)),
     };
-    failure.cause(error).scope(Scope::Downstream)
+    let scope = if failure.error.is(Code::SuspectLatin1) { Scope::Upstream } else { Scope::Downstream };
+    failure.cause(error.text_with_values()).scope(scope)
 }
 
 /// Returns the advice for a source table whose tracked definition may be wrong.

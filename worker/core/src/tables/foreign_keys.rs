@@ -9,6 +9,7 @@ use crate::{
     context::SubtaskContext,
     guards::{
         cascades::{self, LostCascade, RiskyChanges},
+        condition_cascades::read_lost_to_conditions,
         with_guard_timeout,
     },
     rules::Rules,
@@ -191,7 +192,8 @@ async fn find_risky_changes(
     let only_selects_tables = subtask.routes.is_empty()
         && subtask.filters.is_empty()
         && subtask.expressions.is_empty()
-        && rules.where_condition().is_none();
+        && rules.where_condition().is_none()
+        && !rules.transform.has_conditions();
     let suspects: Vec<_> = target_keys
         .iter()
         .filter(|key| rules.may_write_to(&key.child) && !(only_selects_tables && rules.migrates(&key.parent)))
@@ -200,9 +202,11 @@ async fn find_risky_changes(
         return Ok(RiskyChanges::default());
     }
 
-    let source_keys = cascades::read_cascading_keys(&mut source::connect(&context.source).await?).await?;
+    let mut source = source::connect(&context.source).await?;
+    let source_keys = cascades::read_cascading_keys(&mut source).await?;
     let children: HashSet<TableName> = suspects.iter().map(|key| key.child.folded()).collect();
     let mut lost = cascades::lost_to_filters(&source_keys, subtask, rules);
+    lost.extend(read_lost_to_conditions(&mut source, &source_keys, rules).await?);
     lost.retain(
         |one| matches!(rules.target_of(&one.child), Ok(Some(child)) if children.contains(&child.folded())),
     );

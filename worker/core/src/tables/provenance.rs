@@ -21,7 +21,7 @@ pub async fn read_provenance(context: &SubtaskContext) -> Result<(), Failure> {
 /// Reads who else has written to the target tables. Another task may start at any time, so the result can become stale.
 pub async fn read_history(context: &SubtaskContext) -> Result<(), Failure> {
     let mut history = (context.read_target_history)(context).await?;
-    history.is_idle_side = context.switch_position().is_some();
+    history.is_idle_side = context.writes_to_idle_side();
     history.allows_triggers = is_ignored(&context.subtask, Hazard::Triggers.item());
     *context.status.verification.history.lock() = history;
     Ok(())

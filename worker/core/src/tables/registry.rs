@@ -176,6 +176,8 @@ impl TableRegistry {
             ));
         }
 
+        self.tracker.rules.check_sole_writer(&name, &target)?;
+
         let mut definitions = DefinitionResolver {
             tracker: &mut self.tracker,
             servers: &mut self.servers,
@@ -237,7 +239,11 @@ impl TableRegistry {
             writer.use_table_token(TableTokenReason::Requested("a sequence"), None);
         }
 
-        let doubts_charsets = !logs_charsets(map) && writer.distrust_charsets();
+        // The way back of a conversion expects smaller character sets on its target, so they do not suggest that the
+        // source's definition is newer than its rows.
+        let transform = self.tracker.rules.transform.config();
+        let converts_back = transform.is_reversed && transform.charset.is_some();
+        let doubts_charsets = !logs_charsets(map) && !converts_back && writer.distrust_charsets();
         let charset_advice = if doubts_charsets {
             Some(unlogged_charset_advice(&self.task, &self.tracker.rules.source_id, &name))
         } else {
@@ -277,7 +283,7 @@ impl TableRegistry {
         Ok(table)
     }
 
-    /// Returns the event and expression filters of a table, whose definition at position `at` is `model`.
+    /// Returns the filters and the row condition of a table, whose definition at position `at` is `model`.
     async fn build_row_filter(
         &mut self,
         name: &TableName,
@@ -285,9 +291,15 @@ impl TableRegistry {
         at: &BinlogPosition,
     ) -> Result<RowFilter, Failure> {
         let rules = &self.tracker.rules;
+        let condition = rules.transform.bind_condition(model);
+        let condition =
+            condition.map_err(|failure| failure.context(format!("rows of {name} at {}", at.text())))?;
+
         let zone = self.configured_time_zone.as_deref();
         match rules.expressions.bind_in_zone(model, zone, &mut self.servers.source).await {
-            Ok(expressions) => Ok(RowFilter::new(rules, name).with_expressions(expressions)),
+            Ok(expressions) => {
+                Ok(RowFilter::new(rules, name).with_expressions(expressions).with_condition(condition))
+            }
             Err(failure) if failure.error.is(Code::ExpressionFilterGrammar) => Err(failure
                 .context(format!("rows of {name} at {}", at.text()))
                 .workaround(STALE_FILTER_ADVICE)
@@ -314,7 +326,7 @@ impl TableRegistry {
     ) -> Result<RowWriter, Failure> {
         let SchemaTracker { rules, others, .. } = &self.tracker;
         let target = &target_model.name;
-        let extracted = rules.extracted_columns(name)?;
+        let values = rules.value_rules(name)?;
 
         // If several tables merge into one, only the full row image identifies a row.
         let merged = !others.is_empty() || name != target;
@@ -322,12 +334,11 @@ impl TableRegistry {
         let logged = model;
         let with_text = is_merged.then(|| logged.with_enums_as_text(target_model));
         let model = with_text.as_ref().unwrap_or(logged);
-        let mut writer =
-            RowWriter::with_extracted(model, target_model, RowWriterOptions { merged }, &extracted)
-                .map_err(|e| unwritable_event_error(&self.task, &rules.source_id, name, target, e, map))?;
+        let mut writer = RowWriter::with_rules(model, target_model, RowWriterOptions { merged }, &values)
+            .map_err(|e| unwritable_event_error(&self.task, &rules.source_id, name, target, e, map))?;
 
         if is_merged {
-            let expected = writer.anticipate_unique_keys(model, target_model, &extracted);
+            let expected = writer.anticipate_unique_keys(model, target_model, &values);
             expected.map_err(|e| unwritable_table_error(name, target, e))?;
             let merge = self.tracker.get(name).map(|stored| stored.merge.clone()).unwrap_or_default();
             writer.set_unreliable_columns(&merge.loose);

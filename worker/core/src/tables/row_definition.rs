@@ -80,7 +80,10 @@ impl DefinitionResolver<'_> {
 
         // The source has altered or dropped the table since, but the target still has the definition of this
         // position.
-        if let Some(create) = self.servers.target.read_definition(target).await? {
+        let on_target = self.servers.target.read_definition(target).await?;
+        if let Some(on_target) = &on_target
+            && let Some(create) = self.tracker.rules.definition_from_target(name, on_target)?
+        {
             let stored = StoredTable::from_create(name, create);
             let model = stored.model()?;
             match model.verify_against(map) {
@@ -105,6 +108,11 @@ impl DefinitionResolver<'_> {
 
         Err(match misfit {
             Some(error) => definition_mismatch_error(name, at, &error),
+            None if on_target.is_some() => definition_mismatch_error(
+                name,
+                at,
+                &"the source no longer has the table, and the task's rules have changed its definition on the target",
+            ),
             None => Failure::new(
                 Code::TargetTableMissing,
                 format!(
@@ -159,7 +167,12 @@ impl DefinitionResolver<'_> {
         }
 
         let on_source = self.servers.source_model(&stored.name()).await?.and_then(|model| model.charset);
-        let on_target = self.servers.target.read_model(self.target).await?.and_then(|model| model.charset);
+        let is_converted = self.tracker.rules.transform.config().charset.is_some();
+        let on_target = if is_converted {
+            None
+        } else {
+            self.servers.target.read_model(self.target).await?.and_then(|model| model.charset)
+        };
         for charset in on_source.into_iter().chain(on_target) {
             let other = StoredTable { charset, ..stored.clone() };
             let model = other.model()?;
@@ -183,9 +196,21 @@ impl DefinitionResolver<'_> {
 
         let Some(other) = self.servers.target.read_model(target).await? else { return Ok(()) };
         let other = self.tracker.without_extracted(name, other)?;
-        let has_same_columns =
-            other.columns.iter().zip(&model.columns).all(|(a, b)| a.is_named(&b.name) && same_members(a, b));
-        if has_same_columns || other.verify_against(map).is_err() {
+        let rules = &self.tracker.rules;
+        let expected = rules.transform.rule_for(name).apply(model);
+        let has_same_columns = other
+            .columns
+            .iter()
+            .zip(&expected.columns)
+            .all(|(a, b)| a.is_named(&b.name) && same_members(a, b));
+
+        // A table that a rule has changed never matches the event, so it is compared with the rule's result instead.
+        let fits_target = if rules.reshapes(name)? {
+            has_same_types(&rules.comparable_source(name, model)?, &rules.comparable_target(name, &other)?)
+        } else {
+            other.verify_against(map).is_ok()
+        };
+        if has_same_columns || !fits_target {
             return Ok(());
         }
 
@@ -263,10 +288,12 @@ impl DefinitionResolver<'_> {
         Ok(())
     }
 
-    /// Returns `model` with its collations filled in if the table has expression filters, which must compare
-    /// strings as the source does.
+    /// Returns `model` with its collations filled in if the table has expression filters or a row condition,
+    /// which must compare strings as the source does.
     pub(super) async fn model_for_filters(&mut self, model: &TableModel) -> Result<TableModel, Failure> {
-        if self.tracker.rules.expressions.filter_names(self.name).next().is_none() {
+        let rules = &self.tracker.rules;
+        let has_filters = rules.expressions.filter_names(self.name).next().is_some();
+        if !has_filters && rules.transform.condition_for(self.name).is_none() {
             return Ok(model.clone());
         }
         self.add_collations(model.clone()).await
@@ -298,6 +325,12 @@ impl DefinitionResolver<'_> {
     }
 }
 
+/// Returns whether two tables have columns of the same kinds in the same positions, whatever their names.
+fn has_same_types(a: &TableModel, b: &TableModel) -> bool {
+    a.columns.len() == b.columns.len()
+        && a.columns.iter().zip(&b.columns).all(|(a, b)| a.ty.kind == b.ty.kind)
+}
+
 /// Returns whether the ENUM or SET members that both columns have are in the same positions. Other types
 /// always match.
 fn same_members(a: &dm_schema::Column, b: &dm_schema::Column) -> bool {
@@ -307,7 +340,7 @@ fn same_members(a: &dm_schema::Column, b: &dm_schema::Column) -> bool {
 fn definition_mismatch_error(
     name: &TableName,
     at: &BinlogPosition,
-    error: &dm_schema::ModelError,
+    error: &dyn std::fmt::Display,
 ) -> Failure {
     Failure::new(
         Code::ColumnCountMismatch,

@@ -9,7 +9,10 @@ use super::{
     parse_definition,
     unexplained::unexplained_difference,
 };
-use crate::{checkpoint::StoredTable, context::SubtaskContext, target_server::TargetCatalog, verification};
+use crate::{
+    checkpoint::StoredTable, context::SubtaskContext, rules::Rules, target_server::TargetCatalog,
+    verification,
+};
 
 /// A target table, and its source's definition at the same position if that is known.
 pub(super) type TrackedTable<'a> = (TableName, Option<&'a StoredTable>);
@@ -56,7 +59,11 @@ pub fn compare_definition(
         ledger.forget_table_definition(table);
         return true;
     };
-    let unexplained = tracked.map(|tracked| || unexplained_difference(tracked, create, &context.profile));
+    let find_difference = |tracked: &StoredTable| match Rules::for_attempt(context) {
+        Ok(rules) => unexplained_difference(tracked, create, &rules, &context.profile),
+        Err(failure) => Some(failure.message_with_cause()),
+    };
+    let unexplained = tracked.map(|tracked| move || find_difference(tracked));
     ledger.compare_definition(table, &printed_definition(context, create, table), unexplained)
 }
 

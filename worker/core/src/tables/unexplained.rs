@@ -9,7 +9,7 @@ use dm_schema::{
 use dm_table_state::storage_options;
 use dm_target::{Feature, Profile};
 
-use crate::checkpoint::StoredTable;
+use crate::{checkpoint::StoredTable, rules::Rules};
 
 /// Further keywords that a server prints only if a statement has asked for them.
 const EXPLICIT_OPTIONS: [&str; 7] = [
@@ -22,14 +22,19 @@ const EXPLICIT_OPTIONS: [&str; 7] = [
     "INVISIBLE",
 ];
 
-/// Describes the first difference of a target table that the `tracked` definition at the same position does not explain.
+/// Describes the first difference of a target table that the `tracked` definition at the same position and the
+/// task's `rules` do not explain.
 pub(super) fn unexplained_difference(
     tracked: &StoredTable,
     target_create: &str,
+    rules: &Rules,
     profile: &Profile,
 ) -> Option<String> {
-    let printed = StoredTable::from_create(&tracked.name(), target_create.to_owned());
-    let (Ok(source), Ok(target)) = (tracked.model(), printed.model()) else {
+    let name = tracked.name();
+    let printed = StoredTable::from_create(&name, target_create.to_owned());
+    let source = tracked.model().and_then(|model| rules.comparable_source(&name, &model));
+    let target = printed.model().and_then(|model| rules.comparable_target(&name, &model));
+    let (Ok(source), Ok(target)) = (source, target) else {
         return Some("its definition cannot be parsed".to_owned());
     };
 
@@ -279,6 +284,7 @@ fn has_other_default(old: &Column, new: &Column) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dm_proto::config::TaskConfig;
     use dm_schema::TableName;
 
     use super::*;
@@ -289,6 +295,8 @@ mod tests {
                       PRIMARY KEY (`id`), KEY `s` (`s` DESC)) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
         let tracked = StoredTable::from_create(&TableName::new("d", "t"), create.to_owned());
         let profile = Profile { collations: vec!["utf8mb4_bin".to_owned()], ..Profile::default() };
+        let task = "name: t\ntask-mode: all\ntarget-database: {host: h, port: 1, user: u}\nmysql-instances: [{source-id: s}]";
+        let rules = Rules::new(&TaskConfig::parse(task).unwrap().subtasks[0]).unwrap();
         for (from, to, expected) in [
             ("int", "int(11)", ""),
             (" DESC", "", ""),
@@ -300,7 +308,7 @@ mod tests {
             ("DESC)", "DESC), CHECK (`n` > 0)", "only the target has a CHECK constraint"),
             ("=utf8mb4_bin", "=utf8mb4_unicode_ci", "the target has its own definition of column `s`"),
         ] {
-            let found = unexplained_difference(&tracked, &create.replace(from, to), &profile);
+            let found = unexplained_difference(&tracked, &create.replace(from, to), &rules, &profile);
             assert_eq!(found.unwrap_or_default(), expected, "{to}");
         }
     }

@@ -20,6 +20,11 @@ impl ExcludedTables {
         Self { rules, cache: HashMap::new() }
     }
 
+    /// Returns whether the rules exclude a column of any table.
+    pub(super) fn has_excluded_columns(&self) -> bool {
+        self.rules.transform.excludes_columns()
+    }
+
     /// Returns whether the table is not migrated. Ambiguous routes return `false`, and are reported when the
     /// rows are written.
     pub fn contains(&mut self, map: &Arc<TableMap>) -> bool {

@@ -9,6 +9,7 @@ mod observer;
 mod operators;
 mod prepared_xa;
 mod recent;
+mod row_values;
 pub(crate) mod savepoint;
 mod spool;
 mod spool_space;

@@ -120,6 +120,11 @@ impl PrintedDefinition {
     }
 }
 
+/// Returns the `sql_mode` of the session that has run a statement.
+pub(super) fn logged_sql_mode(query: &QueryEvent<'_>, syntax: &SourceSyntax) -> SqlMode {
+    SqlMode::from_bits(query.vars.sql_mode.unwrap_or(0)).with_mariadb(syntax.mariadb)
+}
+
 /// Parses the text of a query event. `in_transaction` is true if a BEGIN precedes the event, and `garbled` if
 /// undecodable bytes of `sql` were replaced.
 pub(crate) fn parse_statement(
@@ -133,7 +138,7 @@ pub(crate) fn parse_statement(
     let truncate = truncate_after_restart(query, sql, syntax.mariadb);
     let sql = truncate.as_deref().unwrap_or(sql);
     let vars: &StatusVars<'_> = &query.vars;
-    let mut sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).with_mariadb(syntax.mariadb);
+    let mut sql_mode = logged_sql_mode(query, syntax);
     let mut explicit_timestamps = vars.explicit_timestamps();
 
     let uses_temporary_table = header.flags & USES_TEMPORARY_TABLE != 0;

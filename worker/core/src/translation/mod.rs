@@ -103,7 +103,11 @@ fn route_definition(
     to: &TableName,
     rules: &Rules,
 ) -> Result<String, Failure> {
-    rename_definition(&IMPLICIT_COLLATIONS.make_explicit(create, SqlMode::default()), source, to, rules)
+    let explicit = IMPLICIT_COLLATIONS.make_explicit(create, SqlMode::default());
+    let reshaped = rules.transform.rule_for(source).rewrite_definition(&explicit).map_err(|error| {
+        Failure::new(Code::TransformRefused, format!("cannot apply the task's rules to {source}: {error}"))
+    })?;
+    rename_definition(&reshaped, source, to, rules)
 }
 
 /// Returns the failure for a missing target table to which a route adds columns. The operator must create

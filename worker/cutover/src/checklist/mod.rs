@@ -4,6 +4,7 @@ mod cleanup;
 mod closing;
 mod consequences;
 mod forced;
+mod left_behind;
 mod method;
 mod opening;
 mod privileges;
@@ -13,6 +14,7 @@ mod servers;
 mod settings;
 mod survey;
 mod table_behaviour;
+mod transform;
 mod usability;
 mod way_back;
 
@@ -172,6 +174,9 @@ impl Checklist {
         servers::compare_servers(topology, self);
         closing::describe_closing(topology, self);
         consequences::describe_consequences(topology, self);
+        left_behind::describe_left_behind(topology, self);
+        self.checks
+            .extend(transform::describe_conversion(topology).into_iter().map(Problem::shown_before_switch));
         // These lines are only warnings. Before the copy, the pre-check reports them, and the switch itself needs only
         // blockers, so only a dry run adds them.
         if self.occasion == Occasion::DryRun {

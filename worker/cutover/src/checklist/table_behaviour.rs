@@ -134,10 +134,14 @@ fn restrictions_of(
 
     // The definition is not translated, because a substitute for a collation can reject rows too.
     let expected_sql = rename_definition(on_source, table, routed, &channel.rules)?;
+    let expected = parse_definition(&expected_sql, routed)?.renamed(routed.clone());
+    let actual = parse_definition(on_target, routed)?.renamed(routed.clone());
+
+    // The user has asked for the results of the rules, and other lines of the checklist describe their consequences.
     let pair = DefinitionPair {
-        expected: &parse_definition(&expected_sql, routed)?.renamed(routed.clone()),
+        expected: &channel.rules.comparable_source(table, &expected)?,
         expected_sql: &expected_sql,
-        actual: &parse_definition(on_target, routed)?.renamed(routed.clone()),
+        actual: &channel.rules.comparable_target(table, &actual)?,
         actual_sql: on_target,
         extracted: &channel.rules.extracted_columns(table)?,
         merged: false,

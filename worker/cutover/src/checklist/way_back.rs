@@ -18,6 +18,7 @@ use super::{
     privileges,
     result::Checklist,
     survey::{NEW_TABLE, Survey},
+    transform::{Reversal, judge_reversal},
 };
 use crate::{
     names::format_list,
@@ -39,13 +40,17 @@ pub(super) async fn check_way_back(
     // Before the copy, the account may not see any table yet. The rules cannot be inverted then, but the privileges
     // below can still be checked.
     let is_blind = topology.is_before_copy && target.tables.is_empty();
-    if !topology.options.back && !is_blind {
+    let mut limits = Vec::new();
+    if !topology.options.back {
+        match Box::pin(judge_reversal(topology)).await? {
+            Reversal::Until(values) => limits = values,
+            Reversal::Impossible(reason) => found.push(no_way_back(&reason)),
+        }
+    }
+    if !topology.options.back && !is_blind && found.is_empty() {
         match invert_rules(topology, surveys, target)? {
             Inversion::Rules(rules) => plan.reverse = rules,
-            Inversion::Impossible(reason) => {
-                let advice = "Switch without `--reverse`. The source then keeps the data as of the switch.";
-                found.push(Problem::blocker(NAME, format!("there is no way back: {reason}"), advice));
-            }
+            Inversion::Impossible(reason) => found.push(no_way_back(&reason)),
         }
     }
 
@@ -83,6 +88,9 @@ pub(super) async fn check_way_back(
             "`--reverse` would keep a way back"
         };
         found.insert(0, Problem::passed(NAME, message));
+        if topology.options.reverse && !limits.is_empty() {
+            found.push(describe_limits(&limits));
+        }
     }
 
     // The needs of a way back that nobody has requested deserve no warning.
@@ -96,6 +104,21 @@ pub(super) async fn check_way_back(
     }
     checks.extend(found);
     Ok(())
+}
+
+fn no_way_back(reason: &str) -> Problem {
+    let advice = "Switch without `--reverse`. The source then keeps the data as of the switch.";
+    Problem::blocker(NAME, format!("there is no way back: {reason}"), advice)
+}
+
+/// Warns that the source's tables cannot hold every value that the rules allow on the target.
+fn describe_limits(limits: &[String]) -> Problem {
+    let message = format!(
+        "the way back works until a value no longer fits the source. The reverse task then stops, and names it: {}",
+        limits.join("; ")
+    );
+    let advice = "Keep the application within the source's limits until `dmctl cutover --finish`.";
+    Problem::warning(NAME, message, advice).shown_before_switch()
 }
 
 fn check_binlog(

@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use dm_dial::error_number::{ER_NO_SUCH_TABLE, ER_TABLEACCESS_DENIED_ERROR};
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize};
+use dm_schema::{ForeignKey, SqlMode, TableDefaults, TableModel, TableName, lex::tokenize};
 use mysql_async::Conn;
 
 use super::{definition_from_result, show_create_table_sql, tables::is_user_database};
@@ -89,6 +89,17 @@ pub struct ForeignKeyRules {
 }
 
 impl ForeignKeyRules {
+    /// Returns the parent and the actions of a key in the definition of `child`.
+    pub fn of_key(child: &TableName, key: &ForeignKey) -> Self {
+        let action = |change| ReferentialAction::from_definition(&key.reference_tail.0, change);
+        Self {
+            child: child.clone(),
+            parent: TableName::new(key.parent_schema.as_ref().unwrap_or(&child.schema), &key.parent_table),
+            on_update: action("UPDATE"),
+            on_delete: action("DELETE"),
+        }
+    }
+
     /// Returns whether an update or a delete of the parent row changes child rows.
     pub fn cascades(&self) -> bool {
         self.on_update != ReferentialAction::Restrict || self.on_delete != ReferentialAction::Restrict
@@ -145,25 +156,20 @@ pub async fn list_foreign_key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<
     // The actions of the unlisted keys are only in the definitions of their tables.
     let definitions = read_definitions(conn, &unlisted.keys().collect::<Vec<_>>()).await?;
     for ((child, parents), definition) in unlisted.into_iter().zip(definitions) {
-        let key = |parent, on_update, on_delete| ForeignKeyRules {
-            child: child.clone(),
-            parent,
-            on_update,
-            on_delete,
-        };
         let Some(table) = definition else {
             for parent in parents {
-                keys.push(key(parent, ReferentialAction::Unknown, ReferentialAction::Unknown));
+                let unknown = ReferentialAction::Unknown;
+                keys.push(ForeignKeyRules {
+                    child: child.clone(),
+                    parent,
+                    on_update: unknown,
+                    on_delete: unknown,
+                });
             }
             continue;
         };
 
-        for own in &table.foreign_keys {
-            let parent =
-                TableName::new(own.parent_schema.as_ref().unwrap_or(&child.schema), &own.parent_table);
-            let action = |change| ReferentialAction::from_definition(&own.reference_tail.0, change);
-            keys.push(key(parent, action("UPDATE"), action("DELETE")));
-        }
+        keys.extend(table.foreign_keys.iter().map(|key| ForeignKeyRules::of_key(&child, key)));
     }
 
     Ok(keys)
@@ -171,7 +177,7 @@ pub async fn list_foreign_key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<
 
 /// Reads and parses the definition of each table. An entry is `None` if the table was dropped, if the account
 /// may read only some of its columns, or if its definition does not parse.
-async fn read_definitions(
+pub async fn read_definitions(
     conn: &mut Conn,
     names: &[&TableName],
 ) -> mysql_async::Result<Vec<Option<TableModel>>> {

@@ -236,6 +236,15 @@ impl SourceCatalog {
         Ok(utc + fraction)
     }
 
+    /// Runs a query whose rows have the number of a condition and its result.
+    pub async fn evaluate_conditions(
+        &mut self,
+        message: &str,
+        sql: String,
+    ) -> Result<Vec<(usize, bool)>, Failure> {
+        self.run_query(message, |conn| Box::pin(conn.query(sql))).await
+    }
+
     /// Lists the base tables outside the system databases that the source account can see.
     pub async fn list_tables(&mut self) -> Result<Vec<TableName>, Failure> {
         let message = "cannot list the tables of the source";

@@ -372,7 +372,7 @@ impl<'a> Inspection<'a> {
             }
 
             for difference in &differences {
-                report_difference(&mut self.findings.report, &self.comparison.plan.comparison, difference);
+                report_difference(&mut self.findings.report, self.comparison.plan, difference);
                 self.findings.digests.add(&self.comparison.plan.comparison, difference);
             }
         }

@@ -286,6 +286,7 @@ impl ChunkReader<'_> {
                 items += repair.extra_select_items(shard);
             }
             items += &format!(",{}", plan.filters.flags(side));
+            conditions.extend(plan.filters.selected_rows(side).cloned());
         } else {
             conditions.extend_from_slice(plan.filters.required_rows(side));
         }

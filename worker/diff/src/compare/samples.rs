@@ -1,9 +1,10 @@
 //! Describes differing rows for users.
 use dm_proto::pb::{DiffColumn, DiffRow, DiffRowKind, DiffTable, DiffValue};
-use dm_schema::diff::TableComparison;
+use dm_schema::{diff::TableComparison, quote_identifier};
+use dm_worker_core::tables::latin1_choice_advice;
 
 use super::{Difference, DifferenceKind, suspects::SuspectRow};
-use crate::findings::MAX_SAMPLES;
+use crate::{findings::MAX_SAMPLES, plan::TablePlan};
 
 /// A longer value is shortened.
 const MAX_VALUE_BYTES: usize = 160;
@@ -11,11 +12,8 @@ const MAX_VALUE_BYTES: usize = 160;
 const CONTEXT_BYTES: usize = 40;
 
 /// Counts a difference in `report`, and adds it to the samples if there is room.
-pub(super) fn report_difference(
-    report: &mut DiffTable,
-    comparison: &TableComparison,
-    difference: &Difference<'_>,
-) {
+pub(super) fn report_difference(report: &mut DiffTable, plan: &TablePlan, difference: &Difference<'_>) {
+    let comparison = &plan.comparison;
     let (kind, counter, source, target, differing) = match &difference.kind {
         DifferenceKind::Missing { source, .. } => {
             (DiffRowKind::DiffRowMissing, &mut report.missing, Some(*source), None, &[][..])
@@ -33,6 +31,20 @@ pub(super) fn report_difference(
     };
 
     *counter += difference.count;
+
+    // Both sides may show the same text for such a row, so the report explains why it counts as different.
+    if let Some(row) = source
+        && let Some(column) = comparison.suspect_column(&row.values)
+    {
+        let table = plan.table(row.side);
+        report.reason = format!(
+            "a value in the latin1 column {} of {table} looks like UTF-8, which the conversion garbles, so its row is \
+             neither equal nor repaired. {}",
+            quote_identifier(column),
+            latin1_choice_advice(table, column)
+        );
+    }
+
     if report.samples.len() >= MAX_SAMPLES {
         return;
     }

@@ -2,7 +2,7 @@
 use std::collections::HashMap;
 
 use dm_schema::{
-    SqlMode, TableDefaults, TableModel, TableName,
+    Dialect, SqlMode, TableDefaults, TableModel, TableName,
     diff::{DefinitionPair, DefinitionReport, ShardDefinition, compare_definitions, find_restrictions},
 };
 use dm_target::strip_auto_increment;
@@ -121,7 +121,9 @@ pub(crate) fn compare_with_target(
     let mut report = DefinitionReport::default();
     for ((shard, create), definition) in group.shards.iter().zip(&printed.shards).zip(shards) {
         let Some((create, actual_sql)) = create.as_ref().zip(printed.target.as_ref()) else { continue };
-        if shard.source != servers.own || (create == actual_sql && actual.foreign_keys.is_empty()) {
+        let rule = rules.transform.rule_for(&shard.name);
+        let is_plain_copy = rule.is_identity() && create == actual_sql && actual.foreign_keys.is_empty();
+        if shard.source != servers.own || is_plain_copy {
             continue;
         }
 
@@ -134,12 +136,19 @@ pub(crate) fn compare_with_target(
             expected_sql: &expected_sql,
             actual,
             actual_sql,
-            extracted: &definition.extracted,
+            extracted: &definition.values.extracted,
             merged: group.shards.len() > 1 || group.unreadable_source.is_some(),
         };
 
-        let found = compare_definitions(&pair);
+        let found = compare_or_accept_original(servers, &pair, &dialect);
+        // The sentences compare "the source" with the target, and would otherwise misstate the source's types.
+        if !rule.is_identity() && found != DefinitionReport::default() {
+            report.notes.push("The source's definition is shown with the task's rules applied.".to_owned());
+        }
         report.differences.extend(found.differences);
+        for missing in rule.missing_results(&definition.model, actual, &dialect) {
+            report.differences.push(format!("The target does not follow the task's rules: {missing}."));
+        }
         report.notes.extend(found.notes);
 
         // A backup has the source's definitions, so a stricter definition on a restored target shows that the start
@@ -156,4 +165,26 @@ pub(crate) fn compare_with_target(
         list.dedup();
     }
     Ok(report)
+}
+
+/// Compares two definitions. A reverse task also accepts a target table from which the rules derive its source table.
+fn compare_or_accept_original(
+    servers: &Servers,
+    pair: &DefinitionPair<'_>,
+    dialect: &Dialect,
+) -> DefinitionReport {
+    let plain = compare_definitions(pair);
+    let original = &pair.actual.name;
+    let rule = servers.sources[servers.own].rules.transform.reversed_rule_for(original);
+    if rule.is_identity() {
+        return plain;
+    }
+
+    // DDL after the switch reaches the original table unchanged, so the rule may no longer apply to that table.
+    let Ok(derived_sql) = rule.rewrite_definition(pair.actual_sql) else { return plain };
+    let derived_sql = dialect.translate(&derived_sql, |_, _| {});
+    let Ok(derived) = parse_on_target(servers, &derived_sql, original) else { return plain };
+
+    let ruled = compare_definitions(&DefinitionPair { actual: &derived, actual_sql: &derived_sql, ..*pair });
+    if ruled.differences.len() <= plain.differences.len() { ruled } else { plain }
 }

@@ -28,8 +28,17 @@ pub(crate) const DELETE_SKIPPED: u8 = 8;
 pub(crate) struct RowFilters {
     /// For each shard, the conditions that the load's rows meet.
     load_conditions: Vec<Vec<String>>,
+    /// For each shard, its row condition.
+    selections: Vec<Option<Selection>>,
     shard_flags: Vec<String>,
     target_flags: String,
+}
+
+/// A row condition. A source row that does not match counts as absent, so the condition explains no difference.
+struct Selection {
+    sql: String,
+    /// The mask of the columns that the condition uses.
+    columns: u64,
 }
 
 impl RowFilters {
@@ -39,6 +48,7 @@ impl RowFilters {
         shards: &[ShardDefinition],
     ) -> Result<Self, Failure> {
         let mut load_conditions = Vec::new();
+        let mut selections = Vec::new();
         let mut shard_flags = Vec::new();
         let mut on_target = BTreeSet::new();
         for (shard, ShardDefinition { model, .. }) in group.shards.iter().zip(shards) {
@@ -78,10 +88,13 @@ impl RowFilters {
                 on_target.extend(matching(DELETE_SKIPPED, RowImageKind::Delete)?);
             }
 
+            let columns = rules.transform.condition_mask(model);
+            let condition = rules.transform.bind_condition(model)?;
+            selections.push(condition.map(|condition| Selection { sql: condition.to_sql(), columns }));
             load_conditions.push(loaded);
             shard_flags.push(flags_sql(&on_source));
         }
-        Ok(Self { load_conditions, shard_flags, target_flags: flags_sql(&on_target) })
+        Ok(Self { load_conditions, selections, shard_flags, target_flags: flags_sql(&on_target) })
     }
 
     /// Keeps the conditions from adding scans to a query, on the sources where one scan can truncate the next.
@@ -105,6 +118,19 @@ impl RowFilters {
             Side::Shard(shard) => &self.load_conditions[shard],
             Side::Target => &[],
         }
+    }
+
+    /// Returns the condition that selects the rows which may be on the target.
+    pub(crate) fn selected_rows(&self, side: Side) -> Option<&String> {
+        match side {
+            Side::Shard(shard) => self.selections[shard].as_ref().map(|selection| &selection.sql),
+            Side::Target => None,
+        }
+    }
+
+    /// Returns the mask of the columns whose change can make a row of a shard appear on the target, or disappear.
+    pub(crate) fn condition_mask(&self, shard: usize) -> u64 {
+        self.selections[shard].as_ref().map_or(0, |selection| selection.columns)
     }
 
     /// Returns the SQL expression for the flags of a row.

@@ -57,8 +57,8 @@ impl TablePlan {
             let source = &servers.sources[shard.source];
             let create = create.as_ref().ok_or(Interruption::Ddl)?;
             let create = definitions::with_exact_members(&source.server, &shard.name, create).await?;
-            let extracted = source.rules.extracted_columns(&shard.name)?;
-            shards.push(ShardDefinition { model: definitions::parse(&create, &shard.name)?, extracted });
+            let values = source.rules.value_rules(&shard.name)?;
+            shards.push(ShardDefinition { model: definitions::parse(&create, &shard.name)?, values });
         }
 
         let create = printed.target.as_ref().ok_or(Interruption::Ddl)?;

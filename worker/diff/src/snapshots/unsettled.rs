@@ -108,6 +108,7 @@ impl Unsettled {
         shard: usize,
         fingerprint: impl FnOnce() -> Option<u64>,
     ) -> RowChanges {
+        let condition_mask = plan.filters.condition_mask(shard);
         let shard = &plan.group.shards[shard];
         let Some(source) = self.0.get(&shard.source) else { return RowChanges::default() };
         let changes = &source.window.changes;
@@ -116,6 +117,9 @@ impl Unsettled {
         } else {
             changes.tables.get(&shard.name).map_or(0, |table| table.changed_columns(fingerprint()))
         };
+
+        // The task applies an UPDATE of the row condition's columns as an INSERT or a DELETE if its result changes.
+        let columns = if columns & condition_mask == 0 { columns } else { !0 };
         RowChanges { columns, is_stalled: source.is_stalled }
     }
 }

@@ -6,6 +6,7 @@ use dm_table_state::{Consent, Obstacle, Permit, action::Repair};
 use dm_worker_core::{
     guards::has_no_foreign_write,
     metrics::HealingAction,
+    rules::Rules,
     tables::{foreign_column, parse_definition, read_provenance},
     verification::{self, Outcome},
 };
@@ -107,7 +108,9 @@ impl Healer<'_> {
             && let Some(target_create) = target_create
         {
             let found = parse_definition(target_create, target)?;
-            let column = foreign_column(&parse_definition(source_create, source)?, &found);
+            let rules = Rules::for_attempt(self.context)?;
+            let expected = rules.transform.rule_for(source).apply(&parse_definition(source_create, source)?);
+            let column = foreign_column(&expected, &found);
             facts.extend(column.map(|column| Obstacle::UnpairedRows(quote_identifier(&column.name))));
         }
         Ok(facts.permit(Consent::AutoRepair))

@@ -55,6 +55,7 @@ pub(crate) struct RowWriters {
 pub(super) struct BatchBuilder<'a> {
     chunk: &'a Chunk,
     table: &'a LoadTable,
+    table_number: u64,
     writer: &'a LoadWriter,
     /// Whether the rows may replace existing rows.
     replace: bool,
@@ -106,6 +107,7 @@ impl<'a> BatchBuilder<'a> {
         Self {
             chunk,
             table,
+            table_number: table_number(&table.target),
             writer: replacing.unwrap_or(&writers.inserting),
             replace,
             load_data,
@@ -195,6 +197,11 @@ impl<'a> BatchBuilder<'a> {
             for deletion in self.writer.deletions(&values) {
                 self.batch.push_statement(&deletion, None, false);
             }
+        }
+
+        if let Some(keys) = self.writer.collated_values(&values) {
+            // The server's error for a duplicate key would name neither of the two rows.
+            self.batch.described_rows.push((self.table_number, keys));
         }
 
         self.checked.extend(checked);
@@ -365,7 +372,7 @@ impl<'a> BatchBuilder<'a> {
         }
 
         batch.rows = self.rows;
-        batch.tables.push(table_number(&self.table.target));
+        batch.tables.push(self.table_number);
         batch.chunk =
             Some(ChunkMark { chunk: self.chunk.id, batch_index: self.batch_number, last, rows: self.rows });
 

@@ -38,7 +38,7 @@ impl RowFormat {
         let target = definitions.read_existing_model(&table.target).await?;
         check_replicable(table.model(), &target)?;
 
-        let mut writer = LoadWriter::with_extracted(table.model(), &target, &table.extracted)
+        let mut writer = LoadWriter::with_rules(table.model(), &target, &table.values)
             .map_err(|e| table_write_error(table, &e))?;
         writer.respell_numbers();
         if writer.has_auto_datetimes() {

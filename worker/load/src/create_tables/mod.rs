@@ -22,6 +22,7 @@ use super::{
     deferrable_indexes::without_deferred_indexes,
     errors::{ddl_error, target_error},
     plan::{LoadPlan, LoadTable},
+    ruled_tables::check_foreign_key_ends,
     target_queries::TARGET_SCAN_TIMEOUT,
 };
 
@@ -49,6 +50,10 @@ pub(crate) async fn create_tables(
     let missing: HashSet<&TableName> =
         plan.targets().into_iter().filter(|name| !done.contains(*name)).collect();
     let needs_pool = missing.len() >= MIN_POOLED_TABLES;
+
+    if !missing.is_empty() {
+        Box::pin(check_foreign_key_ends(context, rules, plan)).await?;
+    }
 
     let mut sequences = Vec::new();
     if context.identity.flavor == Flavor::MariaDb && dialect.is_same_family() {
@@ -79,7 +84,7 @@ pub(crate) async fn create_tables(
     let mut is_first_table = true;
     for (plan_index, table) in plan.tables.iter().enumerate() {
         // The user has to create a table with extracted columns, so the load skips it.
-        if !table.extracted.is_empty() {
+        if !table.values.extracted.is_empty() {
             continue;
         }
         batcher.handled_tables = plan_index;
@@ -136,7 +141,7 @@ fn create_table_sql(table: &LoadTable, rules: &Rules, dialect: &Dialect) -> Resu
 
     let mut sql = accepted_definition(&definition.create, source, target, rules, dialect)?;
     if table.defers_indexes {
-        sql = without_deferred_indexes(&sql, table.model());
+        sql = without_deferred_indexes(&sql, &rules.transform.rule_for(source).apply(table.model()));
     }
     Ok(sql.replacen("CREATE TABLE ", "CREATE TABLE IF NOT EXISTS ", 1))
 }

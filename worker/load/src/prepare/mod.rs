@@ -9,8 +9,7 @@ use dm_schema::TableName;
 use dm_target::{LoadState, ResumeState};
 use dm_worker_core::rules::{Rules, load_rules_text};
 use dm_worker_db::{failure::Failure, source::connect_for_scan};
-use dm_worker_scan::{TableDefinition, list_tables};
-use mysql_async::Conn;
+use dm_worker_scan::TableDefinition;
 
 use self::resume::{check_rules, check_source_history, detect_emptied_tables, protect_shared_tables};
 use crate::{
@@ -18,7 +17,7 @@ use crate::{
     create_tables::create_tables,
     ledger::Ledger,
     manifest::{LoadManifest, ManifestTable},
-    plan::{LoadPlan, LoadTable},
+    plan::{LoadPlan, LoadTable, plan_current_tables},
 };
 
 /// Returns whether the stream of `resume` has tables that are not completely loaded. The load of an earlier release
@@ -110,25 +109,6 @@ async fn recreate_tables(load: &Load<'_>, rules: &Rules, missing: &[TableName]) 
     create_tables(load.context, load.attachment, &plan, rules, drop).await
 }
 
-/// Reads the current definitions of those source tables in `names` that exist.
-pub(crate) async fn plan_current_tables(
-    conn: &mut Conn,
-    rules: &Rules,
-    names: &[TableName],
-) -> Result<LoadPlan, Failure> {
-    let mut plan = LoadPlan::default();
-    for size in list_tables(conn).await?.iter().filter(|size| names.contains(&size.name)) {
-        let Some(target) = rules.load_target_of(&size.name)?.or(rules.target_of(&size.name)?) else {
-            continue;
-        };
-        let table = LoadTable::describe(conn, rules, size, target).await?;
-        table.definition.check_creatable(&table.source, &table.target)?;
-        plan.databases.read_if_missing(conn, &table.source.schema, &table.target.schema).await?;
-        plan.tables.push(table);
-    }
-    Ok(plan)
-}
-
 /// Returns the manifest with only the tables that `rules` select, which excludes those of an earlier addition.
 pub(crate) fn selected_manifest(ledger: &Ledger<'_>, rules: &Rules) -> LoadManifest {
     let mut manifest = ledger.lock().manifest();
@@ -147,7 +127,7 @@ pub(crate) async fn create_planned_tables(
     for entry in manifest.tables.iter().filter(|entry| !entry.dropped) {
         let definition = TableDefinition::parse(entry.create.clone(), &entry.source())?;
         plan.tables.push(LoadTable {
-            extracted: rules.extracted_columns(&entry.source())?,
+            values: rules.value_rules(&entry.source())?,
             defers_indexes: entry.defers_indexes,
             ..LoadTable::new(entry.source(), entry.target(), definition)
         });

@@ -26,6 +26,7 @@ use crate::{
     manifest::{ManifestTable, SnapshotPoint},
     overwrite::{ExistingRows, TargetWriters},
     plan::LoadPlan,
+    ruled_tables::check_ruled_tables,
     target_queries::target_occupancies,
 };
 
@@ -90,6 +91,7 @@ pub(crate) async fn add_tables(
     let mut target_catalog = TargetCatalog::new(context);
     let earlier_writes = EarlierWrites::read(context, &plan.targets()).await;
     let occupancies = target_occupancies(context, &plan.targets()).await?;
+    Box::pin(check_ruled_tables(context, rules, plan, writers, &occupancies)).await?;
 
     let mut entries = Vec::new();
     let mut empty = Vec::new();
@@ -144,7 +146,7 @@ pub(crate) async fn add_tables(
         Box::pin(recording).await?;
     }
 
-    choose_deferred_indexes(context, plan, &mut entries).await?;
+    choose_deferred_indexes(context, rules, plan, &mut entries).await?;
     Box::pin(release_switched_tables(context, &empty)).await?;
     let source_fingerprint = read_fingerprint_text(context, &start.position.file).await?;
 
@@ -171,11 +173,11 @@ pub(crate) async fn add_tables(
 /// creates such tables, because their keys usually include these columns.
 async fn check_extracted_columns(context: &SubtaskContext, plan: &LoadPlan) -> Result<(), Failure> {
     let mut definitions = TargetCatalog::new(context);
-    for table in plan.tables.iter().filter(|t| !t.extracted.is_empty()) {
+    for table in plan.tables.iter().filter(|t| !t.values.extracted.is_empty()) {
         let Some(target) = definitions.read_model(&table.target).await? else {
-            return Err(missing_extract_table_error(&table.source, &table.target, &table.extracted));
+            return Err(missing_extract_table_error(&table.source, &table.target, &table.values.extracted));
         };
-        let errors = extracted_column_errors(table.model(), &target, &table.extracted);
+        let errors = extracted_column_errors(table.model(), &target, &table.values.extracted);
         if let Some(error) = errors.into_iter().next() {
             return Err(dm_worker_core::tables::unwritable_table_error(&table.source, &table.target, error));
         }

@@ -23,8 +23,7 @@ use crate::{
     destroy::{drop_table, dropping_permits},
     errors::protected_table_error,
     manifest::ManifestTable,
-    plan::LoadPlan,
-    prepare::plan_current_tables,
+    plan::{LoadPlan, plan_current_tables},
 };
 
 impl Rounds<'_> {

@@ -12,6 +12,7 @@ mod text;
 use std::sync::OnceLock;
 
 pub use known::{KnownCollations, same_rules};
+pub(crate) use text::encode_latin1;
 pub use text::{CharEncoding, InvalidText};
 
 /// A group of collations that share their folding rules.

@@ -72,14 +72,14 @@ impl CharEncoding {
 }
 
 /// Returns the byte that encodes a character in latin1.
-fn encode_latin1(c: char) -> Option<u8> {
+pub(crate) fn encode_latin1(c: char) -> Option<u8> {
     let code = u32::from(c);
-    let special = CP1252.iter().zip(0x80_u8..).find(|(own, _)| u32::from(**own) == code);
-    if let Some((_, byte)) = special {
-        return Some(byte);
-    }
     let is_own_code = code < 0x80 || (0xa0..0x100).contains(&code);
-    if is_own_code { u8::try_from(code).ok() } else { None }
+    if is_own_code {
+        return u8::try_from(code).ok();
+    }
+    let (_, byte) = CP1252.iter().zip(0x80_u8..).find(|(own, _)| u32::from(**own) == code)?;
+    Some(byte)
 }
 
 impl Fold {

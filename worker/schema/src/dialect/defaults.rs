@@ -51,7 +51,7 @@ impl TypeClass {
 }
 
 /// Returns the tokens of a column's default value, without the keyword DEFAULT.
-pub(super) fn default_value_range(edits: &Edits<'_, '_>, column: &ColumnClause) -> Option<Range<usize>> {
+pub(crate) fn default_value_range(edits: &Edits<'_, '_>, column: &ColumnClause) -> Option<Range<usize>> {
     const TAKE_DEFAULT: [&str; 4] = ["COLUMN_FORMAT", "STORAGE", "SERIAL", "COLLATE"];
     let is_keyword =
         |at: &usize| edits.is_words(*at, &["DEFAULT"]) && !edits.is_any_word(at - 1, &TAKE_DEFAULT);
@@ -64,7 +64,11 @@ pub(super) fn default_value_range(edits: &Edits<'_, '_>, column: &ColumnClause) 
 }
 
 /// Returns the tokens from `start` up to the next attribute of the column.
-fn attribute_value_range(edits: &Edits<'_, '_>, column: &ColumnClause, start: usize) -> Range<usize> {
+pub(crate) fn attribute_value_range(
+    edits: &Edits<'_, '_>,
+    column: &ColumnClause,
+    start: usize,
+) -> Range<usize> {
     let next =
         column.attributes.iter().copied().find(|at| *at > start && edits.is_any_word(*at, &ATTRIBUTES));
     start..next.unwrap_or(column.end).max(start)
@@ -211,7 +215,7 @@ fn adapt_parentheses(edits: &mut Edits<'_, '_>, servers: &Servers, class: TypeCl
     }
 }
 
-fn current_timestamp(digits: u64) -> String {
+pub(crate) fn current_timestamp(digits: u64) -> String {
     if digits == 0 { "CURRENT_TIMESTAMP".to_owned() } else { format!("CURRENT_TIMESTAMP({digits})") }
 }
 
@@ -244,7 +248,7 @@ fn is_literal(edits: &Edits<'_, '_>, value: &Range<usize>) -> bool {
 
 /// Returns the fractional digits of a value that is CURRENT_TIMESTAMP or a synonym, and `None` for any other
 /// value.
-fn current_timestamp_precision(edits: &Edits<'_, '_>, value: &Range<usize>) -> Option<u64> {
+pub(crate) fn current_timestamp_precision(edits: &Edits<'_, '_>, value: &Range<usize>) -> Option<u64> {
     const NOW: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
     let tokens = without_parens(edits, value);
     let (function, arguments) = tokens.split_first()?;

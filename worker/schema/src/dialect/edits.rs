@@ -14,7 +14,7 @@ struct TokenEdit {
 
 /// Edits address tokens by index. Comments between tokens are kept, so the marks of executable comments stay balanced.
 #[derive(Debug)]
-pub(super) struct Edits<'t, 'a> {
+pub(crate) struct Edits<'t, 'a> {
     pub sql: &'a str,
     pub tokens: &'t [Token<'a>],
     changes: BTreeMap<usize, TokenEdit>,
@@ -23,49 +23,49 @@ pub(super) struct Edits<'t, 'a> {
 }
 
 impl<'t, 'a> Edits<'t, 'a> {
-    pub(super) fn new(sql: &'a str, tokens: &'t [Token<'a>]) -> Self {
+    pub(crate) fn new(sql: &'a str, tokens: &'t [Token<'a>]) -> Self {
         Self { sql, tokens, changes: BTreeMap::new(), omitted: Vec::new() }
     }
 
-    pub(super) fn cursor(&self, at: usize) -> Cursor<'t, 'a> {
+    pub(crate) fn cursor(&self, at: usize) -> Cursor<'t, 'a> {
         Cursor::at(self.tokens, at)
     }
 
     /// Returns whether these keywords begin at a token.
-    pub(super) fn is_words(&self, at: usize, words: &[&str]) -> bool {
+    pub(crate) fn is_words(&self, at: usize, words: &[&str]) -> bool {
         self.cursor(at).is_words(words)
     }
 
     /// Returns whether a token is one of these keywords.
-    pub(super) fn is_any_word(&self, at: usize, words: &[&str]) -> bool {
+    pub(crate) fn is_any_word(&self, at: usize, words: &[&str]) -> bool {
         self.cursor(at).is_any_word(words)
     }
 
-    pub(super) fn is_punct(&self, at: usize, punct: char) -> bool {
+    pub(crate) fn is_punct(&self, at: usize, punct: char) -> bool {
         self.cursor(at).is_punct(punct)
     }
 
     /// Returns the identifier or string at a token without its quotes, or an empty string for other tokens.
-    pub(super) fn name(&self, at: usize) -> String {
+    pub(crate) fn name(&self, at: usize) -> String {
         let name = self.tokens.get(at).and_then(|token| token.identifier().or_else(|| token.string_value()));
         name.unwrap_or_default().into_owned()
     }
 
     /// Returns the index after the parenthesised group that opens at token `at`, or `at` if no group opens
     /// there.
-    pub(super) fn after_parens(&self, at: usize) -> usize {
+    pub(crate) fn after_parens(&self, at: usize) -> usize {
         let mut cursor = self.cursor(at);
         cursor.skip_parens();
         cursor.index()
     }
 
     /// Returns the index of the value of the option `NAME [=] value` that starts at token `option`.
-    pub(super) fn option_value_index(&self, option: usize) -> usize {
+    pub(crate) fn option_value_index(&self, option: usize) -> usize {
         option + 1 + usize::from(self.is_punct(option + 1, '='))
     }
 
     /// Returns the indexes of the tokens in a range that are outside parentheses.
-    pub(super) fn top_level(&self, range: Range<usize>) -> Vec<usize> {
+    pub(crate) fn top_level(&self, range: Range<usize>) -> Vec<usize> {
         let mut found = Vec::new();
         let mut at = range.start;
         while at < range.end.min(self.tokens.len()) {
@@ -79,34 +79,34 @@ impl<'t, 'a> Edits<'t, 'a> {
         found
     }
 
-    pub(super) fn remove(&mut self, range: Range<usize>) {
+    pub(crate) fn remove(&mut self, range: Range<usize>) {
         for at in range.start..range.end.min(self.tokens.len()) {
             self.changes.entry(at).or_default().text = Some(String::new());
         }
     }
 
     /// Removes tokens, and records what the target's definition loses with them.
-    pub(super) fn omit(&mut self, range: Range<usize>, what: &str) {
+    pub(crate) fn omit(&mut self, range: Range<usize>, what: &str) {
         self.remove(range);
         if !self.omitted.iter().any(|known| known == what) {
             self.omitted.push(what.to_owned());
         }
     }
 
-    pub(super) fn replace(&mut self, range: Range<usize>, text: impl Into<String>) {
+    pub(crate) fn replace(&mut self, range: Range<usize>, text: impl Into<String>) {
         self.remove(range.clone());
         self.changes.entry(range.start).or_default().text = Some(text.into());
     }
 
-    pub(super) fn insert_before(&mut self, at: usize, text: &str) {
+    pub(crate) fn insert_before(&mut self, at: usize, text: &str) {
         self.changes.entry(at).or_default().before.push_str(text);
     }
 
-    pub(super) fn insert_after(&mut self, at: usize, text: &str) {
+    pub(crate) fn insert_after(&mut self, at: usize, text: &str) {
         self.changes.entry(at).or_default().after.push_str(text);
     }
 
-    fn is_removed(&self, at: usize) -> bool {
+    pub(crate) fn is_removed(&self, at: usize) -> bool {
         self.changes.get(&at).is_some_and(|change| change.text.as_deref() == Some(""))
     }
 
@@ -117,7 +117,7 @@ impl<'t, 'a> Edits<'t, 'a> {
 
     /// Removes the commas that no longer separate two items. `list_start` is the first token of a list that has no
     /// opening parenthesis, such as the clauses of an ALTER TABLE.
-    pub(super) fn remove_stray_commas(&mut self, list_start: usize) {
+    pub(crate) fn remove_stray_commas(&mut self, list_start: usize) {
         if self.changes.is_empty() {
             return;
         }
@@ -143,7 +143,7 @@ impl<'t, 'a> Edits<'t, 'a> {
     }
 
     /// Returns the text of a range of tokens, with the edits applied.
-    pub(super) fn text(&self, range: Range<usize>) -> String {
+    pub(crate) fn text(&self, range: Range<usize>) -> String {
         let mut out = String::new();
         let mut follows_change = false;
         for at in range.start..range.end.min(self.tokens.len()) {
@@ -169,7 +169,7 @@ impl<'t, 'a> Edits<'t, 'a> {
     }
 
     /// Returns the edited statement, or `None` if nothing was changed.
-    pub(super) fn finish(&self) -> Option<String> {
+    pub(crate) fn finish(&self) -> Option<String> {
         let first = self.tokens.first()?;
         let last = self.tokens.last()?;
         if self.changes.is_empty() {

@@ -19,5 +19,10 @@ mod servers;
 mod tests;
 mod translate;
 
+pub(crate) use defaults::{
+    attribute_value_range, current_timestamp, current_timestamp_precision, default_value_range,
+};
+pub(crate) use edits::Edits;
+pub(crate) use outline::{ColumnClause, Outline};
 pub use servers::{ServerVersion, Servers};
 pub use translate::Dialect;

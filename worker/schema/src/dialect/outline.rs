@@ -9,7 +9,7 @@ use crate::{
 
 /// An element of a CREATE TABLE, or a clause of an ALTER TABLE.
 #[derive(Debug, Clone)]
-pub(super) struct Clause {
+pub(crate) struct Clause {
     pub range: Range<usize>,
     /// What the clause does. It is `None` for an element of a parenthesized list.
     pub operation: Option<Operation>,
@@ -17,14 +17,14 @@ pub(super) struct Clause {
 
 impl Clause {
     /// Returns whether the clause is an element of a parenthesized list, where it needs no ADD.
-    pub(super) fn is_listed(&self) -> bool {
+    pub(crate) fn is_listed(&self) -> bool {
         self.operation.is_none()
     }
 }
 
 /// The definition of a column.
 #[derive(Debug, Clone)]
-pub(super) struct ColumnClause {
+pub(crate) struct ColumnClause {
     pub clause: Clause,
     /// The token of the name. The type follows it.
     pub name: usize,
@@ -38,30 +38,30 @@ pub(super) struct ColumnClause {
 
 impl ColumnClause {
     /// Returns the token index of the first attribute that is one of these keywords.
-    pub(super) fn find_attribute(&self, edits: &Edits<'_, '_>, words: &[&str]) -> Option<usize> {
+    pub(crate) fn find_attribute(&self, edits: &Edits<'_, '_>, words: &[&str]) -> Option<usize> {
         self.attributes.iter().copied().find(|at| edits.is_any_word(*at, words))
     }
 
     /// Returns the tokens of the `NULL` or `NOT NULL` attribute.
-    pub(super) fn nullability(&self, edits: &Edits<'_, '_>) -> Option<Range<usize>> {
+    pub(crate) fn nullability(&self, edits: &Edits<'_, '_>) -> Option<Range<usize>> {
         let is_attribute =
             |at: &usize| edits.is_words(*at, &["NULL"]) && !edits.is_words(at - 1, &["DEFAULT"]);
         let null = self.attributes.iter().copied().rfind(is_attribute)?;
         Some(null - usize::from(edits.is_words(null - 1, &["NOT"]))..null + 1)
     }
 
-    pub(super) fn is_not_null(&self, edits: &Edits<'_, '_>) -> bool {
+    pub(crate) fn is_not_null(&self, edits: &Edits<'_, '_>) -> bool {
         self.nullability(edits).is_some_and(|words| words.len() == 2)
     }
 
-    pub(super) fn is_generated(&self, edits: &Edits<'_, '_>) -> bool {
+    pub(crate) fn is_generated(&self, edits: &Edits<'_, '_>) -> bool {
         self.find_attribute(edits, &["AS"]).is_some()
     }
 }
 
 /// The structure of a statement whose names are in backticks, so that every unquoted word is a keyword.
 #[derive(Debug)]
-pub(super) struct Outline {
+pub(crate) struct Outline {
     pub is_create: bool,
     /// The token of the IGNORE in ALTER IGNORE TABLE.
     pub ignore: Option<usize>,
@@ -76,7 +76,7 @@ pub(super) struct Outline {
 impl Outline {
     /// Locates the clauses and columns of a CREATE TABLE or ALTER TABLE. Returns `None` for any other
     /// statement.
-    pub(super) fn parse(edits: &Edits<'_, '_>) -> Option<Self> {
+    pub(crate) fn parse(edits: &Edits<'_, '_>) -> Option<Self> {
         let mut outline = match AlterTable::from_tokens(edits.tokens) {
             Ok(alter) => Self::of_alter_table(edits, &alter),
             Err(_) => Self::of_create_table(edits)?,
@@ -136,17 +136,17 @@ impl Outline {
         })
     }
 
-    pub(super) fn column(&self, edits: &Edits<'_, '_>, name: &str) -> Option<&ColumnClause> {
+    pub(crate) fn column(&self, edits: &Edits<'_, '_>, name: &str) -> Option<&ColumnClause> {
         self.columns.iter().find(|column| same_name(&edits.name(column.name), name))
     }
 
     /// Returns the column that a clause defines.
-    pub(super) fn column_defined_by(&self, clause: &Clause) -> Option<&ColumnClause> {
+    pub(crate) fn column_defined_by(&self, clause: &Clause) -> Option<&ColumnClause> {
         self.columns.iter().find(|column| column.clause.range == clause.range)
     }
 
     /// Returns the indexes of the tokens outside parentheses that may be table options.
-    pub(super) fn options(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
+    pub(crate) fn options(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
         if self.is_create {
             return edits.top_level(self.tail..edits.tokens.len());
         }

@@ -14,6 +14,7 @@ mod bind_literal;
 mod bind_number;
 mod bind_same_type;
 mod call;
+mod condition;
 mod error;
 mod function;
 mod like;
@@ -32,6 +33,7 @@ mod text;
 mod tree;
 
 pub use bind::BoundExpression;
+pub use condition::{BoundCondition, RowCondition};
 pub use error::{EvaluationError, ExpressionError};
 
 use crate::model::TableModel;

@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::alter_statement::column_name_after;
 use crate::model::{Column, ColumnAttribute, Difference, Key, KeyPart, TableModel, TypeKind, same_name};
-use crate::row::{ColumnFit, incompatible_columns, narrower_columns};
+use crate::row::{ColumnFit, ValueRules, incompatible_columns, narrower_columns};
 use crate::{quote::quote_identifier, sql_mode::SqlMode};
 
 /// A reason why the target table cannot accept the rows of a shard. Column names are in lower case.
@@ -71,8 +71,9 @@ pub fn shard_load_problems(target: &TableModel, shard: &TableModel, with_narrowe
         Incompatibility::ColumnType { column, .. } => {
             let mut alone = shard.clone();
             alone.columns.retain(|c| c.is_named(column));
-            !incompatible_columns(&alone, target).is_empty()
-                || (with_narrower && !narrower_columns(&alone, target).is_empty())
+            let rules = ValueRules::default();
+            !incompatible_columns(&alone, target, &rules).is_empty()
+                || (with_narrower && !narrower_columns(&alone, target, &rules).is_empty())
         }
         Incompatibility::UniqueKey(_) => false,
     };

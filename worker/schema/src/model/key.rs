@@ -50,7 +50,7 @@ pub struct Key {
 
 impl Key {
     /// Creates a non-unique index on full columns.
-    pub(super) fn from_columns(name: String, columns: &[String]) -> Self {
+    pub(crate) fn from_columns(name: String, columns: &[String]) -> Self {
         let parts = columns.iter().map(|column| KeyPart::column(column)).collect();
         let keyword = Verbatim::default();
         Key { name, unique: false, primary: false, special: false, keyword, parts, implicit: false }
@@ -62,7 +62,7 @@ impl Key {
     }
 
     /// Returns whether this index starts with all parts of `other`, so that a foreign key can use it instead.
-    pub(super) fn covers(&self, other: &Key) -> bool {
+    pub(crate) fn covers(&self, other: &Key) -> bool {
         !self.special
             && self.parts.len() >= other.parts.len()
             && self.parts.iter().zip(&other.parts).all(|(a, b)| match (&a.column, &b.column) {

@@ -74,6 +74,14 @@ pub(super) fn parse_table_element(c: &mut Cursor<'_, '_>) -> Result<Option<Table
     Ok(Some(TableElement::Key(Key { name, unique, primary, special, keyword, parts, implicit: false })))
 }
 
+/// Parses an index definition. Returns `None` if anything else starts at the cursor.
+pub(crate) fn parse_index(c: &mut Cursor<'_, '_>) -> Option<Key> {
+    match parse_table_element(c) {
+        Ok(Some(TableElement::Key(key))) => Some(key),
+        _ => None,
+    }
+}
+
 /// Returns whether an index type, such as `USING BTREE`, starts at the cursor.
 fn starts_index_type(c: &Cursor<'_, '_>) -> bool {
     c.is_any_word(&["USING", "TYPE"]) && c.peek_at(1).is_some_and(|t| t.kind == TokenKind::Word)

@@ -92,7 +92,8 @@ pub(crate) fn format_data_type(column: &Column) -> String {
     format!("{name}{parameters}{unsigned}")
 }
 
-pub(crate) fn format_key(key: &Key) -> String {
+/// Formats an index as in CREATE TABLE.
+pub fn format_key(key: &Key) -> String {
     let part = |part: &KeyPart| {
         let mut text = match (&part.column, part.prefix) {
             (Some(column), Some(prefix)) => format!("{}({prefix})", quote_identifier(column)),

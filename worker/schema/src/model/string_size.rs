@@ -10,7 +10,7 @@ const MAX_VARCHAR_BYTES: u64 = 65_532;
 
 /// Converts `TEXT(n)` and an oversized VARCHAR or VARBINARY to the smallest TEXT or BLOB type that holds the
 /// declared length.
-pub(super) fn resolve_type_by_length(column: &mut Column) {
+pub(crate) fn resolve_type_by_length(column: &mut Column) {
     let Some(length) = column.ty.length.map(u64::from) else { return };
     let kind = column.ty.kind;
     let is_text = kind.is_text();
@@ -40,7 +40,7 @@ pub(super) fn may_be_text(column: &Column) -> bool {
 
 /// Returns the TEXT type that holds as many characters in the character set `new` as `kind` does in `old`.
 /// The type never shrinks.
-pub(super) fn type_after_charset_conversion(kind: TypeKind, old: &str, new: &str) -> TypeKind {
+pub(crate) fn type_after_charset_conversion(kind: TypeKind, old: &str, new: &str) -> TypeKind {
     let old_width = max_char_bytes(old);
     let new_width = max_char_bytes(new);
     match max_text_bytes(kind) {

@@ -1,6 +1,10 @@
 //! Errors from converting rows to SQL.
 
+use std::fmt;
+
 use dm_binlog::DecodeError;
+
+use super::diff::with_printable_strings;
 
 /// A row or table cannot be converted to SQL exactly.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
@@ -87,15 +91,27 @@ pub enum WriteError {
 }
 
 impl WriteError {
-    /// Adds the row's key condition to an error about a value that even a wider column would not accept.
+    /// Adds the row's key condition to an error about a value.
     pub(super) fn with_row_key(mut self, key: &[u8]) -> Self {
         if let Self::DoesNotFit(misfit) = &mut self
-            && misfit.remedy.is_some()
             && !key.is_empty()
         {
-            misfit.reason = format!("{}, in the row with {}", misfit.reason, String::from_utf8_lossy(key));
+            // Bytes that are not UTF-8 are shown in hexadecimal, so that the condition still finds the row.
+            let text = std::str::from_utf8(key).map_or_else(|_| with_printable_strings(key), str::to_owned);
+            misfit.row = Some(text);
         }
         self
+    }
+
+    /// Returns the error's text with the rejected value and the key of its row. `Display` omits both, because it
+    /// also serves reports that must have no row values.
+    pub fn text_with_values(&self) -> String {
+        let mut text = self.to_string();
+        if let Self::DoesNotFit(misfit) = self {
+            text.extend(misfit.value.iter().map(|value| format!(": {value}")));
+            text.extend(misfit.row.iter().map(|key| format!(", in the row with {key}")));
+        }
+        text
     }
 }
 
@@ -111,6 +127,12 @@ pub enum MisfitKind {
     Encoding,
     /// The target column is generated and would not get the source's value.
     Generated,
+    /// A latin1 value looks like UTF-8, and the user has not chosen how its column is read.
+    SuspectLatin1,
+    /// A latin1 column is taken as UTF-8, but a value is not.
+    NotUtf8,
+    /// The members or the default of a latin1 column need the user's choice to convert them.
+    Latin1Definition,
 }
 
 /// The reason why a source column, or one of its values, does not fit into a target column.
@@ -136,9 +158,6 @@ impl MisfitReason {
 
 /// A source column that does not fit into its target column.
 #[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "column {column} ({source_type}) of {source_table} does not fit into column {target_column} ({target_type}) of {table}: {reason}"
-)]
 pub struct Misfit {
     /// Source table, quoted.
     pub source_table: String,
@@ -158,4 +177,22 @@ pub struct Misfit {
     pub reason: String,
     /// The advice, if a wider type on the target would not help.
     pub remedy: Option<String>,
+    /// The start of the rejected value, formatted for the user.
+    pub value: Option<String>,
+    /// The condition on the key of the rejected row.
+    pub row: Option<String>,
+}
+
+impl fmt::Display for Misfit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { column, source_type, source_table, target_column, target_type, table, reason, .. } = self;
+        write!(f, "column {column} ({source_type}) of {source_table}")?;
+        match self.kind {
+            // No type on the target would help, so the message does not name that column.
+            MisfitKind::SuspectLatin1 | MisfitKind::NotUtf8 | MisfitKind::Latin1Definition => {
+                write!(f, ": {reason}")
+            }
+            _ => write!(f, " does not fit into column {target_column} ({target_type}) of {table}: {reason}"),
+        }
+    }
 }

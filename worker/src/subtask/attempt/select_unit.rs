@@ -181,6 +181,13 @@ impl Attempt {
                      again, empty them on the target, then run `start-task --remove-meta`.",
                 ));
             }
+            if !context.subtask.transform.is_empty() {
+                let message =
+                    "cannot apply `transform`: DM has already copied this source's tables without it";
+                return Err(Failure::new(Code::TransformChanged, message).workaround(
+                    "Remove `transform`, or drop the copied tables on the target, then run `start-task --remove-meta`.",
+                ));
+            }
             return Ok(Some((SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume)));
         }
 

@@ -3,7 +3,7 @@ use dm_proto::UnitKind;
 use dm_table_state::Ledger;
 use dm_target::{Attachment, LOAD_STREAM, ResumeState, TargetSpec};
 use dm_worker_core::{
-    checkpoint::restore_lookalikes,
+    checkpoint::{TransformCheck, restore_lookalikes},
     context::{SubtaskContext, lane_count, target_spec},
     guards::damage,
     status::NeededBinlog,
@@ -83,7 +83,7 @@ impl Attempt {
             // Tables are loaded in any order, and the dump is already consistent, so foreign keys are not checked.
             spec.foreign_key_checks = false;
         }
-        self.take_over(spec).await
+        self.take_over_with_rules(context, spec).await
     }
 
     /// Takes over the target for binlog replication. If there is a checkpoint, records in the status which
@@ -92,7 +92,7 @@ impl Attempt {
         &self,
         context: &SubtaskContext,
     ) -> Result<(Attachment, ResumeState), Failure> {
-        let (attachment, resume) = self.take_over(target_spec(context)).await?;
+        let (attachment, resume) = self.take_over_with_rules(context, target_spec(context)).await?;
         if let Some(checkpoint) = &resume.checkpoint {
             self.status.set_needed_binlog(NeededBinlog::after(&resume.executed, &checkpoint.source_identity));
             restore_lookalikes(context, checkpoint);
@@ -100,6 +100,42 @@ impl Attempt {
             verification::start_reporting(context);
         }
         Ok((attachment, resume))
+    }
+
+    /// Takes over the target, and fails unless the task may run with its `transform`. Whatever writes rows, including the
+    /// repair of a paused task, starts from such a takeover.
+    async fn take_over_with_rules(
+        &self,
+        context: &SubtaskContext,
+        spec: TargetSpec,
+    ) -> Result<(Attachment, ResumeState), Failure> {
+        let (attachment, resume) = self.take_over(spec).await?;
+        if let Err(failure) = Box::pin(self.store_transform(context, &attachment, &resume)).await {
+            if let Err(error) = attachment.close().await {
+                warn!(%error, "cannot close the target connections after a takeover");
+            }
+            return Err(failure);
+        }
+        Ok((attachment, resume))
+    }
+
+    /// Stores the task's `transform` in the checkpoint if it is new, or has changed in a way that the target allows.
+    async fn store_transform(
+        &self,
+        context: &SubtaskContext,
+        attachment: &Attachment,
+        resume: &ResumeState,
+    ) -> Result<(), Failure> {
+        let check = TransformCheck {
+            subtask: &context.subtask,
+            source: &context.source,
+            stored: resume.transform.as_deref(),
+            has_progress: resume.checkpoint.is_some() || resume.load.is_some(),
+        };
+        let Some(change) = check.find_change().await? else { return Ok(()) };
+
+        let record = change.confirm().await?;
+        attachment.store_transform(&record).await.map_err(|e| self.target_error(&e))
     }
 
     /// Takes over the target and records the takeover. If the target has a record that rows may be wrong,

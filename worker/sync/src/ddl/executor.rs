@@ -88,6 +88,8 @@ impl<'a> DdlExecutor<'a> {
         if rows.safe_mode().load_includes_ddl(statement, transaction, &state.catalog().rules)? {
             return self.skip_copied_ddl(state, rows, event, injected).await;
         }
+        // A detached table is checked too, because it is going to be copied under its new names.
+        Box::pin(self.check_table_rules(state, event)).await?;
         if is_detached(rows, state.catalog(), statement)? {
             return self.skip_detached_ddl(state, rows, event, injected).await;
         }

@@ -273,6 +273,9 @@ impl<'a> Facts<'a> {
 
     /// Returns a source table's definition before the statement: the stored one, or else that of its target
     /// table. Returns `None` for a table that is not migrated, which the account may not be allowed to read.
+    ///
+    /// A target table has the source's unique keys and foreign keys under every `transform`, but may have other types and
+    /// fewer columns. So the result must never be used to decode rows or to apply a rule.
     pub(crate) fn table_before(&self, table: &TableName) -> Result<Option<TableModel>, RuleError> {
         if let Some(known) = self.catalog.get(table) {
             return Ok(Some(known.model()?));

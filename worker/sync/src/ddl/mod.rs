@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`normalise`] | makes explicit what the source's server and session have implied |
 //! | [`planning`] | filters and routes an event, and builds its [`Plan`] |
+//! | [`transform`] | rejects statements that the task's `transform` cannot follow |
 //! | [`checks`] | rejects statements that would change existing rows differently on the target |
 //! | [`session`] | recreates the source's session variables on the target |
 //! | [`shards`] | coordinates the DDL of source tables that are merged into one target table |
@@ -36,6 +37,8 @@ mod shards;
 mod suspicions;
 mod table_events;
 mod tokens;
+mod transform;
+mod wider_tables;
 mod zone_rules;
 
 pub(crate) use executor::DdlExecutor;
@@ -45,3 +48,4 @@ pub(crate) use planning::catalog_changes::no_catalog_changes;
 pub(crate) use planning::routing::catalog_changes_of_skipped_event;
 pub(crate) use shards::{coordinator::Coordination, registration::register_shards};
 pub use suspicions::removes_rows;
+pub(crate) use wider_tables::track_wider_tables;

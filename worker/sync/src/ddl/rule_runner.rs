@@ -37,11 +37,6 @@ impl<'a> RuleRunner<'a> {
         Self { context, dialect: translation::binlog_dialect(context), time_zones: BTreeMap::new() }
     }
 
-    /// Returns the translation from the source's SQL dialect to the target's.
-    pub(crate) fn dialect(&self) -> &Dialect {
-        &self.dialect
-    }
-
     /// Calls a rule repeatedly, each time running the server query whose result it lacks, until the rule
     /// returns a result or rejects the statement. A query of the target's rows first waits until all earlier
     /// changes are applied.

@@ -14,7 +14,7 @@ use dm_schema::{RowImage, TableModel, WriteError};
 use dm_target::AppliedState;
 use dm_worker_core::{
     context::{SubtaskContext, target_spec},
-    tables::{LiveCatalogs, ReplicatedTable, TableRegistry},
+    tables::{LiveCatalogs, ReplicatedTable, SelectedImages, TableRegistry, select_images},
     transaction::{SpooledEvent, Transaction},
 };
 use dm_worker_db::{
@@ -24,6 +24,7 @@ use dm_worker_db::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::collisions::ChangedKeys;
 use crate::{
     rows::{
         changes::{change_from_images, row_write_failure},
@@ -40,13 +41,13 @@ const MAX_DISPLAYED_BYTES: usize = 32 << 10;
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 
 /// Adds the conflicting rows to `failed`, and clears `can_overwrite` if an overwrite would fail too. After an error,
-/// `failed` has the conflicts that were found before it.
+/// `failed` has the conflicts that were found before it. Returns the changes of keys that a rule may have made equal.
 pub(super) async fn add_duplicates(
     context: &SubtaskContext,
     mut tables: TableRegistry,
     transaction: &Transaction,
     failed: &mut FailedTransaction,
-) -> Result<(), Failure> {
+) -> Result<ChangedKeys, Failure> {
     // The pipeline may have been cancelled in the middle of a query, so its connections are not reused.
     tables.servers = LiveCatalogs::new(context);
     let mut search = DuplicateSearch {
@@ -66,8 +67,9 @@ pub(super) async fn add_duplicates(
         .run("cannot find all conflicting rows on the target", Box::pin(run))
         .await?;
 
+    let changed_keys = search.probes.changed_keys;
     failed.can_overwrite &= !failed.duplicates.is_empty() || transaction.has_deferred_failure();
-    Ok(())
+    Ok(changed_keys)
 }
 
 /// Returns how many row changes of a large transaction the target has committed. They are not conflicts.
@@ -122,7 +124,8 @@ impl DuplicateSearch<'_> {
             if let Some(model) = model
                 && !table.filter.skips_event(&rows, &table.source)?
             {
-                self.probes.add_event(&table, model, &rows, event.resets_omitted)?;
+                let selections = select_images(&rows, &table, self.tables.source_catalog()).await?;
+                self.probes.add_event(&table, model, &rows, selections, event.resets_omitted)?;
             }
 
             if self.probes.sql.len() >= MAX_REQUEST_BYTES {
@@ -194,6 +197,7 @@ struct Probes {
     /// The hashes of the key values that earlier changes have used. These values are not probed again: the target's row
     /// with one of them is already reported, or the transaction itself deletes or updates that row first.
     seen: HashSet<u64>,
+    changed_keys: ChangedKeys,
 }
 
 impl Probes {
@@ -202,16 +206,20 @@ impl Probes {
         table: &Arc<ReplicatedTable>,
         target: &TableModel,
         rows: &RowsEvent<'_>,
+        selections: Vec<SelectedImages>,
         resets_omitted: bool,
     ) -> Result<(), Failure> {
+        let mut selections = selections.into_iter();
         let mut cursor = rows.cursor(&table.hints);
         while let Some(row) = cursor.advance().map_err(|error| row_write_failure(table, error.into()))? {
+            let selected = selections.next().unwrap_or(SelectedImages::BOTH);
             let Some(change) = change_from_images(row.before.as_deref(), row.after.as_deref()) else {
                 continue;
             };
             if !table.filter.skips_row(change, &table.source)? {
-                let before = row.before.as_deref().map(|image| table.writer.convert_image(image));
-                let after = row.after.as_deref().map(|image| table.writer.convert_image(image));
+                let (before, after) = selected.of(row.before.as_deref(), row.after.as_deref());
+                let before = before.map(|image| table.writer.convert_image(image));
+                let after = after.map(|image| table.writer.convert_image(image));
                 self.add_change(table, target, before.as_deref(), after.as_deref(), resets_omitted)
                     .map_err(|error| row_write_failure(table, error))?;
             }
@@ -228,6 +236,8 @@ impl Probes {
         resets_omitted: bool,
     ) -> Result<(), WriteError> {
         let Some(change) = change_from_images(before, after) else { return Ok(()) };
+        self.changed_keys.add(table, before, after);
+
         let hash = |condition: &Vec<u8>| xxh3_64_with_seed(condition, table.number);
         let mut indexes = Vec::new();
         for conflict in table.writer.key_conflicts(change, resets_omitted)? {

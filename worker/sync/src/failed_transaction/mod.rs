@@ -2,6 +2,7 @@
 //!
 //! The target may reject a transaction long after the pipeline has released its events, and the pipeline may fail
 //! before it has read them all. The transaction is therefore read from the binlog again.
+mod collisions;
 mod contents;
 mod duplicates;
 mod reread;
@@ -39,6 +40,7 @@ pub(crate) async fn describe_failed_transaction(
         ..transaction_at(context, stop)
     };
 
+    let mut collision = None;
     let describe = async {
         if failure.error.is(Code::SpoolFull) {
             // Reading the transaction would fill the disk again.
@@ -55,12 +57,22 @@ pub(crate) async fn describe_failed_transaction(
         if failed.can_overwrite
             && let Some(tables) = tables
         {
-            duplicates::add_duplicates(context, tables, &transaction, &mut failed).await?;
+            let changed_keys = duplicates::add_duplicates(context, tables, &transaction, &mut failed).await?;
+            collision = changed_keys.find_collision(context).await?;
         }
         Ok::<_, Failure>(())
     };
     if let Some(Err(error)) = context.drain.run_until_cancelled(Box::pin(describe)).await {
         warn!(%error, "cannot describe the failed transaction completely");
+    }
+
+    if let Some((table, collision)) = collision {
+        let failure = collisions::collision_failure(context, &table, &collision, failure);
+        return with_failed_transaction(
+            failure,
+            context,
+            FailedTransaction { can_overwrite: false, ..failed },
+        );
     }
 
     let failure = with_failed_transaction(failure, context, failed);

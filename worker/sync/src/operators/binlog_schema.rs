@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use dm_proto::{
-    error::Code,
+    error::{Code, shell_word},
     worker::{DefinitionOp, DefinitionRequest},
 };
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
@@ -117,6 +117,18 @@ async fn set_definition(
     })
 }
 
+fn reshaped_target_error(context: &SubtaskContext, name: &TableName) -> Failure {
+    let message = format!(
+        "cannot take the definition of table {name} from the target: the task's rules have changed it there"
+    );
+    let [task, source, schema, table] =
+        [context.task.as_str(), &context.source_id, name.schema.as_str(), &name.table].map(shell_word);
+    Failure::new(Code::InvalidOperation, message).workaround(format!(
+        "Run `dmctl binlog-schema update {task} {schema} {table} --from-source -s {source}`. If the source has altered \
+         the table since the task's position, specify the earlier definition in a file instead."
+    ))
+}
+
 /// Returns the CREATE TABLE statement to store, taken from the source, the target or the request itself.
 /// Fails if it cannot be parsed.
 async fn requested_definition(
@@ -136,9 +148,11 @@ async fn requested_definition(
         let definition = SourceCatalog::new(Arc::clone(&context.source)).read_definition(name).await?;
         definition.ok_or_else(|| missing("source"))?.create
     } else if request.from_target {
-        let target = Rules::for_attempt(context)?.target_of(name)?.unwrap_or_else(|| name.clone());
+        let rules = Rules::for_attempt(context)?;
+        let target = rules.target_of(name)?.unwrap_or_else(|| name.clone());
         let read = TargetCatalog::new(context).read_definition(&target).await?;
-        read.ok_or_else(|| missing("target"))?
+        let on_target = read.ok_or_else(|| missing("target"))?;
+        rules.definition_from_target(name, &on_target)?.ok_or_else(|| reshaped_target_error(context, name))?
     } else {
         request.create.trim().trim_end_matches(';').to_owned()
     };

@@ -70,6 +70,8 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         transaction: &Transaction,
     ) -> Result<(), Failure> {
         self.state.wait_for_concurrent_ddl().await?;
+        Box::pin(self.protect_excluded_data(txn, transaction)).await?;
+
         let statements = match operator.kind() {
             OperatorKind::OperatorReplace | OperatorKind::OperatorInject => {
                 self.plan_statements(operator, txn, transaction).await?
@@ -109,6 +111,17 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         }
         self.operators.mark_consumed(operator, "the event is in the executed set");
         Ok(())
+    }
+
+    /// Fails if the source's statement ends a rule that keeps values from the target. No binlog operator undoes that
+    /// statement on the source, so the rows that follow would bring those values.
+    async fn protect_excluded_data(&mut self, txn: &TxnId, transaction: &Transaction) -> Result<(), Failure> {
+        let Some(statement) = &transaction.ddl else { return Ok(()) };
+        match self.ddl.check_table_rules(self.state, DdlEvent { txn, transaction, statement }).await {
+            // The other conflicts with a rule are what the binlog operator is meant to resolve.
+            Err(failure) if failure.error.is(Code::TransformDdl) && !failure.forbids_skip => Ok(()),
+            checked => checked,
+        }
     }
 
     async fn execute(

@@ -9,7 +9,7 @@ use dm_worker_core::{
     guards::loops::LoopGuard,
     metrics::SubtaskSyncMetrics,
     online_load::{EventRouting, OnlineLoad, RowRouting},
-    tables::ReplicatedTable,
+    tables::{ReplicatedTable, SelectedImages, select_images},
     target_server::TargetCatalog,
     transaction::{SpooledEvent, SpooledRows, Transaction},
     verification,
@@ -235,6 +235,10 @@ impl<'a> RowApplier<'a> {
         };
 
         // Tell `changes` how to write this event's rows.
+        if table.filter.condition().is_some() {
+            let selected = Box::pin(select_images(&rows, &table, state.tables_mut().source_catalog())).await;
+            changes.selections = selected.map_err(|f| with_detail(f, &event_end()))?;
+        }
         if let Some(load) = self.load {
             changes.routings = Box::pin(route_rows(load, state, txn, changes, &rows, &table)).await?;
         }
@@ -244,7 +248,8 @@ impl<'a> RowApplier<'a> {
         }
         changes.origins.insert(origin);
         if table.writer.needs_offsets() {
-            let found = Box::pin(row_utc_offsets(&rows, &table, &state.tables_mut().servers.target)).await;
+            let target = &state.tables_mut().servers.target;
+            let found = Box::pin(row_utc_offsets(&rows, &table, &changes.selections, target)).await;
             changes.offsets = found.map_err(|f| with_detail(f, &event_end()))?;
         }
         changes.protects_other_rows =
@@ -252,7 +257,7 @@ impl<'a> RowApplier<'a> {
         changes.overwrites =
             self.overwritable.as_mut().is_some_and(|tables| tables.contains(&table, state.catalog()));
 
-        let EncodedRows { written, filtered } =
+        let EncodedRows { written, filtered, unselected } =
             changes.encode_event(&rows, &table).map_err(|f| with_detail(f, &event_end()))?;
 
         if let Some(load) = self.load
@@ -263,8 +268,10 @@ impl<'a> RowApplier<'a> {
         if table.has_unchecked_columns && rows.columns_after.is_some() && written > 0 {
             Box::pin(state.tables_mut().record_unchecked_write(&table, written)).await?;
         }
+        if filtered + unselected > 0 {
+            self.context.status.sync.count_filtered(filtered + unselected);
+        }
         if filtered > 0 {
-            self.context.status.sync.count_filtered(filtered);
             record_skipped_rows(self.context, &table, rows.kind).await?;
         }
         self.metrics.event_rows.observe(written as f64);
@@ -403,6 +410,7 @@ fn describe_event_end(end: &BinlogPosition, event: &[u8]) -> String {
 async fn row_utc_offsets(
     rows: &RowsEvent<'_>,
     table: &ReplicatedTable,
+    selections: &[SelectedImages],
     target: &TargetCatalog,
 ) -> Result<Vec<Option<i16>>, Failure> {
     const MAX_QUERY_ROWS: usize = 200;
@@ -412,6 +420,12 @@ async fn row_utc_offsets(
     let mut unknown = Vec::new();
     let mut cursor = rows.cursor(&table.hints);
     while let Some(row) = cursor.advance().map_err(|error| row_write_failure(table, error.into()))? {
+        // The target must not get the values of a row that the condition omits.
+        if selections.get(offsets.len()).is_some_and(|selected| !selected.after) {
+            offsets.push(Some(0));
+            continue;
+        }
+
         let before = row.before.as_deref().unwrap_or_default();
         let after = row.after.as_deref().unwrap_or_default();
         // An UPDATE's after image may omit what it does not change, so the before image supplies those values. A DELETE

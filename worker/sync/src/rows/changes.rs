@@ -9,7 +9,7 @@ use dm_worker_core::{
     checkpoint::reload_table_steps,
     guards::loops::Origin,
     online_load::{RowRouting, WindowRow},
-    tables::{ReplicatedTable, tracked_definition_advice, unwritable_value_error},
+    tables::{ReplicatedTable, SelectedImages, tracked_definition_advice, unwritable_value_error},
     transaction::ExcludedRows,
 };
 use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
@@ -28,10 +28,14 @@ pub(crate) struct TableChange {
     pub cascades: bool,
 }
 
-/// The numbers of an event's rows that were encoded, and that an expression filter has skipped.
+/// The numbers of an event's rows that were encoded, and that were skipped.
+#[derive(Default)]
 pub(crate) struct EncodedRows {
     pub written: u64,
+    /// The rows that an expression filter has skipped.
     pub filtered: u64,
+    /// The changes of which no image matches the table's row condition.
+    pub unselected: u64,
 }
 
 /// A copy of a table that writes its rows with an offset from UTC.
@@ -59,6 +63,8 @@ pub(crate) struct TransactionChanges {
     pub(super) offsets: Vec<Option<i16>>,
     /// The load's decision on each row of the next event. Empty if the target needs all rows.
     pub(super) routings: Vec<RowRouting>,
+    /// The images of each row of the next event that match the row condition. Empty if the table has none.
+    pub(super) selections: Vec<SelectedImages>,
     /// The rows of the last event that the load has asked for.
     pub(super) window_rows: Vec<WindowRow>,
     /// Tables, and their copies that write with an offset. Changes merge only within one copy.
@@ -126,31 +132,44 @@ impl TransactionChanges {
 
         let rows_before = self.rows;
         let routed = self.routings.len() as u64;
-        let filtered = self.encode_rows(rows, table)?;
-        let written = self.rows - rows_before;
+        let mut counts = self.encode_rows(rows, table)?;
+        counts.written = self.rows - rows_before;
 
         // Filtered rows count too, so that a part is still recognised after the filters have changed.
-        self.count_event(rows, routed.max(written + filtered));
-        Ok(EncodedRows { written, filtered })
+        self.count_event(rows, routed.max(counts.written + counts.filtered + counts.unselected));
+        Ok(counts)
     }
 
-    /// Decodes, filters and encodes each row of an event. Returns the number of filtered rows.
-    fn encode_rows(&mut self, rows: &RowsEvent<'_>, table: &Arc<ReplicatedTable>) -> Result<u64, Failure> {
-        let mut filtered = 0;
+    /// Decodes, filters and encodes each row of an event. Returns the numbers of the skipped rows.
+    fn encode_rows(
+        &mut self,
+        rows: &RowsEvent<'_>,
+        table: &Arc<ReplicatedTable>,
+    ) -> Result<EncodedRows, Failure> {
+        let mut skipped = EncodedRows::default();
         let mut cursor = rows.cursor(&table.hints);
         let mut offsets = std::mem::take(&mut self.offsets).into_iter();
         let mut routings = std::mem::take(&mut self.routings).into_iter();
+        let mut selections = std::mem::take(&mut self.selections).into_iter();
 
         while let Some(row) = cursor.advance().map_err(|error| row_decode_failure(table, error))? {
             let offset = offsets.next().unwrap_or(Some(0));
             let routing = routings.next();
+            let selected = selections.next().unwrap_or(SelectedImages::BOTH);
             let before = row.before.as_deref();
             let after = row.after.as_deref();
             let Some(change) = change_from_images(before, after) else { continue };
 
             if table.filter.skips_row(change, &table.source)? {
-                filtered += 1;
+                skipped.filtered += 1;
                 continue;
+            }
+
+            // A row that only stops matching the condition still exists, so its deletion triggers no foreign key action.
+            let may_cascade = rows.may_have_unlogged_cascades() && (selected.after || after.is_none());
+            let (before, after) = selected.of(before, after);
+            if before.is_none() && after.is_none() {
+                skipped.unselected += 1;
             }
 
             let zoned;
@@ -166,14 +185,14 @@ impl TransactionChanges {
                 }
             };
 
-            let cascades = rows.may_have_unlogged_cascades() && table.triggers_cascade(change);
+            let cascades = may_cascade && table.triggers_cascade(change);
             let written = match routing {
                 Some(routing) => self.encode_routed(routing, before, after, table, cascades),
                 None => self.encode_images(before, after, table, cascades),
             };
             written.map_err(|error| row_write_failure(table, error))?;
         }
-        Ok(filtered)
+        Ok(skipped)
     }
 
     /// Encodes the part of a change that concerns copied rows, and keeps the images that the load needs.
@@ -190,7 +209,9 @@ impl TransactionChanges {
         if let Some(key) = routing.window_before {
             self.window_rows.push((key, None));
         }
-        if let Some(key) = routing.window_after {
+        if let Some(key) = routing.window_after
+            && after.is_some()
+        {
             let mut insert = Self { replay, ..Self::default() };
             let insert_cascades = false;
             insert.encode_images(None, after, table, insert_cascades)?;

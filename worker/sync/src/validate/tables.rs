@@ -8,7 +8,7 @@ use std::{
 use dm_binlog::TableMap;
 use dm_proto::worker::{RowError, ValidatedTable};
 use dm_schema::{
-    Incomparable, RowComparer, RowFinder, SqlMode, TableDefaults, TableModel, TableName,
+    Incomparable, RowComparer, RowFinder, SqlMode, TableDefaults, TableModel, TableName, ValueRules,
     create_table_from_map, ddl::DdlStatement,
 };
 use dm_worker_core::{
@@ -249,7 +249,8 @@ impl ValidatedTables {
             return Ok(RowEventHandling::Ignore);
         }
 
-        let Some(finder) = RowFinder::new(&self.target.with_server_defaults(model.clone())) else {
+        let values = self.rules.value_rules(&name)?;
+        let Some(finder) = self.finder_for(model.clone(), &values) else {
             return stop(self, "no primary key, and no unique key of NOT NULL columns");
         };
         // The table may have gained a key, or lost a filter, since its validation was stopped.
@@ -266,14 +267,19 @@ impl ValidatedTables {
         // The rows predate an ALTER, but the event's metadata may identify the key.
         let logged_model = create_table_from_map(map, charset_of_collation)
             .and_then(|create| parse_definition(&name, &create).ok());
-        let logged_finder =
-            logged_model.and_then(|model| RowFinder::new(&self.target.with_server_defaults(model)));
+        let logged_finder = logged_model.and_then(|model| self.finder_for(model, &values));
         match logged_finder {
             Some(logged) if logged.key_columns().eq(finder.key_columns()) => {
                 Ok(RowEventHandling::Track { table: number, finder: Arc::new(logged) })
             }
             _ => skip("they were logged before the table's key was altered"),
         }
+    }
+
+    /// Returns the finder for the rows of a source table, or `None` if no key identifies them.
+    fn finder_for(&self, model: TableModel, values: &ValueRules) -> Option<RowFinder> {
+        let mask = self.rules.transform.condition_mask(&model);
+        Some(RowFinder::new(&self.target.with_server_defaults(model), values)?.with_condition_mask(mask))
     }
 
     /// Returns the number of a source table, and assigns one if the table is new.
@@ -390,12 +396,20 @@ impl ValidatedTables {
             Err(reason) => return later(&reason),
         };
 
-        let Some(finder) = RowFinder::new(&self.target.with_server_defaults(model.clone())) else {
+        let values = self.rules.value_rules(name)?;
+        let Some(finder) = self.finder_for(model.clone(), &values) else {
             return later("the table no longer has a usable key");
         };
-        let extracted = self.rules.extracted_columns(name)?;
-        let shared = extracted.is_empty() && self.is_shared(name, target).await?;
-        let comparer = RowComparer::new(&model, &on_target, &extracted, &finder, self.compares_all_columns);
+        let condition = match self.rules.transform.bind_condition(&model) {
+            Ok(condition) => condition,
+            Err(failure) => return later(&failure.message_with_cause()),
+        };
+
+        let shared = values.extracted.is_empty() && self.is_shared(name, target).await?;
+        let mut comparer = RowComparer::new(&model, &on_target, &values, &finder, self.compares_all_columns);
+        if let (Ok(comparer), Some(condition)) = (&mut comparer, &condition) {
+            comparer.restrict_source(condition);
+        }
         Ok(comparer.map(|comparer| TableComparer {
             comparer,
             shared,

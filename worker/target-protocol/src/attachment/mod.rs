@@ -280,6 +280,11 @@ impl Attachment {
         self.shared.state().rejected_transactions.clone()
     }
 
+    /// Returns the [`Batch::described_rows`] of the batches that the target rejected.
+    pub fn rejected_rows(&self) -> Vec<(u64, Vec<u8>)> {
+        self.shared.state().rejected_rows.clone()
+    }
+
     /// Returns the index of the statement of [`Self::execute_load_ddl`] that the target rejected.
     pub fn rejected_statement(&self) -> usize {
         self.shared.state().rejected_statement
@@ -342,6 +347,14 @@ impl Attachment {
     pub async fn add_tables(&self, added: AddedTables) -> Result<(), TargetError> {
         self.shared
             .with_control_lane(async |shared, control| shared.add_tables_to_main_stream(control, added).await)
+            .await
+    }
+
+    /// Stores the rules by which the target's tables differ from the source's, in the caller's format. From then on,
+    /// the meta rows have format 4.
+    pub async fn store_transform(&self, rules: &[u8]) -> Result<(), TargetError> {
+        self.shared
+            .with_control_lane(async |shared, control| shared.write_transform(control, rules).await)
             .await
     }
 

@@ -101,13 +101,27 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     };
     let idle = lanes.iter_mut().map(|lane| &mut lane.link).chain([&mut ddl_link]).collect();
     let reading = StoredMeta::read(&mut control, &spec, &names, is_ours);
-    let StoredMeta { lanes: found, checkpoint, rules, meta_was_removed, damage, is_sealed, ddl, load } =
-        Box::pin(keep_alive_during(reading, idle, &spec)).await?;
+    let StoredMeta {
+        lanes: found,
+        checkpoint,
+        rules,
+        meta_was_removed,
+        damage,
+        is_sealed,
+        transform,
+        ddl,
+        load,
+    } = Box::pin(keep_alive_during(reading, idle, &spec)).await?;
 
     let own = meta_rows::find_control_row(&found)?;
     let control_done = own.parse_done(spec.mode)?;
     if !spec.breaks_roster() {
         check_roster(&control_done, &found)?;
+    }
+    if control_done.has_transform && transform.is_none() {
+        return Err(TargetError::MetaMissing {
+            what: "the checkpoint's row with the task's `transform`".to_owned(),
+        });
     }
     let generation = own.generation;
     if generation > 0 && checkpoint.as_ref().is_none_or(|c| c.generation != generation) {
@@ -162,6 +176,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         ddl_origins: std::collections::HashMap::new(),
         has_unfinished_ddl: unfinished.is_some(),
         rejected_transactions: Vec::new(),
+        rejected_rows: Vec::new(),
         rejected_statement: 0,
         index_builds: 0,
         load_finished: false,
@@ -202,6 +217,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         meta_was_removed,
         damage,
         is_sealed,
+        transform,
         has_lost_commits,
         unfinished_ddl: unfinished,
         done_ddl,

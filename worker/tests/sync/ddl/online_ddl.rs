@@ -135,7 +135,7 @@ async fn assert_ghost_changes_replicate(flavor: Flavor, gtid: bool) -> Result<()
 }
 
 /// Starts a workload that writes to `shop.t` until `stop` is set and tolerates new columns.
-pub(super) fn spawn_writer(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u32>> {
+pub(crate) fn spawn_writer(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u32>> {
     let (stop, opts) = (Arc::clone(stop), source.opts());
     tokio::spawn(async move {
         let mut conn = mysql_async::Conn::new(opts).await?;

@@ -31,7 +31,7 @@ async fn alter_with_tool(source: &Database, alter: &str) -> Result<()> {
 }
 
 /// Alters the table `t` of a database with pt-online-schema-change and these additional flags.
-pub(super) async fn run_tool(source: &Database, schema: &str, alter: &str, flags: &[&str]) -> Result<()> {
+pub(crate) async fn run_tool(source: &Database, schema: &str, alter: &str, flags: &[&str]) -> Result<()> {
     let dsn = format!("h=127.0.0.1,P={},u=root,p={},D={schema},t=t", source.port(), source.password());
     let mut command = Command::new(TOOL);
     command

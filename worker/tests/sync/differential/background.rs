@@ -69,14 +69,18 @@ async fn reopen_and_read(conn: &mut Conn, table: &str) -> Result<Option<Vec<Vec<
     }
 }
 
-fn read_log(servers: &Servers, offset: u64) -> Result<BackgroundLog> {
+/// Returns the worker's log after `offset`.
+pub(super) fn read_log_text(servers: &Servers, offset: u64) -> Result<String> {
     let mut file = File::open(servers.fixture.log_path())?;
     let mut text = Vec::new();
     file.seek(SeekFrom::Start(offset))?;
     file.read_to_end(&mut text)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
 
+fn read_log(servers: &Servers, offset: u64) -> Result<BackgroundLog> {
     let mut log = BackgroundLog::default();
-    log.read(&String::from_utf8_lossy(&text));
+    log.read(&read_log_text(servers, offset)?);
     Ok(log)
 }
 

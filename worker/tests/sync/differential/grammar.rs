@@ -149,17 +149,20 @@ impl<'a> Generator<'a> {
                 self.serial += 1;
                 Some(self.serial.to_string())
             }
-            "table" | "other_table" => self.random_table(source, name == "table"),
+            "table" | "other_table" => self.random_table(source, name == "table", |_| true),
+            "numbered_table" => self.random_table(source, true, is_numbered),
             "new" => self.expand_rule("column_name", source)?.map(|name| {
                 let column =
                     Column { name, class: classes.to_owned(), generated: false, read_as_utf8: false };
                 self.scope.table.columns.push(column.clone());
                 self.select_column(column)
             }),
-            "column" => {
+            "column" | "numbered_column" => {
                 let fits =
                     |c: &&Column| classes.is_empty() || classes.split('/').any(|class| class == c.class);
-                let columns: Vec<Column> = self.scope.table.columns.iter().filter(fits).cloned().collect();
+                let mut columns: Vec<Column> =
+                    self.scope.table.columns.iter().filter(fits).cloned().collect();
+                columns.retain(|column| name == "column" || is_numbered(&column.name));
                 columns.choose(&mut self.random).map(|column| self.select_column(column.clone()))
             }
             "value" => match self.scope.column.clone() {
@@ -187,9 +190,9 @@ impl<'a> Generator<'a> {
         })
     }
 
-    /// Returns the name of a random table. With `select`, later references use that table.
-    fn random_table(&mut self, source: &Snapshot, select: bool) -> Option<String> {
-        let tables: Vec<_> = source.tables.iter().collect();
+    /// Returns the name of a random table whose name `fits`. With `select`, later references use that table.
+    fn random_table(&mut self, source: &Snapshot, select: bool, fits: fn(&str) -> bool) -> Option<String> {
+        let tables: Vec<_> = source.tables.iter().filter(|((_, name), _)| fits(name)).collect();
         let ((database, name), table) = *tables.choose(&mut self.random)?;
         if select {
             self.scope.table = Definition::clone(&table.definition);
@@ -221,4 +224,9 @@ impl<'a> Generator<'a> {
         let plain = name.chars().all(|c| c.is_alphanumeric() || c == '_');
         if plain && self.random.random_ratio(3, 4) { name.to_owned() } else { quote(name) }
     }
+}
+
+/// Returns whether the grammar has generated a name, so that no `transform` rule refers to it.
+fn is_numbered(name: &str) -> bool {
+    name.ends_with(|character: char| character.is_ascii_digit())
 }

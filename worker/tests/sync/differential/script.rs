@@ -21,14 +21,22 @@
 //! | `kill` | kills the worker, and runs the task on a new one |
 //! | `filter EVENT` | the task ignores these events of `d2.kept` |
 //! | `keeps QUERY` | the query has a row on the target at every later comparison, and `d2.kept` may differ |
+//! | `reload TABLE` | copies a table of `d1` again, as `dmctl reload` does |
+//! | `transform RULE` | adds a rule that `transform/rules.rs` describes. The task may then stop only as predicted |
+//! | `may-stop` | a task with rules may also stop for any other reason |
+//! | `renames SQL` | runs a statement that renames something. If a rule names that, the task must stop before it |
 //! | `-- rejected` | in the script of a test, expects that the source rejects a statement |
+mod interruptions;
+mod settings;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{CheckRequest, LoadLimit, MetaStage, ProcessError, Stage};
-use dm_tests::{Progress, SOURCE_USER, TARGET_USER, poll, wait_until, within};
+use dm_tests::{Progress, poll, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
 
+pub(super) use self::settings::add_line;
 use super::{
     background::find_false_alarms,
     healing,
@@ -36,8 +44,9 @@ use super::{
     outcome::{Outcome, stop_outcome},
     servers::Servers,
     snapshot::{Observer, Snapshot},
+    transform::{Expectation, SCRATCH_DATABASE},
 };
-use crate::harness::leader::request_pre_check;
+use crate::harness::{fixture::TASK, leader::request_pre_check};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const DDL_FAILPOINT: &str = "before_ddl";
@@ -97,7 +106,11 @@ pub(super) struct Case<'a> {
     /// The length of the worker's log at the `verify` step.
     verifies_from: Option<u64>,
     advised_grants: Vec<(Side, String)>,
-    /// The source's states since the last comparison. The last one is the present state.
+    expectation: Expectation,
+    /// A load has begun or resumed since the last comparison, so tables may be incomplete.
+    is_copying: bool,
+    source: Snapshot,
+    /// What the target must have for each state of the source since the last comparison. The last one is the present.
     states: Vec<Snapshot>,
     marker: u64,
 }
@@ -123,6 +136,9 @@ impl<'a> Case<'a> {
             heals: false,
             verifies_from: None,
             advised_grants: Vec::new(),
+            expectation: Expectation::default(),
+            is_copying: false,
+            source: Snapshot::default(),
             states: vec![Snapshot::default()],
             marker: 0,
         }
@@ -130,6 +146,10 @@ impl<'a> Case<'a> {
 
     /// Returns the current state of the source.
     pub(super) fn source(&self) -> &Snapshot {
+        &self.source
+    }
+
+    fn expected(&self) -> &Snapshot {
         &self.states[self.states.len() - 1]
     }
 
@@ -176,18 +196,24 @@ impl<'a> Case<'a> {
             }
             "release" => self.servers.fixture.release(DDL_FAILPOINT)?,
             "kill" => Box::pin(self.replace_worker()).await?,
+            "reload" => Box::pin(self.reload(argument)).await?,
+            "transform" => self.expectation.add_rule(argument, self.servers)?,
+            "may-stop" => self.expectation.accept_any_stop(),
+            "renames" => Box::pin(self.rename(argument)).await?,
             _ => Box::pin(self.execute(line)).await?,
         }
         Ok(())
     }
 
-    async fn replace_worker(&mut self) -> Result<()> {
-        let servers = &mut *self.servers;
-        servers.restart_worker().await?;
-        let mut sources = servers.fixture.bound_sources(servers.epoch, MetaStage::MetaCreated);
-        sources[0].config.push_str(&self.source_lines);
-        self.phase = Phase::Running;
-        servers.leader.assign(sources).await
+    async fn rename(&mut self, statement: &str) -> Result<()> {
+        let before = self.source.clone();
+        let earlier_states = self.states.len();
+        self.execute(statement).await?;
+
+        if self.expectation.note_renaming(statement, &before, &self.source) {
+            self.states.truncate(earlier_states);
+        }
+        Ok(())
     }
 
     /// Compares a last time, and restores the servers for the next case.
@@ -199,6 +225,9 @@ impl<'a> Case<'a> {
             let alarms = find_false_alarms(self.servers, offset).await?;
             self.outcome = (!alarms.is_empty()).then_some(Outcome::Different(alarms));
         }
+        let outcome = self.outcome.take().unwrap_or(Outcome::Equal);
+        let outcome = self.expectation.judge(self.servers, outcome, self.heals).await?;
+
         self.servers.leader.assign(Vec::new()).await?;
         let mut reports = self.servers.leader.reports.clone();
         let ended = reports.wait_for(|report| {
@@ -215,14 +244,14 @@ impl<'a> Case<'a> {
             self.observer(side).run(&format!("SET GLOBAL {name} = @previous_{name}")).await?;
         }
         for side in [Side::Source, Side::Target] {
-            let drops =
-                ["d1", "d2", "r1", "marker", "dm_meta"].map(|name| format!("DROP DATABASE IF EXISTS {name}"));
+            let databases = ["d1", "d2", "r1", "marker", "dm_meta", SCRATCH_DATABASE];
+            let drops = databases.map(|name| format!("DROP DATABASE IF EXISTS {name}"));
             self.observer(side)
                 .run(&format!("{}; DROP USER IF EXISTS {CASE_USER}", drops.join("; ")))
                 .await?;
             self.observer(side).clear_cache();
         }
-        Ok(self.outcome.take().unwrap_or(Outcome::Equal))
+        Ok(outcome)
     }
 
     fn observer(&mut self, side: Side) -> &mut Observer {
@@ -230,33 +259,6 @@ impl<'a> Case<'a> {
             Side::Source => &mut self.servers.source,
             Side::Target => &mut self.servers.target,
         }
-    }
-
-    /// Sets a global variable until the case ends. A variable or value that the server rejects is noted in
-    /// the script.
-    async fn set_global(&mut self, side: Side, assignment: &str) -> Result<()> {
-        let (name, _) = assignment.split_once('=').context("no assignment")?;
-        let key = (side, name.trim().to_owned());
-        if self.changed_globals.contains(&key) {
-            self.script.pop();
-            return Ok(());
-        }
-        let sql = format!("SET @previous_{0} = @@GLOBAL.{0}; SET GLOBAL {assignment}", key.1);
-        match self.observer(side).run(&sql).await {
-            Ok(()) => self.changed_globals.push(key),
-            Err(error) => match error.downcast_ref::<mysql_async::Error>() {
-                Some(mysql_async::Error::Server(error)) => self.script.push(format!("-- rejected: {error}")),
-                _ => return Err(error),
-            },
-        }
-        Ok(())
-    }
-
-    async fn grant(&mut self, side: Side, grant: &str) -> Result<()> {
-        let password = self.servers.fixture.source.password();
-        self.own_accounts.push(side);
-        let create = format!("CREATE USER IF NOT EXISTS {CASE_USER} IDENTIFIED BY '{password}'");
-        self.observer(side).run(&format!("{create}; GRANT {grant} TO {CASE_USER}")).await
     }
 
     /// Runs a line of SQL on the source. A rejected statement stays in the script, since it may have had an
@@ -293,38 +295,12 @@ impl<'a> Case<'a> {
     }
 
     async fn record_state(&mut self) -> Result<()> {
-        let state = self.servers.source.snapshot("d1").await?;
-        self.states.push(state);
+        self.source = self.servers.source.snapshot("d1").await?;
+        let (expected, comments) =
+            self.expectation.derive_state(&mut self.servers.source, &self.source).await?;
+        self.states.push(expected);
+        self.script.extend(comments);
         Ok(())
-    }
-
-    fn configure(&mut self) {
-        let user = |side, standard| if self.own_accounts.contains(&side) { CASE_USER } else { standard };
-        let share = if self.verifies_from.is_some() { "100%" } else { "off" };
-        add_line(
-            &mut self.task_lines,
-            "",
-            &format!("diff: {{auto-repair: {}, background: {share}}}", self.heals),
-        );
-        let fixture = &mut self.servers.fixture;
-        fixture.source_user = user(Side::Source, SOURCE_USER);
-        fixture.target_user = user(Side::Target, TARGET_USER);
-        fixture.set_rules(
-            "    block-allow-list: case\n    syncer-config-name: case\n",
-            &format!(
-                "block-allow-list:\n  case:\n    do-dbs: [d1, d2, marker]\nsyncers:\n  case:\n    worker-count: 4\n{}{}",
-                self.syncer_lines, self.task_lines
-            ),
-        );
-        if self.routed {
-            let route = "routes:\n  case:\n    schema-pattern: d1\n    target-schema: r1\n";
-            fixture.add_rules("    route-rules: [case]\n", route);
-        }
-        if let Some(event) = &self.ignored_event {
-            let filter =
-                format!("schema-pattern: d2, table-pattern: kept, events: [{event}], action: Ignore");
-            fixture.add_rules("    filter-rules: [case]\n", &format!("filters: {{case: {{{filter}}}}}\n"));
-        }
     }
 
     async fn start(&mut self, slowly: bool) -> Result<()> {
@@ -333,6 +309,11 @@ impl<'a> Case<'a> {
         let switches = if slowly { "tiny_rounds" } else { "" };
         if std::mem::replace(&mut self.servers.fixture.broken, switches) != switches {
             self.servers.restart_worker().await?;
+        }
+        if let Some(line) = self.expectation.task_line() {
+            add_line(&mut self.task_lines, "", &line);
+            self.record_state().await?;
+            self.expectation.forget_earlier_states();
         }
         self.configure();
         let mut sources = self.servers.fixture.bound_sources(self.servers.epoch, MetaStage::MetaNone);
@@ -415,8 +396,8 @@ impl<'a> Case<'a> {
         };
         let target = self.target_snapshot().await?;
         // A stream that has stopped during the load leaves parts of an earlier state.
-        let mut damage = if has_changed { Vec::new() } else { Oracle::load_damage(self.source(), &target) };
-        damage.retain(|found| !self.is_shared(found));
+        let mut damage = if has_changed { Vec::new() } else { Oracle::load_damage(self.expected(), &target) };
+        damage.retain(|found| !self.is_shared(found) && !self.expectation.lacks_result(found));
         self.outcome = Some(stop_outcome(error, damage));
         self.check_kept().await
     }
@@ -435,7 +416,16 @@ impl<'a> Case<'a> {
             self.servers.fixture.resume(&self.servers.leader).await?;
             self.phase = Phase::Running;
         }
-        let arrived = format!("SELECT 'yes' FROM marker.m WHERE n = {}", self.marker);
+        let mut arrived = format!("SELECT 'yes' FROM marker.m WHERE n = {}", self.marker);
+        let was_copying = std::mem::take(&mut self.is_copying);
+        if was_copying {
+            // The marker is also replicated while other tables are being loaded.
+            let unfinished =
+                format!("SELECT 1 FROM dm_meta.{TASK}_load WHERE chunk = -1 AND state <> 'finished'");
+            arrived.push_str(&format!(" AND NOT EXISTS ({unfinished})"));
+            let servers = &*self.servers;
+            wait_until(STEP_TIMEOUT, "the load", async || Ok(servers.has_load_ended())).await?;
+        }
         let servers = &mut *self.servers;
         let caught_up = poll(STEP_TIMEOUT, "the marker row on the target", async || {
             if !servers.target.column(&arrived).await?.is_empty() {
@@ -458,10 +448,13 @@ impl<'a> Case<'a> {
             // A table that the status names does not differ silently.
             let mut damage = self.servers.oracle.damage(&self.states, &target);
             damage.retain(|found| !unverified.iter().any(|table| found.starts_with(&format!("{table}: "))));
-            damage.retain(|found| !self.is_shared(found));
-            self.outcome = Some(stop_outcome(error, damage));
+            damage.retain(|found| !self.is_shared(found) && !self.expectation.lacks_result(found));
+            // A load that has stopped leaves tables with parts of several states.
+            self.outcome = Some(stop_outcome(error, if was_copying { Vec::new() } else { damage }));
         } else {
-            let mut differences = self.servers.oracle.differences(self.source(), &target);
+            self.expectation.forget_earlier_states();
+            let mut differences = self.expectation.missed_stops();
+            differences.extend(self.servers.oracle.differences(self.expected(), &target));
             differences.retain(|found| !self.is_shared(found));
             self.outcome = (!differences.is_empty()).then_some(Outcome::Different(differences));
         }
@@ -485,13 +478,5 @@ impl<'a> Case<'a> {
 
     async fn target_snapshot(&mut self) -> Result<Snapshot> {
         self.servers.target.snapshot(if self.routed { "r1" } else { "d1" }).await
-    }
-}
-
-/// Appends a YAML line unless its key is already there.
-pub(super) fn add_line(lines: &mut String, indent: &str, line: &str) {
-    let key = line.split(':').next();
-    if !lines.lines().any(|other| other.trim().split(':').next() == key) {
-        lines.push_str(&format!("{indent}{line}\n"));
     }
 }

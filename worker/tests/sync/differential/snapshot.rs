@@ -153,15 +153,25 @@ impl Observer {
             for listed in self.records(&format!("SHOW FULL TABLES FROM {database}")).await? {
                 if listed.get("table_type") != "VIEW" {
                     let name = listed.get(&format!("tables_in_{database}"));
-                    let definition = self.definition(database, name, first_database).await?;
-                    let rows = self.rows(&format!("{database}.{}", quote(name)), &definition.columns).await?;
-                    snapshot
-                        .tables
-                        .insert((source_name.to_owned(), name.to_owned()), Table { definition, rows });
+                    let table = self.table(database, name, first_database).await?;
+                    snapshot.tables.insert((source_name.to_owned(), name.to_owned()), table);
                 }
             }
         }
         Ok(snapshot)
+    }
+
+    pub(super) async fn table(&mut self, database: &str, name: &str, first_database: &str) -> Result<Table> {
+        let definition = self.definition(database, name, first_database).await?;
+        let rows = self.rows(&format!("{database}.{}", quote(name)), &definition.columns).await?;
+        Ok(Table { definition, rows })
+    }
+
+    /// Returns the output of SHOW CREATE TABLE without the next AUTO_INCREMENT value.
+    pub(super) async fn show_create(&mut self, table: &str) -> Result<String> {
+        let shown = self.records(&format!("SHOW CREATE TABLE {table}")).await?;
+        let words = shown.first().context("no definition")?.get("create table").split(' ');
+        Ok(words.filter(|word| !word.starts_with("AUTO_INCREMENT=")).collect::<Vec<_>>().join(" "))
     }
 
     pub(super) fn clear_cache(&mut self) {
@@ -208,9 +218,7 @@ impl Observer {
         first_database: &str,
     ) -> Result<Arc<Definition>> {
         let table = format!("{database}.{}", quote(name));
-        let shown = self.records(&format!("SHOW CREATE TABLE {table}")).await?;
-        let words = shown.first().context("no definition")?.get("create table").split(' ');
-        let create = words.filter(|word| !word.starts_with("AUTO_INCREMENT=")).collect::<Vec<_>>().join(" ");
+        let create = self.show_create(&table).await?;
         let key = (database.to_owned(), create.clone());
         if let Some(known) = self.definitions.get(&key) {
             return Ok(Arc::clone(known));
@@ -280,6 +288,10 @@ impl Observer {
 }
 
 impl Definition {
+    pub(super) fn property(&self, object: &str, property: Property) -> Option<&str> {
+        self.properties.get(&(object.to_owned(), property)).map(String::as_str)
+    }
+
     fn set(&mut self, object: &str, property: Property, value: &str) {
         if !value.is_empty() {
             self.properties.entry((object.to_owned(), property)).or_default().push_str(value);
@@ -425,6 +437,9 @@ fn normalise_collation(name: &str) -> String {
 /// Returns the class of grammar values that fit a column of `information_schema.COLUMNS`.
 fn value_class(column: &Record) -> &str {
     match column.get("data_type") {
+        _ if column.get("column_name") == "card" => "secret",
+        _ if column.get("column_name") == "raw" => "raw",
+        _ if column.get("column_name") == "code" => "code",
         name if INTEGER_TYPES.contains(&name) => {
             if column.get("column_name").ends_with("id") {
                 "id"

@@ -48,10 +48,10 @@ async fn read_meta_rows(fixture: &WorkerFixture) -> Result<Vec<Vec<String>>> {
     futures::future::try_join_all(META_QUERIES.map(|sql| fixture.target.rows(sql))).await
 }
 
-/// Marks the meta rows of `source` as written in format 4.
+/// Marks the meta rows of `source` as written in format 5.
 async fn stamp_later_format(fixture: &WorkerFixture, source: &str) -> Result<()> {
     let stamp = format!(
-        "UPDATE dm_meta.t1_lane SET done = CONCAT('mariadb=;format 4 was {LATER_VERSION_TEXT}|', done) \
+        "UPDATE dm_meta.t1_lane SET done = CONCAT('mariadb=;format 5 was {LATER_VERSION_TEXT}|', done) \
          WHERE source_id = '{source}' AND lane = -1"
     );
     fixture.target.run(&[&stamp]).await
@@ -68,7 +68,7 @@ async fn assert_checkpoint_rejected(program: PathBuf) -> Result<(WorkerFixture, 
     let leader = restart_and_assign(&mut fixture, 2, MetaStage::MetaCreated).await?;
     let error = wait_for_error(&leader).await?;
     assert!(
-        format_error(&error).contains(LATER_VERSION_TEXT) && format_error(&error).contains("format 4"),
+        format_error(&error).contains(LATER_VERSION_TEXT) && format_error(&error).contains("format 5"),
         "{error:?}"
     );
     assert_eq!(read_meta_rows(&fixture).await?, before);

@@ -166,6 +166,7 @@ mod smoke {
         let seen =
             leader.wait_for_subtask("the task reports an error", TIMEOUT, |s| !s.errors.is_empty()).await?;
         assert!(seen.errors[0].workaround.contains("`where`"), "{seen:?}");
+        assert_eq!(seen.stage(), Stage::Paused, "an unknown column must not be retried");
         Ok(())
     }
 }

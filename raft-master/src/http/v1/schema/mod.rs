@@ -7,6 +7,7 @@ mod source;
 mod status;
 mod task;
 mod template;
+mod transform;
 
 pub(super) use cluster::*;
 pub(super) use cutover::*;
@@ -15,6 +16,7 @@ pub(super) use source::*;
 pub(super) use status::*;
 pub(super) use task::*;
 pub(super) use template::*;
+pub(super) use transform::*;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Security, SubTaskStatus};
+use super::{Security, SubTaskStatus, TaskTransform};
 
 /// A migration task: the sources, the tables to migrate and the target.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -51,6 +51,10 @@ pub(crate) struct Task {
     /// The views and stored programs that are not migrated, as `database.name` on the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclude_objects: Option<Vec<String>>,
+    /// Rules by which the target's tables differ from the source's. If the field is omitted in an update, the stored rules
+    /// are kept. An empty object removes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transform: Option<TaskTransform>,
 }
 
 /// Units that a task runs.

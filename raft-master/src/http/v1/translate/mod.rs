@@ -9,6 +9,7 @@ mod task_json;
 mod task_patch;
 #[cfg(test)]
 mod tests;
+mod transform;
 mod unsupported;
 
 pub(super) use cutover::{cutover_json, cutover_options, cutover_plan_json};

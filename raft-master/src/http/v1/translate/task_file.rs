@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use dm_proto::error::{Code, Error};
 use serde_json::{Map, Value, json};
 
-use super::{security_section, set_if_some, to_yaml};
+use super::{security_section, set_if_some, to_yaml, transform::transform_section};
 use crate::http::v1::schema::{ShardMode, Task, TaskSourceConf, TaskTableMigrateRule};
 
 /// The name of the unit blocks, which all sources share.
@@ -81,6 +81,7 @@ pub(super) fn task_tree(task: &Task) -> Result<Map<String, Value>, Error> {
     set_if_some(&mut file, "definers", task.definers.as_ref().map(|definers| json!(definers)));
     set_if_some(&mut file, "exclude-objects", task.exclude_objects.as_ref().map(|names| json!(names)));
     set_if_some(&mut file, "objects", task.objects.clone().filter(|groups| !groups.is_empty()));
+    set_if_some(&mut file, "transform", task.transform.as_ref().and_then(transform_section));
 
     file.insert("target-database".into(), target_section(task));
     file.insert("mysql-instances".into(), instances?.into());

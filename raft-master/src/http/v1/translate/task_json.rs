@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dm_proto::config::{self, FilterAction, FilterConfig, SubtaskConfig, TablePattern, TaskConfig};
 
+use super::transform::transform_json;
 use crate::http::v1::schema::{
     MASKED_SECRET, OnDuplicate, RuleSource, RuleTarget, ShardMode, Switch, Task, TaskBinLogFilterRule,
     TaskFullMigrateConf, TaskIncrMigrateConf, TaskMode, TaskSourceConf, TaskSourceConfig,
@@ -54,6 +55,7 @@ pub(crate) fn task_json(config: &TaskConfig) -> Task {
         definers: Some(first.definers.clone()).filter(|definers| !definers.is_empty()),
         exclude_objects: Some(first.exclude_objects.clone()).filter(|names| !names.is_empty()),
         objects: Some(objects).filter(|groups| !groups.is_empty()),
+        transform: transform_json(config),
         ..Task::default()
     }
 }

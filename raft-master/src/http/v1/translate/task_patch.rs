@@ -42,6 +42,7 @@ pub(crate) fn patch_task_file(task: &Task, stored: &str) -> Result<String, Error
     desired.objects = desired.objects.or_else(|| current.objects.clone());
     desired.definers = desired.definers.or_else(|| current.definers.clone());
     desired.exclude_objects = desired.exclude_objects.or_else(|| current.exclude_objects.clone());
+    desired.transform = desired.transform.or_else(|| current.transform.clone());
     let target = &mut desired.target_config;
     target.credential = target.credential.take().or_else(|| current.target_config.credential.clone());
     if desired == current {

@@ -27,6 +27,7 @@ fn minimal_config(title: &str) -> Value {
             "syncers": { "x": {} },
             "validators": { "x": {} },
             "diff": {},
+            "transform": {},
         }),
         "The source file" => json!({ "source-id": "s", "from": database, "purge": {}, "checker": {} }),
         "dm-master.toml" => json!({ "master-addr": "m:1" }),

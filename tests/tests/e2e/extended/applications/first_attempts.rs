@@ -1,7 +1,7 @@
 //! Moves the schemas of ten applications there and back as a new user would: with vendor defaults, accounts without
 //! privileges, and only the printed scripts. Each test prints its row of the table in docs/internals/test-results.md.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, ensure};
 use dm_tests::{Database, Pair, WriteId, Writer, Writers, pairs};
@@ -10,17 +10,26 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use super::{filler::fill_empty_tables, packages::Packages};
 use crate::migrate::user::{User, run_in_client};
 
-const FLAGS: [&str; 7] = ["--objects", "all", "--cutover", "--reverse", "--yes", "--admin", "root"];
+pub(super) const FLAGS: [&str; 7] =
+    ["--objects", "all", "--cutover", "--reverse", "--yes", "--admin", "root"];
 
 /// Changes a row of one table after another, and records each transaction. It tries the other server after any error.
-struct Application {
+pub(super) struct Application {
     servers: [Opts; 2],
     session: Option<Conn>,
     /// A table with a text column that no index has.
-    columns: Arc<Vec<(String, String)>>,
+    columns: Vec<(String, String)>,
 }
 
 impl Application {
+    pub(super) async fn new(user: &User) -> Result<Self> {
+        let columns = "SELECT TABLE_NAME, MAX(COLUMN_NAME) FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'app' \
+            AND COLUMN_KEY = '' AND DATA_TYPE REGEXP 'var|text|blob' AND CHARACTER_MAXIMUM_LENGTH > 8 GROUP BY 1";
+        let columns = user.source.conn().await?.query(columns).await?;
+        let servers = [&user.source, &user.target].map(|server| server.opts_for("app", "app"));
+        Ok(Self { servers, session: None, columns })
+    }
+
     async fn transact(&mut self, WriteId { writer, serial }: WriteId) -> mysql_async::Result<()> {
         let mut conn = match self.session.take() {
             Some(conn) => conn,
@@ -29,9 +38,20 @@ impl Application {
         let (table, column) = &self.columns[(serial * writer) as usize % self.columns.len()];
         let record = format!("INSERT INTO acknowledged (writer, serial) VALUES ({writer}, {serial})");
         let read = format!("SELECT `{column}` FROM `{table}` LIMIT 1");
-        let update = format!("UPDATE `{table}` SET `{column}` = '{serial}' LIMIT 1");
+        let update = format!("UPDATE `{table}` SET `{column}` = 'é{serial}' LIMIT 1");
         // The rollback leaves the new side's counter behind.
-        for sql in ["USE app", "BEGIN", &record, "ROLLBACK", "BEGIN", &read, &update, &record, "COMMIT"] {
+        for sql in [
+            "SET NAMES utf8mb4",
+            "USE app",
+            "BEGIN",
+            &record,
+            "ROLLBACK",
+            "BEGIN",
+            &read,
+            &update,
+            &record,
+            "COMMIT",
+        ] {
             conn.query_drop(sql).await?;
         }
         self.session = Some(conn);
@@ -43,6 +63,14 @@ impl Writer for Application {
     async fn write(&mut self, id: WriteId) -> Result<bool> {
         Ok(self.transact(id).await.inspect_err(|_| self.servers.reverse()).is_ok())
     }
+}
+
+pub(super) async fn assert_no_write_is_lost(server: &Database, acknowledged: &[WriteId]) -> Result<()> {
+    let stored: Vec<(u64, u64)> =
+        server.conn().await?.query("SELECT writer, serial FROM app.acknowledged").await?;
+    let stored = BTreeSet::from_iter(stored);
+    ensure!(acknowledged.iter().all(|id| stored.contains(&(id.writer, id.serial))), "a write is lost");
+    Ok(())
 }
 
 async fn install(server: &Database, file: &str) -> Result<()> {
@@ -64,13 +92,8 @@ async fn move_there_and_back(name: &str, (source, target): Pair, file: &str) -> 
         server.run(&["DROP DATABASE IF EXISTS shop", "DROP USER owner"]).await?;
     }
     install(&user.source, file).await?;
-    let columns = "SELECT TABLE_NAME, MAX(COLUMN_NAME) FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'app' \
-        AND COLUMN_KEY = '' AND DATA_TYPE REGEXP 'var|text|blob' AND CHARACTER_MAXIMUM_LENGTH > 8 GROUP BY 1";
-    let columns = Arc::new(user.source.conn().await?.query(columns).await?);
-    let servers = [&user.source, &user.target].map(|server| server.opts_for("app", "app"));
-    let application =
-        || Application { servers: servers.clone(), session: None, columns: Arc::clone(&columns) };
-    let mut writers = Writers::start(Duration::from_millis(50), [application(), application()]);
+    let applications = [Application::new(&user).await?, Application::new(&user).await?];
+    let mut writers = Writers::start(Duration::from_millis(50), applications);
 
     let (mut run, refusals) = user.follow_scripts("app", &FLAGS, 3).await?;
     run.wait_for(&["all equal", "has switched", "Way back"]).await?;
@@ -84,10 +107,7 @@ async fn move_there_and_back(name: &str, (source, target): Pair, file: &str) -> 
     run.expect(0, &["is finished"]).await?;
 
     user.assert_equal(&["app"]).await?;
-    let stored: Vec<(u64, u64)> =
-        user.source.conn().await?.query("SELECT writer, serial FROM app.acknowledged").await?;
-    let stored = BTreeSet::from_iter(stored);
-    ensure!(acknowledged.iter().all(|id| stored.contains(&(id.writer, id.serial))), "a write is lost");
+    assert_no_write_is_lost(&user.source, &acknowledged).await?;
     let tables: u32 = user
         .source
         .value("SELECT COUNT(*) - 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'app'")

@@ -3,6 +3,7 @@
 //!
 //! The tests need Debian 12 and socat.
 
+mod converted_schema;
 mod filler;
 mod first_attempts;
 mod haproxy;

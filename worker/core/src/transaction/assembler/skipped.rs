@@ -7,7 +7,8 @@ use dm_worker_db::failure::Failure;
 use super::{Assembler, Transaction};
 use crate::transaction::{
     operators::replaces_event,
-    statement::{SourceSyntax, parse_statement},
+    row_values::without_row_values,
+    statement::{SourceSyntax, logged_sql_mode, parse_statement},
     text,
     xid::parse_xa_resolution,
 };
@@ -62,6 +63,7 @@ impl Assembler {
         header: &EventHeader,
         event: &Event<'_>,
     ) -> Result<Option<Transaction>, Failure> {
+        let hides_values = self.hides_row_values();
         let Some(open) = &mut self.open else { return Ok(None) };
 
         open.skipped_unknown_tables |= !open.events.is_empty() || matches!(event, Event::Payload(_));
@@ -77,7 +79,7 @@ impl Assembler {
                 false
             }
             Event::Rows(rows) => open.is_single_statement() && rows.ends_statement(),
-            Event::Query(query) => skip_query(open, header, query, &self.author),
+            Event::Query(query) => skip_query(open, header, query, &self.author, hides_values),
             // Another transaction or file starts before this transaction has ended.
             Event::Gtid(_) | Event::AnonymousGtid(_) | Event::MariaGtid(_) | Event::Format(_) => {
                 return Err(self.unterminated_transaction_error());
@@ -94,8 +96,12 @@ fn skip_query(
     header: &EventHeader,
     query: &QueryEvent<'_>,
     syntax: &SourceSyntax,
+    hides_values: bool,
 ) -> bool {
-    let (text, garbled) = text::decode_query(query);
+    let (mut text, garbled) = text::decode_query(query);
+    if hides_values {
+        text = without_row_values(text, logged_sql_mode(query, syntax));
+    }
     let upper = text.trim().to_ascii_uppercase();
     let starts_with_any = |prefixes: &[&str]| prefixes.iter().any(|prefix| upper.starts_with(prefix));
 

@@ -6,13 +6,19 @@ use dm_worker_db::failure::Failure;
 
 use super::Assembler;
 use crate::transaction::{
-    Transaction,
-    statement::{Statement, parse_statement},
+    ExcludedTables, Transaction,
+    row_values::without_row_values,
+    statement::{Statement, logged_sql_mode, parse_statement},
     text::{self, abbreviate_sql},
     xid::{XaStep, parse_xa_resolution},
 };
 
 impl Assembler {
+    /// Returns whether the changes that were logged as statements must lose their values.
+    pub(super) fn hides_row_values(&self) -> bool {
+        self.excluded.as_ref().is_some_and(ExcludedTables::has_excluded_columns)
+    }
+
     /// Handles a QUERY event (transaction control, DDL or statement-format DML), and returns the transaction
     /// if the event ends it.
     pub(super) fn handle_query(
@@ -21,7 +27,7 @@ impl Assembler {
         query: &QueryEvent<'_>,
         start: BinlogPosition,
     ) -> Result<Option<Transaction>, Failure> {
-        let (text, garbled) = text::decode_query(query);
+        let (mut text, garbled) = text::decode_query(query);
         match text.trim() {
             "BEGIN" => {
                 self.current_transaction(header, start).begun = true;
@@ -35,6 +41,10 @@ impl Assembler {
                 return self.finish_transaction().map(Some);
             }
             _ => {}
+        }
+
+        if self.hides_row_values() {
+            text = without_row_values(text, logged_sql_mode(query, &self.author));
         }
 
         let author = self.author.clone();

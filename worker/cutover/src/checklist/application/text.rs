@@ -34,14 +34,19 @@ pub(super) fn join(tokens: &[Token<'_>], replace: impl Fn(usize) -> Option<&'sta
     text
 }
 
-/// Returns the start of a statement without its literals and comments, which can hold secrets.
-pub(super) fn redact(tokens: &[Token<'_>]) -> String {
+/// Returns a statement without its literals and comments, which can hold secrets.
+pub(super) fn without_literals(tokens: &[Token<'_>]) -> String {
     use TokenKind::{Bit, Hex, Number, Str};
     // The statement's session may not have had ANSI_QUOTES, so text in double quotes counts as a literal too.
     let is_literal = |token: &Token<'_>| {
         matches!(token.kind, Str { .. } | Number | Hex | Bit) || token.text.starts_with('"')
     };
-    let text = join(tokens, |at| is_literal(&tokens[at]).then_some("?"));
+    join(tokens, |at| is_literal(&tokens[at]).then_some("?"))
+}
+
+/// Returns the start of [`without_literals`].
+pub(super) fn redact(tokens: &[Token<'_>]) -> String {
+    let text = without_literals(tokens);
     match text.char_indices().nth(MAX_SHOWN_CHARS) {
         Some((end, _)) => format!("{} ...", &text[..end]),
         None => text,

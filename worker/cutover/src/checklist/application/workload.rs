@@ -15,7 +15,7 @@ use super::{
     program::extract_statements,
     session::{SessionStatement, TrialSession},
     sides::Sides,
-    text::is_tried,
+    text::{is_tried, without_literals},
 };
 use crate::topology::TARGET;
 
@@ -170,6 +170,13 @@ impl Workload {
         let has_escapes = !sides.old.info.variable("sql_mode").contains("NO_BACKSLASH_ESCAPES");
         let lexer_mode = SqlMode::from_bits(if has_escapes { 0 } else { SqlMode::NO_BACKSLASH_ESCAPES });
         let tokens = tokenize_or_empty(&sql, lexer_mode);
+
+        // The statement is tried on the target, and any of its literals may be the value of an excluded column.
+        if is_verbatim && sides.channel.rules.transform.excludes_columns() {
+            let masked = restore_statement(&without_literals(&tokens)).unwrap_or_default();
+            let is_verbatim = false;
+            return self.add_executions(sides, database, masked, count, is_verbatim);
+        }
 
         // DDL and transaction control do not count as workload, but a statement whose text is lost does.
         if tokens.is_empty() || is_tried(&tokens) {

@@ -173,6 +173,7 @@ fn convert_integer(column: &Column, text: &str) -> Result<ExtractedValue, String
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ValueRules;
     use crate::model::TableDefaults;
     use crate::sql_mode::SqlMode;
     use crate::{ExecutionMode, LoadWriter, RowChange, RowWriter, RowWriterOptions, TokenMode};
@@ -197,7 +198,8 @@ mod tests {
 
     fn writer(shard: &str, src: &str) -> RowWriter {
         let columns = [extracted("Shard", shard), extracted("src", src)];
-        RowWriter::with_extracted(&source(), &target(), RowWriterOptions { merged: true }, &columns).unwrap()
+        let rules = ValueRules { extracted: columns.to_vec(), ..ValueRules::default() };
+        RowWriter::with_rules(&source(), &target(), RowWriterOptions { merged: true }, &rules).unwrap()
     }
 
     #[test]
@@ -242,7 +244,8 @@ mod tests {
     #[test]
     fn the_load_writes_extracted_columns_without_selecting_them() {
         let columns = [extracted("shard", "-3"), extracted("src", "it's")];
-        let load = LoadWriter::with_extracted(&source(), &target(), &columns).unwrap();
+        let rules = ValueRules { extracted: columns.to_vec(), ..ValueRules::default() };
+        let load = LoadWriter::with_rules(&source(), &target(), &rules).unwrap();
         assert_eq!(load.select_list(), "`id`,`v`");
         let mut out = Vec::new();
         load.push_insert_header(&mut out);

@@ -68,7 +68,7 @@ impl OmittedValue {
 
 /// Converts a DEFAULT to a literal that means the same in every session and character set. Returns `None` if
 /// it is not a constant with a certain value.
-fn portable_default_literal(column: &Column, text: &str) -> Option<Vec<u8>> {
+pub(super) fn portable_default_literal(column: &Column, text: &str) -> Option<Vec<u8>> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let (charset, tokens) = match tokens.as_slice() {
         [first, rest @ ..] if first.kind == TokenKind::Introducer => {

@@ -6,9 +6,11 @@ use dm_binlog::{Value, inflate_column};
 
 use super::{
     fit::{ColumnFit, describe_column_type},
+    latin1::Latin1Check,
     members::MemberLabels,
     omitted_value::OmittedValue,
     value_check::{ValueCheck, has_portable_text},
+    value_rules::{TextReading, ValueRules, as_utf8},
 };
 use crate::{
     charset::normalise_charset,
@@ -72,12 +74,16 @@ pub(crate) struct ColumnPlan {
     pub labels: Option<Arc<MemberLabels>>,
     /// The error for a byte above 0x7F in an ascii column, if the target rejects such bytes.
     pub not_ascii: Option<Arc<Misfit>>,
+    /// The check of each value, if the reading of a latin1 column rejects some.
+    pub latin1_check: Option<Arc<Latin1Check>>,
     /// The offset from UTC, in minutes, of the session that writes the value. It is 0 except for TIMESTAMP columns.
     pub offset: i16,
     /// Whether a numeric or temporal value is written to a text column.
     pub quoted_value: bool,
-    /// Whether the target computes the value, so that it is never written.
+    /// Whether the value is never written or matched, because the target computes it or the column is excluded.
     pub generated: bool,
+    /// Whether the value must not be shown either. The target need not have the column.
+    pub excluded: bool,
     /// The column is AUTO_INCREMENT on the target.
     pub auto_increment: bool,
     /// The value for an INSERT whose image omits the column.
@@ -97,27 +103,73 @@ pub(crate) struct ColumnPlan {
 }
 
 /// Returns the plans of all source columns in order. Fails if a target column is missing or incompatible.
-pub(crate) fn plan_columns(source: &TableModel, target: &TableModel) -> Result<Vec<ColumnPlan>, WriteError> {
-    source.columns.iter().map(|column| plan_column(source, column, target)).collect()
+pub(crate) fn plan_columns(
+    source: &TableModel,
+    target: &TableModel,
+    rules: &ValueRules,
+) -> Result<Vec<ColumnPlan>, WriteError> {
+    source.columns.iter().map(|column| plan_column(source, column, target, rules)).collect()
 }
 
 /// Returns an error for each source column that is missing or incompatible on the target. Columns that are
 /// merely narrower there are not included: see [`narrower_columns`].
-pub fn incompatible_columns(source: &TableModel, target: &TableModel) -> Vec<WriteError> {
-    source.columns.iter().filter_map(|column| plan_column(source, column, target).err()).collect()
+pub fn incompatible_columns(source: &TableModel, target: &TableModel, rules: &ValueRules) -> Vec<WriteError> {
+    source.columns.iter().filter_map(|column| plan_column(source, column, target, rules).err()).collect()
 }
 
 /// Returns the columns of which the target can hold some values, but not all.
-pub fn narrower_columns(source: &TableModel, target: &TableModel) -> Vec<Misfit> {
-    let plans = source.columns.iter().filter_map(|column| plan_column(source, column, target).ok());
+pub fn narrower_columns(source: &TableModel, target: &TableModel, rules: &ValueRules) -> Vec<Misfit> {
+    let plans = source.columns.iter().filter_map(|column| plan_column(source, column, target, rules).ok());
     plans.filter_map(|plan| Some(plan.value_check?.misfit.clone())).collect()
 }
 
 impl ColumnPlan {
+    /// Returns the plan that only keeps the position of an excluded column in the source's rows.
+    fn for_excluded(column: &Column) -> Self {
+        Self {
+            name: column.name.clone(),
+            quoted: quote_identifier(&column.name).into_bytes(),
+            source_kind: column.ty.kind,
+            target_kind: column.ty.kind,
+            target_charset: None,
+            encoding: StringEncoding::Binary,
+            fit: ColumnFit::Same,
+            value_check: None,
+            labels: None,
+            not_ascii: None,
+            latin1_check: None,
+            offset: 0,
+            quoted_value: false,
+            generated: true,
+            excluded: true,
+            auto_increment: false,
+            omitted_value: OmittedValue::Generated,
+            on_update_now: false,
+            unreliable: false,
+            respells_numbers: false,
+            printed_decimals: None,
+            drops_sign_of_zero: false,
+        }
+    }
+
     /// Sets the session's UTC offset, for which TIMESTAMP literals are written.
     pub(crate) fn set_offset(&mut self, minutes: i16) {
         if self.target_kind == TypeKind::Timestamp {
             self.offset = minutes;
+        }
+    }
+
+    /// Returns the conversion of the source's strings to UTF-8, for messages.
+    pub(crate) fn source_transcoder(&self) -> Transcoder {
+        match &self.encoding {
+            StringEncoding::Same => {
+                self.target_charset.as_deref().map_or(Transcoder::Utf8, Transcoder::for_charset)
+            }
+            StringEncoding::Introduced(introducer) => {
+                Transcoder::for_charset(introducer.trim_start_matches('_'))
+            }
+            StringEncoding::Transcoded(transcoder, _) => *transcoder,
+            _ => Transcoder::Utf8,
         }
     }
 
@@ -126,7 +178,9 @@ impl ColumnPlan {
         match (value, &self.encoding) {
             (Value::Bytes(bytes), _) => self.check_characters(bytes)?,
             (Value::CompressedBytes(bytes), form)
-                if self.not_ascii.is_some() || matches!(form, StringEncoding::Transcoded(..)) =>
+                if self.not_ascii.is_some()
+                    || self.latin1_check.is_some()
+                    || matches!(form, StringEncoding::Transcoded(..)) =>
             {
                 self.check_characters(&inflate_column(bytes)?)?
             }
@@ -147,8 +201,12 @@ impl ColumnPlan {
         fail_on_misfit(check.text_misfit(text))
     }
 
-    /// Rejects a string that is invalid ASCII or cannot be converted to UTF-8, if the target requires either.
+    /// Rejects a string that contradicts the reading of its latin1 column. Also rejects a string that is invalid ASCII
+    /// or cannot be converted to UTF-8, if the target requires either.
     fn check_characters(&self, stored: &[u8]) -> Result<(), WriteError> {
+        if let Some(check) = &self.latin1_check {
+            fail_on_misfit(check.misfit(stored))?;
+        }
         if let Some(misfit) = &self.not_ascii
             && !stored.is_ascii()
         {
@@ -186,7 +244,16 @@ fn fail_on_misfit(misfit: Option<Misfit>) -> Result<(), WriteError> {
 
 /// Plans how a source column is written to the target column with the same name. Fails if that column is
 /// missing or incompatible.
-fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Result<ColumnPlan, WriteError> {
+fn plan_column(
+    source: &TableModel,
+    column: &Column,
+    target: &TableModel,
+    rules: &ValueRules,
+) -> Result<ColumnPlan, WriteError> {
+    if rules.is_excluded(&column.name) {
+        return Ok(ColumnPlan::for_excluded(column));
+    }
+
     let other = target.column(&column.name).ok_or_else(|| WriteError::NoTargetColumn {
         table: target.name.quoted(),
         column: column.name.clone(),
@@ -200,19 +267,36 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
         target_type: describe_column_type(other),
         kind,
         reason,
-        remedy: None,
+        ..Misfit::default()
     };
+
+    let reading = rules.reading_for(column, other);
+    if let Some(problem) = reading.definition_problem(column) {
+        return Err(WriteError::DoesNotFit(Box::new(misfit(problem.kind, problem.text))));
+    }
+    let omitted_value = if reading.garbles_default(column) && !other.is_generated() {
+        OmittedValue::Unknown
+    } else {
+        OmittedValue::for_column(column, other).for_target(target)
+    };
+    let relabelled = (reading == TextReading::KeepBytes).then(|| as_utf8(column));
+    let column = relabelled.as_ref().unwrap_or(column);
 
     let is_ascii = column.ty.kind.is_text() && column.charset.as_deref() == Some("ascii");
     // MySQL 5.7 and MariaDB store any byte in an ascii column, so the source may have values that the target rejects.
     // A latin1 column stores those bytes unchanged.
     let rejects_non_ascii = is_ascii && target.validates_ascii && other.charset.as_deref() != Some("latin1");
     let not_ascii = rejects_non_ascii.then(|| {
-        let remedy = format!(
-            "Change column {} of {} on the target to CHARACTER SET latin1, which stores the bytes unchanged, then resume the task.",
-            quote_identifier(&other.name),
-            target.name.quoted()
-        );
+        let remedy = if other.charset.as_deref() == Some("utf8mb4") {
+            // The column is being converted, which another character set on the target would undo.
+            "The byte encodes no character, so it cannot be converted. Replace it on the source.".to_owned()
+        } else {
+            format!(
+                "Change column {} of {} on the target to CHARACTER SET latin1, which stores the bytes unchanged, then resume the task.",
+                quote_identifier(&other.name),
+                target.name.quoted()
+            )
+        };
         let reason = "the value has a byte above 0x7F, which is not ASCII and which the target rejects";
         Arc::new(Misfit { remedy: Some(remedy), ..misfit(MisfitKind::Encoding, reason.to_owned()) })
     });
@@ -262,13 +346,15 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
         value_check,
         labels: MemberLabels::for_column(column, other, target.utf8_only).map(Arc::new),
         not_ascii,
+        latin1_check: Latin1Check::new(reading, misfit).map(Arc::new),
         offset: 0,
         quoted_value: !column.ty.kind.is_text()
             && has_portable_text(column.ty.kind)
             && other.ty.kind.is_text(),
         generated: other.is_generated(),
+        excluded: false,
         auto_increment: other.auto_increment,
-        omitted_value: OmittedValue::for_column(column, other).for_target(target),
+        omitted_value,
         on_update_now: other.on_update_now,
         unreliable: false,
         respells_numbers: false,
@@ -303,6 +389,10 @@ fn choose_encoding(source: &Column, target: &Column) -> StringEncoding {
         return StringEncoding::Introduced(introducer(charset));
     }
     if kind.is_text() {
+        // MariaDB would take a binary string for the stored bytes of these types.
+        if matches!(target.ty.kind, TypeKind::Uuid | TypeKind::Inet4 | TypeKind::Inet6) {
+            return StringEncoding::Introduced(introducer("utf8mb4"));
+        }
         return match (&source.charset, &target.charset) {
             // ASCII needs no conversion, and bytes above 0x7F would not survive one.
             (Some(from), Some(to)) if from == "ascii" && to == "latin1" => StringEncoding::Same,

@@ -236,7 +236,9 @@ mod tests {
         let source = model("CREATE TABLE t (a TINYTEXT, n INT AS (LENGTH(a)) STORED) CHARSET latin1");
         for utf8_only in [false, true] {
             let target = TableModel { utf8_only, ..source.clone() };
-            let columns = crate::row::columns::plan::plan_columns(&source, &target).unwrap();
+            let columns =
+                crate::row::columns::plan::plan_columns(&source, &target, &crate::ValueRules::default())
+                    .unwrap();
             assert_eq!(
                 StrictModePolicy::for_table(&source, &target, &columns).holds_verified_values,
                 !utf8_only

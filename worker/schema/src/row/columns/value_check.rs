@@ -9,14 +9,20 @@ use super::{
     capacity::{binary_capacity, is_charset_subset, text_fits},
     fit::{ColumnFit, decimal_digits, integer_bounds},
     members::target_member_positions,
+    shown_value::{show_text, show_value},
 };
 use crate::{
     charset::{is_wide_charset, max_char_bytes, normalise_charset},
+    collation::encode_latin1,
     model::{Column, ColumnType, TypeKind},
     row::{
         error::{Misfit, MisfitKind, MisfitReason},
-        values::digits::{split_at_byte, trim_trailing_zeros},
+        values::{
+            digits::{split_at_byte, trim_trailing_zeros},
+            literal::is_printed_address,
+        },
     },
+    transcode::Transcoder,
 };
 
 /// The position of a member that the target column lacks. It matches no target row.
@@ -29,6 +35,8 @@ const DOUBLE_DIGITS: usize = 15;
 pub(crate) struct ValueCheck {
     not_null: bool,
     rule: ValueRule,
+    /// The source's definition, by which a rejected value is shown.
+    source: Column,
     /// The template for errors, to which a rejected value adds its reason.
     pub misfit: Misfit,
 }
@@ -58,6 +66,8 @@ enum ValueRule {
         date: bool,
     },
     Text(TextRule),
+    /// Accepts the text that MariaDB prints for a UUID, an INET4 or an INET6. It would respell or reject any other.
+    Address(TypeKind),
     Bytes {
         max_length: u32,
         exact: bool,
@@ -95,7 +105,7 @@ impl ValueCheck {
             Ok(fit) => (fit, ValueRule::Any),
             Err(_) => choose_rule(&source, target)?,
         };
-        Some((fit, Self { not_null, rule, misfit }))
+        Some((fit, Self { not_null, rule, source, misfit }))
     }
 
     /// Makes this check reject all non-ASCII text if the target's character set lacks characters of the
@@ -129,8 +139,23 @@ impl ValueCheck {
         let reason = match text {
             None => self.not_null.then(|| MisfitReason::data_type("a value is NULL")),
             Some(text) => self.rule.violation(text),
-        };
-        reason.map(|MisfitReason { kind, text }| Misfit { kind, reason: text, ..self.misfit.clone() })
+        }?;
+        let value = text.map(|text| self.show(text));
+        Some(Misfit { kind: reason.kind, reason: reason.text, value, ..self.misfit.clone() })
+    }
+
+    /// Formats a rejected value, and names a missing character, which may lie beyond the part that is shown.
+    fn show(&self, text: &[u8]) -> String {
+        let mut shown = show_value(&self.source, text);
+        if let ValueRule::Text(rule) = &self.rule
+            && rule.from_charset.starts_with("utf8")
+            && let Ok(text) = std::str::from_utf8(text)
+            && let Some(character) = missing_character(text, &rule.charset)
+        {
+            let literal = show_text(character.to_string().as_bytes(), "utf8mb4");
+            shown += &format!(" has the character {literal} (U+{:04X})", u32::from(character));
+        }
+        shown
     }
 }
 
@@ -193,6 +218,7 @@ fn choose_rule(source: &Column, target: &Column) -> Option<(ColumnFit, ValueRule
             ValueRule::Bytes { max_length: binary_capacity(to), exact: b == Binary }
         }
         (a, Json) if a.is_text() => ValueRule::Any,
+        (_, Uuid | Inet4 | Inet6) if is_narrow_text => ValueRule::Address(to.kind),
         _ => return None,
     };
     Some((ColumnFit::Wider, rule))
@@ -284,6 +310,9 @@ impl ValueRule {
                 })
             }
             ValueRule::Text(rule) => rule.violation(text),
+            ValueRule::Address(kind) => (!is_printed_address(*kind, text)).then(|| {
+                MisfitReason::data_type("a value is not in the form in which MariaDB prints this type")
+            }),
             ValueRule::Bytes { max_length, exact } => {
                 let fits = if *exact {
                     text.len() == *max_length as usize
@@ -324,7 +353,8 @@ impl TextRule {
 
         // If the characters or bytes cannot be counted here, the target rejects a value that is too long.
         let characters = count_characters(text, from_charset)?;
-        let bytes = if from_charset == charset || text.is_ascii() {
+        let stays_utf8 = from_charset.starts_with("utf8") && charset.starts_with("utf8");
+        let bytes = if from_charset == charset || stays_utf8 || text.is_ascii() {
             text.len() as u64
         } else if max_char_bytes(charset) == 1 {
             characters
@@ -380,17 +410,19 @@ fn fits_charset(text: &[u8], from: &str, to: &str) -> bool {
     if !from.starts_with("utf8") {
         return to != "ascii";
     }
-    let Ok(text) = std::str::from_utf8(text) else { return false };
-    text.chars().all(|c| match to {
-        "ascii" => c.is_ascii(),
-        "utf8mb3" | "ucs2" => u32::from(c) <= 0xFFFF,
-        "latin1" => c.is_ascii() || ('\u{a0}'..='\u{ff}').contains(&c) || CP1252_EXTRA_CHARACTERS.contains(c),
-        _ => true,
-    })
+    std::str::from_utf8(text).is_ok_and(|text| missing_character(text, to).is_none())
 }
 
-/// The characters that MySQL's latin1 (Windows-1252) has in place of control characters.
-const CP1252_EXTRA_CHARACTERS: &str = "\u{20ac}\u{201a}\u{192}\u{201e}\u{2026}\u{2020}\u{2021}\u{2c6}\u{2030}\u{160}\u{2039}\u{152}\u{17d}\u{2018}\u{2019}\u{201c}\u{201d}\u{2022}\u{2013}\u{2014}\u{2dc}\u{2122}\u{161}\u{203a}\u{153}\u{17e}\u{178}";
+/// Returns the first character of `text` that `charset` is known to lack.
+fn missing_character(text: &str, charset: &str) -> Option<char> {
+    let mut characters = text.chars();
+    match charset {
+        "ascii" => characters.find(|c| !c.is_ascii()),
+        "utf8mb3" | "ucs2" => characters.find(|c| c.len_utf16() > 1),
+        "latin1" => characters.find(|c| encode_latin1(*c).is_none()),
+        other => Transcoder::for_charset(other).missing_character(text),
+    }
+}
 
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,7 @@ use crate::{
     collation::{CharEncoding, Fold},
     model::{Column, TypeKind},
     row::error::WriteError,
+    transcode::Transcoder,
 };
 
 /// How the target compares the values of a column.
@@ -33,6 +34,9 @@ pub(crate) struct KeyColumn {
     encoding: Option<CharEncoding>,
     /// The prefix length of the key part: characters for text, and bytes for binary strings.
     prefix: Option<usize>,
+    /// Converts the source's bytes to the target's, if the target compares bytes. All tables that feed or reference the
+    /// column then agree on its tokens.
+    transcoder: Option<Transcoder>,
 }
 
 /// The reason why conflict tokens cannot be computed from a column.
@@ -57,7 +61,11 @@ impl KeyColumn {
     ) -> Result<Self, KeyColumnError> {
         let equality = column_equality(to).ok_or(KeyColumnError::UnsupportedComparison)?;
         let encoding = column_encoding(from);
-        if !preserves_equality(from, to, equality) {
+        let is_converted = equality == Equality::IgnoreTrailingSpaces
+            && from.ty.kind.is_text()
+            && encoding == Some(CharEncoding::Latin1)
+            && to.charset.as_deref() == Some("utf8mb4");
+        if !is_converted && !preserves_equality(from, to, equality) {
             return Err(KeyColumnError::DefinitionsDiffer);
         }
 
@@ -65,7 +73,8 @@ impl KeyColumn {
         if prefix.is_some() && !can_count_prefix {
             return Err(KeyColumnError::UncountablePrefix);
         }
-        Ok(KeyColumn { index, equality, encoding, prefix: prefix.map(|n| n as usize) })
+        let transcoder = is_converted.then(|| Transcoder::for_charset("latin1"));
+        Ok(KeyColumn { index, equality, encoding, prefix: prefix.map(|n| n as usize), transcoder })
     }
 
     /// Ignores the collation, as a deliberate fault for tests.
@@ -127,7 +136,11 @@ impl KeyColumn {
 
         match self.equality {
             Equality::Exact => out.extend_from_slice(bytes),
-            Equality::IgnoreTrailingSpaces => out.extend_from_slice(trim_padding(bytes, b' ')),
+            Equality::IgnoreTrailingSpaces => {
+                let transcoder = self.transcoder.unwrap_or(Transcoder::Utf8);
+                let Some(stored) = transcoder.to_utf8(trim_padding(bytes, b' ')) else { return false };
+                out.extend_from_slice(&stored);
+            }
             Equality::IgnoreTrailingZeros => out.extend_from_slice(trim_padding(bytes, 0)),
             Equality::Folded(fold) => fold.push_folded(encoding, bytes, out),
         }

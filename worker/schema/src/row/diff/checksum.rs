@@ -7,11 +7,11 @@ use super::{
 
 impl TableComparison {
     /// Returns the arguments for `CONCAT_WS(',', salt, ...)` that give different strings for different rows. Returns
-    /// `None` for all sides if equal rows would rarely give the same string.
+    /// `None` for all sides if equal rows would rarely give the same string, or if the worker must see the values.
     ///
     /// The salt must be a number or an ASCII literal. The string is NULL if it exceeds `max_allowed_packet`.
     pub fn checksum_fields(&self, side: Side) -> Option<String> {
-        if !self.rules.iter().all(|rules| rules.prints_alike) {
+        if !self.rules.iter().all(|rules| rules.prints_alike) || self.has_undecided_columns() {
             return None;
         }
 

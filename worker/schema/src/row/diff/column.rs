@@ -2,7 +2,7 @@
 
 use super::{canonical::CanonicalForm, printable::hex_literal};
 use crate::{
-    Column, TableModel, Transcoder, TypeKind, charset::default_collation, quote_identifier,
+    Column, TableModel, TextReading, Transcoder, TypeKind, charset::default_collation, quote_identifier,
     row::values::digits::decode_vector,
 };
 
@@ -12,6 +12,8 @@ pub(super) struct ColumnRules {
     form: CanonicalForm,
     /// Whether text is selected as UTF-8 instead of as it is stored.
     pub converted: bool,
+    /// How the shards' latin1 text is read.
+    pub reading: TextReading,
     /// Whether an ENUM or SET has an empty member, whose text is the same as that of the number 0.
     has_empty_member: bool,
     pub nullable: bool,
@@ -25,7 +27,7 @@ pub(super) struct ColumnRules {
 
 impl ColumnRules {
     /// Derives the rules from the column's definitions in the shards and in the target `table`.
-    pub(super) fn new(shards: &[&Column], target: &Column, table: &TableModel) -> Self {
+    pub(super) fn new(shards: &[&Column], target: &Column, table: &TableModel, reading: TextReading) -> Self {
         let columns = [shards, &[target]].concat();
         let has_one_kind = shards.iter().all(|column| column.ty.kind == target.ty.kind);
         let has_empty_member = has_one_kind && columns.iter().any(|column| empty_member(column).is_some());
@@ -39,10 +41,12 @@ impl ColumnRules {
             from == to || matches!((from, to), ("ascii", "latin1") | ("binary", _) | (_, "binary"))
         };
         let is_json = has_one_kind && target.ty.kind == TypeKind::Json;
+        let needs_conversion = is_parsed || table.utf8_only || !shards.iter().all(keeps_bytes);
 
         Self {
             form,
-            converted: is_parsed || table.utf8_only || !shards.iter().all(keeps_bytes),
+            converted: needs_conversion && reading != TextReading::KeepBytes,
+            reading,
             has_empty_member,
             nullable: columns.iter().any(|column| column.nullable),
             needs_length: !is_json && !columns.iter().all(|column| is_scalar(column.ty.kind)),
@@ -144,6 +148,8 @@ pub(super) struct SelectedColumn {
     pub form: CanonicalForm,
     /// Whether the expression converts the stored text to UTF-8.
     pub converts: bool,
+    /// Whether the stored bytes are taken as UTF-8, whatever the column's character set is.
+    holds_utf8: bool,
     /// The value of an extracted column in a shard.
     pub constant: Option<Vec<u8>>,
     pub on_tidb: bool,
@@ -176,7 +182,8 @@ impl SelectedColumn {
             form => form,
         };
 
-        Self { definition: column.clone(), quoted, expression, form, converts, constant, on_tidb }
+        let holds_utf8 = rules.reading == TextReading::KeepBytes;
+        Self { definition: column.clone(), quoted, expression, form, converts, holds_utf8, constant, on_tidb }
     }
 
     pub(super) fn kind(&self) -> TypeKind {
@@ -194,7 +201,7 @@ impl SelectedColumn {
 
     /// Returns a selected value as text, or `None` if it is binary or cannot be decoded.
     pub(super) fn display(&self, value: &[u8]) -> Option<String> {
-        let charset = if self.converts || self.form == CanonicalForm::VectorText {
+        let charset = if self.converts || self.holds_utf8 || self.form == CanonicalForm::VectorText {
             "utf8mb4"
         } else if self.kind() == TypeKind::Vector {
             return Some(format!("{:?}", decode_vector(value)));

@@ -11,11 +11,14 @@ use super::{
     column::{ColumnRules, SelectedColumn},
 };
 use crate::{
-    Column, ExtractedColumn, Generated, Incomparable, Key, SqlMode, TableModel,
+    Column, ExtractedColumn, Generated, Incomparable, Key, SqlMode, TableModel, TextReading, ValueRules,
     lex::{Token, TokenKind, tokenize_or_empty},
     model::same_name,
     row::{
-        columns::extracted::{ExtractedValue, append_extracted_columns},
+        columns::{
+            extracted::{ExtractedValue, append_extracted_columns},
+            latin1::classify_converted,
+        },
         lookup::finder::column_bit,
     },
 };
@@ -50,8 +53,8 @@ pub enum Side {
 pub struct ShardDefinition {
     /// The definition on the source.
     pub model: TableModel,
-    /// The columns that the table's route adds.
-    pub extracted: Vec<ExtractedColumn>,
+    /// The rules for the table's values.
+    pub values: ValueRules,
 }
 
 /// The hashes of a row's canonical values.
@@ -96,6 +99,8 @@ pub struct TableComparison {
     pub(super) rules: Vec<ColumnRules>,
     key: Vec<usize>,
     non_key: Vec<usize>,
+    /// The latin1 columns in which a value that looks like UTF-8 equals no value of the target.
+    undecided: Vec<usize>,
     is_unique: bool,
     shards: Vec<Selection>,
     target: Selection,
@@ -113,6 +118,7 @@ impl TableComparison {
             rules: Vec::new(),
             key: Vec::new(),
             non_key: Vec::new(),
+            undecided: Vec::new(),
             is_unique: false,
             shards: shards.iter().map(|_| Selection::default()).collect(),
             target: Selection::default(),
@@ -156,7 +162,15 @@ impl TableComparison {
             return;
         }
 
-        let mut rules = ColumnRules::new(&definitions, column, target);
+        // Merged shards have no choices, so the first shard speaks for all.
+        let reading =
+            found.first().map(|(shard, at)| shard.values.reading_for(&shard.model.columns[*at], column));
+        let reading = reading.unwrap_or_default();
+        if reading == TextReading::Undecided {
+            self.undecided.push(self.names.len());
+        }
+
+        let mut rules = ColumnRules::new(&definitions, column, target, reading);
         let mut previous: Option<Arc<SelectedColumn>> = None;
         for (selection, (shard, at)) in self.shards.iter_mut().zip(found) {
             let definition = &shard.model.columns[at];
@@ -258,8 +272,30 @@ impl TableComparison {
         for &n in &self.non_key {
             push_field(scratch, columns[n].form, row[n].as_deref(), seed);
         }
-        let row = xxh3_128_with_seed(scratch, seed);
-        RowHash { identity: identity.unwrap_or(row), row }
+        let hash = xxh3_128_with_seed(scratch, seed);
+
+        // A suspect row keeps its identity. Otherwise a repair would delete its copy as an extra row.
+        let is_suspect = side != Side::Target && self.suspect_column(row).is_some();
+        RowHash { identity: identity.unwrap_or(hash), row: if is_suspect { !hash } else { hash } }
+    }
+
+    /// Returns the name of the first column of a shard's row whose latin1 value looks like UTF-8, although the user
+    /// has not chosen how the column is read. Such a row equals no row of the target.
+    pub fn suspect_column(&self, source: &RowValues) -> Option<&str> {
+        let column = self.undecided.iter().find(|&&n| self.is_suspect(n, source[n].as_deref()))?;
+        Some(&self.names[*column])
+    }
+
+    pub(super) fn has_undecided_columns(&self) -> bool {
+        !self.undecided.is_empty()
+    }
+
+    fn is_suspect(&self, column: usize, selected: Option<&[u8]>) -> bool {
+        let reading = self.rules[column].reading;
+        reading == TextReading::Undecided
+            && selected
+                .and_then(|text| std::str::from_utf8(text).ok())
+                .is_some_and(|text| reading.rejects(classify_converted(text)))
     }
 
     /// Returns the columns in which a row of a shard and a row of the target differ.
@@ -277,6 +313,9 @@ impl TableComparison {
         source: Option<&[u8]>,
         target: Option<&[u8]>,
     ) -> bool {
+        if self.is_suspect(column, source) {
+            return false;
+        }
         match (self.shards[shard].columns[column].form, self.target.columns[column].form) {
             (CanonicalForm::Bytes, CanonicalForm::Bytes) => source == target,
             (from, to) => source.map(|text| from.to_bytes(text)) == target.map(|text| to.to_bytes(text)),
@@ -350,14 +389,19 @@ fn push_field(out: &mut Vec<u8>, form: CanonicalForm, value: Option<&[u8]>, seed
 struct ExtendedShard<'a> {
     model: Cow<'a, TableModel>,
     constants: Vec<Vec<u8>>,
+    values: &'a ValueRules,
 }
 
 impl<'a> ExtendedShard<'a> {
     fn new(shard: &'a ShardDefinition, target: &TableModel) -> Result<Self, Incomparable> {
         let extracted: Vec<_> =
-            shard.extracted.iter().filter(|e| target.column(&e.column).is_some()).cloned().collect();
+            shard.values.extracted.iter().filter(|e| target.column(&e.column).is_some()).cloned().collect();
         if extracted.is_empty() {
-            return Ok(Self { model: Cow::Borrowed(&shard.model), constants: Vec::new() });
+            return Ok(Self {
+                model: Cow::Borrowed(&shard.model),
+                constants: Vec::new(),
+                values: &shard.values,
+            });
         }
 
         let (mut model, values) = append_extracted_columns(&shard.model, target, &extracted)
@@ -373,11 +417,14 @@ impl<'a> ExtendedShard<'a> {
             ExtractedValue::Text(_) | ExtractedValue::Enum(_) => extracted.value,
         };
         let constants = values.into_iter().zip(extracted).map(text).map(String::into_bytes).collect();
-        Ok(Self { model: Cow::Owned(model), constants })
+        Ok(Self { model: Cow::Owned(model), constants, values: &shard.values })
     }
 
-    /// Returns the position of a column, trying the `usual` position first.
+    /// Returns the position of a column that is not excluded, trying the `usual` position first.
     fn find(&self, name: &str, usual: usize) -> Option<usize> {
+        if self.values.is_excluded(name) {
+            return None;
+        }
         let is_in_place = self.model.columns.get(usual).is_some_and(|column| column.is_named(name));
         if is_in_place { Some(usual) } else { self.model.column_index(name) }
     }

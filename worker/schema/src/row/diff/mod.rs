@@ -21,7 +21,7 @@ mod row_text;
 pub use change_keys::{ChangeKeys, TouchedRow};
 pub use comparison::{RowHash, ShardDefinition, Side, TableComparison};
 pub use definitions::{DefinitionPair, DefinitionReport, compare_definitions};
-pub(super) use printable::hex_literal;
+pub(super) use printable::{hex_literal, with_printable_strings};
 pub use repair::{RepairStatement, RowRepair};
 pub use restrictions::find_restrictions;
 

@@ -21,7 +21,7 @@ pub(super) fn string_literal(introducer: &str, bytes: &[u8]) -> String {
 }
 
 /// Rewrites the quoted strings in a value that was formatted for a session with `SET NAMES binary`.
-pub(super) fn with_printable_strings(value: &[u8]) -> String {
+pub(crate) fn with_printable_strings(value: &[u8]) -> String {
     let mut out = String::new();
     let mut bytes = value.iter().copied();
     // The text since the previous string, which ends with the introducer of the next one.

@@ -77,8 +77,9 @@ impl ShardWriter {
         target: &TableModel,
     ) -> Result<Self, WriteError> {
         let source = &shard.model;
-        let (extended, constants) = append_extracted_columns(source, target, &shard.extracted)?;
-        let plans = plan_columns(&extended, target)?;
+        let (extended, constants) = append_extracted_columns(source, target, &shard.values.extracted)?;
+        let plans = plan_columns(&extended, target, &shard.values)?;
+        let extended = shard.values.as_received(extended, target);
         let mut writer = Self {
             columns: Vec::new(),
             extra_items: String::new(),

@@ -5,7 +5,7 @@
 
 use super::{ShardDefinition, Side, TableComparison, canonical::CanonicalForm, column::SelectedColumn};
 use crate::{
-    ExtractedColumn, TableModel, TypeKind,
+    BoundCondition, ExtractedColumn, TableModel, TypeKind, ValueRules,
     row::{
         RowFinder, WriteError,
         columns::{extracted::append_extracted_columns, plan::plan_columns},
@@ -103,14 +103,14 @@ impl RowComparer {
     pub fn new(
         source: &TableModel,
         target: &TableModel,
-        extracted: &[ExtractedColumn],
+        rules: &ValueRules,
         finder: &RowFinder,
         compare_values: bool,
     ) -> Result<Self, Incomparable> {
         let misfit = |e: WriteError| Incomparable::Definitions(e.to_string());
-        let (extended, added) = append_extracted_columns(source, target, extracted).map_err(misfit)?;
-        let all = plan_columns(&extended, target).map_err(misfit)?;
-        check_common_key(target, extracted, finder)?;
+        let (extended, added) = append_extracted_columns(source, target, &rules.extracted).map_err(misfit)?;
+        let all = plan_columns(&extended, target, rules).map_err(misfit)?;
+        check_common_key(target, &rules.extracted, finder)?;
 
         let mut extracted_conditions = Vec::new();
         for (plan, value) in all.iter().skip(source.columns.len()).zip(&added) {
@@ -119,7 +119,8 @@ impl RowComparer {
                 .map_err(|error| Incomparable::Definitions(error.to_string()))?;
         }
 
-        let shard = ShardDefinition { model: source.clone(), extracted: Vec::new() };
+        let values = ValueRules { extracted: Vec::new(), ..rules.clone() };
+        let shard = ShardDefinition { model: source.clone(), values };
         let comparison = TableComparison::new(&[shard], target)?;
         let mut columns = Vec::new();
         if compare_values {
@@ -148,6 +149,11 @@ impl RowComparer {
             columns,
             names,
         })
+    }
+
+    /// Treats the source's rows that do not match `condition` as missing.
+    pub fn restrict_source(&mut self, condition: &BoundCondition) {
+        self.source_select.extend_from_slice(format!("{} AND ", condition.to_sql()).as_bytes());
     }
 
     /// Appends the SELECT that reads the row matching `condition` from the source.

@@ -280,6 +280,7 @@ impl ZoneSearch {
             reason: "no time zone makes the target compute the generated values that the source has stored"
                 .to_owned(),
             remedy: Some(remedy),
+            ..Misfit::default()
         };
         Some(Self { condition, inputs, simple, misfit })
     }

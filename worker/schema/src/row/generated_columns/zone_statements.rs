@@ -22,11 +22,9 @@ impl RowWriter {
         let Some(search) = &self.zone_search else { return Some(0) };
 
         // The default of an omitted TIMESTAMP column is written in UTC, so the session must be in UTC too.
-        let omits_timestamp = self
-            .columns
-            .iter()
-            .zip(row)
-            .any(|(plan, value)| value.is_none() && plan.target_kind == TypeKind::Timestamp);
+        let omits_timestamp = self.columns.iter().zip(row).any(|(plan, value)| {
+            value.is_none() && plan.target_kind == TypeKind::Timestamp && !plan.excluded
+        });
         if omits_timestamp { Some(0) } else { search.known_offset(row) }
     }
 

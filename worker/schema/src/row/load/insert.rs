@@ -6,7 +6,7 @@ use crate::{
     name::TableName,
     quote::quote_identifier,
     row::{
-        ExtractedColumn,
+        ValueRules,
         columns::{
             auto_datetimes::AutoDatetimes,
             extracted::append_extracted_columns,
@@ -18,7 +18,7 @@ use crate::{
             check::{CheckStatement, CheckedRow, GeneratedCheck},
             zone_search::ZoneSearch,
         },
-        lookup::coarse_keys::CoarseKeys,
+        lookup::{coarse_keys::CoarseKeys, collisions::CollatedKeys},
         values::literal::{push_selected, shift_timestamp_literal},
     },
 };
@@ -137,6 +137,20 @@ impl LoadWriter {
         keys.deletions(literal)
     }
 
+    /// Returns the keys in which distinct rows of the source can collide, if the table has any.
+    pub fn collated_keys(&self) -> Option<&CollatedKeys> {
+        self.coarse_keys.as_ref().map(|keys| keys.collated.as_ref())
+    }
+
+    /// Returns a row's values in the [`Self::collated_keys`], as a [`crate::KeyChange`] has them.
+    pub fn collated_values<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> Option<Vec<u8>> {
+        Some(self.collated_keys()?.format_row(|out, position, plan| {
+            if let Some(Some(value)) = values.get(position) {
+                push_selected(out, plan, value.as_ref());
+            }
+        }))
+    }
+
     /// Returns a writer that uses `LOAD DATA`, or `None` if the table's columns do not allow it.
     pub fn load_data_writer(&self) -> Option<LoadDataWriter> {
         if self.keeps_existing_rows {
@@ -153,17 +167,18 @@ impl LoadWriter {
     /// Creates a writer for all columns that the target does not generate. Fails if a target column is
     /// missing or incompatible.
     pub fn new(source: &TableModel, target: &TableModel) -> Result<Self, WriteError> {
-        Self::with_extracted(source, target, &[])
+        Self::with_rules(source, target, &ValueRules::default())
     }
 
-    /// Creates a writer that also fills the target columns of a route's extract rules.
-    pub fn with_extracted(
+    /// Creates a writer that applies the rules for the table's values.
+    pub fn with_rules(
         source: &TableModel,
         target: &TableModel,
-        extracted: &[ExtractedColumn],
+        rules: &ValueRules,
     ) -> Result<Self, WriteError> {
-        let (extended, extracted_values) = append_extracted_columns(source, target, extracted)?;
-        let mut columns = plan_columns(&extended, target)?;
+        let (extended, extracted_values) = append_extracted_columns(source, target, &rules.extracted)?;
+        let mut columns = plan_columns(&extended, target, rules)?;
+        let extended = rules.as_received(extended, target);
 
         // The values of extracted columns are the same in every row.
         let mut row_suffix = Vec::new();
@@ -221,7 +236,7 @@ impl LoadWriter {
         &self.select
     }
 
-    /// Returns the position of a column in [`Self::select_list`], or `None` if the target generates the column.
+    /// Returns the position of a column in [`Self::select_list`], or `None` if the column is not written.
     pub fn position_of(&self, column: &str) -> Option<usize> {
         self.columns.iter().position(|plan| plan.name.eq_ignore_ascii_case(column))
     }
@@ -315,13 +330,17 @@ impl LoadWriter {
     /// Formats the named columns of a row for a message, truncating long values.
     pub fn describe_row<B: AsRef<[u8]>>(&self, names: &[&str], values: &[Option<B>]) -> String {
         const MAX_VALUE_CHARS: usize = 40;
-        let value = |value: &Option<B>| match value {
-            None => "NULL".to_owned(),
-            Some(text) => String::from_utf8_lossy(text.as_ref()).chars().take(MAX_VALUE_CHARS).collect(),
+        let value = |plan: &ColumnPlan, value: &Option<B>| {
+            let Some(stored) = value.as_ref().map(AsRef::as_ref) else { return "NULL".to_owned() };
+            let decoded = plan.source_transcoder().to_utf8(stored);
+            String::from_utf8_lossy(decoded.as_deref().unwrap_or(stored))
+                .chars()
+                .take(MAX_VALUE_CHARS)
+                .collect()
         };
         let columns = self.columns.iter().zip(values);
         let wanted = columns.filter(|(plan, _)| names.iter().any(|n| n.eq_ignore_ascii_case(&plan.name)));
-        wanted.map(|(plan, v)| format!("{} = {}", plan.name, value(v))).collect::<Vec<_>>().join(", ")
+        wanted.map(|(plan, v)| format!("{} = {}", plan.name, value(plan, v))).collect::<Vec<_>>().join(", ")
     }
 
     /// Appends `INSERT INTO t (..) VALUES `.

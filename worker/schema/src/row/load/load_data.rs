@@ -12,6 +12,7 @@ use crate::{
             literal::remap_member_number,
         },
     },
+    transcode::Transcoder,
 };
 
 /// Turns text protocol rows into the input of `LOAD DATA LOCAL`, which is cheaper for the server than INSERT.
@@ -23,6 +24,8 @@ use crate::{
 pub struct LoadDataWriter {
     table: TableName,
     columns: Vec<ColumnPlan>,
+    /// For each column, the conversion of its text that the worker performs.
+    transcoders: Vec<Option<Transcoder>>,
     statement: Vec<u8>,
 }
 
@@ -36,6 +39,7 @@ impl LoadDataWriter {
             return None;
         }
 
+        let transcoders = Vec::from_iter(columns.iter().map(field_transcoder));
         let mut fields = Vec::new();
         let mut assigned = assigned.to_vec();
         for (number, plan) in columns.iter().enumerate() {
@@ -58,7 +62,12 @@ impl LoadDataWriter {
             target.quoted(),
             fields.join(",")
         );
-        Some(Self { table: target.clone(), columns: columns.to_vec(), statement: statement.into_bytes() })
+        Some(Self {
+            table: target.clone(),
+            columns: columns.to_vec(),
+            transcoders,
+            statement: statement.into_bytes(),
+        })
     }
 
     /// Returns the `LOAD DATA` statement.
@@ -70,6 +79,10 @@ impl LoadDataWriter {
     pub fn supports_row<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> bool {
         let needs_insert = |plan: &ColumnPlan, text: &[u8]| match plan.target_kind {
             TypeKind::Json => needs_expression(text),
+            // An ascii column of the source can hold other bytes, which the target must judge.
+            _ if matches!(&plan.encoding, StringEncoding::Introduced(name) if name == "_ascii") => {
+                !text.is_ascii()
+            }
             // MariaDB ignores NO_AUTO_VALUE_ON_ZERO in a LOAD DATA with a SET clause, and would renumber the row.
             _ => plan.auto_increment && !text.iter().any(|digit| matches!(digit, b'1'..=b'9')),
         };
@@ -88,6 +101,15 @@ impl LoadDataWriter {
         for (i, (plan, value)) in self.columns.iter().zip(values).enumerate() {
             if i > 0 {
                 out.push(b'\t');
+            }
+            if let (Some(transcoder), Some(text)) = (self.transcoders[i], value) {
+                let converted = transcoder.to_utf8(text.as_ref()).ok_or_else(|| WriteError::Value {
+                    table: self.table.quoted(),
+                    column: plan.name.clone(),
+                    reason: "the bytes are not valid in the column's character set".to_owned(),
+                })?;
+                push_load_data_field(out, &converted);
+                continue;
             }
             match value {
                 None => out.extend_from_slice(b"\\N"),
@@ -134,6 +156,23 @@ enum FieldConversion {
     Unsupported,
 }
 
+/// Returns how the worker converts the text of a column to utf8mb4, if it does. That is cheaper than a user variable
+/// and an expression on the target.
+fn field_transcoder(plan: &ColumnPlan) -> Option<Transcoder> {
+    let is_text = plan.source_kind.is_text() && plan.target_kind.is_text();
+    if !is_text || plan.target_charset.as_deref() != Some("utf8mb4") {
+        return None;
+    }
+
+    let StringEncoding::Introduced(introducer) = &plan.encoding else { return None };
+    match introducer.as_str() {
+        // utf8mb3 is introduced as utf8mb4.
+        "_utf8mb4" | "_ascii" => Some(Transcoder::Utf8),
+        "_latin1" => Some(Transcoder::for_charset("latin1")),
+        _ => None,
+    }
+}
+
 /// Chooses the conversion for a column. `field` is the user variable that an expression reads.
 fn field_conversion(plan: &ColumnPlan, field: &str) -> FieldConversion {
     let converted = |charset: &str| FieldConversion::Expression(format!("CONVERT({field} USING {charset})"));
@@ -145,6 +184,7 @@ fn field_conversion(plan: &ColumnPlan, field: &str) -> FieldConversion {
         (_, StringEncoding::Uuid | StringEncoding::Inet4 | StringEncoding::Inet6) => converted("utf8mb4"),
         (_, StringEncoding::Transcoded(..) | StringEncoding::VectorText) => FieldConversion::Unsupported,
         (_, encoding) if encoding.causes_warnings() => FieldConversion::Unsupported,
+        _ if field_transcoder(plan).is_some() => FieldConversion::Direct,
         (_, StringEncoding::Introduced(name)) => converted(name.trim_start_matches('_')),
         (TypeKind::Geometry | TypeKind::Vector, _) => FieldConversion::Expression(field.to_owned()),
         _ => FieldConversion::Direct,

@@ -4,10 +4,13 @@
 //! REPLACE would silently remove the other row. Such tables get a DELETE of the rows that conflict on the source too,
 //! followed by an INSERT, which fails with a duplicate-key error if only the target sees a conflict.
 
+use std::sync::Arc;
+
+use super::collisions::CollatedKeys;
 use crate::{
     charset::default_collation,
     collation::same_rules,
-    model::{Column, Key, TableModel},
+    model::{Column, Key, KeyPart, TableModel},
     row::{
         columns::plan::{ColumnPlan, StringEncoding},
         values::byte_literal::introducer,
@@ -20,6 +23,7 @@ pub(crate) struct CoarseKeys {
     table: String,
     /// The keys that consist of whole columns of the source. A conflict in any other key fails the INSERT.
     keys: Vec<Vec<CoarseKeyPart>>,
+    pub(crate) collated: Arc<CollatedKeys>,
 }
 
 #[derive(Debug, Clone)]
@@ -38,6 +42,8 @@ struct CoarseKeyPart {
 pub(crate) struct SourceComparison {
     ignores_case: bool,
     pads: bool,
+    /// The character set whose rules for letter case apply.
+    charset: &'static str,
 }
 
 impl SourceComparison {
@@ -59,7 +65,11 @@ impl SourceComparison {
         // A collation that the definition does not name may have been inherited, so the comparison then ignores
         // neither letter case nor trailing spaces.
         let is_named = source.collation.is_some();
-        Some(Self { ignores_case: is_named && from.ends_with("_ci"), pads: is_named && pads(from) })
+        let ignores_case = is_named && from.ends_with("_ci");
+        // Unicode takes 'Š' and 'š' for one letter, but latin1 collations do not, so a unique key may have both.
+        let is_latin1 = source.charset.as_deref() == Some("latin1");
+        let charset = if ignores_case && is_latin1 { "latin1" } else { "utf8mb4" };
+        Some(Self { ignores_case, pads: is_named && pads(from), charset })
     }
 
     /// Appends ` AND ` and the comparison of `column` with `value`.
@@ -70,6 +80,13 @@ impl SourceComparison {
         self.push_operand(out, value);
     }
 
+    /// Returns an expression that is the same only for values that the source treats as equal.
+    pub(super) fn operand(self, value: &str) -> String {
+        let mut out = Vec::new();
+        self.push_operand(&mut out, value.as_bytes());
+        String::from_utf8_lossy(&out).into_owned()
+    }
+
     /// Appends `operand` as a binary string without the letter case and trailing spaces that this comparison
     /// ignores.
     fn push_operand(self, out: &mut Vec<u8>, operand: &[u8]) {
@@ -77,7 +94,7 @@ impl SourceComparison {
         let trim = if self.pads { "RTRIM" } else { "" };
         out.extend_from_slice(format!("CAST({lower}({trim}(CONVERT(").as_bytes());
         out.extend_from_slice(operand);
-        out.extend_from_slice(b" USING utf8mb4))) AS BINARY)");
+        out.extend_from_slice(format!(" USING {}))) AS BINARY)", self.charset).as_bytes());
     }
 }
 
@@ -101,9 +118,12 @@ impl CoarseKeys {
     pub(crate) fn detect(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Option<Self> {
         let comparison =
             |name: &str| SourceComparison::if_coarser(source.column(name)?, target.column(name)?);
-        let mut names =
-            target.unique_keys().flat_map(|key| &key.parts).filter_map(|part| part.column.as_deref());
-        if names.all(|name| comparison(name).is_none()) {
+        let is_coarser = |part: &KeyPart| match &part.column {
+            Some(name) => comparison(name).is_some(),
+            // An expression inherits the collation of a column, but it is not known of which.
+            None => target.columns.iter().any(|column| comparison(&column.name).is_some()),
+        };
+        if !target.unique_keys().flat_map(|key| &key.parts).any(is_coarser) {
             return None;
         }
 
@@ -122,7 +142,11 @@ impl CoarseKeys {
         };
         let parts =
             |key: &Key| target.full_key_columns(key)?.into_iter().map(part).collect::<Option<Vec<_>>>();
-        Some(Self { table: target.name.quoted(), keys: target.unique_keys().filter_map(parts).collect() })
+        Some(Self {
+            table: target.name.quoted(),
+            keys: target.unique_keys().filter_map(parts).collect(),
+            collated: Arc::new(CollatedKeys::new(source, target, columns)),
+        })
     }
 
     /// Sets the session's UTC offset, for which TIMESTAMP literals are written.

@@ -6,6 +6,7 @@ use crate::{
     model::{TableModel, TypeKind},
     quote::{push_quoted_bytes, quote_identifier},
     row::{
+        TextReading, ValueRules,
         change::RowImage,
         columns::plan::{ColumnPlan, StringEncoding, plan_columns},
         error::WriteError,
@@ -42,13 +43,15 @@ pub struct RowFinder {
     table: String,
     key: Vec<FinderColumn>,
     hints: Vec<ColumnHint>,
+    /// The mask of the columns on which it depends whether the target has a row.
+    condition_mask: u64,
 }
 
 impl RowFinder {
     /// Creates a finder, or returns `None` if no key identifies rows exactly. The caller must copy the
     /// target's `utf8_only` to `source`.
-    pub fn new(source: &TableModel) -> Option<Self> {
-        let all = plan_columns(source, source).ok()?;
+    pub fn new(source: &TableModel, rules: &ValueRules) -> Option<Self> {
+        let all = plan_columns(source, source, &ValueRules::default()).ok()?;
         let (_, columns) = source.identity_key()?;
 
         let mut key = Vec::new();
@@ -61,7 +64,10 @@ impl RowFinder {
                 return None;
             }
             let column = &source.columns[index];
-            if plan.source_kind.is_text()
+            if rules.reading_of(column) == TextReading::KeepBytes {
+                // The servers have the same bytes, but take them for different characters.
+                plan.encoding = StringEncoding::Binary;
+            } else if plan.source_kind.is_text()
                 && !source.utf8_only
                 && let Some(charset) = &column.charset
             {
@@ -70,7 +76,13 @@ impl RowFinder {
             key.push(FinderColumn { index, plan, labels: column.ty.labels.clone() });
         }
 
-        Some(Self { table: source.name.quoted(), key, hints: source.column_hints() })
+        Some(Self { table: source.name.quoted(), key, hints: source.column_hints(), condition_mask: 0 })
+    }
+
+    /// Makes a change of the columns in `mask`, which a row condition uses, count as an INSERT or a DELETE.
+    #[must_use]
+    pub fn with_condition_mask(self, mask: u64) -> Self {
+        Self { condition_mask: mask, ..self }
     }
 
     /// Returns the names of the key columns.
@@ -129,8 +141,15 @@ impl RowFinder {
             }
 
             push_key_condition(out, plan, &value)?;
-            if plan.source_kind.is_text() {
-                let name = quote_identifier(&plan.name);
+            if !plan.source_kind.is_text() {
+                continue;
+            }
+
+            let name = quote_identifier(&plan.name);
+            if plan.encoding == StringEncoding::Binary {
+                out.extend_from_slice(format!(" AND CAST({name} AS BINARY)=").as_bytes());
+                push_value(out, plan, &value)?;
+            } else {
                 out.extend_from_slice(
                     format!(" AND CAST(CONVERT({name} USING utf8mb4) AS BINARY)=CAST(CONVERT(").as_bytes(),
                 );
@@ -147,7 +166,7 @@ impl RowFinder {
         if before.len() != after.len()
             || before.len() != self.hints.iter().filter(|hint| !hint.hidden).count()
         {
-            return !ROW_EXISTENCE_BIT;
+            return if self.condition_mask == 0 { !ROW_EXISTENCE_BIT } else { !0 };
         }
 
         let mut changed = 0;
@@ -156,7 +175,7 @@ impl RowFinder {
                 changed |= column_bit(column);
             }
         }
-        changed
+        if changed & self.condition_mask == 0 { changed } else { !0 }
     }
 
     /// Returns whether an UPDATE changes the row's key.

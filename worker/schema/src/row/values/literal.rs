@@ -259,6 +259,19 @@ fn inet6_text(bytes: [u8; 16]) -> String {
     }
 }
 
+/// Returns whether MariaDB prints a value of the type UUID, INET4 or INET6 with exactly this text.
+pub(crate) fn is_printed_address(kind: TypeKind, text: &[u8]) -> bool {
+    let Ok(text) = std::str::from_utf8(text) else { return false };
+    match kind {
+        TypeKind::Inet4 => text.parse::<Ipv4Addr>().is_ok(),
+        TypeKind::Inet6 => text.parse::<Ipv6Addr>().is_ok_and(|address| inet6_text(address.octets()) == text),
+        _ => {
+            let has_groups = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+            has_groups && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'))
+        }
+    }
+}
+
 fn is_temporal(kind: TypeKind) -> bool {
     use TypeKind::*;
     matches!(kind, Year | Date | Time | DateTime | Timestamp)
@@ -302,7 +315,7 @@ pub(crate) fn uuid_text(stored: &[u8; 16]) -> String {
 mod tests {
     use super::*;
     use crate::row::columns::plan::plan_columns;
-    use crate::{SqlMode, TableDefaults, TableModel};
+    use crate::{SqlMode, TableDefaults, TableModel, ValueRules};
 
     #[test]
     fn a_vector_is_written_as_text_if_the_target_requires_it() {
@@ -313,7 +326,9 @@ mod tests {
             &TableDefaults::default(),
         )
         .unwrap();
-        let plans = plan_columns(&source, &TableModel { utf8_only: true, ..source.clone() }).unwrap();
+        let plans =
+            plan_columns(&source, &TableModel { utf8_only: true, ..source.clone() }, &ValueRules::default())
+                .unwrap();
         let (stored, mut out) = ([0.1_f32, -2.0].map(f32::to_le_bytes).concat(), Vec::new());
         push_value(&mut out, &plans[0], &Value::Vector(&stored)).unwrap();
         assert_eq!(out, b"_utf8mb4'[0.1,-2]'");

@@ -48,7 +48,12 @@ impl ForeignKey {
         if !tokens.windows(2).any(|pair| pair[0].is_word("DELETE") && pair[1].is_word("CASCADE")) {
             return None;
         }
+        self.referenced_columns()
+    }
 
+    /// Returns the referenced columns, or `None` if they cannot be parsed.
+    pub fn referenced_columns(&self) -> Option<Vec<String>> {
+        let tokens = tokenize(&self.reference_tail.0, SqlMode::default()).ok()?;
         let list = tokens.iter().take_while(|token| !token.is_punct(')'));
         Some(list.filter_map(|token| Some(token.identifier()?.into_owned())).collect())
     }

@@ -13,16 +13,19 @@ use crate::{
         error::WriteError,
         values::literal::{member_label, push_member_number, push_value},
     },
-    transcode::Transcoder,
 };
 
 /// The characters of a text, or the digits of a binary value, that are shown.
 const MAX_VALUE_CHARS: usize = 200;
 
 impl RowWriter {
+    fn displayed_columns(&self) -> impl Iterator<Item = &ColumnPlan> {
+        self.columns.iter().filter(|plan| !plan.excluded)
+    }
+
     /// Returns the names of the columns in a displayed row.
     pub fn column_names(&self) -> Vec<String> {
-        self.columns.iter().map(|plan| plan.name.clone()).collect()
+        self.displayed_columns().map(|plan| plan.name.clone()).collect()
     }
 
     /// Formats a row image as SQL literals. `target` provides the members of ENUM and SET columns.
@@ -39,7 +42,7 @@ impl RowWriter {
             }
             Some(value) => display_logged_value(plan, value),
         };
-        self.columns.iter().zip(image).map(display).collect()
+        self.columns.iter().zip(image).filter(|(plan, _)| !plan.excluded).map(display).collect()
     }
 
     /// Formats the values that [`Self::conflict_query`] has selected as SQL literals.
@@ -47,23 +50,26 @@ impl RowWriter {
         let display = |(plan, value): (&ColumnPlan, &Option<Vec<u8>>)| {
             value.as_ref().map_or_else(|| "NULL".to_owned(), |value| display_value(plan.target_kind, value))
         };
-        self.columns.iter().zip(row).map(display).collect()
+        self.displayed_columns().zip(row).map(display).collect()
     }
 
     pub(crate) fn display_select_list(&self) -> String {
-        let select = |plan: &ColumnPlan| {
-            let column = String::from_utf8_lossy(&plan.quoted);
-            // The additional character shows whether the value is longer.
-            let length = MAX_VALUE_CHARS + 1;
-            match plan.target_kind {
-                TypeKind::Bit => format!("{column}+0"),
-                // A server prints only six digits of a FLOAT, so the addition converts it to a DOUBLE.
-                TypeKind::Float => format!("{column}+0e0"),
-                kind if is_bytes(kind) => format!("LEFT(CAST({column} AS BINARY),{length})"),
-                _ => format!("LEFT(CONVERT({column} USING utf8mb4),{length})"),
-            }
-        };
-        self.columns.iter().map(select).collect::<Vec<_>>().join(",")
+        let select =
+            |plan: &ColumnPlan| select_for_display(plan.target_kind, &String::from_utf8_lossy(&plan.quoted));
+        self.displayed_columns().map(select).collect::<Vec<_>>().join(",")
+    }
+}
+
+/// Returns the expression that selects a value of this type for [`display_value`].
+pub(crate) fn select_for_display(kind: TypeKind, column: &str) -> String {
+    // The additional character shows whether the value is longer.
+    let length = MAX_VALUE_CHARS + 1;
+    match kind {
+        TypeKind::Bit => format!("{column}+0"),
+        // A server prints only six digits of a FLOAT, so the addition converts it to a DOUBLE.
+        TypeKind::Float => format!("{column}+0e0"),
+        kind if is_bytes(kind) => format!("LEFT(CAST({column} AS BINARY),{length})"),
+        _ => format!("LEFT(CONVERT({column} USING utf8mb4),{length})"),
     }
 }
 
@@ -79,19 +85,11 @@ fn display_logged_value(plan: &ColumnPlan, value: &Value<'_>) -> Result<String, 
     }
 
     value.write_text(&mut text)?;
-    let transcoder = match &plan.encoding {
-        StringEncoding::Same => {
-            plan.target_charset.as_deref().map_or(Transcoder::Utf8, Transcoder::for_charset)
-        }
-        StringEncoding::Introduced(introducer) => Transcoder::for_charset(introducer.trim_start_matches('_')),
-        StringEncoding::Transcoded(transcoder, _) => *transcoder,
-        _ => Transcoder::Utf8,
-    };
     if let StringEncoding::Padded(length) = plan.encoding {
         text.resize(length.max(text.len()), 0);
     }
 
-    Ok(match transcoder.to_utf8(&text) {
+    Ok(match plan.source_transcoder().to_utf8(&text) {
         Some(utf8) => display_value(plan.target_kind, &utf8),
         None => display_bytes(&text),
     })
@@ -114,7 +112,7 @@ fn member_text(plan: &ColumnPlan, value: &Value<'_>, target: &TableModel) -> Str
     })
 }
 
-fn display_value(kind: TypeKind, value: &[u8]) -> String {
+pub(crate) fn display_value(kind: TypeKind, value: &[u8]) -> String {
     if is_bytes(kind) {
         return display_bytes(value);
     }

@@ -66,6 +66,10 @@ impl RowWriter {
         let written = match change {
             RowChange::Insert { after } => self.push_fragments(out, RowKind::Insert, None, Some(after), mode),
             RowChange::Update { before, after } => {
+                // A partial image may have had only excluded columns. An UPDATE needs an assignment, so it then sets
+                // the values that the row already has.
+                let is_empty = mode == WriteMode::Normal && self.is_emptied_by_exclusion(after);
+                let after = if is_empty { before } else { after };
                 self.push_fragments(out, RowKind::Update, Some(before), Some(after), mode)
             }
             RowChange::Delete { before } => {
@@ -76,6 +80,12 @@ impl RowWriter {
             out.truncate(text_length, fragment_count);
         }
         written
+    }
+
+    /// Returns whether the table has excluded columns, and an image has no other value to write.
+    fn is_emptied_by_exclusion(&self, image: RowImage<'_, '_>) -> bool {
+        !self.excluded.is_empty()
+            && self.columns.iter().zip(image).all(|(plan, value)| plan.generated || value.is_none())
     }
 
     /// Appends the conditions, column bitmaps, values and auxiliary statements of a change. On an error,

@@ -13,9 +13,10 @@ use crate::{
         change::{RowChange, RowImage},
         columns::{
             auto_datetimes::AutoDatetimes,
-            extracted::{ExtractedColumn, ExtractedValue, append_extracted_columns},
+            extracted::{ExtractedValue, append_extracted_columns},
             plan::{ColumnPlan, plan_columns},
             strict_mode::{ExecutionMode, StrictModePolicy},
+            value_rules::ValueRules,
         },
         conflicts::{
             foreign_key_order::ForeignKeyOrder,
@@ -79,6 +80,8 @@ pub struct RowWriter {
     pub(crate) safe: SafeModeKeys,
     /// The values of the extracted columns, which follow the source's columns.
     pub(crate) extracted_values: Vec<ExtractedValue>,
+    /// The positions of the excluded columns.
+    pub(crate) excluded: Vec<usize>,
     /// The position and the labels of each ENUM column that is written as text.
     pub(crate) enum_labels: Vec<(usize, Vec<String>)>,
     /// Conditions that the columns of other shards have their defaults, for a table without a key.
@@ -101,20 +104,20 @@ impl RowWriter {
         target: &TableModel,
         options: RowWriterOptions,
     ) -> Result<Self, WriteError> {
-        Self::with_extracted(source, target, options, &[])
+        Self::with_rules(source, target, options, &ValueRules::default())
     }
 
-    /// Creates a writer that also fills a route's extracted columns. Row images must first pass through
+    /// Creates a writer that applies the rules for the table's values. Row images must first pass through
     /// [`Self::convert_image`].
-    pub fn with_extracted(
+    pub fn with_rules(
         source: &TableModel,
         target: &TableModel,
         options: RowWriterOptions,
-        extracted: &[ExtractedColumn],
+        rules: &ValueRules,
     ) -> Result<Self, WriteError> {
-        let (source, extracted_values) = append_extracted_columns(source, target, extracted)?;
-        let source = &source;
-        let mut columns = plan_columns(source, target)?;
+        let (source, extracted_values) = append_extracted_columns(source, target, &rules.extracted)?;
+        let mut columns = plan_columns(&source, target, rules)?;
+        let source = &rules.as_received(source, target);
         for plan in &mut columns {
             plan.respells_numbers = true;
         }
@@ -151,6 +154,7 @@ impl RowWriter {
             name: target.name.clone(),
             shared_name: target.name.quoted().into(),
             table: target.name.quoted().into_bytes(),
+            excluded: (0..columns.len()).filter(|&i| columns[i].excluded).collect(),
             columns,
             matches_full_row: options.merged || identity.is_none(),
             tokens: ConflictTokens::new(source, target, identity.is_some()),
@@ -237,13 +241,14 @@ impl RowWriter {
         &mut self,
         source: &TableModel,
         target: &TableModel,
-        extracted: &[ExtractedColumn],
+        rules: &ValueRules,
     ) -> Result<(), WriteError> {
         if self.identity.is_none() {
             return Ok(());
         }
 
-        let (source, _) = append_extracted_columns(source, target, extracted)?;
+        let (source, _) = append_extracted_columns(source, target, &rules.extracted)?;
+        let source = rules.as_received(source, target);
         let target = target.with_unique_keys_of(&source);
         self.key_columns = unique_key_columns(&source, &target);
         self.tokens = ConflictTokens::new(&source, &target, true);
@@ -265,14 +270,20 @@ impl RowWriter {
 
     /// Returns whether row images must pass through [`Self::convert_image`] before they are written.
     pub fn converts_images(&self) -> bool {
-        !self.extracted_values.is_empty() || !self.enum_labels.is_empty()
+        !self.extracted_values.is_empty() || !self.enum_labels.is_empty() || !self.excluded.is_empty()
     }
 
-    /// Returns the image with the values of the extracted columns appended, and ENUM labels for text columns.
+    /// Returns the image with the values of the extracted columns appended, ENUM labels for text columns, and
+    /// without the values of the excluded columns.
     pub fn convert_image<'a>(&'a self, image: RowImage<'_, 'a>) -> Vec<Option<Value<'a>>> {
         let extracted = self.extracted_values.iter().map(|fixed| Some(fixed.value()));
         let mut converted: Vec<_> = image.iter().copied().chain(extracted).collect();
         self.replace_enums(&mut converted);
+        for &position in &self.excluded {
+            if let Some(value) = converted.get_mut(position) {
+                *value = None;
+            }
+        }
         converted
     }
 

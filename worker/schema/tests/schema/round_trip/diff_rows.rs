@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use anyhow::{Context, Result, ensure};
 use dm_binlog::{Decoder, Event};
 use dm_schema::{
-    TableModel, TableName,
+    TableModel, TableName, ValueRules,
     diff::{ChangeKeys, RepairStatement, RowRepair, RowValues, ShardDefinition, Side, TableComparison},
 };
 use dm_tests::{Database, DatabaseOptions, Flavor, Pair, Server, pairs};
@@ -84,7 +84,7 @@ impl<'a> Fixture<'a> {
         let source = read_model(&mut sessions.source, &TableName::new("src", table)).await?;
         let target = read_model(&mut sessions.target, &TableName::new("dst", table)).await?;
         let target = TableModel { lacks_gb18030: sessions.target_flavor == Flavor::MariaDb, ..target };
-        let shards = [ShardDefinition { model: source.clone(), extracted: Vec::new() }];
+        let shards = [ShardDefinition { model: source.clone(), values: ValueRules::default() }];
         let comparison = Arc::new(TableComparison::new(&shards, &target)?);
         let repair = RowRepair::new(Arc::clone(&comparison), &shards, &target)?;
         Ok(Self { sessions, source, target, comparison, repair })

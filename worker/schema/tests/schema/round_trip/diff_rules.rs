@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dm_binlog::Value;
 use dm_schema::{
-    ExtractedColumn, SqlMode, TableDefaults, TableModel,
+    ExtractedColumn, SqlMode, TableDefaults, TableModel, ValueRules,
     diff::{ChangeKeys, RowRepair, ShardDefinition, Side, TableComparison},
 };
 
@@ -16,7 +16,8 @@ fn table(columns: &str) -> TableModel {
 }
 
 fn comparison(source: &str, target: &TableModel) -> TableComparison {
-    TableComparison::new(&[ShardDefinition { model: table(source), extracted: Vec::new() }], target).unwrap()
+    TableComparison::new(&[ShardDefinition { model: table(source), values: ValueRules::default() }], target)
+        .unwrap()
 }
 
 fn row(values: &[&str]) -> Vec<Option<Vec<u8>>> {
@@ -27,7 +28,10 @@ fn row(values: &[&str]) -> Vec<Option<Vec<u8>>> {
 fn merged_shards_are_told_apart_by_extracted_columns() {
     let shard = |columns, value: &str| ShardDefinition {
         model: table(columns),
-        extracted: vec![ExtractedColumn { column: "s".into(), value: value.into(), unmatched: false }],
+        values: ValueRules {
+            extracted: vec![ExtractedColumn { column: "s".into(), value: value.into(), unmatched: false }],
+            ..ValueRules::default()
+        },
     };
     let shards = [shard("id INT PRIMARY KEY, a INT", "01"), shard("b INT, a INT, id INT PRIMARY KEY", "02")];
     let target = table("s INT, id INT, a INT UNIQUE, b INT, own INT, PRIMARY KEY (s,id)");

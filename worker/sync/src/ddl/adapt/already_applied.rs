@@ -8,7 +8,7 @@ use dm_schema::{
     describe_table_mismatch, remaining_ddl, resolve_numbered_foreign_keys,
 };
 use dm_target::{DdlObject, DdlStep, strip_auto_increment};
-use dm_worker_core::checkpoint::PendingDdl;
+use dm_worker_core::checkpoint::{PendingDdl, StoredTable};
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{
@@ -179,7 +179,7 @@ fn created_table(
 }
 
 /// Returns the tracked definitions, right before and after the statement, of the source table that is routed to
-/// `target`. The source's current definition could be newer.
+/// `target`, with the task's `transform` applied. The source's current definition could be newer.
 fn source_definitions(
     facts: &Facts<'_>,
     target: &TableName,
@@ -190,8 +190,10 @@ fn source_definitions(
     let Some(after) = pending.after.iter().find(|after| is_routed_here(&after.name())) else {
         return (None, None);
     };
-    let before = facts.catalog.get(&after.name()).and_then(|before| before.model().ok());
-    (before, after.model().ok())
+
+    let name = after.name();
+    let reshaped = |table: &StoredTable| Some(rules.transform.rule_for(&name).apply(&table.model().ok()?));
+    (facts.catalog.get(&name).and_then(reshaped), reshaped(after))
 }
 
 /// Replaces the numbers by which MariaDB 12.1 drops foreign keys with the target's names of those keys.
@@ -232,7 +234,10 @@ fn is_already_renamed(
         }
 
         let (Ok(expected), Some(model)) = (after.model(), &existing.model) else { break };
-        if expected.has_same_column_layout(&facts.catalog.without_extracted(&name, model.clone())?) {
+        let rules = &facts.catalog.rules;
+        let expected = rules.comparable_source(&name, &expected)?;
+        let found = facts.catalog.without_extracted(&name, rules.comparable_target(&name, model)?)?;
+        if expected.has_same_column_layout(&found) {
             return Ok(true);
         }
         let reason = "a table with the new name exists and has different columns";

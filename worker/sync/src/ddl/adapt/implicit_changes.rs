@@ -68,6 +68,12 @@ pub(crate) fn add_implicit_changes(
     Ok(())
 }
 
+/// Returns the source's present table as the task's `transform` would create it on the target.
+fn present_table(facts: &Facts<'_>, name: &TableName) -> Result<Option<TableModel>, RuleError> {
+    let rule = facts.catalog.rules.transform.rule_for(name);
+    Ok(facts.source_table(name)?.map(|table| rule.apply(table)))
+}
+
 /// Returns DROP KEY clauses for the implicit foreign key indexes that the source has dropped.
 ///
 /// A server drops such an index as soon as another index starts with the same columns. The load has created
@@ -89,7 +95,8 @@ fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Resu
 
         // The indexes are counted, because the new one can take the name of the old one.
         let count = |table: &TableModel| table.keys.iter().filter(|key| key.parts == old.parts).count();
-        let Some(present) = facts.source_table(source_name)?.filter(|present| count(present) < count(after))
+        let Some(present) =
+            present_table(facts, source_name)?.filter(|present| count(present) < count(after))
         else {
             continue;
         };
@@ -144,7 +151,8 @@ fn implicit_timestamp_clause(
     alteration: &Alteration<'_>,
     column: &Column,
 ) -> Result<Option<String>, RuleError> {
-    let present = facts.source_table(alteration.source_name)?.and_then(|table| table.column(&column.name));
+    let table = present_table(facts, alteration.source_name)?;
+    let present = table.as_ref().and_then(|table| table.column(&column.name));
     let Some(present) = present.filter(|present| present.on_update_now && present.ty == column.ty) else {
         return Ok(None);
     };

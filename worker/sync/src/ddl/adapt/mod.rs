@@ -6,6 +6,7 @@ pub(super) mod implicit_changes;
 pub(super) mod json_columns;
 pub(super) mod rewrite;
 pub(super) mod suspended_checks;
+pub(super) mod wider_columns;
 
 use super::{
     facts::{Facts, RuleError},

@@ -131,7 +131,14 @@ fn distribution_difference(
     let names_subpartition = !partitions.iter().all(|name| table.has_partition(name));
     let of_subpartitions =
         if names_subpartition { parse_partition_method(create, "SUBPARTITION") } else { None };
-    match of_subpartitions.or_else(|| parse_partition_method(create, "PARTITION")) {
+    let method = of_subpartitions.or_else(|| parse_partition_method(create, "PARTITION"));
+    // RANGE COLUMNS has a more exact check below, which reads the values.
+    let compares_columns = matches!(method, Some(PartitionMethod::RangeColumns(_)));
+    if !compares_columns && is_repartitioned_by_rule(facts, source, create)? {
+        return Ok(Some("the task's rules change a column of the partitioning".to_owned()));
+    }
+
+    match method {
         Some(PartitionMethod::Key(_)) if facts.target_is_tidb() => {
             Ok(Some("TiDB has another hash function for KEY partitioning".to_owned()))
         }
@@ -170,6 +177,23 @@ fn distribution_difference(
         }
         _ => Ok(None),
     }
+}
+
+/// Returns whether the task's `transform` changes a column in a way that can assign a row to another partition.
+fn is_repartitioned_by_rule(
+    facts: &Facts<'_>,
+    source: &TableName,
+    target_create: &str,
+) -> Result<bool, RuleError> {
+    let rules = &facts.catalog.rules;
+    let rule = rules.transform.rule_for(source);
+    if rule.is_identity() {
+        return Ok(rules.reversed_rule_of(source)?.repartitions(target_create));
+    }
+
+    let tracked = facts.catalog.get(source).map(|table| table.create.as_str());
+    let current = facts.source_create_table(source)?;
+    Ok(tracked.into_iter().chain(current).any(|create| rule.repartitions(create)))
 }
 
 /// Returns whether KEY partitioning gives a value of the target's column the same hash as on the source.

@@ -19,14 +19,18 @@ use crate::{
     apply_state::ApplyState,
     ddl::{
         adapt::remaining_steps,
+        concurrency::is_excluded,
+        facts::Facts,
         plan::{DdlEvent, Plan},
         planning::{
             event::{normalise_statement, plan_event},
             lookalikes::{introduced_name, new_lookalikes},
             routing,
+            target_statement::Author,
         },
         session::target::adapt_steps_to_target,
         suspicions::{can_heal, inherited_exclusions, late_truncate_risks, suspect_tables},
+        transform::guard::check_rules_still_apply,
     },
 };
 
@@ -45,6 +49,23 @@ impl<'a> DdlExecutor<'a> {
             state.catalog().rules.lookalikes.extend(names);
         }
         Ok(())
+    }
+
+    /// Fails if the rules for single tables would no longer fit their tables after an event.
+    pub(crate) async fn check_table_rules(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        event: DdlEvent<'_>,
+    ) -> Result<(), Failure> {
+        let rules = &state.catalog().rules;
+        if rules.transform.config().tables.is_empty() || is_excluded(rules, event.statement)? {
+            return Ok(());
+        }
+
+        state.wait_for_concurrent_ddl().await?;
+        self.runner
+            .run(state, |facts| check_rules_still_apply(facts, event.statement, event.transaction))
+            .await
     }
 
     /// Keeps renamed tables protected, and returns whether the task verifies the tables of a statement by itself.
@@ -106,9 +127,10 @@ impl<'a> DdlExecutor<'a> {
         invalid: impl Fn(&dyn std::fmt::Display) -> Failure,
     ) -> Result<Vec<DdlStep>, Failure> {
         let statement = self.runner.run(state, |facts| normalise_statement(facts, event.statement)).await?;
-        let dialect = self.runner.dialect();
-        let plan = routing::route_event(&statement, state.catalog(), event.txn, |_| true, None, dialect)
-            .map_err(|error| invalid(&error))?;
+        let route = |facts: &Facts<'_>| {
+            routing::route_event(facts, &statement, Author::Operator, event.txn, |_| true, None)
+        };
+        let plan = self.runner.run(state, route).await.map_err(|error| invalid(&error))?;
         if plan.updates_online_change && (plan.is_cutover || plan.steps.is_empty()) {
             return Err(invalid(
                 &"the statement names the shadow table of an online schema change, which does not exist on \

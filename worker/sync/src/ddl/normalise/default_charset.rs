@@ -70,12 +70,23 @@ fn default_database<'a>(
 }
 
 /// Returns the character set of a source database and, if known, its collation. The target's copy has them as they were at
-/// this position of the binlog.
+/// this position of the binlog, unless the task converts character sets.
 fn database_charset(facts: &Facts<'_>, name: &str) -> Result<Option<(String, Option<String>)>, RuleError> {
+    let is_converted = facts.catalog.rules.transform.config().charset.is_some();
+    let mut is_binary = false;
     if let Some(target) = facts.catalog.rules.target_databases(&TableName::schema_only(name))?.first()
         && let Some(copy) = facts.target_database(&target.schema)?
     {
-        return Ok(Some((copy.charset.clone(), Some(copy.collation.clone()))));
+        if !is_converted {
+            return Ok(Some((copy.charset.clone(), Some(copy.collation.clone()))));
+        }
+        is_binary = copy.collation.ends_with("_bin");
+    }
+
+    // A conversion preserves only whether the collation is binary.
+    if is_converted && let Some(charset) = facts.catalog.charset(name) {
+        let collation = if is_binary { Some(format!("{charset}_bin")) } else { None };
+        return Ok(Some((charset.to_owned(), collation)));
     }
 
     let present = facts.source_charsets()?.iter().find(|(schema, _)| schema == name);

@@ -25,8 +25,7 @@ pub(crate) fn mark_effective_creates(facts: &Facts<'_>, statement: &mut Statemen
             DdlKind::CreateDatabase => facts.target_database(&target.schema)?.is_none(),
             DdlKind::CreateTable | DdlKind::CreateTableLike => match facts.target_table(&target)? {
                 None => true,
-                Some(existing) => created_table(part, &target)
-                    .is_some_and(|created| created.has_same_column_layout(existing)),
+                Some(existing) => creates_same_columns(facts, part, subject, existing)?,
             },
             _ => false,
         };
@@ -34,8 +33,26 @@ pub(crate) fn mark_effective_creates(facts: &Facts<'_>, statement: &mut Statemen
     Ok(())
 }
 
-/// Parses the table that a CREATE TABLE defines. Returns `None` if the statement has no complete definition.
-fn created_table(part: &DdlStatement, target: &TableName) -> Option<TableModel> {
-    let defaults = TableDefaults::default();
-    TableModel::parse_create(part.canonical(), SqlMode::default(), &target.schema, &defaults).ok()
+/// Returns whether a CREATE TABLE of the source's `table` would give the target the columns of `existing`. Returns
+/// `false` if the statement has no complete definition.
+fn creates_same_columns(
+    facts: &Facts<'_>,
+    part: &DdlStatement,
+    table: &TableName,
+    existing: &TableModel,
+) -> Result<bool, RuleError> {
+    let rules = &facts.catalog.rules;
+    let mut defaults = TableDefaults::default();
+    if rules.reshapes(table)? {
+        // The type of a converted TEXT column depends on the character set that it inherits.
+        defaults.charset = facts.catalog.charset(&table.schema).map(str::to_owned);
+    }
+
+    let Ok(created) =
+        TableModel::parse_create(part.canonical(), SqlMode::default(), &table.schema, &defaults)
+    else {
+        return Ok(false);
+    };
+    let created = rules.comparable_source(table, &created)?;
+    Ok(created.has_same_column_layout(&rules.comparable_target(table, existing)?))
 }

@@ -47,6 +47,10 @@ fn attributes_for_alter(
     }
 
     // The stored definition is missing or newer than the statement, so the target's definition is used instead.
+    // That definition may lack the first TIMESTAMP column if a rule excludes columns.
+    if !facts.catalog.rules.transform.rule_for(table).excluded_columns().is_empty() {
+        return Ok(None);
+    }
     let Some(target) = facts.catalog.rules.target_of(table)? else { return Ok(None) };
     let Some(on_target) = facts.target_table(&target)? else { return Ok(None) };
     Ok(implicit_timestamp_attributes(text, Some(on_target), explicit))

@@ -216,7 +216,9 @@ fn create_skip_reason(
 ) -> Result<Option<String>, Failure> {
     let target = &ddl.target;
     // MySQL and MariaDB have different defaults, so between them only the explicit options are compared.
-    let text = if facts.dialect.is_same_family() { sql } else { ddl.statement.sql.as_str() };
+    // A conversion has replaced those options, so the step's own options count then.
+    let is_converted = facts.catalog.rules.transform.rule_for(ddl.source).charset().is_some();
+    let text = if facts.dialect.is_same_family() || is_converted { sql } else { ddl.statement.sql.as_str() };
     // If several databases are merged, the first of them has determined the options, so they are not compared.
     let shared = is_shared_database(facts.catalog, ddl.source, target)?;
     if ddl.part.if_not_exists || shared || database_options_match(text, existing) {

@@ -32,6 +32,7 @@ use crate::ddl::{
         },
         routing,
         target_only_rows::{check_tablespace_steps, protect_target_only_rows},
+        target_statement::Author,
     },
     session::{recomputed_columns, target::adapt_steps_to_target},
 };
@@ -62,8 +63,8 @@ pub(crate) fn plan_event(
     let substitute = substitute_definition(facts, &statement.statements, included)?;
     let findings = check_parts(facts, &statement, &actions, substitute.as_ref())?;
     let mut plan =
-        routing::route_event(&statement, catalog, txn, included, substitute.as_ref(), facts.dialect)?;
-    plan.notes = read_only_note.into_iter().chain(findings.notes).collect();
+        routing::route_event(facts, &statement, Author::Source, txn, included, substitute.as_ref())?;
+    plan.notes.extend(read_only_note.into_iter().chain(findings.notes));
     if let Some(OnlineAction::CutOver(real)) = actions.last() {
         plan.swapped = catalog.rules.target_of(real)?;
     }
@@ -243,6 +244,9 @@ fn check_cutover_is_tracked(
 fn target_matches_source(facts: &Facts<'_>, name: &TableName, target: &TableName) -> Result<bool, RuleError> {
     let Some(model) = facts.source_table(name)? else { return Ok(false) };
     let Some(on_target) = facts.target_table(target)? else { return Ok(false) };
-    let on_target = facts.catalog.without_extracted(name, on_target.clone())?;
-    Ok(!model.diff(&on_target).iter().any(|d| d.changes_column_layout() || d.adds_or_removes_key()))
+
+    let rules = &facts.catalog.rules;
+    let on_source = rules.comparable_source(name, model)?;
+    let on_target = facts.catalog.without_extracted(name, rules.comparable_target(name, on_target)?)?;
+    Ok(!on_source.diff(&on_target).iter().any(|d| d.changes_column_layout() || d.adds_or_removes_key()))
 }

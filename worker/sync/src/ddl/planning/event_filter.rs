@@ -18,6 +18,7 @@ use crate::ddl::facts::{Facts, RuleError};
 /// Returns the target's definition of the table that a statement alters, for the event filters to use as the definition
 /// before the statement. Returns `None` if no filter applies to the table, or if the task tracks such a definition. A
 /// tracked definition that has already `included` the statement does not count, because it would show no change.
+/// The definition of a table that a rule has changed cannot serve either.
 pub(crate) fn substitute_definition(
     facts: &Facts<'_>,
     parts: &[DdlStatement],
@@ -34,8 +35,9 @@ pub(crate) fn substitute_definition(
     }
 
     let Some(target) = rules.target_of(table)? else { return Ok(None) };
-    let create = facts.target_create_table(&target, None)?;
-    Ok(create.map(|create| StoredTable::from_create(table, create.to_owned())))
+    let Some(on_target) = facts.target_create_table(&target, None)? else { return Ok(None) };
+    let create = rules.definition_from_target(table, on_target)?;
+    Ok(create.map(|create| StoredTable::from_create(table, create)))
 }
 
 /// Returns the text of an event as the source has logged it, if the event has only one part.

@@ -1,4 +1,5 @@
-//! Replicates `CREATE TABLE ... LIKE` a table that is not migrated, and that the target therefore lacks.
+//! Replicates `CREATE TABLE ... LIKE` a table that is not migrated, and that the target therefore lacks. A
+//! template with other rules than the new table is treated in the same way, because its copy has the wrong definition.
 //!
 //! The task tracks no definitions of excluded tables. The source's current definition of the new table, or of the
 //! template, serves instead if the binlog shows that no statement has changed it since.
@@ -10,14 +11,16 @@ use dm_schema::{
 use dm_target::strip_auto_increment;
 use dm_worker_core::{
     checkpoint::StoredTable,
+    rules::Rules,
     translation::{DEFINITION_SESSION, definition_dialect, target_definition},
 };
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{
     facts::{Facts, RuleError},
-    plan::{Plan, step_table},
+    plan::{Plan, PlanNote, step_table},
     table_events::has_words,
+    transform::failures::unproven_result,
 };
 
 /// Replaces the step of a `CREATE TABLE ... LIKE` an excluded table with the CREATE TABLE that a load would execute.
@@ -32,7 +35,17 @@ pub(super) fn expand_excluded_template(
         return Ok(());
     };
     let rules = &facts.catalog.rules;
-    if rules.target_of(template)?.is_some() {
+    let rule = rules.transform.rule_for(table);
+    let is_migrated = rules.target_of(template)?.is_some();
+    let has_same_rule = rule == rules.transform.rule_for(template)
+        && rules.reversed_rule_of(table)? == rules.reversed_rule_of(template)?;
+    if omits_data(rules, template) && !omits_data(rules, table) {
+        let text = format!(
+            "the rules of {template} do not apply to the new table, whose rows are copied completely"
+        );
+        plan.notes.push(PlanNote::warning(part.canonical(), text));
+    }
+    if is_migrated && has_same_rule {
         return Ok(());
     }
     let Some(target) = step_table(step) else { return Ok(()) };
@@ -50,7 +63,11 @@ pub(super) fn expand_excluded_template(
     }
 
     let Some(create) = definition_at_creation(facts, table, template)? else {
-        if facts.target_create_table(template, None)?.is_some() {
+        if !rule.is_identity() || !rules.transform.rule_for(template).is_identity() {
+            let reason = format!("the source's current tables do not show which definition {template} had");
+            return Err(unproven_result(rules, table, &reason)?.into());
+        }
+        if is_migrated || facts.target_create_table(template, None)?.is_some() {
             return Ok(());
         }
         return Err(unknown_definition_error(table, template).into());
@@ -70,6 +87,12 @@ pub(super) fn expand_excluded_template(
     plan.pending.after.retain(|stored| stored.name() != *table);
     plan.pending.after.push(StoredTable::from_create(table, create));
     Ok(())
+}
+
+/// Returns whether the target lacks rows or columns of a table.
+fn omits_data(rules: &Rules, table: &TableName) -> bool {
+    let transform = &rules.transform;
+    transform.condition_for(table).is_some() || !transform.rule_for(table).excluded_columns().is_empty()
 }
 
 /// Returns the definition that `table` had when it was created, or `None` if the source no longer shows it.

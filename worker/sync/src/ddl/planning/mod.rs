@@ -13,4 +13,6 @@ pub(super) mod lookalikes;
 pub(super) mod online;
 pub(super) mod other_writers;
 pub(super) mod routing;
+pub(super) mod table_change;
 pub(super) mod target_only_rows;
+pub(super) mod target_statement;

@@ -9,11 +9,11 @@ use dm_worker_core::{
     checkpoint::{PendingDdl, StoredTable},
     tables::SchemaTracker,
     transaction::{Statement, Transaction},
-    translation::translate,
 };
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{
+    facts::{Facts, RuleError},
     plan::{Plan, changed_objects, ddl_rejection, new_step},
     planning::{
         catalog_changes::CatalogChanges,
@@ -22,6 +22,8 @@ use crate::ddl::{
         excluded_tables::check_rename,
         extracted_columns::{creates_table_with_extracted_columns, extracted_values_conflict},
         online::{OnlineAction, online_actions, replay::cutover_steps},
+        table_change::TableChange,
+        target_statement::{Author, TargetStatements},
     },
     session::source::source_session,
 };
@@ -35,20 +37,22 @@ const NO_SEQUENCES_ADVICE: &str = "Exclude the sequence with `ignore-tables` in 
 /// returns whether a stored definition already includes the event's change.
 /// The event filters use `substitute`, if any, as the definition before the statement.
 pub(crate) fn route_event(
+    facts: &Facts<'_>,
     statement: &Statement,
-    catalog: &SchemaTracker,
+    author: Author,
     txn: &TxnId,
     included: impl Fn(&StoredTable) -> bool,
     substitute: Option<&StoredTable>,
-    dialect: &Dialect,
-) -> Result<Plan, Failure> {
+) -> Result<Plan, RuleError> {
+    let catalog = facts.catalog;
     let mut router = EventRouter {
         statement,
         catalog,
         txn,
         included,
         substitute,
-        dialect,
+        dialect: facts.dialect,
+        builder: TargetStatements::new(facts, author),
         effects: CatalogChanges::new(catalog),
         steps: Vec::new(),
         is_cutover: false,
@@ -63,6 +67,7 @@ pub(crate) fn route_event(
     Ok(Plan {
         updates_online_change: router.updates_online_change || pending.online.is_some(),
         is_cutover: router.is_cutover,
+        notes: router.builder.notes,
         ..Plan::new(router.steps, pending)
     })
 }
@@ -75,6 +80,7 @@ struct EventRouter<'a, F> {
     included: F,
     substitute: Option<&'a StoredTable>,
     dialect: &'a Dialect,
+    builder: TargetStatements<'a>,
     effects: CatalogChanges<'a>,
     steps: Vec<DdlStep>,
     is_cutover: bool,
@@ -87,23 +93,24 @@ impl<F: Fn(&StoredTable) -> bool> EventRouter<'_, F> {
         ordinal: usize,
         part: &DdlStatement,
         action: OnlineAction,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RuleError> {
         self.effects.track_database_charset(part);
         if !part.kind.is_ddl() {
-            return self.route_unsupported_part(ordinal, part, &action);
+            return Ok(self.route_unsupported_part(ordinal, part, &action)?);
         }
 
         let is_garbled = |name: &TableName| name.to_string().contains(char::REPLACEMENT_CHARACTER);
         if self.statement.garbled && part.tables.iter().any(is_garbled) {
             return Err(ddl_rejection(
                 "cannot decode the table names in the statement: the client character set is not supported",
-            ));
+            )
+            .into());
         }
 
         match action {
             OnlineAction::Ordinary => self.route_ordinary_part(ordinal, part),
             OnlineAction::Reject(obstacle, workaround) => {
-                Err(ddl_rejection(&obstacle).workaround(workaround))
+                Err(ddl_rejection(&obstacle).workaround(workaround).into())
             }
             action => self.route_online_part(part, action),
         }
@@ -165,11 +172,19 @@ impl<F: Fn(&StoredTable) -> bool> EventRouter<'_, F> {
     }
 
     /// Handles a part of an online schema change. Only its cutover has steps.
-    fn route_online_part(&mut self, part: &DdlStatement, action: OnlineAction) -> Result<(), Failure> {
-        let Self { statement, catalog, txn, dialect, .. } = *self;
+    fn route_online_part(&mut self, part: &DdlStatement, action: OnlineAction) -> Result<(), RuleError> {
+        let Self { statement, catalog, txn, .. } = *self;
         if let OnlineAction::CutOver(real) = &action {
             if let Some(change) = self.effects.online_change(&part.tables[0]) {
-                self.steps = cutover_steps(change, real, &self.effects, catalog, txn, dialect)?;
+                self.steps = cutover_steps(
+                    change,
+                    real,
+                    &self.effects,
+                    catalog,
+                    txn,
+                    &self.included,
+                    &mut self.builder,
+                )?;
                 self.is_cutover = true;
             }
             self.updates_online_change = true;
@@ -187,10 +202,11 @@ impl<F: Fn(&StoredTable) -> bool> EventRouter<'_, F> {
             source_session(statement),
             statement.sql_mode,
             &self.included,
-        )
+        )?;
+        Ok(())
     }
 
-    fn route_ordinary_part(&mut self, ordinal: usize, part: &DdlStatement) -> Result<(), Failure> {
+    fn route_ordinary_part(&mut self, ordinal: usize, part: &DdlStatement) -> Result<(), RuleError> {
         let Self { statement, catalog, dialect, .. } = *self;
         if is_blocked(part, statement, catalog)? {
             return Ok(());
@@ -208,30 +224,35 @@ impl<F: Fn(&StoredTable) -> bool> EventRouter<'_, F> {
             return Err(ddl_rejection(
                 "cannot replicate a statement that uses a sequence: only a MariaDB target supports sequences",
             )
-            .workaround(NO_SEQUENCES_ADVICE));
+            .workaround(NO_SEQUENCES_ADVICE)
+            .into());
         }
         if statement.garbled {
             return Err(ddl_rejection(
                 "cannot decode the statement: the client character set is not supported",
-            ));
+            )
+            .into());
         }
         if let Some(failure) = extracted_values_conflict(part, catalog)? {
-            return Err(failure);
+            return Err(failure.into());
         }
 
-        self.add_steps(ordinal, part)?;
-        self.effects.apply_statement(part, statement.sql_mode, &self.included)
+        let current = tracked.filter(|table| self.builder.needs_definitions(part) && !(self.included)(table));
+        self.add_steps(ordinal, &TableChange::new(catalog, part, statement.sql_mode, current.as_ref()))?;
+        Ok(self.effects.apply_statement(part, statement.sql_mode, &self.included)?)
     }
 
     /// Adds the steps that the target executes for a replicated part. There may be none.
-    fn add_steps(&mut self, ordinal: usize, part: &DdlStatement) -> Result<(), Failure> {
+    fn add_steps(&mut self, ordinal: usize, change: &TableChange<'_>) -> Result<(), RuleError> {
         let Self { statement, catalog, txn, dialect, .. } = *self;
+        let part = change.part;
         if creates_table_with_extracted_columns(part, catalog)? {
             return Ok(());
         }
         if let Some(database) = part.subject().filter(|subject| subject.is_schema()) {
+            let Some(reshaped) = self.builder.reshape(change)? else { return Ok(()) };
             let session = source_session(statement);
-            self.steps.extend(route_database_ddl(part, database, catalog, txn, dialect, &session)?);
+            self.steps.extend(route_database_ddl(&reshaped, database, catalog, txn, dialect, &session)?);
             return Ok(());
         }
 
@@ -249,10 +270,11 @@ impl<F: Fn(&StoredTable) -> bool> EventRouter<'_, F> {
             return Err(ddl_rejection(
                 "cannot replicate a statement that both alters and renames a table whose old and new \
                  names are routed to the same target table",
-            ));
+            )
+            .into());
         }
 
-        let sql = translate(dialect, &catalog.rules.rewrite_for_target(part)?);
+        let Some(sql) = self.builder.build(change)? else { return Ok(()) };
         let session = source_session(statement);
         self.steps.push(new_step(txn, ordinal, part, sql, changed_objects(part, catalog)?, session));
         Ok(())

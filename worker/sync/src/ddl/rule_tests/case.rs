@@ -19,6 +19,7 @@ use crate::ddl::{
     normalise::view_renames::skip_view_renames,
     plan::Plan,
     planning::event::plan_event,
+    transform::guard::check_rules_still_apply,
 };
 
 const STRICT_TRANS_TABLES: u64 = 1 << 21;
@@ -33,6 +34,7 @@ pub(super) struct Case {
     instance_lines: String,
     task_lines: String,
     heals: bool,
+    lists_warnings: bool,
     earlier_statements: Vec<String>,
     sql: String,
     non_strict: bool,
@@ -65,6 +67,7 @@ impl Case {
             "instance" => self.instance_lines += &format!("    {value}\n"),
             "task" => self.task_lines += &format!("{value}\n"),
             "heals" => self.heals = true,
+            "warnings" => self.lists_warnings = true,
             // An earlier statement changes the task's catalog, but not the servers.
             "earlier" => self.earlier_statements.push(value.to_owned()),
             // The event.
@@ -98,6 +101,10 @@ impl Case {
                     lines.push(format!("run {}", String::from_utf8(step.sql).unwrap()));
                 }
                 lines.extend(plan.doubt.map(|reason| format!("verify: {reason}")));
+                if self.lists_warnings {
+                    let warnings = plan.notes.iter().filter(|note| note.is_warning);
+                    lines.extend(warnings.map(|note| format!("warn: {}", note.text)));
+                }
             }
         }
         lines
@@ -180,6 +187,7 @@ fn apply_rules(facts: &Facts<'_>, statement: &Statement, heals: bool) -> Result<
     let mut transaction = Transaction::default();
     transaction.end = BinlogPosition { file: "bin.000001".to_owned(), pos: 400 };
     let txn = TxnId::Position { generation: 1, end: transaction.end.clone() };
+    check_rules_still_apply(facts, statement, &transaction)?;
     let statement = skip_view_renames(facts, statement)?;
     let mut plan = plan_event(facts, &txn, &statement, &transaction, heals)?;
     plan.steps = rewrite_for_target(facts, plan.steps, &statement)?;

@@ -9,6 +9,7 @@
 //! | `> SET ...` | a session setting that a plain statement does not get |
 //! | `> run SQL` | the target executes this step |
 //! | `> verify: REASON` | a task that heals its tables verifies the result |
+//! | `> warn: TEXT` | the worker logs a warning, which is listed only after the setting `warnings` |
 //! | `> skip` | the target executes nothing |
 //! | `> stop CODE: MESSAGE` | the task stops |
 mod case;
@@ -56,4 +57,9 @@ fn session() {
 #[test]
 fn adapt() {
     run_cases("adapt.txt");
+}
+
+#[test]
+fn transform() {
+    run_cases("transform.txt");
 }

@@ -40,6 +40,15 @@ fn only_values_that_are_stored_unchanged_pass() {
         ("LONGTEXT", "TINYTEXT", "abc", &"x".repeat(256)),
         ("VARCHAR(9) CHARACTER SET utf8mb4", "VARCHAR(9) CHARACTER SET latin1", "\u{e9}\u{20ac}", "\u{416}"),
         ("VARCHAR(9) CHARACTER SET utf8mb4", "VARCHAR(9) CHARACTER SET utf8", "\u{416}", "\u{1f600}"),
+        ("VARCHAR(9) CHARACTER SET utf8mb4", "VARCHAR(9) CHARACTER SET cp1251", "\u{416}", "\u{416}\u{e9}"),
+        (
+            "CHAR(36)",
+            "UUID",
+            "123e4567-e89b-12d3-a456-426614174000",
+            "123E4567-E89B-12D3-A456-426614174000 123e4567e89b12d3a456426614174000",
+        ),
+        ("VARCHAR(39)", "INET6", "::1 1::2:3:4:5:6:7 ::ffff:1.2.3.4", "0::1 1.2.3.4 A::1"),
+        ("VARCHAR(15)", "INET4", "1.2.3.4", "01.2.3.4 ::1"),
         ("VARBINARY(8)", "BINARY(3)", "abc", "ab abcd"),
         ("BLOB", "VARBINARY(3)", "abc a", "abcd"),
         ("ENUM('a','b','c')", "ENUM('c','a')", "1 3", "2"),
@@ -78,7 +87,7 @@ fn unsupported_conversions_reject_the_whole_column() {
         ("YEAR", "DATE"),
     ] {
         assert_eq!(narrow(from, to), None, "{from} to {to}");
-        assert_eq!(incompatible_columns(&model(from), &model(to)).len(), 1);
+        assert_eq!(incompatible_columns(&model(from), &model(to), &crate::ValueRules::default()).len(), 1);
     }
 }
 

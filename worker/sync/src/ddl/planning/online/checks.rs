@@ -8,7 +8,10 @@ use dm_schema::{
 use dm_worker_core::translation::log_omission;
 
 use super::swap::{Swap, base_name};
-use crate::ddl::facts::{Facts, RuleError};
+use crate::ddl::{
+    facts::{Facts, RuleError},
+    transform::failures::rule_conflict,
+};
 
 const GENERATED_NAME_INFIX: &str = "_chk_";
 
@@ -92,7 +95,11 @@ pub(super) fn replace_checks(
     }
 
     let Some(initial) = &swap.shadow.initial else { return Ok(None) };
-    let clauses = replacement_clauses(existing, original.as_deref(), &find_checks(&initial.create));
+    let rule = facts.catalog.rules.transform.rule_for(&swap.real);
+    let wanted = rule
+        .rewrite_definition(&initial.create)
+        .map_err(|error| rule_conflict(&facts.catalog.rules, &swap.real, &swap.real, &error.to_string()))?;
+    let clauses = replacement_clauses(existing, original.as_deref(), &find_checks(&wanted));
     let sql = swap.translated_alter_table(facts, &clauses)?;
     Ok(sql.map(|sql| {
         facts.dialect.adapt_to_table(&sql, create, |what| log_omission(what, &sql)).unwrap_or(sql)

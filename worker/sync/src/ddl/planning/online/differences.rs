@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dm_schema::{Column, TableModel, TypeKind, quote_identifier};
+use dm_worker_core::rules::Rules;
 use dm_worker_db::failure::Failure;
 
 use super::swap::Swap;
@@ -24,11 +25,19 @@ const COLUMN_ATTRIBUTES: [Attribute; 8] = [
 
 /// Rejects the swap if the shadow table was created with a difference from both the original table and the `target`
 /// table. A change that was made only on the target, or a server's own spelling, therefore does not reject the swap.
-pub(super) fn check_initial_definition(swap: &Swap, target: &TableModel) -> Result<(), Failure> {
+pub(super) fn check_initial_definition(
+    rules: &Rules,
+    swap: &Swap,
+    target: &TableModel,
+) -> Result<(), Failure> {
     let (Some(original), Some(shadow)) = (swap.original_model()?, swap.initial_model()?) else {
         return Ok(());
     };
-    let differences = find_differences(&shadow, [&original, target]);
+
+    let original = rules.comparable_source(&swap.real, &original)?;
+    let shadow = rules.comparable_source(&swap.real, &shadow)?;
+    let target = rules.comparable_target(&swap.real, target)?;
+    let differences = find_differences(&shadow, [&original, &target]);
     if differences.is_empty() {
         return Ok(());
     }

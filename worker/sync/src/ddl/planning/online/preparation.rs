@@ -63,7 +63,7 @@ impl Swap {
             Preparation::DeleteDuplicates => {
                 if !is_shared {
                     // This is the first preparation, so a rejected swap leaves the target unchanged.
-                    differences::check_initial_definition(self, table)?;
+                    differences::check_initial_definition(&facts.catalog.rules, self, table)?;
                 }
                 class = DdlClass::Repeatable;
                 copied_rows::delete_duplicates(facts, self, table)?

@@ -1,20 +1,25 @@
 //! Turns the statements that were recorded for a shadow table into steps on the original table.
 use dm_proto::error::Code;
 use dm_schema::{
-    Dialect, SqlMode, TableName,
+    SqlMode, TableName,
     ddl::{DdlStatement, parse},
 };
 use dm_target::{DdlStep, TxnId};
 use dm_worker_core::{
     checkpoint::{StoredOnlineDdl, StoredTable},
     tables::SchemaTracker,
-    translation::translate,
 };
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{
+    facts::RuleError,
     plan::{changed_objects, ddl_rejection, new_step},
-    planning::{catalog_changes::CatalogChanges, event_filter::is_skipped_by_filter},
+    planning::{
+        catalog_changes::CatalogChanges,
+        event_filter::is_skipped_by_filter,
+        table_change::{TableChange, model_before_swap},
+        target_statement::TargetStatements,
+    },
 };
 
 /// Returns the recorded statements of an online schema change, rewritten for the original table, each with
@@ -45,22 +50,25 @@ pub(crate) fn statements_for_original(change: &StoredOnlineDdl) -> Result<Vec<(D
 }
 
 /// Returns the steps that replay an online schema change on the original table `real`. Fails if the recorded
-/// statements do not explain the shadow table's definition.
+/// statements do not explain the shadow table's definition. `included` returns whether a stored definition was read after
+/// the cutover.
 pub(crate) fn cutover_steps(
     change: &StoredOnlineDdl,
     real: &TableName,
     effects: &CatalogChanges<'_>,
     catalog: &SchemaTracker,
     txn: &TxnId,
-    dialect: &Dialect,
-) -> Result<Vec<DdlStep>, Failure> {
+    included: impl Fn(&StoredTable) -> bool,
+    builder: &mut TargetStatements<'_>,
+) -> Result<Vec<DdlStep>, RuleError> {
     if change.statements.is_empty() {
         return Err(ddl_rejection(&format!(
             "cannot replicate the table swap: shadow table {} was never altered, so this is not a schema \
              change and the rows may differ",
             change.shadow_table()
         ))
-        .workaround("If both tables have the same rows, skip the statement with `binlog skip`."));
+        .workaround("If both tables have the same rows, skip the statement with `binlog skip`.")
+        .into());
     }
 
     let statements = statements_for_original(change)?;
@@ -86,17 +94,27 @@ pub(crate) fn cutover_steps(
             .workaround(
                 "Use binlog replace to replace the statement with an ALTER TABLE that gives the table its \
              new columns.",
-            ));
+            )
+            .into());
         }
     }
 
+    let replayed =
+        TableChange::of_replay(&statements, model_before_swap(catalog, real, Some(change), included));
     let mut steps = Vec::new();
-    for (ordinal, ((part, _), stored)) in statements.iter().zip(&change.statements).enumerate() {
+    for (ordinal, (replay, stored)) in replayed.iter().zip(&change.statements).enumerate() {
+        let part = replay.part;
         if is_skipped_by_filter(part, None, &catalog.rules, catalog.get(real))? {
             continue;
         }
-        let sql = translate(dialect, &catalog.rules.rewrite_for_target(part)?);
         let objects = changed_objects(part, catalog)?;
+        let sql = match (builder.build(replay)?, catalog.rules.target_of(real)?) {
+            (Some(sql), _) => sql,
+            // The statement changes only excluded columns. The swap still renames constraints, and its preparations
+            // need a step to precede, so an ALTER TABLE without clauses takes the place of the statement.
+            (None, Some(target)) => format!("ALTER TABLE {}", target.quoted()),
+            (None, None) => continue,
+        };
         steps.push(new_step(txn, ordinal, part, sql, objects, stored.session.clone()));
     }
     Ok(steps)

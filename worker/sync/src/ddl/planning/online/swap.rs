@@ -5,14 +5,13 @@ use dm_target::DdlStep;
 use dm_worker_core::{
     checkpoint::{ShadowState, StoredTable},
     tables::SchemaTracker,
-    translation::translate,
 };
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{
     facts::{Facts, RuleError},
     plan::{DdlEvent, Plan, ddl_rejection, step_table},
-    planning::other_writers::find_other_writer,
+    planning::{other_writers::find_other_writer, target_statement::route_and_translate},
 };
 
 pub(super) const DISABLE_FOREIGN_KEY_CHECKS: &str = "SET foreign_key_checks = 0";
@@ -81,7 +80,7 @@ impl Swap {
     }
 
     /// Returns an ALTER TABLE for the target from clauses with the source's table names and syntax, or `None` without
-    /// clauses.
+    /// clauses. The clauses must already follow the task's `transform`.
     pub(super) fn translated_alter_table(
         &self,
         facts: &Facts<'_>,
@@ -95,8 +94,7 @@ impl Swap {
         let parts = parse(&sql, SqlMode::default(), &self.real.schema).map_err(|error| {
             ddl_rejection(&format!("cannot parse the constraints of the shadow table: [{sql}]")).cause(error)
         })?;
-        let routed = parts.first().map(|part| facts.catalog.rules.rewrite_for_target(part)).transpose()?;
-        Ok(routed.map(|sql| translate(facts.dialect, &sql)))
+        parts.first().map(|part| route_and_translate(facts, part)).transpose()
     }
 }
 
