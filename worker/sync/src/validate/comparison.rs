@@ -23,7 +23,8 @@ use super::{
     connections::{Columns, QueryError, Server},
     pending::{ROW_MISSING, RecheckOutcome, RowId, VersionedRow},
     row_key::RowKey,
-    tables::{TableComparer, TableReadiness},
+    table_comparer::TableComparer,
+    tables::TableReadiness,
     validator::Validator,
 };
 

@@ -17,6 +17,7 @@ mod row_key;
 mod store;
 mod stream;
 mod sync_link;
+mod table_comparer;
 mod tables;
 mod task;
 mod validator;

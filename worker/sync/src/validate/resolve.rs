@@ -18,7 +18,8 @@ use super::{
     row_key::RowKey,
     store::{UnresolvedError, ValidationStore},
     sync_link::SyncLink,
-    tables::{TableComparer, ValidatedTables},
+    table_comparer::TableComparer,
+    tables::ValidatedTables,
 };
 
 /// A row that is being changed can differ for a moment, so a differing row is read up to this many times.

@@ -17,7 +17,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
 
-use super::connections::Server;
+use super::table_comparer::TableComparer;
 
 /// Mismatching definitions are read again after this delay, because the sync unit may not have applied a DDL
 /// yet.
@@ -30,38 +30,6 @@ const MAX_REPORTED_TABLES: usize = 1000;
 const MAX_REMOVED_TABLES: usize = 100;
 /// The cache of table maps is cleared when it reaches this size.
 const MAX_CACHED_TABLE_MAPS: usize = 4096;
-
-/// How rows of one table are compared.
-#[derive(Debug)]
-pub(super) struct TableComparer {
-    pub comparer: RowComparer,
-    /// Whether other tables also write to the target table, so that an extra row there may be theirs.
-    pub shared: bool,
-    pub compares_all_columns: bool,
-    pub source: TableName,
-    pub target: TableName,
-}
-
-impl TableComparer {
-    /// Returns one query for each condition, separated by `;`.
-    pub(super) fn row_queries<'c>(
-        &self,
-        server: Server,
-        conditions: impl Iterator<Item = &'c [u8]>,
-    ) -> Vec<u8> {
-        let mut sql = Vec::new();
-        for condition in conditions {
-            if !sql.is_empty() {
-                sql.push(b';');
-            }
-            match server {
-                Server::Source => self.comparer.push_source_query(&mut sql, condition),
-                Server::Target => self.comparer.push_target_query(&mut sql, condition),
-            }
-        }
-        sql
-    }
-}
 
 /// A temporary reason why a table's rows cannot be compared.
 #[derive(Debug)]

@@ -7,7 +7,8 @@
 use dm_failpoints::{Failpoint, hold};
 
 use super::{
-    Attachment, join_statements,
+    Attachment,
+    ddl::join_statements,
     previous_owner::{lock_acquired, lock_holder_query, superseded_error},
 };
 use crate::{

@@ -2,6 +2,7 @@
 
 mod concurrent_ddl;
 mod connections;
+mod ddl;
 mod ddl_pool;
 mod fence_self_test;
 pub(crate) mod index_build;
@@ -26,8 +27,6 @@ use tokio::{sync::mpsc::UnboundedSender, task::JoinSet, time::timeout};
 use self::placement::{forced_lane, has_room_for_chunk, place_batch};
 use crate::{
     batch::Batch,
-    ddl::{DdlDecision, DdlRecord, DdlStep},
-    ddl_run::DdlLayout,
     error::TargetError,
     executed::ExecutedSet,
     lane::QueuedBatch,
@@ -210,47 +209,12 @@ impl Attachment {
         self.shared.read_ahead.max_batch_rows()
     }
 
-    /// Drains all batches, then executes one DDL statement between its intent record and its done record.
-    pub async fn execute_ddl(&self, step: DdlStep) -> Result<(), TargetError> {
-        let _order = self.shared.order.lock().await;
-        check_accepts_writes(&self.shared.state())?;
-        self.shared.drained().await?;
-        if let Some(txn) = &step.txn
-            && self.shared.state().tracker.acked().contains(txn)
-        {
-            return Err(TargetError::Misuse { message: format!("the DDL of {txn} is already applied") });
-        }
-
-        self.shared.run_ddl(step).await
-    }
-
-    /// Executes a DDL statement of the load, followed by `more`, under one intent record while batches of
-    /// other tables continue. The caller must first drain the affected tables with [`Self::drain_tables`].
-    ///
-    /// Concurrent calls run one at a time. `more` must be empty if the server executes DDL as jobs.
-    pub async fn execute_load_ddl(&self, step: DdlStep, more: &[String]) -> Result<(), TargetError> {
-        let (sql, starts) = join_statements(step.sql, more);
-        self.shared.run_ddl_statements(DdlStep { sql, ..step }, DdlLayout::Serial(&starts)).await
-    }
-
     /// Returns the names of the target's databases.
     pub async fn databases(&self) -> Result<Vec<String>, TargetError> {
         let sql = "SELECT schema_name FROM information_schema.schemata";
         self.shared
             .with_ddl_link(async |shared, link| link.rows(sql, shared.spec.limits.statement).await)
             .await
-    }
-
-    /// Decides whether a DDL statement with an unknown outcome must run again, from the server's DDL jobs,
-    /// its [`crate::DdlClass`], or a comparison of `SHOW CREATE` with the recorded definitions. Returns `None` if
-    /// the operator must decide.
-    pub async fn decide_ddl(&self, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
-        self.shared.decide_ddl(record).await
-    }
-
-    /// Applies `decision` to the unfinished DDL that the takeover found, and records the DDL as done.
-    pub async fn resolve_ddl(&self, record: &DdlRecord, decision: DdlDecision) -> Result<(), TargetError> {
-        self.shared.resolve_ddl(record, decision).await
     }
 
     /// Drains all batches, then adds `txn` to the executed set without running it, because the operator skips
@@ -266,14 +230,6 @@ impl Attachment {
         self.shared.with_control_lane(async |shared, control| shared.record_skipped(control, txn).await).await
     }
 
-    /// Deletes the record of the unfinished DDL that the takeover found, so that other statements can replace
-    /// it. Its transaction is not added to the executed set.
-    pub async fn forget_ddl(&self, record: &DdlRecord) -> Result<(), TargetError> {
-        self.shared
-            .with_control_lane(async |shared, control| shared.forget_unfinished(control, record).await)
-            .await
-    }
-
     /// Returns the transactions of the batch or concurrent DDL that the target rejected, at least one of
     /// which cannot be applied. The list is empty if the attachment failed for another reason.
     pub fn rejected_transactions(&self) -> Vec<TxnId> {
@@ -283,20 +239,6 @@ impl Attachment {
     /// Returns the [`Batch::described_rows`] of the batches that the target rejected.
     pub fn rejected_rows(&self) -> Vec<(u64, Vec<u8>)> {
         self.shared.state().rejected_rows.clone()
-    }
-
-    /// Returns the index of the statement of [`Self::execute_load_ddl`] that the target rejected.
-    pub fn rejected_statement(&self) -> usize {
-        self.shared.state().rejected_statement
-    }
-
-    /// Sets the text that the intent of each DDL statement of `txn` writes to the target's binlog, like [`Batch::origins`].
-    pub fn set_ddl_origins(&self, txn: &TxnId, origins: Vec<u8>) {
-        let state = &mut *self.shared.state();
-        state.ddl_origins.retain(|earlier, _| !state.tracker.acked().contains(earlier));
-        if !origins.is_empty() {
-            state.ddl_origins.insert(txn.clone(), origins);
-        }
     }
 
     /// Returns the round-trip time to the target, as measured during the takeover.
@@ -493,16 +435,4 @@ fn check_load_not_finished(state: &State) -> Result<(), TargetError> {
         return Err(TargetError::Misuse { message });
     }
     Ok(())
-}
-
-/// Returns the statements as one request, and the offset of each statement.
-fn join_statements(mut sql: Vec<u8>, more: &[String]) -> (Vec<u8>, Vec<usize>) {
-    let mut starts = vec![0];
-    for statement in more {
-        // A definition from a file may end in a line comment, so the semicolon goes on a new line.
-        sql.extend_from_slice(b"\n;");
-        starts.push(sql.len());
-        sql.extend_from_slice(statement.as_bytes());
-    }
-    (sql, starts)
 }
