@@ -1,7 +1,7 @@
 //! Applies `ignore-checking-items` to the results of the pre-check.
 use std::collections::BTreeSet;
 
-use dm_worker_core::added::ADDED_TABLES;
+use dm_worker_core::{added::ADDED_TABLES, rules::TEXT_CASCADES_ITEM};
 use dm_worker_db::problem::Impact;
 
 use crate::{
@@ -43,7 +43,8 @@ pub(crate) fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckI
             ITEM_ALIASES.iter().any(|(alias, covered)| *covered == item && ignored.contains(*alias));
         // `all` does not cover the added tables. The task repeats that check when it starts, and accepts only the
         // item's own name as the confirmation that the target has the rows.
-        let is_covered_by_all = all && item != ADDED_TABLES;
+        // The same holds for the cascades on text, which the task checks again for each new foreign key.
+        let is_covered_by_all = all && item != ADDED_TABLES && item != TEXT_CASCADES_ITEM;
         !MANDATORY_ITEMS.contains(&item)
             && (is_covered_by_all || is_covered_by_alias || ignored.contains(item))
     };

@@ -151,6 +151,11 @@ fn warn_of_online_ddl_tables(tables: &[TableName], rules: &Rules, items: &mut Ch
         return items.pass("online_ddl");
     }
 
+    let remedy = if rules.transform.config().is_empty() {
+        "set `online-ddl: false` or narrow the rules"
+    } else {
+        "narrow the rules in a task file, because a task with transform rules always handles online schema changes"
+    };
     items.warn(
         "online_ddl",
         format!(
@@ -158,8 +163,9 @@ fn warn_of_online_ddl_tables(tables: &[TableName], rules: &Rules, items: &mut Ch
              changes (`shadow-table-rules`, `trash-table-rules`): {}",
             names.join(", ")
         ),
-        "If an online schema change is running, wait until it has finished, because the task cannot see \
-         an ALTER TABLE from before its start. If these are ordinary tables, set `online-ddl: false` or \
-         narrow the rules.",
+        format!(
+            "If an online schema change is running, wait until it has finished, because the task cannot see \
+             an ALTER TABLE from before its start. If these are ordinary tables, {remedy}."
+        ),
     );
 }

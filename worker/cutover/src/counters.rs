@@ -2,6 +2,9 @@
 //!
 //! Replicated rows raise most counters. A counter stays behind only after a rollback, an ignored insert or the
 //! deletion of the last rows, so the pause alters few tables.
+//!
+//! The old side's column can be the wider one. A counter beyond the range of its column would fail every INSERT, so the
+//! new side never gets such a value.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
@@ -19,6 +22,8 @@ use crate::parallel_ddl::{NamedScript, run_in_parallel};
 /// Marks the statements of this module in the binlog, so that they are not taken for foreign writes.
 pub(crate) const OWN_STATEMENT_COMMENT: &str = "/* raft-dm cutover */";
 const READ_ACTION: &str = "read the AUTO_INCREMENT counters";
+/// Every column holds the values up to the maximum of TINYINT.
+const SMALLEST_LIMIT: u64 = 127;
 
 /// The AUTO_INCREMENT counter of a table on the old side. Counters are ordered by `next` first.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +47,8 @@ pub(crate) struct Counters {
     sequences: BTreeMap<TableName, SequenceState>,
     /// A lower bound for each of the new side's counters, which saves reading them again.
     known: BTreeMap<TableName, u64>,
+    /// The highest value of each AUTO_INCREMENT column of the new side. It is not read for a small counter.
+    limits: BTreeMap<TableName, u64>,
 }
 
 impl Counters {
@@ -97,7 +104,14 @@ impl Counters {
             self.refresh_known(new).await?;
         }
 
-        let behind = self.behind();
+        self.read_limits(new).await?;
+
+        let mut behind = self.behind();
+        behind.retain(|(table, _)| self.exceeded_limit(table).is_none());
+        // The server replaces the value 1 with the one after the table's highest row.
+        let overflowed = self.overflowed();
+        behind.extend(overflowed.iter().map(|table| (table.clone(), 1)));
+
         let script = |table: &TableName, sql: String| {
             vec![NamedScript {
                 action: format!("run \"{sql}\""),
@@ -136,7 +150,7 @@ impl Counters {
             }
         }
 
-        let count = scripts.len();
+        let count = scripts.len() - overflowed.len();
         // A filter may have skipped a table's creation, so a missing table is no error.
         run_in_parallel(new, scripts, &MISSING_TABLE).await?;
         self.known.extend(behind);
@@ -155,26 +169,97 @@ impl Counters {
         behind
     }
 
+    /// Returns the tables whose column on the new side cannot hold the old side's counter.
+    pub(crate) fn out_of_range(&self) -> Vec<&TableName> {
+        self.tables.keys().filter(|table| self.exceeded_limit(table).is_some()).collect()
+    }
+
+    /// Returns the highest value of the new side's column, if the old side's counter is beyond that value.
+    fn exceeded_limit(&self, table: &TableName) -> Option<u64> {
+        let limit = *self.limits.get(table)?;
+        (self.tables.get(table)?.next > limit).then_some(limit)
+    }
+
+    /// Returns the tables to which a replicated ALTER TABLE has given a counter beyond the range of their column.
+    fn overflowed(&self) -> Vec<TableName> {
+        let mut overflowed = Vec::new();
+        for (table, counter) in &self.tables {
+            let Some(limit) = self.exceeded_limit(table) else { continue };
+            // A column that both sides have used up keeps its counter, because a lower one would reissue values.
+            let is_wider_on_old_side = counter.lowest_safe.saturating_sub(1) > limit;
+            if is_wider_on_old_side && self.known.get(table).is_some_and(|known| *known > limit) {
+                overflowed.push(table.clone());
+            }
+        }
+        overflowed
+    }
+
+    /// Reads the limits that are still unknown. The pause usually finds none, because the counters are also raised
+    /// before it.
+    async fn read_limits(&mut self, new: &Gate) -> Result<(), Failure> {
+        let mut unknown = Vec::new();
+        for (table, counter) in &self.tables {
+            if counter.next > SMALLEST_LIMIT && !self.limits.contains_key(table) {
+                unknown.push(table.clone());
+            }
+        }
+
+        let by_schema: Vec<&[TableName]> = unknown.chunk_by(|a, b| a.schema == b.schema).collect();
+        for tables in by_schema {
+            let names: Vec<String> = tables.iter().map(|table| quote_string(&table.table)).collect();
+            let sql = format!(
+                "SELECT TABLE_NAME, COLUMN_TYPE FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} \
+                 AND TABLE_NAME IN ({}) AND EXTRA LIKE '%auto_increment%'",
+                quote_string(&tables[0].schema),
+                names.join(", ")
+            );
+            let rows: Vec<(String, String)> = new.pool[0].rows(READ_ACTION, sql).await?;
+
+            let found: BTreeMap<String, u64> =
+                rows.iter().map(|(table, ty)| (name_key(new, table), highest_value(ty))).collect();
+            for table in tables {
+                let limit = found.get(&name_key(new, &table.table)).copied().unwrap_or(u64::MAX);
+                self.limits.insert(table.clone(), limit);
+            }
+        }
+        Ok(())
+    }
+
     /// Reads the new side's counters of the tables that may be behind.
     async fn refresh_known(&mut self, new: &Gate) -> Result<(), Failure> {
-        let folds_names = new.info.server().folds_names;
-        let key =
-            |table: &TableName| if folds_names { table.table.to_lowercase() } else { table.table.clone() };
-
         let behind: Vec<TableName> = self.behind().into_iter().map(|(table, _)| table).collect();
         let by_schema: Vec<&[TableName]> = behind.chunk_by(|a, b| a.schema == b.schema).collect();
         for tables in by_schema {
             let found = read_tables(new, &new.pool[0], &tables[0].schema, Some(tables)).await?;
             let found: BTreeMap<String, u64> =
-                found.iter().map(|(table, next)| (key(table), *next)).collect();
+                found.iter().map(|(table, next)| (name_key(new, &table.table), *next)).collect();
             for table in tables {
-                if let Some(next) = found.get(&key(table)) {
+                if let Some(next) = found.get(&name_key(new, &table.table)) {
                     self.known.insert(table.clone(), *next);
                 }
             }
         }
         Ok(())
     }
+}
+
+/// Returns a table's name in the form in which the gate's server compares it.
+fn name_key(gate: &Gate, table: &str) -> String {
+    if gate.info.server().folds_names { table.to_lowercase() } else { table.to_owned() }
+}
+
+/// Returns the highest counter that suits a `COLUMN_TYPE`, such as `int(10) unsigned`.
+fn highest_value(column_type: &str) -> u64 {
+    let bits = match column_type.split(['(', ' ']).next() {
+        Some("tinyint") => 8,
+        Some("smallint") => 16,
+        Some("mediumint") => 24,
+        Some("int") => 32,
+        Some("bigint") => 64,
+        _ => return u64::MAX,
+    };
+    let unsigned = u64::MAX >> (u64::BITS - bits);
+    if column_type.contains("unsigned") { unsigned } else { unsigned / 2 }
 }
 
 /// Reads the counters of all tables in `schema`, or of the tables in `only`. Tables without a counter are omitted.

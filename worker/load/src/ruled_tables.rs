@@ -4,12 +4,12 @@ use dm_proto::{
     config::TableTransform,
     error::{Code, Scope},
 };
-use dm_schema::{
-    TableName,
-    reshape::{ForeignKeyMismatch, foreign_key_mismatches},
-};
+use dm_schema::{TableName, reshape::ForeignKeyMismatch};
 use dm_worker_core::{
-    context::SubtaskContext, rules::Rules, target_server::TargetCatalog, translation::definition_dialect,
+    context::SubtaskContext,
+    rules::{Rules, TEXT_CASCADES_ADVICE},
+    target_server::TargetCatalog,
+    translation::definition_dialect,
 };
 use dm_worker_db::{catalog::Occupancy, failure::Failure, source::connect_for_scan};
 
@@ -93,16 +93,18 @@ pub(crate) async fn check_foreign_key_ends(
     }
 
     let tables = plan.tables.iter().chain(&earlier.tables);
-    let tables = Vec::from_iter(tables.map(|table| (table.model(), rules.transform.rule_for(&table.source))));
-    match foreign_key_mismatches(&tables).into_iter().next() {
+    match rules.transform.find_foreign_key_mismatch(tables.map(LoadTable::model)) {
         Some(mismatch) => Err(foreign_key_error(context, mismatch)),
         None => Ok(()),
     }
 }
 
 fn foreign_key_error(context: &SubtaskContext, mismatch: ForeignKeyMismatch) -> Failure {
-    let message = format!("the two ends of a foreign key no longer match: {}", mismatch.description);
+    let message = format!("a foreign key would not work on the target: {}", mismatch.description);
     let failure = Failure::new(Code::TransformRefused, message);
+    if mismatch.misses_rows {
+        return failure.workaround(TEXT_CASCADES_ADVICE);
+    }
     let Some((table, clause)) = mismatch.remedy else { return failure };
 
     let rule = TableTransform {

@@ -9,12 +9,13 @@ use std::{sync::Arc, time::Duration};
 use dm_proto::{
     advice::{Advice, Mark},
     config::{SourceConfig, SubtaskConfig},
+    error::shell_word,
 };
 use dm_schema::TableName;
 use dm_worker_core::{context::SubtaskContext, rules::Rules};
 use dm_worker_db::{
     connection::QueryTimeout,
-    failure::{Failure, Repair, RetryPolicy},
+    failure::{Failure, Repair, RetryPolicy, TableDefect},
     source::SourceCatalog,
 };
 use tracing::warn;
@@ -26,9 +27,28 @@ const ADVICE_ERROR: &str = "cannot build the statement that fixes the error";
 /// Advises the CREATE TABLE or ALTER TABLE statement if the definition of a target table has caused `failure`.
 pub(crate) async fn with_table_statement(failure: Failure, context: &SubtaskContext) -> Failure {
     let Some(Repair::Table { target, defect, tracked }) = manual_repair(&failure) else { return failure };
+    if context.subtask.transform.is_reversed && matches!(defect, TableDefect::Narrow(_)) {
+        return replace_general_advice(failure, Ok(Some(narrower_way_back_advice(&context.task))));
+    }
+
     let advice = Box::pin(table::advise(context, target, defect, tracked.as_deref()));
     let advice = ADVICE_TIMEOUT.run(ADVICE_ERROR, advice).await;
     replace_general_advice(failure, advice)
+}
+
+/// Returns the advice of a reverse task for a value that the original column cannot hold. An ALTER TABLE would be a
+/// foreign write on the idle side, and a resume would fail again, because the correction follows the failed transaction.
+fn narrower_way_back_advice(task: &str) -> String {
+    let mut advice =
+        "Change or delete the row on the side that is in charge, then skip the transaction and repair its tables.".to_owned();
+    // The cutover belongs to the forward task, from whose name the masters derive that of the reverse task.
+    if let Some((forward, _)) = task.rsplit_once("_reverse") {
+        let forward = shell_word(forward);
+        advice += &format!(
+            " To keep the value instead, give up the way back with `dmctl cutover {forward} --finish`."
+        );
+    }
+    advice
 }
 
 /// Advises the GRANT statements if a missing privilege has caused `failure`.

@@ -48,6 +48,12 @@ impl TakeoverHistory {
         self.lock().witness.clone()
     }
 
+    /// Forgets the acknowledged commits. The lane rows count from 0 again after the checkpoint is removed, which the next
+    /// takeover would otherwise mistake for a restored backup.
+    pub(super) fn forget_commits(&self) {
+        self.lock().witness = CommitWitness::default();
+    }
+
     /// Returns the highest epoch in which this process has taken over, or 0.
     pub(super) fn epoch(&self) -> u64 {
         self.lock().epoch

@@ -56,7 +56,7 @@ pub struct ResumeState {
     pub damage: Option<Vec<u8>>,
     /// A cutover has put the target in charge, so no row may be written.
     pub is_sealed: bool,
-    /// What [`crate::Attachment::store_transform`] had stored before the takeover.
+    /// The rules that [`crate::Attachment::store_transform`] had stored before the takeover.
     pub transform: Option<Vec<u8>>,
     /// Whether the target has lost commits that [`crate::TargetSpec::witness`] has seen.
     pub has_lost_commits: bool,

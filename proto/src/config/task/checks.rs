@@ -9,7 +9,7 @@ use super::{ShardMode, TaskMode};
 const NAME_MAX_CHARS: usize = 53;
 
 /// The valid entries of `ignore-checking-items`.
-pub(super) const CHECK_ITEMS: [&str; 46] = [
+pub(super) const CHECK_ITEMS: [&str; 47] = [
     "all",
     "dump_privilege",
     "replication_privilege",
@@ -56,6 +56,7 @@ pub(super) const CHECK_ITEMS: [&str; 46] = [
     "json_types",
     "server_uuid",
     "source_locks",
+    "text_cascades",
 ];
 
 /// Returns the task name. Fails if it is missing, empty, too long or contains control characters.

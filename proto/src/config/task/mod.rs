@@ -32,7 +32,7 @@ pub struct TaskConfig {
     /// The task name. It is unique in the cluster and prefixes the task's tables in the meta schema.
     pub name: String,
     pub mode: TaskMode,
-    /// The pre-checks whose failures are ignored. `all` means every check except `added_tables` and `transform`.
+    /// The pre-checks whose failures are ignored. `all` means every check except `added_tables`, `text_cascades` and `transform`.
     pub ignore_checks: BTreeSet<String>,
     /// One subtask per source, in file order.
     pub subtasks: Vec<SubtaskConfig>,

@@ -31,7 +31,7 @@ pub(super) struct TaskYaml {
     /// With `shard-mode: optimistic`, stop the task at a DDL statement that cannot be merged immediately.
     /// Default: `false`.
     pub strict_optimistic_shard_mode: Option<bool>,
-    /// Pre-checks whose failures are reported as warnings only. `all` means every check except `added_tables` and
+    /// Pre-checks whose failures are reported as warnings only. `all` means every check except `added_tables`, `text_cascades` and
     /// `transform`.
     #[schemars(extend("x-values" = CHECK_ITEMS[..]))]
     pub ignore_checking_items: Option<Vec<String>>,

@@ -53,7 +53,7 @@ pub struct CharsetConfig {
     pub collation: Option<String>,
 }
 
-/// What the bytes in a latin1 column mean.
+/// The user's choice of how the bytes in a latin1 column are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Latin1Choice {

@@ -1,4 +1,4 @@
-//! What the masters check about a task's `transform`.
+//! Refuses a task's `transform` if a member of the cluster or an option of the start cannot honour it.
 use std::time::Instant;
 
 use dm_proto::{

@@ -117,6 +117,38 @@ async fn way_back_stops_at_the_first_value_that_does_not_fit() -> Result<()> {
     .await
 }
 
+#[tokio::test]
+async fn way_back_leaves_usable_counters_and_no_false_alarm() -> Result<()> {
+    with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
+        m.source.run(&["CREATE TABLE shop.raised (id INT AUTO_INCREMENT PRIMARY KEY)"]).await?;
+        start_with_rules(m).await?;
+        m.target.run(&["ALTER TABLE shop.raised MODIFY id BIGINT AUTO_INCREMENT"]).await?;
+        m.switch(&["--reverse"]).await?;
+
+        // The switch would raise the counter of `orders`, and the reverse task raises that of `raised`.
+        write(&m.target, "ALTER TABLE raised AUTO_INCREMENT = 3000000000").await?;
+        write(&m.target, "INSERT INTO orders VALUES (3000000000, 1)").await?;
+        m.wait_for_status_with(REVERSE, "`dmctl cutover shop --finish`").await?;
+        write(&m.target, "DELETE FROM orders WHERE id = 3000000000").await?;
+        m.command(&["binlog", "skip", REVERSE]).await?;
+        m.wait_task_synced(REVERSE).await?;
+        m.command(&["diff", REVERSE, "--repair", "--yes", "--tables", "shop.orders,shop.history"]).await?;
+
+        let timeline = m.switch(&["--back"]).await?.json["timeline"].to_string();
+        ensure!(timeline.contains("deleted rows: `shop`.`orders`, `shop`.`raised`."), "{timeline}");
+        write(&m.source, "INSERT INTO orders (token) VALUES (2)").await?;
+        write(&m.source, "INSERT INTO raised VALUES ()").await?;
+        m.target.wait_for_row("SELECT 1 FROM shop.raised").await?;
+
+        // The forward task has a new checkpoint, which is no sign of a restored backup.
+        m.wait_task_synced("shop").await?;
+        let status = m.cluster.dmctl(&["query-status", "shop"]).await?.json()?.to_string();
+        ensure!(!status.contains("has gone back in time"), "{status}");
+        Ok(())
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_without_a_way_back_are_refused_before_the_copy() -> Result<()> {
     let user = User::privileged([Server::MariaDb; 2], DatabaseOptions::default()).await?;

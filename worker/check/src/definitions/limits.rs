@@ -5,10 +5,7 @@ use dm_dial::error_number::{
     ER_DUPLICATED_VALUE_IN_TYPE, ER_INDEX_COLUMN_TOO_LONG, ER_TOO_BIG_ROWSIZE, ER_TOO_LONG_KEY,
 };
 use dm_proto::advice::Advice;
-use dm_schema::{
-    Column, Key, KeyPart, TableModel, TableName, TypeKind, format_key, quote_identifier,
-    reshape::referenced_columns,
-};
+use dm_schema::{Column, Key, KeyPart, TableModel, TableName, TypeKind, format_key, quote_identifier};
 use dm_worker_core::tables::parse_definition;
 use dm_worker_db::{failure::Failure, problem::Problem};
 
@@ -48,7 +45,7 @@ impl ExceededLimits {
             let parent =
                 TableName::new(key.parent_schema.as_ref().unwrap_or(&child.schema), &key.parent_table);
             // A server always prints the referenced columns, so the parent's definition is not needed.
-            if let Some(column) = referenced_columns(key, &model).first() {
+            if let Some(column) = key.referenced_columns().unwrap_or_default().first() {
                 self.referenced.insert((parent.folded(), column.to_lowercase()));
             }
         }

@@ -1,6 +1,6 @@
 //! Checks that the target can have exactly the rows that match each row condition.
 use dm_proto::error::Scope;
-use dm_schema::TableName;
+use dm_schema::{TableName, charset::default_collation};
 use dm_worker_core::{
     context::foreign_key_checks,
     guards::{
@@ -83,7 +83,13 @@ async fn check_exactness(
     let mut entries = Vec::new();
     let mut conditions = Vec::new();
     for SourceTable { model, .. } in tables {
-        match rules.transform.bind_condition(model) {
+        // MySQL does not print a default collation, but replication fills it in, and may then refuse it.
+        let mut collated = model.clone();
+        for column in collated.columns.iter_mut().filter(|column| column.collation.is_none()) {
+            column.collation = column.charset.as_deref().and_then(default_collation).map(str::to_owned);
+        }
+
+        match rules.transform.bind_condition(&collated) {
             Ok(bound) => conditions.extend(bound.map(|bound| (&model.name, bound.to_sql()))),
             Err(failure) => entries.push(failure.message_with_cause()),
         }
@@ -149,7 +155,7 @@ fn check_parents(rules: &Rules, tables: &[&SourceTable], is_enforced: bool) -> O
     if is_enforced {
         return Some(refusal(message, "Remove `foreign_key_checks` from the session of `target-database`."));
     }
-    let advice = "The target gets the child rows even without their parents. Check that the conditions of the child \
-                  tables select only rows whose parents are copied.";
+    let advice = "The target gets the child rows even without their parents, but rejects an UPDATE that cascades from \
+                  such a row. Check that the conditions of the child tables select only rows whose parents are copied.";
     Some(Problem::warning(PARENTS_ITEM, message, advice))
 }

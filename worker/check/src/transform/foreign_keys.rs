@@ -5,7 +5,7 @@ use dm_schema::{
     TableName,
     reshape::{ForeignKeyMismatch, TableRule, foreign_key_mismatches},
 };
-use dm_worker_core::rules::Rules;
+use dm_worker_core::rules::{Rules, TEXT_CASCADES_ITEM};
 use dm_worker_db::problem::Problem;
 
 use super::{
@@ -22,17 +22,14 @@ pub(super) fn check_foreign_keys(
     is_new: impl Fn(&TableName) -> bool,
 ) -> Option<Problem> {
     let mut mismatches = find_mismatches(rules, tables, &BTreeMap::new());
-    mismatches.retain(|mismatch| is_new(&mismatch.child) || is_new(&mismatch.parent));
+    mismatches
+        .retain(|mismatch| !mismatch.misses_rows && (is_new(&mismatch.child) || is_new(&mismatch.parent)));
     if mismatches.is_empty() {
         return None;
     }
 
     let entries = Vec::from_iter(mismatches.iter().map(|mismatch| mismatch.description.clone()));
     let message = format!("the two ends of foreign keys no longer match: {}", format_entries(&entries));
-    if mismatches.iter().all(|mismatch| mismatch.misses_rows) {
-        return Some(refusal(message, "Name a case-insensitive collation, or none."));
-    }
-
     let needed = rules_for_matching_ends(rules, tables, mismatches);
     if needed.is_empty() {
         return Some(refusal(
@@ -41,6 +38,32 @@ pub(super) fn check_foreign_keys(
         ));
     }
     Some(Problem { flag_advice: needed.for_flags(), ..refusal(message, &needed.for_task_file()) })
+}
+
+/// Returns a blocker if a cascade can miss rows on the target. The rows that the application will write are unknown, so
+/// only the user can tell that it never does.
+pub(super) fn check_text_cascades(
+    rules: &Rules,
+    tables: &[SourceTable],
+    is_new: impl Fn(&TableName) -> bool,
+) -> Option<Problem> {
+    let mut mismatches = find_mismatches(rules, tables, &BTreeMap::new());
+    mismatches.retain(|mismatch| mismatch.misses_rows && is_new(&mismatch.child));
+    if mismatches.is_empty() || rules.transform.accepts_text_cascades {
+        return None;
+    }
+
+    let entries = Vec::from_iter(mismatches.into_iter().map(|mismatch| mismatch.description));
+    let message = format!(
+        "a cascade on the target would miss a row whose key equals its parent's only under the source's collation, such \
+         as by case, an accent or a trailing space: {}",
+        format_entries(&entries)
+    );
+    let advice = format!(
+        "If the application always stores the parent's key exactly, as with generated ids, add `{TEXT_CASCADES_ITEM}` to \
+         `ignore-checking-items`."
+    );
+    Some(Problem { name: TEXT_CASCADES_ITEM.to_owned(), ..refusal(message, &advice) })
 }
 
 /// Finds the mismatches under the task's rules, of which `extended` replaces some.

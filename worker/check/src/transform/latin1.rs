@@ -138,9 +138,6 @@ impl Findings {
             let reading = values.reading_of(column);
             if let Some(problem) = reading.definition_problem(column) {
                 self.definitions.add(&model.name, &column.name, &problem.text);
-            } else if reading.garbles_default(column) {
-                let reason = "the default is not ASCII, and a default cannot be taken as UTF-8";
-                self.definitions.add(&model.name, &column.name, reason);
             }
         }
     }

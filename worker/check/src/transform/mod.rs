@@ -75,6 +75,7 @@ fn check_new_rules(context: &CheckContext<'_>, rules: &Rules, tables: &[SourceTa
     problems.extend(applicability::check_tables(rules, &dialect, tables, is_new));
     problems.extend(leftovers::check_leftovers(rules, tables, is_new));
     problems.extend(foreign_keys::check_foreign_keys(rules, tables, is_new));
+    problems.extend(foreign_keys::check_text_cascades(rules, tables, is_new));
     problems
 }
 

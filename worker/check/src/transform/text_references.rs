@@ -1,6 +1,6 @@
 //! Finds the rows that lose their parent, because the new collation distinguishes two values that are equal on the source.
 //!
-//! The load does not check foreign keys, and a cascade on the target would miss such a row. A sample can only find some
+//! The load does not check foreign keys, and a join on the target would miss such a row. A sample can only find some
 //! of these rows, so a warning states the rest of the risk.
 use std::{
     collections::HashMap,
@@ -10,8 +10,8 @@ use std::{
 use dm_dial::Query as _;
 use dm_proto::error::Scope;
 use dm_schema::{
-    Column, ForeignKey, TableModel, TableName, charset::default_collation, collation::KnownCollations,
-    quote_identifier, reshape::referenced_columns,
+    Column, ForeignKey, TableModel, TableName, collation::KnownCollations, quote_identifier,
+    reshape::has_same_equality,
 };
 use dm_worker_core::rules::Rules;
 use dm_worker_db::failure::{Failure, from_mysql};
@@ -128,7 +128,7 @@ fn find_references<'t>(
             let Some(&parent) = models.get(&TableName::new(schema, &key.parent_table).folded()) else {
                 continue;
             };
-            let pairs = key.columns.iter().zip(referenced_columns(key, parent));
+            let pairs = key.columns.iter().zip(key.referenced_columns_in(parent));
             let joined = Vec::from_iter(
                 pairs.map(|(own, referenced)| (quote_identifier(own), quote_identifier(&referenced))),
             );
@@ -159,12 +159,9 @@ fn find_references<'t>(
 
 /// Returns the collation that a column gets, unless it compares values as before.
 fn changed_collation(rules: &Rules, column: &Column) -> Option<String> {
-    let before = column.collation.as_deref().or_else(|| default_collation(column.charset.as_deref()?))?;
+    let before = column.effective_collation()?;
     let after = rules.transform.converted_collation(before);
-    let is_same = after == before.replacen("utf8mb3_", "utf8mb4_", 1)
-        || after == before
-        || (after == "utf8mb4_bin" && before.ends_with("_bin"));
-    (!is_same).then_some(after)
+    (after != before && !has_same_equality(before, &after)).then_some(after)
 }
 
 impl TextReference<'_> {

@@ -55,27 +55,38 @@ pub struct LostCascade {
     pub parent: TableName,
     pub change: ParentChange,
     reason: &'static str,
+    /// Whether a row condition is the cause. The cascade is then also lost if another cascade changes the parent row.
+    is_due_to_condition: bool,
 }
 
 impl LostCascade {
     pub(super) fn new(key: &ForeignKeyRules, change: ParentChange, reason: &'static str) -> Self {
-        Self { child: key.child.clone(), parent: key.parent.clone(), change, reason }
+        Self::between(&key.child, &key.parent, change, reason)
+    }
+
+    pub(crate) fn between(
+        child: &TableName,
+        parent: &TableName,
+        change: ParentChange,
+        reason: &'static str,
+    ) -> Self {
+        Self { child: child.clone(), parent: parent.clone(), change, reason, is_due_to_condition: false }
+    }
+
+    pub(super) fn due_to_condition(self) -> Self {
+        Self { is_due_to_condition: true, ..self }
     }
 
     /// Returns a lost ON UPDATE and a lost ON DELETE cascade for a foreign key whose parent table is
     /// excluded. Both are assumed because only the target still has the key, so its actions on the source are
     /// unknown.
     pub fn for_excluded_parent(child: &TableName, parent: &TableName) -> [Self; 2] {
-        [ParentChange::Update, ParentChange::Delete].map(|change| Self {
-            child: child.clone(),
-            parent: parent.clone(),
-            change,
-            reason: PARENT_EXCLUDED,
-        })
+        [ParentChange::Update, ParentChange::Delete]
+            .map(|change| Self::between(child, parent, change, PARENT_EXCLUDED))
     }
 
     pub fn describe(&self) -> String {
-        let Self { child, parent, change, reason } = self;
+        let Self { child, parent, change, reason, .. } = self;
         format!("{child} references {parent} ON {} ({reason})", change.keyword())
     }
 }
@@ -227,7 +238,7 @@ impl TargetKeys {
 
             if self.tables.contains(&target_child) && present.count() < count {
                 let reason = "the target has no foreign key with this action";
-                lost.push(LostCascade { child: child.clone(), parent: parent.clone(), change, reason });
+                lost.push(LostCascade::between(child, parent, change, reason));
             }
         }
         lost
@@ -240,23 +251,28 @@ pub struct RiskyChanges(HashMap<(TableName, ParentChange), String>);
 
 impl RiskyChanges {
     /// Collects the parent changes of the `lost` cascades, and the changes that cause them through cascades
-    /// into tables that are not migrated.
+    /// that the target does not repeat completely.
     pub fn new(lost: &[LostCascade], source_keys: &[ForeignKeyRules], rules: &Rules) -> Self {
         let mut risky = HashMap::new();
-        let mut open: Vec<_> =
-            lost.iter().map(|one| (one.parent.clone(), one.change, one.describe())).collect();
-        while let Some((table, change, description)) = open.pop() {
-            if risky.insert((table.folded(), change), description.clone()).is_some() {
+        let mut visited = HashSet::new();
+        let mut open =
+            Vec::from_iter(lost.iter().map(|cascade| (cascade.parent.clone(), cascade.change, cascade)));
+        while let Some((table, change, cascade)) = open.pop() {
+            if !visited.insert((table.folded(), change, cascade.is_due_to_condition)) {
                 continue;
             }
+            risky.insert((table.folded(), change), cascade.describe());
 
-            // The target performs cascades into a migrated table itself, and filters do not apply to them. Only
-            // cascades into a table that is not migrated are therefore followed to their parents.
-            for key in source_keys.iter().filter(|key| key.child == table && !rules.migrates(&table)) {
+            // The target performs cascades into a migrated table itself, and filters do not apply to them. A row condition
+            // does apply, because the target lacks the rows that do not match.
+            if rules.migrates(&table) && !cascade.is_due_to_condition {
+                continue;
+            }
+            for key in source_keys.iter().filter(|key| key.child == table) {
                 for (cause, action) in cascading_actions(key) {
                     let deletes = cause == ParentChange::Delete && action != ReferentialAction::SetNull;
                     if deletes == (change == ParentChange::Delete) || action == ReferentialAction::Unknown {
-                        open.push((key.parent.clone(), cause, description.clone()));
+                        open.push((key.parent.clone(), cause, cascade));
                     }
                 }
             }

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use dm_proto::error::Scope;
-use dm_schema::{Column, ForeignKey, TableModel};
+use dm_schema::{Column, ForeignKey, TableModel, TableName};
 use dm_worker_db::{
     catalog::{
-        self,
+        self, ForeignKeyEdge,
         foreign_keys::{ForeignKeyRules, ReferentialAction},
     },
     failure::{Failure, from_mysql},
@@ -97,5 +97,33 @@ pub(crate) async fn read_lost_to_conditions(
             lost.extend(cascading_actions(key).map(|(change, _)| LostCascade::new(key, change, reason)));
         }
     }
-    Ok(lost)
+    Ok(lost.into_iter().map(LostCascade::due_to_condition).collect())
+}
+
+/// Returns the cascades of the target's keys that reference a table with a condition, and that the source has dropped
+/// in the part of the binlog that is still to be applied. Their actions and columns are unknown.
+pub(crate) fn lost_through_dropped_keys(
+    target_keys: &[&ForeignKeyEdge],
+    source_keys: &[ForeignKeyRules],
+    rules: &Rules,
+) -> Vec<LostCascade> {
+    let is_copied_to = |source: &TableName, target: &TableName| matches!(rules.target_of(source), Ok(Some(routed)) if routed.folded() == target.folded());
+    let reason = "a row condition omits rows of the parent table, and the source no longer has the key";
+
+    let mut lost = Vec::new();
+    for entry in rules.transform.config().tables.iter().filter(|entry| entry.condition.is_some()) {
+        let parent = TableName::new(&entry.schema, &entry.table);
+        for key in target_keys.iter().filter(|key| is_copied_to(&parent, &key.parent)) {
+            let is_original = |original: &ForeignKeyRules| {
+                is_copied_to(&original.child, &key.child) && is_copied_to(&original.parent, &key.parent)
+            };
+            if source_keys.iter().any(is_original) {
+                continue;
+            }
+            for change in [ParentChange::Update, ParentChange::Delete] {
+                lost.push(LostCascade::between(&key.child, &parent, change, reason).due_to_condition());
+            }
+        }
+    }
+    lost
 }

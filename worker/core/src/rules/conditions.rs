@@ -44,8 +44,9 @@ impl TransformRules {
             // The rules for a table may change only while the target lacks it.
             Failure::new(Code::TransformRefused, message).without_skip().workaround(format!(
                 "Run `dmctl stop-task`, drop the table on the target if it exists, correct the condition, and start \
-                 the task again. Then copy the table with `dmctl reload --tables {} --yes`.",
-                shell_word(&format!("{}.{}", table.schema, table.table))
+                 the task again. Then copy the table with `dmctl reload --tables {} --yes`. {}",
+                shell_word(&format!("{}.{}", table.schema, table.table)),
+                super::DROP_PARENT_ADVICE
             ))
         })
     }

@@ -11,7 +11,7 @@ mod transform;
 pub use self::{
     expressions::RowImageKind,
     stored::{load_rules_text, load_selection, parse_rules_text, rules_text},
-    transform::TransformRules,
+    transform::{DROP_PARENT_ADVICE, TEXT_CASCADES_ADVICE, TEXT_CASCADES_ITEM, TransformRules},
 };
 pub(crate) use self::{
     hashes::{hash_table_rules, hash_task_rules},
@@ -106,7 +106,7 @@ impl Rules {
         Ok(Self {
             events: compile_event_filters(&subtask.filters, subtask.case_sensitive)?,
             expressions: ExpressionRules::new(&subtask.expressions, subtask.case_sensitive)?,
-            transform: TransformRules::new(&subtask.transform, subtask.case_sensitive)?,
+            transform: TransformRules::new(subtask)?,
             selection: compile_load_selection(&subtask.mydumper.tables, subtask.case_sensitive)?,
             condition: subtask.mydumper.condition.clone(),
             time_zone: subtask.timezone.clone(),

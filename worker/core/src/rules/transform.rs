@@ -1,20 +1,33 @@
 //! The compiled `transform` block of a subtask.
 use dm_proto::{
-    config::{Latin1Choice, TableTransform, TransformConfig},
+    config::{Latin1Choice, SubtaskConfig, TableTransform, TransformConfig},
     error::Code,
 };
 use dm_schema::{
-    RowCondition, TableName, TextReading, ValueRules,
+    RowCondition, TableModel, TableName, TextReading, ValueRules,
     charset::{charset_of_collation, normalise_collation},
-    reshape::{CharsetRule, TableRule},
+    reshape::{CharsetRule, ForeignKeyMismatch, TableRule, foreign_key_mismatches},
 };
 use dm_worker_db::failure::Failure;
 
 use super::{Rules, conditions::parse_condition};
 
+/// The pre-check item that refuses a cascading foreign key whose text is compared differently on the target.
+pub const TEXT_CASCADES_ITEM: &str = "text_cascades";
+/// The advice for such a key in a task that is running.
+pub const TEXT_CASCADES_ADVICE: &str = "A cascade on the target would miss a row whose key equals its parent's only under \
+    the source's collation. If the application always stores the parent's key exactly, add `text_cascades` to \
+    `ignore-checking-items` in the task file, then run `dmctl stop-task` and `start-task`.";
+
+/// Follows the advice to drop a table on the target, which MySQL 8 rejects for the parent of a foreign key.
+pub const DROP_PARENT_ADVICE: &str =
+    "To drop a table that a foreign key references, first set foreign_key_checks=0 in your session.";
+
 /// The rules that derive the target's tables from the source's.
 #[derive(Default)]
 pub struct TransformRules {
+    /// Whether the user has ignored [`TEXT_CASCADES_ITEM`], and so states that child rows have their parents' exact keys.
+    pub accepts_text_cascades: bool,
     config: TransformConfig,
     /// The rule for each entry of `config.tables`.
     table_rules: Vec<TableRule>,
@@ -28,7 +41,8 @@ pub struct TransformRules {
 }
 
 impl TransformRules {
-    pub(super) fn new(config: &TransformConfig, case_sensitive: bool) -> Result<Self, Failure> {
+    pub(super) fn new(subtask: &SubtaskConfig) -> Result<Self, Failure> {
+        let config = &subtask.transform;
         let charset =
             config.charset.as_ref().map(|charset| CharsetRule { collation: charset.collation.clone() });
 
@@ -48,12 +62,13 @@ impl TransformRules {
         let common_rule = TableRule::new(charset, &[], &[])
             .map_err(|error| Failure::new(Code::TransformInvalid, error.to_string()))?;
         Ok(Self {
+            accepts_text_cascades: subtask.ignore_checks.contains(TEXT_CASCADES_ITEM),
             config: config.clone(),
             table_rules,
             conditions: config.tables.iter().map(parse_condition).collect::<Result<_, _>>()?,
             common_rule,
             identity: TableRule::default(),
-            case_sensitive,
+            case_sensitive: subtask.case_sensitive,
         })
     }
 
@@ -122,6 +137,16 @@ impl TransformRules {
         }
         let message = format!("cannot apply the task's rules to {source}: {}", problems.join("; "));
         Err(Failure::new(Code::TransformRefused, message))
+    }
+
+    /// Returns the first foreign key between these source tables that would not work on the target.
+    pub fn find_foreign_key_mismatch<'t>(
+        &self,
+        tables: impl IntoIterator<Item = &'t TableModel>,
+    ) -> Option<ForeignKeyMismatch> {
+        let tables = Vec::from_iter(tables.into_iter().map(|model| (model, self.rule_for(&model.name))));
+        let is_accepted = |mismatch: &ForeignKeyMismatch| mismatch.misses_rows && self.accepts_text_cascades;
+        foreign_key_mismatches(&tables).into_iter().find(|mismatch| !is_accepted(mismatch))
     }
 
     fn stated_rule(&self, table: &TableName) -> &TableRule {

@@ -8,7 +8,9 @@ use dm_proto::{
 use dm_schema::{ALLOW_ZERO_DATES_SQL, MisfitKind, TableModel, TableName, WriteError, is_transactional};
 use dm_worker_db::failure::{Failure, TableDefect};
 
-use super::latin1_advice::{latin1_choice_advice, latin1_definition_advice, not_utf8_advice};
+use super::latin1_advice::{
+    latin1_choice_advice, latin1_definition_advice, not_utf8_advice, replicated_value_advice,
+};
 
 /// Converts a row writer's error into a failure with a matching code and workaround.
 pub fn unwritable_table_error(source: &TableName, target: &TableName, error: WriteError) -> Failure {
@@ -139,7 +141,15 @@ pub fn unwritable_value_error(
 ) -> Failure {
     let is_charset_mismatch =
         matches!(&error, WriteError::DoesNotFit(misfit) if misfit.kind == MisfitKind::Charset);
+    let latin1_advice = match &error {
+        WriteError::DoesNotFit(misfit) => replicated_value_advice(name, misfit.kind),
+        _ => None,
+    };
+
     let failure = unwritable_table_error(name, target, error);
+    if let Some(steps) = latin1_advice {
+        return failure.edit_workaround(|usual| usual + " " + steps.as_str());
+    }
     match advice {
         Some(advice) if is_charset_mismatch => {
             failure.edit_workaround(|usual| Advice::from(advice) + " Otherwise: " + usual)

@@ -9,7 +9,7 @@ use crate::{
     context::SubtaskContext,
     guards::{
         cascades::{self, LostCascade, RiskyChanges},
-        condition_cascades::read_lost_to_conditions,
+        condition_cascades::{lost_through_dropped_keys, read_lost_to_conditions},
         with_guard_timeout,
     },
     rules::Rules,
@@ -210,6 +210,8 @@ async fn find_risky_changes(
     lost.retain(
         |one| matches!(rules.target_of(&one.child), Ok(Some(child)) if children.contains(&child.folded())),
     );
+
+    lost.extend(lost_through_dropped_keys(&suspects, &source_keys, rules));
 
     let parents: HashSet<TableName> = source_keys.iter().map(|key| key.parent.folded()).collect();
     for ForeignKeyEdge { child, parent, .. } in suspects {

@@ -1,6 +1,8 @@
 //! The advice for latin1 columns whose text may be UTF-8. The pre-check, the load, the stream and the diff share it.
 use dm_proto::config::{Latin1Choice, TableTransform, TransformConfig};
-use dm_schema::TableName;
+use dm_schema::{MisfitKind, TableName};
+
+use crate::checkpoint::reload_table_steps;
 
 /// Returns the steps that choose how a latin1 column is read.
 pub fn latin1_choice_advice(table: &TableName, column: &str) -> String {
@@ -29,6 +31,22 @@ pub fn not_utf8_advice(table: &TableName, column: &str) -> String {
          or with convert under the table's `latin1` key in a task file.",
         choice_flag(table, column, Latin1Choice::Convert)
     )
+}
+
+/// Returns the sentences to add to the advice above if the rejected value is in the binlog, where a correction on the
+/// source does not change it. Returns `None` for other kinds of mismatches.
+pub(super) fn replicated_value_advice(table: &TableName, kind: MisfitKind) -> Option<String> {
+    let steps = reload_table_steps(table);
+    match kind {
+        MisfitKind::SuspectLatin1 => Some(format!(
+            "The choice utf8 is refused if the target's column already has text outside ASCII. If only single values \
+             are UTF-8, store them as latin1 on the source, {steps}."
+        )),
+        MisfitKind::NotUtf8 => Some(format!(
+            "The binlog keeps the invalid value, so after you correct it on the source, {steps}."
+        )),
+        _ => None,
+    }
 }
 
 fn choice_flag(table: &TableName, column: &str, choice: Latin1Choice) -> String {

@@ -1,4 +1,4 @@
-//! What the task's `transform` means for the application after a switch, and for the way back.
+//! Reports the consequences of the task's `transform` for the application after a switch, and for the way back.
 use std::time::Duration;
 
 use dm_proto::config::Latin1Choice;

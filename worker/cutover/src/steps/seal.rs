@@ -11,8 +11,8 @@ use super::{
     state::Steps,
 };
 use crate::{
-    foreign_writes::WriteDetector, gate::Gate, plan::ServerPlan, position::Position, protocol::StepResult,
-    topology::Side, triggers::create_triggers,
+    counters::Counters, foreign_writes::WriteDetector, gate::Gate, names::format_list, plan::ServerPlan,
+    position::Position, protocol::StepResult, topology::Side, triggers::create_triggers,
 };
 
 pub(super) async fn seal(steps: &mut Steps) -> StepResult {
@@ -44,9 +44,17 @@ pub(super) async fn seal(steps: &mut Steps) -> StepResult {
     }
     let triggers: usize = steps.triggers.values().map(Vec::len).sum();
     let side = steps.topology.name_of(Side::New);
-    let event = format!(
+    let mut event = format!(
         "Point of no return: the {side} is in charge. Triggers created: {triggers}. Counters raised: {raised}."
     );
+    let out_of_range: Vec<&TableName> = steps.counters.values().flat_map(Counters::out_of_range).collect();
+    if !out_of_range.is_empty() {
+        event += &format!(
+            " Warning: the AUTO_INCREMENT columns of these tables cannot hold the other side's counter, so they may \
+             reissue the ids of deleted rows: {}.",
+            format_list(out_of_range)
+        );
+    }
 
     // The idle side changes only if this step is committed, so an undo must not find the change in memory.
     let mut plan = steps.plan.clone();

@@ -28,7 +28,7 @@ pub(crate) const DELETE_SKIPPED: u8 = 8;
 pub(crate) struct RowFilters {
     /// For each shard, the conditions that the load's rows meet.
     load_conditions: Vec<Vec<String>>,
-    /// For each shard, its row condition.
+    /// The row condition of each shard.
     selections: Vec<Option<Selection>>,
     shard_flags: Vec<String>,
     target_flags: String,

@@ -1,6 +1,7 @@
 //! The model of a column.
 
 use super::{types::ColumnType, verbatim::Verbatim};
+use crate::charset::default_collation;
 
 /// Whether and how a column is generated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +57,11 @@ impl Column {
         if let Some(collation) = &self.collation {
             text.push_str(&format!(" COLLATE {collation}"));
         }
+    }
+
+    /// Returns the column's collation, or else the default of its character set. Returns `None` if neither is known.
+    pub fn effective_collation(&self) -> Option<&str> {
+        self.collation.as_deref().or_else(|| default_collation(self.charset.as_deref()?))
     }
 
     /// Returns whether the column has this name, ignoring case as MySQL and MariaDB do.

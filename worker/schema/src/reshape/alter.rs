@@ -78,7 +78,7 @@ impl TableRule {
 
         self.rewrite_definitions(&mut edits, &outline, [&tables.after, &tables.target_after])?;
         for clause in &alter.clauses {
-            self.rewrite_clause(&mut edits, clause, tables);
+            self.rewrite_clause(&mut edits, clause, tables)?;
         }
         self.repair_positions(&mut edits, &outline, tables);
         self.name_indexes(&mut edits, &alter, tables);
@@ -95,7 +95,12 @@ impl TableRule {
     }
 
     /// Edits or removes a clause that defines no column or index.
-    fn rewrite_clause(&self, edits: &mut Edits<'_, '_>, clause: &AlterClause<'_>, tables: &Tables<'_>) {
+    fn rewrite_clause(
+        &self,
+        edits: &mut Edits<'_, '_>,
+        clause: &AlterClause<'_>,
+        tables: &Tables<'_>,
+    ) -> Result<(), ReshapeError> {
         let name = clause.name().unwrap_or_default();
         let is_removed = match clause.operation {
             Operation::Drop(Dropped::Column) | Operation::Rename(Renamed::Column) => self.is_excluded(&name),
@@ -106,7 +111,7 @@ impl TableRule {
                     && let Some((source, target)) =
                         tables.after.column(&name).zip(tables.target_after.column(&name))
                 {
-                    rewrite_default(edits, c.index()..clause.range.end, ColumnPair { source, target });
+                    rewrite_default(edits, c.index()..clause.range.end, ColumnPair { source, target })?;
                 }
                 self.is_excluded(&name)
             }
@@ -129,6 +134,7 @@ impl TableRule {
         if is_removed {
             edits.remove(clause.range.clone());
         }
+        Ok(())
     }
 
     /// Replaces an AFTER that names an excluded column.

@@ -165,6 +165,23 @@ pub(super) fn is_case_sensitive(collation: Option<&str>) -> bool {
     collation.is_some_and(|name| !name.ends_with("_ci"))
 }
 
+pub(super) fn ignores_trailing_spaces(collation: &str) -> bool {
+    !collation.contains("_nopad_") && !collation.contains("_0900_")
+}
+
+/// Returns whether two values are equal under the utf8mb4 collation `converted` exactly if they are under `original`.
+pub fn has_same_equality(original: &str, converted: &str) -> bool {
+    if is_binary_collation(original) && is_binary_collation(converted) {
+        return ignores_trailing_spaces(original) == ignores_trailing_spaces(converted);
+    }
+
+    let Some((charset, rules)) = original.split_once('_') else { return false };
+    let has_same_rules = converted.strip_prefix("utf8mb4_") == Some(rules);
+    // Outside Unicode, the same name means the same weights only for ASCII.
+    let has_same_weights = UNICODE_CHARSETS.contains(&charset) || original == "ascii_general_ci";
+    has_same_rules && has_same_weights
+}
+
 /// Returns whether text of this character set has the same bytes in utf8mb4.
 pub(super) fn has_utf8_bytes(charset: Option<&str>) -> bool {
     matches!(charset, Some("utf8mb4" | "utf8mb3" | "ascii"))

@@ -64,7 +64,9 @@ pub(super) fn rewrite_column(
     let data_type = column.name + 1..type_end(edits, column);
     let is_national = edits.is_any_word(data_type.start, &NATIONAL_TYPES);
     if source.ty != target.ty || is_national {
-        edits.replace(data_type.clone(), format_data_type(target));
+        let is_zerofill = data_type.clone().any(|at| edits.is_words(at, &["ZEROFILL"]));
+        let text = if is_zerofill { zerofill_type(pair)? } else { format_data_type(target) };
+        edits.replace(data_type.clone(), text);
     }
 
     // A member has no introducer, so its bytes would be read as UTF-8.
@@ -80,12 +82,35 @@ pub(super) fn rewrite_column(
         rewrite_charset(edits, column, target, table);
     }
     if let Some(value) = default_value_range(edits, column) {
-        rewrite_default(edits, value, pair);
+        rewrite_default(edits, value, pair)?;
     }
     if let Some(update) = column.find_attribute(edits, &["UPDATE"]) {
-        rewrite_default(edits, attribute_value_range(edits, column, update + 1), pair);
+        rewrite_default(edits, attribute_value_range(edits, column, update + 1), pair)?;
     }
     Ok(())
+}
+
+/// Formats the target's type for a ZEROFILL column. An integer keeps its display width, and thus its leading zeros.
+fn zerofill_type(ColumnPair { source, target }: ColumnPair<'_>) -> Result<String, ReshapeError> {
+    if !target.ty.unsigned {
+        return Err(ReshapeError::ForbiddenChange(format!(
+            "column {} is ZEROFILL, so its wider type must be an UNSIGNED number",
+            quote_identifier(&source.name)
+        )));
+    }
+
+    let mut padded = target.clone();
+    if target.ty.kind.is_integer() {
+        let default_width = match source.ty.kind {
+            TypeKind::TinyInt => 3,
+            TypeKind::SmallInt => 5,
+            TypeKind::MediumInt => 8,
+            TypeKind::Int => 10,
+            _ => 20,
+        };
+        padded.ty.length = Some(source.ty.length.unwrap_or(default_width));
+    }
+    Ok(format!("{} ZEROFILL", format_data_type(&padded)))
 }
 
 /// Replaces the attributes that select a character set or collation. A column that inherits them on the source also
@@ -124,10 +149,20 @@ fn rewrite_charset(edits: &mut Edits<'_, '_>, column: &ColumnClause, target: &Co
 }
 
 /// Edits the value of DEFAULT or ON UPDATE so that the target's type accepts it with the same meaning.
-pub(super) fn rewrite_default(edits: &mut Edits<'_, '_>, value: Range<usize>, pair: ColumnPair<'_>) {
+pub(super) fn rewrite_default(
+    edits: &mut Edits<'_, '_>,
+    value: Range<usize>,
+    pair: ColumnPair<'_>,
+) -> Result<(), ReshapeError> {
     let ColumnPair { source, target } = pair;
     if value.is_empty() || edits.is_words(value.start, &["NULL"]) {
-        return;
+        return Ok(());
+    }
+
+    let is_rounded = edits.tokens[value.clone()].iter().any(|token| is_rounded_by(source, token.text));
+    if is_rounded && !types::keeps_representation(source, target) {
+        let name = quote_identifier(&source.name);
+        return Err(ReshapeError::Unproven(format!("only the source rounds the default of column {name}")));
     }
 
     let is_timestamp = matches!(target.ty.kind, TypeKind::DateTime | TypeKind::Timestamp);
@@ -136,7 +171,7 @@ pub(super) fn rewrite_default(edits: &mut Edits<'_, '_>, value: Range<usize>, pa
         && current_timestamp_precision(edits, &value).is_some()
     {
         edits.replace(value, current_timestamp(target.ty.length.map_or(0, u64::from)));
-        return;
+        return Ok(());
     }
 
     // MySQL accepts the default of a TEXT or BLOB column only as an expression.
@@ -159,6 +194,18 @@ pub(super) fn rewrite_default(edits: &mut Edits<'_, '_>, value: Range<usize>, pa
             edits.replace(value.start..value.start + 1, format!("_{charset}"));
         }
     }
+    Ok(())
+}
+
+/// Returns whether a literal has more fractional digits than a column stores.
+fn is_rounded_by(column: &Column, literal: &str) -> bool {
+    let scale = match column.ty.kind {
+        TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Time => column.ty.length,
+        kind if kind.is_integer() || kind == TypeKind::Decimal => column.ty.decimals,
+        _ => return false,
+    };
+    let Some((_, fraction)) = literal.split_once('.') else { return false };
+    fraction.trim_end_matches(['\'', '"', '0']).len() > scale.unwrap_or(0) as usize
 }
 
 /// Converts the collations in expressions, whose columns are no longer in the character set of those collations.

@@ -1,10 +1,7 @@
 //! Finds the foreign keys whose ends no longer match after the rules.
 
-use super::{TableRule, charset::is_case_sensitive, indexes::key_columns, types};
-use crate::{
-    Column, ForeignKey, SqlMode, TableModel, TableName, lex::tokenize_or_empty, model::format_data_type,
-    quote_identifier,
-};
+use super::{TableRule, types};
+use crate::{Column, ForeignKey, TableModel, TableName, model::format_data_type, quote_identifier};
 
 /// A pair of columns that a foreign key can join on the source, but not on the target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +14,7 @@ pub struct ForeignKeyMismatch {
     pub description: String,
     /// A table, and the clause of its `alter` rule with which the ends match.
     pub remedy: Option<(TableName, String)>,
-    /// Whether the key's action would miss rows, because only the target distinguishes upper case from lower case.
+    /// Whether the ends match, but the key's action can miss rows, because the target compares their text differently.
     pub misses_rows: bool,
 }
 
@@ -41,7 +38,7 @@ pub fn foreign_key_mismatches(tables: &[(&TableModel, &TableRule)]) -> Vec<Forei
                 exact.or_else(|| tables.iter().find(|(table, _)| table.name.folded() == name.folded()));
             let Some(&(parent, parent_rule)) = found else { continue };
 
-            for (own, referenced) in key.columns.iter().zip(referenced_columns(key, parent)) {
+            for (own, referenced) in key.columns.iter().zip(key.referenced_columns_in(parent)) {
                 let ends = End::find(child, child_rule, own).zip(End::find(parent, parent_rule, &referenced));
                 mismatches.extend(ends.and_then(|(child, parent)| compare_ends(key, &child, &parent)));
             }
@@ -82,11 +79,13 @@ fn compare_ends(key: &ForeignKey, child: &End<'_>, parent: &End<'_>) -> Option<F
     let key_name = quote_identifier(key.name.as_deref().unwrap_or_default());
     let is_ruled = |end: &End<'_>| !types::has_same_storage(end.source, &end.target);
 
+    let has_other_types =
+        (is_ruled(child) || is_ruled(parent)) && !can_be_joined(&child.target, &parent.target);
     // The binlog lacks the rows that an action changes, so the target must find the same rows by itself.
     let misses_rows = key.cascades
-        && child.source.ty.kind.has_charset()
-        && !is_case_sensitive(types::collation(child.source))
-        && is_case_sensitive(types::collation(&child.target));
+        && !parent.is_excluded
+        && !has_other_types
+        && types::compares_differently(child.source, &child.target);
 
     let (description, remedy) = if parent.is_excluded {
         let description = format!(
@@ -95,16 +94,17 @@ fn compare_ends(key: &ForeignKey, child: &End<'_>, parent: &End<'_>) -> Option<F
             parent.name()
         );
         (description, None)
-    } else if (is_ruled(child) || is_ruled(parent)) && !can_be_joined(&child.target, &parent.target) {
+    } else if has_other_types {
         let [own, referenced] =
             [child, parent].map(|end| format!("{} {}", end.name(), types::describe(&end.target)));
         let description = format!("foreign key {key_name} would join {own} to {referenced}");
         (description, child.widened_like(parent).or_else(|| parent.widened_like(child)))
     } else if misses_rows {
         let description = format!(
-            "{} would become case-sensitive, so the ON DELETE or ON UPDATE action of foreign key {key_name} would miss \
-             the rows that spell their parent's key in another case",
-            child.name()
+            "{} of foreign key {key_name} changes from {} to {}",
+            child.name(),
+            child.source.effective_collation().or(child.source.charset.as_deref()).unwrap_or_default(),
+            child.target.effective_collation().unwrap_or_default()
         );
         (description, None)
     } else {
@@ -123,19 +123,8 @@ fn compare_ends(key: &ForeignKey, child: &End<'_>, parent: &End<'_>) -> Option<F
 fn can_be_joined(one: &Column, other: &Column) -> bool {
     let [a, b] = [one, other].map(|column| column.ty.kind);
     if a.has_charset() && b.has_charset() {
-        one.charset == other.charset && types::collation(one) == types::collation(other)
+        one.charset == other.charset && one.effective_collation() == other.effective_collation()
     } else {
         (a.is_binary() && b.is_binary()) || types::has_same_type(one, other)
     }
-}
-
-/// Returns the parent's columns that a foreign key lists, or else those of the parent's primary key.
-pub fn referenced_columns(key: &ForeignKey, parent: &TableModel) -> Vec<String> {
-    let tokens = tokenize_or_empty(&key.reference_tail.0, SqlMode::default());
-    if !tokens.first().is_some_and(|token| token.is_punct('(')) {
-        return parent.primary_key().into_iter().flat_map(key_columns).map(str::to_owned).collect();
-    }
-
-    let listed = tokens.iter().take_while(|token| !token.is_punct(')'));
-    listed.filter_map(|token| Some(token.identifier()?.into_owned())).collect()
 }

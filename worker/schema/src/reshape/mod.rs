@@ -2,7 +2,8 @@
 //!
 //! [`TableRule::apply`] is the function `f` from a source table to its target table. It converts the text columns, then
 //! widens types, omits the excluded columns and adds indexes. It is total: a part of the rule that no longer fits the
-//! source's table has no effect, so a source column that outgrows its rule keeps its own type.
+//! source's table has no effect, so a source column that outgrows its rule keeps its own type. A statement after
+//! which neither type holds the other is forbidden.
 //!
 //! Statements are edited token by token. A rewritten statement `S'` is returned only if the models confirm that
 //! `f(before).apply(S') == f(before.apply(S))`, and if the target converts the existing values as the source does.
@@ -10,6 +11,7 @@
 mod alter;
 mod charset;
 mod column_edits;
+mod expressions;
 mod foreign_keys;
 mod indexes;
 mod kept_types;
@@ -22,8 +24,8 @@ mod rewrite;
 mod tests;
 mod types;
 
-pub use charset::CharsetRule;
-pub use foreign_keys::{ForeignKeyMismatch, foreign_key_mismatches, referenced_columns};
+pub use charset::{CharsetRule, has_same_equality};
+pub use foreign_keys::{ForeignKeyMismatch, foreign_key_mismatches};
 pub use kept_types::{KeptTypes, wider_target_columns};
 pub use proof::Strictness;
 pub use types::keeps_representation;
@@ -107,10 +109,9 @@ impl TableRule {
     /// Returns the target's column for a column of `table`.
     fn target_column(&self, table: &TableModel, column: &Column) -> Column {
         let converted = self.converted_column(column);
-        match self.widening(&column.name).map(|widening| self.with_stated_type(table, &converted, widening)) {
-            Some(widened) if types::is_wider(&converted, &widened) => widened,
-            _ => converted,
-        }
+        let Some(widening) = self.widening(&column.name) else { return converted };
+        let stated = self.with_stated_type(table, &converted, widening);
+        if widening.is_original || types::is_wider(&converted, &stated) { stated } else { converted }
     }
 
     fn converted_column(&self, column: &Column) -> Column {

@@ -138,6 +138,7 @@ fn parse_widening(clause: &AlterClause<'_>) -> Result<Widening, String> {
         charset: column.charset,
         collation: column.collation,
         stated: Some(stated),
+        is_original: false,
     })
 }
 

@@ -2,8 +2,8 @@
 
 use super::{
     TableRule,
-    charset::is_case_sensitive,
     column_edits::{ColumnPair, changes_bytes},
+    expressions::{depends_on_charset, has_changed_comparison, restricts_bytes},
     indexes::{key_columns, mentions_column},
     types::{self, StatedAttributes, Widening},
 };
@@ -16,19 +16,6 @@ use crate::{
     model::{initial_value::InitialValue, same_name},
     quote_identifier,
 };
-
-/// The functions whose result depends on the bytes of a string rather than on its characters.
-#[rustfmt::skip]
-const BYTE_FUNCTIONS: [&str; 19] = [
-    "LENGTH", "LENGTHB", "OCTET_LENGTH", "BIT_LENGTH", "HEX", "MD5", "SHA", "SHA1", "SHA2", "CRC32", "CRC32C", "ASCII",
-    "ORD", "TO_BASE64", "BINARY", "WEIGHT_STRING", "COMPRESS", "AES_ENCRYPT", "CHARSET",
-];
-/// The operators and functions, other than `=`, `<` and `>`, that compare strings by their collation.
-#[rustfmt::skip]
-const COMPARISONS: [&str; 19] = [
-    "LIKE", "REGEXP", "RLIKE", "IN", "BETWEEN", "CASE", "STRCMP", "NULLIF", "GREATEST", "LEAST", "FIELD", "FIND_IN_SET",
-    "INSTR", "LOCATE", "POSITION", "REGEXP_LIKE", "REGEXP_INSTR", "REGEXP_SUBSTR", "REGEXP_REPLACE",
-];
 
 impl TableRule {
     /// Returns the reasons why the rule must not be used to copy a table. A table that has been copied may acquire some
@@ -72,7 +59,10 @@ impl TableRule {
         }
         match TableModel::parse_create(create, SqlMode::default(), "", &TableDefaults::default()) {
             Ok(source) => {
-                self.problems(&source).into_iter().chain(self.excluded_in_clauses(create)).collect()
+                let mut problems = self.problems(&source);
+                problems.extend(self.excluded_in_clauses(create));
+                problems.extend(self.check_constraint_problem(create, &source));
+                problems
             }
             Err(error) => vec![error.to_string()],
         }
@@ -95,9 +85,19 @@ impl TableRule {
         if let Some(reason) = self.excluded_in_clauses(statement.canonical()) {
             return Some(reason);
         }
+        if let Some(reason) =
+            after.and_then(|table| self.check_constraint_problem(statement.canonical(), table))
+        {
+            return Some(reason);
+        }
 
         let lasting_problems = |table: Option<&TableModel>| match table {
-            Some(table) => [self.exclusion_problems(table), self.generated_column_problems(table)].concat(),
+            Some(table) => [
+                self.exclusion_problems(table),
+                self.generated_column_problems(table),
+                self.type_conflicts(table),
+            ]
+            .concat(),
             None => Vec::new(),
         };
         let known = lasting_problems(before);
@@ -167,8 +167,8 @@ impl TableRule {
         let name = quote_identifier(&column.name);
 
         // A conversion of single columns would bypass the checks of latin1 values and of colliding keys.
-        let keeps_collation =
-            stated.charset == converted.charset && types::collation(&stated) == types::collation(&converted);
+        let keeps_collation = stated.charset == converted.charset
+            && stated.effective_collation() == converted.effective_collation();
         if column.ty.kind.has_charset() && stated.ty.kind.has_charset() && !keeps_collation {
             return Some(format!("MODIFY cannot change the character set or collation of column {name}"));
         }
@@ -183,6 +183,26 @@ impl TableRule {
         };
         let [from, to] = [&converted, &stated].map(types::describe);
         Some(format!("{to} is not wider than the type {from} of column {name}{reason}"))
+    }
+
+    /// Returns the columns whose type neither fits into the type of their rule nor has outgrown it.
+    fn type_conflicts(&self, source: &TableModel) -> Vec<String> {
+        let mut conflicts = Vec::new();
+        for widening in self.widenings.iter().filter(|widening| widening.stated.is_some()) {
+            let Some(column) = source.column(&widening.column) else { continue };
+            let converted = self.converted_column(column);
+            let stated = self.with_stated_type(source, &converted, widening);
+            if types::is_wider(&converted, &stated) || types::type_fit(&stated, &converted).is_ok() {
+                continue;
+            }
+
+            let name = quote_identifier(&widening.column);
+            let [own, ruled] = [&converted, &stated].map(types::describe);
+            conflicts.push(format!(
+                "column {name} becomes {own}, its rule states {ruled}, and neither type holds all values of the other"
+            ));
+        }
+        conflicts
     }
 
     /// Returns the reasons why the target cannot do without the excluded columns.
@@ -239,13 +259,6 @@ impl TableRule {
         let mut problems = Vec::new();
         for generated in self.copied_columns(source).filter(|column| column.is_generated()) {
             let tokens = tokenize_or_empty(&generated.expression.0, SqlMode::default());
-            let reads_bytes = generated.ty.kind.is_binary()
-                || tokens.iter().any(|token| BYTE_FUNCTIONS.iter().any(|function| token.is_word(function)));
-            let compares = tokens.iter().any(|token| {
-                ['=', '<', '>'].iter().any(|sign| token.is_punct(*sign))
-                    || COMPARISONS.iter().any(|word| token.is_word(word))
-            });
-
             let changes_result = |column: &&Column| {
                 let target = self.target_column(source, column);
                 let changes_form = !types::keeps_representation(column, &target);
@@ -253,11 +266,9 @@ impl TableRule {
                     return changes_form && column.name == generated.name;
                 }
 
-                let changes_case = is_case_sensitive(types::collation(column))
-                    != is_case_sensitive(types::collation(&target));
-                changes_form
-                    || (compares && changes_case)
-                    || (reads_bytes && changes_bytes(ColumnPair { source: column, target: &target }))
+                let pair = ColumnPair { source: column, target: &target };
+                let reads_bytes = generated.ty.kind.is_binary() || depends_on_charset(&tokens);
+                changes_form || (reads_bytes && changes_bytes(pair)) || has_changed_comparison(&tokens, pair)
             };
             if let Some(column) = self.copied_columns(source).find(changes_result) {
                 let [generated, column] = [&generated.name, &column.name].map(|name| quote_identifier(name));
@@ -268,6 +279,33 @@ impl TableRule {
             }
         }
         problems
+    }
+
+    /// Returns the reason why a CHECK constraint in a statement could reject the converted text of the table `source`.
+    fn check_constraint_problem(&self, sql: &str, source: &TableModel) -> Option<String> {
+        let tokens = tokenize_or_empty(sql, SqlMode::default());
+        let edits = Edits::new(sql, &tokens);
+        for at in (0..tokens.len()).filter(|at| edits.is_words(*at, &["CHECK"])) {
+            let end = edits.after_parens(at + 1);
+            if edits.is_words(end, &["NOT", "ENFORCED"]) {
+                continue;
+            }
+
+            let condition = tokens.get(at + 1..end).unwrap_or_default();
+            for column in self.copied_columns(source) {
+                let target = self.target_column(source, column);
+                if changes_bytes(ColumnPair { source: column, target: &target })
+                    && restricts_bytes(condition, &column.name)
+                {
+                    return Some(format!(
+                        "a CHECK constraint depends on the bytes of column {}, which the conversion changes; drop the \
+                         constraint on the source, or make it count characters with CHAR_LENGTH",
+                        quote_identifier(&column.name)
+                    ));
+                }
+            }
+        }
+        None
     }
 
     /// Returns the reason why a CHECK constraint, period or partitioning in a statement needs an excluded column.

@@ -3,12 +3,13 @@
 use super::{
     ReshapeError, TableRule,
     column_edits::{ColumnPair, changes_bytes},
-    indexes::is_same_key,
+    indexes::{is_same_key, mentions_column},
     types,
 };
 use crate::{
-    Column, ColumnFit, Key, TableModel, TypeKind,
+    Column, ColumnFit, Key, SqlMode, TableModel, TypeKind,
     alter_table::{AlterTable, Dropped, Operation, Renamed},
+    lex::tokenize_or_empty,
     model::{initial_value::InitialValue, type_after_charset_conversion},
     quote_identifier,
     row::is_charset_subset,
@@ -82,7 +83,7 @@ impl TableRule {
                     let previous_target = self.target_column(before, previous);
                     converts_alike(ColumnPair { source: previous, target: &previous_target }, new, strictness)
                 }
-                None => fills_alike(new),
+                None => fills_alike(new) && !self.default_reads_changed_column(after, column),
             };
             if !is_exact {
                 return Err(ReshapeError::Unproven(format!(
@@ -92,6 +93,22 @@ impl TableRule {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the default of `column` reads a column that has other bytes, another collation or another
+    /// representation on the target.
+    fn default_reads_changed_column(&self, table: &TableModel, column: &Column) -> bool {
+        let Some(default) = column.default.as_deref().filter(|text| !text.eq_ignore_ascii_case("NULL"))
+        else {
+            return false;
+        };
+        let tokens = tokenize_or_empty(default, SqlMode::default());
+        table.columns.iter().filter(|source| mentions_column(&tokens, &source.name)).any(|source| {
+            let target = self.target_column(table, source);
+            changes_bytes(ColumnPair { source, target: &target })
+                || types::compares_differently(source, &target)
+                || !types::keeps_representation(source, &target)
+        })
     }
 }
 

@@ -36,7 +36,7 @@ impl TableRule {
                 let [from, to] = [column, target].map(types::describe);
                 lines.push(format!("column {name} changes from {from} to {to}"));
             } else if !types::has_same_storage(column, target) {
-                let [from, to] = [column, target].map(|c| types::collation(c).or(c.charset.as_deref()));
+                let [from, to] = [column, target].map(|c| c.effective_collation().or(c.charset.as_deref()));
                 let change = format!("from {} to {}", from.unwrap_or_default(), to.unwrap_or_default());
                 match conversions.iter_mut().find(|(known, _)| *known == change) {
                     Some((_, names)) => names.push(name),
@@ -122,7 +122,8 @@ impl TableRule {
             return false;
         }
 
-        let (Some(collation), Some(found)) = (types::collation(wanted), types::collation(actual)) else {
+        let (Some(collation), Some(found)) = (wanted.effective_collation(), actual.effective_collation())
+        else {
             return true;
         };
         if rule.collation.is_some() {

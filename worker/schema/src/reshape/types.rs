@@ -1,9 +1,7 @@
 //! The rule that widens a column, and the relations between two types of one column.
 
-use crate::{
-    Column, ColumnFit, ColumnType, Generated, MisfitReason, TypeKind, charset::default_collation,
-    model::format_data_type,
-};
+use super::charset::has_same_equality;
+use crate::{Column, ColumnFit, ColumnType, Generated, MisfitReason, TypeKind, model::format_data_type};
 
 /// The wider type of one column.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +12,8 @@ pub(super) struct Widening {
     pub collation: Option<String>,
     /// The attributes in the user's clause. It is `None` if the type was taken from the target's table.
     pub stated: Option<StatedAttributes>,
+    /// Whether this is the type from before a rule, which a reverse task keeps although it is narrower.
+    pub is_original: bool,
 }
 
 /// The attributes that a MODIFY clause repeats. They have no effect, but must agree with the source's column.
@@ -47,11 +47,20 @@ pub(super) fn has_same_type(one: &Column, other: &Column) -> bool {
 
 /// Returns whether two columns have the same type, character set and collation.
 pub(super) fn has_same_storage(one: &Column, other: &Column) -> bool {
-    has_same_type(one, other) && one.charset == other.charset && collation(one) == collation(other)
+    has_same_type(one, other)
+        && one.charset == other.charset
+        && one.effective_collation() == other.effective_collation()
 }
 
-pub(super) fn collation(column: &Column) -> Option<&str> {
-    column.collation.as_deref().or_else(|| default_collation(column.charset.as_deref()?))
+/// Returns whether two texts can be equal in one of the columns and different in the other.
+pub(super) fn compares_differently(source: &Column, target: &Column) -> bool {
+    if !source.ty.kind.has_charset() {
+        return false;
+    }
+    match (source.effective_collation(), target.effective_collation()) {
+        (Some(before), Some(after)) => before != after && !has_same_equality(before, after),
+        _ => source.charset != target.charset,
+    }
 }
 
 /// Returns how the type of `to` holds the values of the type of `from`, whatever their other attributes are.

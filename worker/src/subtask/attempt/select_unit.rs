@@ -11,6 +11,7 @@ use dm_worker_core::{
     context::{SubtaskContext, target_spec},
     guards::keep_removed_seal,
     unit::Unit,
+    verification,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use dm_worker_load::{compact_finished_load, has_unfinished_load, report_finished_load};
@@ -53,7 +54,10 @@ impl Attempt {
         let removes = self.desired.remove_meta || !self.desired.start_time.is_empty();
         if removes {
             keep_removed_seal(context).await?;
+            self.takeovers.forget_commits();
             remove_meta(&spec).await.map_err(|e| self.target_error(&e))?;
+            // The records of the verification are removed too, so their copy in memory must be read again.
+            verification::update(&self.status, |ledger| ledger.loaded_epoch = None);
         }
 
         info!("the checkpoint tables on the target are ready");
@@ -179,13 +183,6 @@ impl Attempt {
                 return Err(Failure::new(Code::DmCheckpointUnusable, message).workaround(
                     "To continue from DM's checkpoint, set `task-mode: all`. To load the tables \
                      again, empty them on the target, then run `start-task --remove-meta`.",
-                ));
-            }
-            if !context.subtask.transform.is_empty() {
-                let message =
-                    "cannot apply `transform`: DM has already copied this source's tables without it";
-                return Err(Failure::new(Code::TransformChanged, message).workaround(
-                    "Remove `transform`, or drop the copied tables on the target, then run `start-task --remove-meta`.",
                 ));
             }
             return Ok(Some((SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume)));

@@ -1,9 +1,9 @@
 //! Takes over the target for a unit, or only to fence earlier writers.
-use dm_proto::UnitKind;
+use dm_proto::{UnitKind, error::Code};
 use dm_table_state::Ledger;
 use dm_target::{Attachment, LOAD_STREAM, ResumeState, TargetSpec};
 use dm_worker_core::{
-    checkpoint::{TransformCheck, restore_lookalikes},
+    checkpoint::{DmTables, TransformCheck, restore_lookalikes},
     context::{SubtaskContext, lane_count, target_spec},
     guards::damage,
     status::NeededBinlog,
@@ -133,6 +133,15 @@ impl Attempt {
             has_progress: resume.checkpoint.is_some() || resume.load.is_some(),
         };
         let Some(change) = check.find_change().await? else { return Ok(()) };
+
+        // Stored rules could not simply be removed again, as the advice says.
+        let is_about_to_copy = !check.has_progress && !context.subtask.transform.is_reversed;
+        if is_about_to_copy && DmTables::read_at_first_start(context).await?.checkpoint.is_some() {
+            let message = "cannot apply `transform`: DM has already copied this source's tables without it";
+            return Err(Failure::new(Code::TransformChanged, message).workaround(
+                "Remove `transform`, or drop the copied tables on the target, then run `start-task --remove-meta`.",
+            ));
+        }
 
         let record = change.confirm().await?;
         attachment.store_transform(&record).await.map_err(|e| self.target_error(&e))

@@ -1,4 +1,5 @@
 //! Recognises a transaction that has failed because the collation of a rule makes two keys equal.
+use dm_dial::error_number::{ER_DUP_ENTRY, ER_DUPLICATED_VALUE_IN_TYPE};
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
@@ -6,6 +7,7 @@ use dm_proto::{
     worker::StopPoint,
 };
 use dm_schema::{KeyChange, KeyCollision, RowImage, TableName};
+use dm_target::TargetError;
 use dm_worker_core::{
     checkpoint::reload_table_steps,
     context::SubtaskContext,
@@ -81,4 +83,27 @@ pub(super) fn collision_failure(
     key_collision_error(table, collision, &reload_table_steps(table))
         .edit_workaround(|advice| advice.followed_by(BINARY_COLLATION_ADVICE))
         .at(StopPoint { commands: String::new(), ..stop })
+}
+
+/// Names the conversion as the cause if the target has rejected a DDL statement for values that are equal only there.
+/// The code stays, because a task that heals rebuilds the table, and that load shows both rows.
+pub(super) fn explain_rejected_statement(
+    context: &SubtaskContext,
+    error: Option<&TargetError>,
+    failure: Failure,
+) -> Failure {
+    let is_converted = context.subtask.transform.charset.is_some();
+    let cause = match error {
+        Some(error) if !is_converted || !error.is_ddl_error() => return failure,
+        Some(TargetError::Sql { code: ER_DUP_ENTRY, .. }) => {
+            "Two rows that differ on the source can have the same key under the target's collation. If so, change one of \
+             them on the source first."
+        }
+        Some(TargetError::Sql { code: ER_DUPLICATED_VALUE_IN_TYPE, .. }) => {
+            "Two members of the ENUM or SET are equal under the target's collation. Give the column a binary collation, \
+             on the source and in a replacement of the statement."
+        }
+        _ => return failure,
+    };
+    failure.edit_workaround(|advice| Advice::from(cause).followed_by(advice))
 }

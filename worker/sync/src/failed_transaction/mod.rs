@@ -75,6 +75,7 @@ pub(crate) async fn describe_failed_transaction(
         );
     }
 
+    let failure = collisions::explain_rejected_statement(context, error.as_ref(), failure);
     let failure = with_failed_transaction(failure, context, failed);
     if is_duplicate { Box::pin(explain_duplicate_key(context, failure)).await } else { failure }
 }

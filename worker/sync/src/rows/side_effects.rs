@@ -69,7 +69,13 @@ impl<'a> SideEffectGuard<'a> {
             let failure = Box::pin(self.find_hidden_side_effects(tables, transaction)).await?;
             self.stop_unless_legacy(HIDDEN_SIDE_EFFECTS, failure)?;
         }
-        if !transaction.events.is_empty() && !is_ignored(subtask, Hazard::Cascades.item()) {
+
+        // `all` does not cover the rules of a `transform`, so a task with a row condition must name the item.
+        let has_conditions = subtask.transform.tables.iter().any(|table| table.condition.is_some());
+        let item = Hazard::Cascades.item();
+        let ignores_cascades =
+            if has_conditions { subtask.ignore_checks.contains(item) } else { is_ignored(subtask, item) };
+        if !transaction.events.is_empty() && !ignores_cascades {
             let failure = self.find_lost_cascade(tables, transaction).await?;
             self.stop_unless_legacy("lost_cascade", failure)?;
         }

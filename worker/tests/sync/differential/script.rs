@@ -110,7 +110,7 @@ pub(super) struct Case<'a> {
     /// A load has begun or resumed since the last comparison, so tables may be incomplete.
     is_copying: bool,
     source: Snapshot,
-    /// What the target must have for each state of the source since the last comparison. The last one is the present.
+    /// The target's expected contents for each state of the source since the last comparison. The last one is the present.
     states: Vec<Snapshot>,
     marker: u64,
 }
@@ -310,8 +310,11 @@ impl<'a> Case<'a> {
         if std::mem::replace(&mut self.servers.fixture.broken, switches) != switches {
             self.servers.restart_worker().await?;
         }
-        if let Some(line) = self.expectation.task_line() {
-            add_line(&mut self.task_lines, "", &line);
+        let rule_lines = self.expectation.task_lines();
+        if !rule_lines.is_empty() {
+            for line in &rule_lines {
+                add_line(&mut self.task_lines, "", line);
+            }
             self.record_state().await?;
             self.expectation.forget_earlier_states();
         }

@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn only_differences_with_an_effect_count() {
         let stored = json!({"alter": ["A", "B"], "exclude-columns": ["x", "y"], "where": "c", "latin1": {"l": "utf8"}});
-        let record = StoredTransform { rules: rules(stored.clone()), retired: Vec::new() };
+        let record = StoredTransform { rules: rules(stored.clone()), ..StoredTransform::default() };
 
         // Each case has a key, its new value, and whether that lifts a restriction if it is a change at all.
         for (key, value, expected) in [
@@ -202,8 +202,10 @@ mod tests {
 
     #[test]
     fn a_choice_for_all_columns_applies_to_those_that_had_none() {
-        let record =
-            StoredTransform { rules: rules(json!({"latin1": {"l": "convert"}})), retired: Vec::new() };
+        let record = StoredTransform {
+            rules: rules(json!({"latin1": {"l": "convert"}})),
+            ..StoredTransform::default()
+        };
         let current = TransformConfig { latin1: Some(Latin1Choice::Utf8), ..record.rules.clone() };
         let comparison = Comparison::new(&record, &current, false);
         assert!(comparison.common_difference().is_none() && comparison.changed_entries().is_empty());
@@ -211,7 +213,7 @@ mod tests {
         let table = TableName::new("D", "T");
         assert!(!comparison.changes_reading(&table, "L") && comparison.changes_reading(&table, "other"));
 
-        let chosen = StoredTransform { rules: current.clone(), retired: Vec::new() };
+        let chosen = StoredTransform { rules: current.clone(), ..StoredTransform::default() };
         assert!(Comparison::new(&chosen, &record.rules, false).common_difference().is_some());
     }
 }

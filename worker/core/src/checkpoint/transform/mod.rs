@@ -14,7 +14,10 @@ mod refusal;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use dm_proto::config::{SourceConfig, SubtaskConfig};
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig},
+    error::Code,
+};
 use dm_schema::{TableName, quote_string};
 use dm_worker_db::{
     catalog,
@@ -68,11 +71,22 @@ impl<'a> TransformCheck<'a> {
     pub async fn find_change(&self) -> Result<Option<TransformChange<'a>>, Failure> {
         let subtask = self.subtask;
         let stored = StoredTransform::parse(self.stored)?;
-        if stored.rules == subtask.transform && stored.retired.is_empty() {
+        let case_sensitive = subtask.case_sensitive && !subtask.transform.tables.is_empty();
+        if stored.rules == subtask.transform
+            && stored.retired.is_empty()
+            && stored.case_sensitive == case_sensitive
+        {
             return Ok(None);
         }
 
         let refuse = |refusal: Refusal| refusal.into_failure(subtask, &stored);
+        if self.has_progress
+            && !stored.rules.tables.is_empty()
+            && stored.case_sensitive != subtask.case_sensitive
+        {
+            return Err(case_sensitivity_error(subtask));
+        }
+
         let comparison = Comparison::new(&stored, &subtask.transform, subtask.case_sensitive);
         if self.has_progress
             && let Some(reason) = comparison.common_difference()
@@ -81,7 +95,8 @@ impl<'a> TransformCheck<'a> {
         }
 
         let rules = Rules::new(subtask)?;
-        let mut updated = StoredTransform { rules: subtask.transform.clone(), retired: Vec::new() };
+        let mut updated =
+            StoredTransform { rules: subtask.transform.clone(), retired: Vec::new(), case_sensitive };
         let mut changed = Vec::new();
         for entry in comparison.changed_entries() {
             match rules.target_of(&entry.table)? {
@@ -205,4 +220,10 @@ impl TransformChange<'_> {
         }
         Ok(self.updated.encode())
     }
+}
+
+fn case_sensitivity_error(subtask: &SubtaskConfig) -> Failure {
+    let message = "cannot resume with another value of `case-sensitive`, because it decides which tables the rules name";
+    Failure::new(Code::TransformChanged, message)
+        .workaround(format!("Set `case-sensitive` to {} again.", !subtask.case_sensitive))
 }

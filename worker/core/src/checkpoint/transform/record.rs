@@ -24,6 +24,8 @@ pub(super) struct StoredTransform {
     /// The entries with which tables were copied that the task no longer migrates, if they differ from those in `rules`.
     /// An entry without rules records a plain copy.
     pub retired: Vec<TableTransform>,
+    /// Whether an entry has applied only to the table that is spelled in the same case. It is false without entries.
+    pub case_sensitive: bool,
 }
 
 /// The stored form. The field names are part of the checkpoint format.
@@ -33,6 +35,8 @@ struct Record {
     /// The `transform` block of a task file.
     rules: Value,
     retired: Vec<RetiredRecord>,
+    #[serde(default)]
+    case_sensitive: bool,
 }
 
 #[derive(Deserialize)]
@@ -71,6 +75,7 @@ impl StoredTransform {
             rules: TransformConfig::from_value(&record.rules)
                 .map_err(|error| broken(error.message.clone()))?,
             retired: record.retired.into_iter().map(to_entry).collect(),
+            case_sensitive: record.case_sensitive,
         })
     }
 
@@ -86,7 +91,9 @@ impl StoredTransform {
             })
         };
         let retired = Vec::from_iter(self.retired.iter().map(to_record));
-        json!({"rules": self.rules.to_value(), "retired": retired}).to_string().into_bytes()
+        json!({"rules": self.rules.to_value(), "retired": retired, "case_sensitive": self.case_sensitive})
+            .to_string()
+            .into_bytes()
     }
 }
 
@@ -116,7 +123,8 @@ mod tests {
         let golden = concat!(
             r#"{"rules":{"charset":"utf8mb4","collation":"utf8mb4_bin","latin1":"convert","tables":[{"schema":"d","#,
             r#""table":"t","alter":["MODIFY a BIGINT"],"exclude-columns":["b"],"where":"c = 1","latin1":{"e":"utf8"}}]},"#,
-            r#""retired":[{"schema":"d","table":"old","alter":[],"excluded":["b"],"condition":null,"latin1":{}}]}"#
+            r#""retired":[{"schema":"d","table":"old","alter":[],"excluded":["b"],"condition":null,"latin1":{}}],"#,
+            r#""case_sensitive":true}"#
         );
         let stored = StoredTransform::parse(Some(golden.as_bytes())).unwrap();
         assert_eq!(stored.rules.tables[0].condition.as_deref(), Some("c = 1"));

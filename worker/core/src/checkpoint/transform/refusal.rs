@@ -4,7 +4,7 @@ use dm_schema::{TableName, quote_identifier};
 use dm_worker_db::failure::Failure;
 
 use super::record::StoredTransform;
-use crate::checkpoint::reload_command;
+use crate::{checkpoint::reload_command, rules::DROP_PARENT_ADVICE};
 
 /// Why the stored rules must stay.
 pub(super) enum Refusal {
@@ -72,7 +72,7 @@ fn start_over_advice(subtask: &SubtaskConfig) -> Option<String> {
     }
     let steps = "To start over with the new rules, run `stop-task`, drop the copied tables on the target, then run \
                  `start-task --remove-meta`.";
-    Some(steps.to_owned())
+    Some(format!("{steps} {DROP_PARENT_ADVICE}"))
 }
 
 fn copy_again_advice(subtask: &SubtaskConfig, source: &TableName, target: &TableName) -> Option<String> {
@@ -83,7 +83,7 @@ fn copy_again_advice(subtask: &SubtaskConfig, source: &TableName, target: &Table
     // The task is stopped first, because it would otherwise create the dropped table again by its stored rule.
     Some(format!(
         "To copy the table by its new rule instead, run `stop-task`, drop {target} on the target, start the task with \
-         that rule, then run {}.",
+         that rule, then run {}. {DROP_PARENT_ADVICE}",
         reload_command(source)
     ))
 }

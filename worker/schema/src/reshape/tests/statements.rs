@@ -96,6 +96,9 @@ fn later_text_is_converted() {
             "ADD CHECK (v COLLATE utf8mb4_bin > _latin1'a' COLLATE latin1_bin)",
         ),
         ("ADD a INT AS (length(v))", "forbidden"),
+        ("ADD CHECK (length(v) <= 3)", "forbidden"),
+        ("ADD a CHAR(32) DEFAULT (md5(v))", "unproven"),
+        ("ADD a CHAR(32) DEFAULT (md5(id))", "ADD a CHAR(32) DEFAULT (md5(id))"),
         ("MODIFY v VARCHAR(99), ALGORITHM=INPLACE, LOCK=NONE", "MODIFY v VARCHAR(99)"),
         ("MODIFY v VARCHAR(3)", "MODIFY v VARCHAR(3)"),
         ("MODIFY v VARBINARY(9)", "unproven"),
@@ -145,9 +148,14 @@ fn a_wider_type_survives_later_statements() {
         // The source clips, rounds or formats values that the target would keep.
         ("MODIFY n SMALLINT", "unproven"),
         ("MODIFY m DECIMAL(9,1)", "unproven"),
-        ("MODIFY m VARCHAR(30)", "unproven"),
+        ("MODIFY m DECIMAL(9,2) DEFAULT 1.550", "MODIFY m DECIMAL(20,4) DEFAULT 1.550"),
+        ("MODIFY m DECIMAL(9,2) DEFAULT 1.555", "unproven"),
+        ("ALTER at SET DEFAULT '2020-01-01 10:00:00.5'", "unproven"),
         ("MODIFY v CHAR(9)", "unproven"),
         ("DROP at, ADD at DATETIME DEFAULT NOW()", "unproven"),
+        ("MODIFY m VARCHAR(30)", "forbidden"),
+        ("MODIFY m DECIMAL(12,5)", "forbidden"),
+        ("MODIFY n BIGINT UNSIGNED", "forbidden"),
         ("RENAME COLUMN n TO x", "forbidden"),
         ("DROP n, CHANGE id n INT", "forbidden"),
         ("EXCHANGE PARTITION p WITH TABLE u", "forbidden"),
@@ -217,14 +225,26 @@ fn an_added_index_yields_to_the_source() {
 
 #[test]
 fn a_type_that_was_widened_by_hand_is_kept_unless_the_source_changes_its_own() {
-    let before = table("n INT, v VARCHAR(9), c CHAR");
-    let target = table("n bigint(20), v varchar(50) CHARSET utf8mb4, c char(1)");
-    assert_eq!(wider_target_columns(&before, &target), ["n", "v"]);
+    let before = table("n INT, v VARCHAR(9), c CHAR, k VARCHAR(20)");
+    let target = table("n bigint(20), v varchar(50) CHARSET utf8mb4, c char(1), k text");
+    assert_eq!(wider_target_columns(&before, &target), ["n", "v", "k"]);
 
     for (clauses, expected, narrowed) in [
         ("MODIFY n INT COMMENT 'cents'", "MODIFY n BIGINT COMMENT 'cents'", ""),
         ("CHANGE n m INT(11) NOT NULL", "CHANGE n m BIGINT NOT NULL", ""),
         ("MODIFY v VARCHAR(9) DEFAULT 'x'", "MODIFY v VARCHAR(50) ~ DEFAULT 'x'", ""),
+        ("CHANGE n m INT, ADD n INT", "CHANGE n m BIGINT, ADD n INT", ""),
+        (
+            "MODIFY v VARCHAR(9) COLLATE latin1_bin",
+            "MODIFY v VARCHAR(50) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
+            "",
+        ),
+        ("MODIFY k VARCHAR(20) DEFAULT 'x'", "MODIFY k VARCHAR(20) DEFAULT 'x'", "`k` changes from TEXT"),
+        (
+            "MODIFY k VARCHAR(20), ADD INDEX (k)",
+            "MODIFY k VARCHAR(20), ADD INDEX (k)",
+            "`k` changes from TEXT",
+        ),
         ("MODIFY n INT UNSIGNED", "MODIFY n INT UNSIGNED", "`n` changes from BIGINT to INT UNSIGNED"),
         ("MODIFY n BIGINT, MODIFY c CHAR", "MODIFY n BIGINT, MODIFY c CHAR", ""),
     ] {

@@ -10,7 +10,7 @@ use crate::{
     row::error::{Misfit, MisfitKind, MisfitReason},
 };
 
-/// What the bytes of a latin1 value can mean.
+/// The readings that the bytes of a latin1 value allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Latin1Class {
     /// Both readings give the same text.
@@ -101,6 +101,9 @@ impl TextReading {
             }
             Self::KeepBytes if labels.iter().any(|label| !label.is_ascii()) => {
                 "a member is not ASCII, and members cannot be taken as UTF-8"
+            }
+            Self::KeepBytes if self.garbles_default(column) => {
+                "the default is not ASCII, and a default cannot be taken as UTF-8"
             }
             _ => return None,
         };

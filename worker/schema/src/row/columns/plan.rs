@@ -274,11 +274,7 @@ fn plan_column(
     if let Some(problem) = reading.definition_problem(column) {
         return Err(WriteError::DoesNotFit(Box::new(misfit(problem.kind, problem.text))));
     }
-    let omitted_value = if reading.garbles_default(column) && !other.is_generated() {
-        OmittedValue::Unknown
-    } else {
-        OmittedValue::for_column(column, other).for_target(target)
-    };
+    let omitted_value = OmittedValue::for_column(column, other).for_target(target);
     let relabelled = (reading == TextReading::KeepBytes).then(|| as_utf8(column));
     let column = relabelled.as_ref().unwrap_or(column);
 

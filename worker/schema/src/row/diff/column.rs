@@ -2,7 +2,7 @@
 
 use super::{canonical::CanonicalForm, printable::hex_literal};
 use crate::{
-    Column, TableModel, TextReading, Transcoder, TypeKind, charset::default_collation, quote_identifier,
+    Column, TableModel, TextReading, Transcoder, TypeKind, quote_identifier,
     row::values::digits::decode_vector,
 };
 
@@ -121,7 +121,7 @@ fn sorts_alike(source: &Column, target: &Column, table: &TableModel) -> bool {
         TypeKind::Decimal | TypeKind::Year => from.kind == to.kind && from.decimals == to.decimals,
         kind if is_temporal(kind) => kind == to.kind && from.length.unwrap_or(0) == to.length.unwrap_or(0),
         kind if kind.is_text() && kind == to.kind => {
-            let collation = effective_collation(target);
+            let collation = target.effective_collation();
             // TiDB has its own implementations of collations, and MariaDB's `0900` collations are aliases for a later
             // Unicode version, so the same name may sort differently there. `utf8_only` means TiDB here, and
             // `lacks_gb18030` means MariaDB.
@@ -131,7 +131,7 @@ fn sorts_alike(source: &Column, target: &Column, table: &TableModel) -> bool {
             };
             source.charset.is_some()
                 && source.charset == target.charset
-                && effective_collation(source) == collation
+                && source.effective_collation() == collation
                 && !is_imitated
         }
         _ => false,
@@ -222,11 +222,6 @@ pub(super) fn stored_charset(column: &Column) -> &str {
         (kind, Some(charset)) if kind.has_charset() && charset != "utf8mb3" => charset,
         _ => "utf8mb4",
     }
-}
-
-/// Returns the collation of a column, or `None` for a default collation whose name is unknown.
-pub(super) fn effective_collation(column: &Column) -> Option<&str> {
-    column.collation.as_deref().or_else(|| default_collation(column.charset.as_deref()?))
 }
 
 /// Returns the position, from 0, of the ENUM or SET member whose label is empty.

@@ -3,7 +3,7 @@
 //! What the target lacks is a difference, and so is a cascade that only the target has. A compatible change is a note.
 //! Different servers have printed the two definitions, so a spelling alone is never a difference.
 
-use super::{column::effective_collation, constraints::compare_constraints};
+use super::constraints::compare_constraints;
 use crate::{
     Column, ColumnFit, Difference, ExtractedColumn, Generated, SqlMode, TableModel, TableOption, TypeKind,
     charset::is_wide_charset,
@@ -130,7 +130,7 @@ pub(super) fn compare_types(columns: [&Column; 2], report: &mut DefinitionReport
     }
 
     if expected.charset == actual.charset
-        && let [Some(from), Some(to)] = columns.map(effective_collation)
+        && let [Some(from), Some(to)] = columns.map(Column::effective_collation)
     {
         report.add_change(false, &expected, "has the collation", [from, to]);
     }

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use super::{
     DefinitionPair, DefinitionReport,
-    column::effective_collation,
     constraints::{Check, find_checks, occurrences, pair_checks, unmatched_foreign_keys},
     definitions::{compare_nullability, compare_types},
 };
@@ -102,8 +101,8 @@ fn key_restriction(pair: &DefinitionPair<'_>, key: &Key) -> Option<String> {
 fn may_equate_more(source: &Column, target: &Column) -> bool {
     // A conversion to utf8mb4 keeps the rules for the characters that utf8mb3 has, so a utf8mb3 collation counts as
     // equal to its utf8mb4 counterpart.
-    let widened = effective_collation(source).map(|name| name.replace("utf8mb3_", "utf8mb4_"));
-    widened.as_deref() != effective_collation(target)
+    let widened = source.effective_collation().map(|name| name.replace("utf8mb3_", "utf8mb4_"));
+    widened.as_deref() != target.effective_collation()
         && SourceComparison::if_coarser(source, target).is_some()
 }
 

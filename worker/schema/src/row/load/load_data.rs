@@ -24,7 +24,7 @@ use crate::{
 pub struct LoadDataWriter {
     table: TableName,
     columns: Vec<ColumnPlan>,
-    /// For each column, the conversion of its text that the worker performs.
+    /// The conversion that the worker performs on the text of each column.
     transcoders: Vec<Option<Transcoder>>,
     statement: Vec<u8>,
 }

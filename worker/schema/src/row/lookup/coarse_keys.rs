@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use super::collisions::CollatedKeys;
 use crate::{
-    charset::default_collation,
     collation::same_rules,
     model::{Column, Key, KeyPart, TableModel},
     row::{
@@ -53,8 +52,8 @@ impl SourceComparison {
         if !source.ty.kind.is_text() || !target.ty.kind.is_text() {
             return None;
         }
-        let from = effective_collation(source)?;
-        let to = effective_collation(target)?;
+        let from = source.effective_collation()?;
+        let to = target.effective_collation()?;
         let pads = |name: &str| !name.contains("_0900_") && !name.contains("_nopad_");
         let is_finer = to.ends_with("_bin") && (pads(from) || !pads(to));
         let is_same = from == to || same_rules(from, to);
@@ -96,11 +95,6 @@ impl SourceComparison {
         out.extend_from_slice(operand);
         out.extend_from_slice(format!(" USING {}))) AS BINARY)", self.charset).as_bytes());
     }
-}
-
-/// Returns the collation of a column, or else the default collation of its character set.
-fn effective_collation(column: &Column) -> Option<&str> {
-    column.collation.as_deref().or_else(|| default_collation(column.charset.as_deref()?))
 }
 
 impl CoarseKeyPart {

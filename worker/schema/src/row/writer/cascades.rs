@@ -57,6 +57,15 @@ impl ForeignKey {
         let list = tokens.iter().take_while(|token| !token.is_punct(')'));
         Some(list.filter_map(|token| Some(token.identifier()?.into_owned())).collect())
     }
+
+    /// Returns the referenced columns, which are those of the primary key of `parent` if the key lists none.
+    pub fn referenced_columns_in(&self, parent: &TableModel) -> Vec<String> {
+        if self.reference_tail.0.trim_start().starts_with('(') {
+            return self.referenced_columns().unwrap_or_default();
+        }
+        let parts = parent.primary_key().into_iter().flat_map(|key| &key.parts);
+        parts.filter_map(|part| part.column.clone()).collect()
+    }
 }
 
 impl ForeignKeyLink {

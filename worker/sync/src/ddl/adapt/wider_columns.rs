@@ -26,9 +26,10 @@ pub(crate) fn modifies_columns(part: &DdlStatement) -> bool {
 }
 
 /// Keeps the target's type of each wider column whose type the statement leaves unchanged on the source. Warns of the
-/// columns that the statement narrows.
+/// columns that the statement narrows. A reverse task also keeps the narrower types that its rule `reversed` explains.
 pub(crate) fn keep_wider_columns(
     rule: &TableRule,
+    reversed: &TableRule,
     change: &TableChange<'_>,
     on_target: &TableModel,
 ) -> WiderColumns {
@@ -42,7 +43,8 @@ pub(crate) fn keep_wider_columns(
         return result;
     };
 
-    let types = rule.keeping_types(change.part, before, after, on_target);
+    let mut types = rule.keeping_types(change.part, before, after, on_target);
+    types.keep_original_types(reversed, change.part, [before, after], on_target);
     for narrowed in &types.narrowed {
         let text = format!("the statement narrows a column that was widened on the target: {narrowed}");
         result.notes.push(PlanNote::warning(sql, text));
@@ -52,14 +54,15 @@ pub(crate) fn keep_wider_columns(
     }
 
     let columns = quoted_list(&types.kept);
+    let kept = if reversed.is_identity() { "wider type" } else { "type" };
     match types.rule.rewrite_statement(change.part, Some(before), Some(after), change.strictness) {
         Ok(statement) => {
             result.statement = statement;
-            result.notes.push(PlanNote::info(sql, format!("keeping the target's wider type of {columns}")));
+            result.notes.push(PlanNote::info(sql, format!("keeping the target's {kept} of {columns}")));
         }
         // The statement is valid without the wider types, so they are no reason to stop the task.
         Err(error) => {
-            let text = format!("cannot keep the target's wider type of {columns}: {error}");
+            let text = format!("cannot keep the target's {kept} of {columns}: {error}");
             result.notes.push(PlanNote::warning(sql, text));
         }
     }

@@ -9,7 +9,7 @@ use dm_worker_core::{
     tables::SchemaTracker,
 };
 
-/// What one statement does to its subject on the source. A definition is `None` if it is unknown, or does not exist.
+/// The effect of one statement on its table on the source. A definition is `None` if it is unknown, or does not exist.
 pub(crate) struct TableChange<'a> {
     pub part: &'a DdlStatement,
     pub before: Option<TableModel>,

@@ -19,7 +19,7 @@ use crate::ddl::{
     },
 };
 
-/// Who has written a statement.
+/// The author of a statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Author {
     Source,
@@ -80,7 +80,7 @@ impl<'a> TargetStatements<'a> {
         if modifies_columns(part)
             && let Some(on_target) = self.target_table(subject)?
         {
-            let widened = keep_wider_columns(rule, change, &on_target);
+            let widened = keep_wider_columns(rule, rules.reversed_rule_of(subject)?, change, &on_target);
             self.notes.extend(widened.notes);
             if let Some(statement) = widened.statement {
                 return Ok(Some(statement));

@@ -1,7 +1,11 @@
 //! The failures of DDL under the task's `transform`.
 use dm_proto::error::Code;
-use dm_schema::TableName;
-use dm_worker_core::{checkpoint::reload_command, rules::Rules};
+use dm_schema::{TableName, quote_identifier};
+use dm_worker_core::{
+    checkpoint::reload_command,
+    rules::{DROP_PARENT_ADVICE, Rules},
+    tables::latin1_definition_advice,
+};
 use dm_worker_db::failure::Failure;
 
 use super::selects_values;
@@ -14,7 +18,7 @@ pub(crate) fn rule_conflict(rules: &Rules, table: &TableName, new_name: &TableNa
 
     let steps = format!(
         "To copy the table again, {}. If the task does not heal its tables, it stops here again: run {}, \
-         then `binlog skip`.",
+         then `binlog skip`. {DROP_PARENT_ADVICE}",
         restart_steps(rules, table, "adapt the rules to the statement"),
         reload_command(new_name)
     );
@@ -27,6 +31,38 @@ pub(crate) fn rule_conflict(rules: &Rules, table: &TableName, new_name: &TableNa
     failure.workaround(format!(
         "{steps} To continue without the rule instead, use binlog replace to replace the statement with one that is \
          written for the target's table."
+    ))
+}
+
+/// Builds the failure for a rename after which the task would copy the values that the rules of `base` select. `copy` is
+/// a table of an online schema change of `base`.
+pub(super) fn renamed_copy(copy: &TableName, base: &TableName, new_name: &TableName) -> Failure {
+    let message = format!(
+        "the task's rules do not allow this statement on {copy}: it renames a copy of {base} to {new_name}, which has \
+         other rules"
+    );
+    let advice = format!(
+        "Run `dmctl stop-task`, give {new_name} the same rules as {base} or exclude it, and start the task again. If \
+         the task then stops here again, run {}, then `binlog skip`.",
+        reload_command(new_name)
+    );
+    Failure::new(Code::TransformDdl, message).workaround(advice).without_skip()
+}
+
+/// Builds the failure for a statement that gives a latin1 column a default which its reading rules out. Healing cannot
+/// resolve it, because a new copy would have the same default.
+pub(super) fn garbled_default(rules: &Rules, table: &TableName, column: &str) -> Failure {
+    let message = format!(
+        "cannot apply the task's rules for {table} to the statement: the default of column {} is not ASCII, and a \
+         default cannot be taken as UTF-8",
+        quote_identifier(column)
+    );
+    let target = rules.target_of(table).ok().flatten().unwrap_or_else(|| table.clone());
+    Failure::new(Code::SuspectLatin1, message).workaround(format!(
+        "{} After a change on the source, drop {target} on the target if it exists, run {}, then `binlog skip`. \
+         {DROP_PARENT_ADVICE}",
+        latin1_definition_advice(table, column),
+        reload_command(table)
     ))
 }
 
@@ -52,9 +88,9 @@ pub(crate) fn unproven_result(rules: &Rules, table: &TableName, reason: &str) ->
         ));
     };
     Ok(failure.workaround(format!(
-        "To copy the table again, drop {target} on the target if it exists, run {}, then `binlog skip`. Alternatively, \
-         use binlog replace to replace the statement with one that is written for the target's table, then run \
-         `dmctl diff --repair`.",
+        "To copy the table again, drop {target} on the target if it exists, run {}, then `binlog skip`. \
+         {DROP_PARENT_ADVICE} Alternatively, use binlog replace to replace the statement with one that is written for \
+         the target's table, then run `dmctl diff --repair`.",
         reload_command(table)
     )))
 }

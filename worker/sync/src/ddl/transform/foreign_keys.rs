@@ -1,7 +1,13 @@
 //! New foreign keys that would not work on the target, for example because a rule widens only one of their ends.
-use dm_proto::error::Code;
-use dm_schema::{TableModel, reshape::foreign_key_mismatches};
-use dm_worker_core::checkpoint::reload_command;
+use dm_proto::{
+    config::{TableTransform, TransformConfig},
+    error::Code,
+};
+use dm_schema::TableModel;
+use dm_worker_core::{
+    checkpoint::reload_command,
+    rules::{DROP_PARENT_ADVICE, TEXT_CASCADES_ADVICE},
+};
 use dm_worker_db::failure::Failure;
 
 use super::failures::restart_steps;
@@ -30,8 +36,7 @@ pub(crate) fn check_new_foreign_keys(facts: &Facts<'_>, change: &TableChange<'_>
     }
     models.push(child);
 
-    let tables = Vec::from_iter(models.iter().map(|model| (model, transform.rule_for(&model.name))));
-    let Some(mismatch) = foreign_key_mismatches(&tables).into_iter().next() else { return Ok(()) };
+    let Some(mismatch) = transform.find_foreign_key_mismatch(&models) else { return Ok(()) };
 
     let message = format!(
         "the statement adds a foreign key from {} to {} that the task's rules do not allow: {}",
@@ -39,10 +44,7 @@ pub(crate) fn check_new_foreign_keys(facts: &Facts<'_>, change: &TableChange<'_>
     );
     let failure = Failure::new(Code::TransformDdl, message);
     if mismatch.misses_rows {
-        // Without the key, the target would miss every row that the action changes.
-        let advice = "Copy the tables again with a case-insensitive collation. Alternatively, drop the key on the source, \
-                      use binlog replace to replace both statements with ones that lack the key, then run `dmctl diff --repair`.";
-        return Err(failure.workaround(advice));
+        return Err(failure.workaround(TEXT_CASCADES_ADVICE));
     }
     let Some((table, clause)) = mismatch.remedy else {
         return Err(
@@ -50,14 +52,19 @@ pub(crate) fn check_new_foreign_keys(facts: &Facts<'_>, change: &TableChange<'_>
         );
     };
 
-    let steps = restart_steps(
-        &catalog.rules,
-        &table,
-        &format!("add [{clause}] for {table} to `transform.tables.alter`"),
-    );
+    let entry = TableTransform {
+        schema: table.schema.clone(),
+        table: table.table.clone(),
+        alter: vec![clause],
+        ..TableTransform::default()
+    };
+    let flag = TransformConfig { tables: vec![entry], ..TransformConfig::default() }.to_flags();
+    let addition =
+        format!("add {flag} (in a task file, add the clause to the table's `alter` key in `transform`)");
+    let steps = restart_steps(&catalog.rules, &table, &addition);
     Err(failure.workaround(format!(
         "To give both ends of the key the same type, {steps}. If the task then stops because the table is missing, run \
-         {}, then `binlog skip`.",
+         {}, then `binlog skip`. {DROP_PARENT_ADVICE}",
         reload_command(&table)
     )))
 }

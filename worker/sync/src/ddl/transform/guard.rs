@@ -11,12 +11,16 @@ use dm_schema::{
 use dm_worker_core::{
     added::moves_partition,
     checkpoint::StoredTable,
-    rules::Rules,
+    rules::{OnlineDdlRole, Rules},
     transaction::{Statement, Transaction},
 };
 use dm_worker_db::failure::Failure;
 
-use super::{condition_columns, failures::rule_conflict, have_same_rules, selects_values};
+use super::{
+    condition_columns,
+    failures::{renamed_copy, rule_conflict},
+    have_same_rules, selects_values,
+};
 use crate::ddl::{
     facts::{Facts, RuleError},
     planning::{
@@ -80,6 +84,17 @@ fn check_rename(facts: &Facts<'_>, part: &DdlStatement) -> Result<(), RuleError>
     let rules = &facts.catalog.rules;
     let (Some(old), Some(new)) = (part.subject(), &part.new_name) else { return Ok(()) };
     let new = &new.name;
+
+    // A shadow table or a retired original has the values of its base table, but no rule names it.
+    if rules.online_ddl_role(old) != OnlineDdlRole::Ordinary && rules.migrates(new) {
+        for base in rules.possible_originals(old) {
+            if rules.transform.entry_for(&base).is_some_and(selects_values)
+                && !have_same_rules(rules, &base, new)
+            {
+                return Err(renamed_copy(old, &base, new).into());
+            }
+        }
+    }
 
     if !changes_entry(rules, part) || !(rules.migrates(old) || rules.migrates(new)) {
         return Ok(());
@@ -167,7 +182,7 @@ fn check_alteration(facts: &Facts<'_>, table: &TableName, change: &TableChange<'
 }
 
 /// Returns whether the user has adapted a table's rules to a statement that renames columns: the rules fit the new
-/// definition, and neither they nor the target have any of the old names.
+/// definition, no column loses its rule, and the target has none of the old names.
 fn has_rules_for_new_names(
     facts: &Facts<'_>,
     table: &TableName,
@@ -180,7 +195,9 @@ fn has_rules_for_new_names(
     let rule = rules.transform.rule_for(table);
     let named = value_columns(rules, table);
     let is_lost = |name: &String| {
-        before.column(name).is_some_and(|old| !clauses.new_name_of(name).is_some_and(|new| old.is_named(new)))
+        let Some(old) = before.column(name) else { return false };
+        let Some(new) = clauses.new_name_of(name) else { return true };
+        !old.is_named(new) && !has_same_column_rule(rules, table, name, new)
     };
     if clauses.renamed_columns().next().is_none()
         || named.iter().any(is_lost)
@@ -191,6 +208,19 @@ fn has_rules_for_new_names(
 
     let Some(on_target) = target_table(facts, table)? else { return Ok(true) };
     Ok(clauses.renamed_columns().all(|(old, _)| on_target.column(old).is_none()))
+}
+
+/// Returns whether the rules treat a column's values in the same way under the names `old` and `new`.
+fn has_same_column_rule(rules: &Rules, table: &TableName, old: &str, new: &str) -> bool {
+    let Some(entry) = rules.transform.entry_for(table) else { return true };
+    let is_same = |first: &str, second: &str| first.to_lowercase() == second.to_lowercase();
+    let is_excluded = |name: &str| entry.excluded_columns.iter().any(|own| is_same(own, name));
+    let choice =
+        |name: &str| entry.latin1.iter().find(|(own, _)| is_same(own, name)).map(|(_, choice)| *choice);
+
+    // The row condition would read another column after the rename.
+    let is_in_condition = condition_columns(rules, table).iter().any(|own| is_same(own, old));
+    !is_in_condition && is_excluded(old) == is_excluded(new) && choice(old) == choice(new)
 }
 
 /// Describes how a statement renames or drops a column of the row condition, or renames one with a latin1 choice.

@@ -1,17 +1,18 @@
 //! Statements that would give the target the right definition, but other rows than the rules derive from the source's.
 use dm_schema::{
     AlterClauses, Column, TableModel, TableName, TextReading, TypeKind, ValueRules,
-    ddl::{DdlKind, defined_columns},
+    ddl::{DdlKind, DefinedColumn, defined_columns},
     keeps_values, quote_identifier,
     reshape::{Strictness, keeps_representation},
 };
 use dm_worker_core::{added::moves_partition, rules::Rules};
 use dm_worker_db::failure::Failure;
 
-use super::{condition_columns, have_same_rules};
+use super::{condition_columns, failures::garbled_default, have_same_rules};
 use crate::ddl::planning::table_change::TableChange;
 
-/// Returns why the target's rows would not follow the rules after a statement, or `None` if they would.
+/// Returns why the target's rows would not follow the rules after a statement, or `None` if they would. Fails
+/// if not even a new copy of the table would follow them.
 pub(crate) fn find_row_difference(
     rules: &Rules,
     change: &TableChange<'_>,
@@ -19,6 +20,11 @@ pub(crate) fn find_row_difference(
     let part = change.part;
     let transform = &rules.transform;
     let Some(table) = part.subject() else { return Ok(None) };
+    let converts = transform.rule_for(table).charset().is_some();
+    if converts {
+        check_defaults(rules, table, change)?;
+    }
+
     let alters = matches!(part.kind, DdlKind::AlterTable | DdlKind::CreateIndex);
     if !alters || transform.config().is_empty() {
         return Ok(None);
@@ -31,7 +37,6 @@ pub(crate) fn find_row_difference(
         return Ok(Some(format!("it moves rows between the table and {other}, which has other rules")));
     }
 
-    let converts = transform.rule_for(table).charset().is_some();
     let has_condition = transform.condition_for(table).is_some();
     if part.ignores_duplicates() && (converts || has_condition) {
         return Ok(Some("ALTER IGNORE TABLE would find other duplicates on the target".to_owned()));
@@ -56,7 +61,16 @@ fn find_selection_change(columns: &[String], change: &TableChange<'_>) -> Option
     };
 
     let clauses = AlterClauses::parse(change.part.canonical());
+    let defined = defined_columns(change.part.canonical());
     let is_unchanged = |old: &Column| {
+        // An unknown collation may be inherited from the database, and a character set resets it to the default.
+        let resets_collation = |new: &DefinedColumn| {
+            new.column.charset.is_some() && new.previous.as_ref().is_some_and(|name| old.is_named(name))
+        };
+        if old.collation.is_none() && defined.iter().any(resets_collation) {
+            return false;
+        }
+
         let new_name = clauses.as_ref().map_or(Some(old.name.as_str()), |all| all.new_name_of(&old.name));
         new_name
             .and_then(|name| after.column(name))
@@ -99,12 +113,8 @@ fn compares_alike(old: &Column, new: &Column, strictness: Strictness) -> bool {
         && keeps_representation(old, new)
         && (old.ty == new.ty || !new.is_generated())
         && old.charset == new.charset
-        && effective_collation(old) == effective_collation(new)
+        && old.collation == new.collation
         && old.expression.0 == new.expression.0
-}
-
-fn effective_collation(column: &Column) -> Option<&str> {
-    column.collation.as_deref().or_else(|| dm_schema::charset::default_collation(column.charset.as_deref()?))
 }
 
 /// Returns whether a statement gives a column AUTO_INCREMENT, which assigns values to the existing rows.
@@ -114,7 +124,7 @@ fn numbers_rows(before: &TableModel, change: &TableChange<'_>) -> bool {
     defined.iter().any(|new| new.column.auto_increment && !new.previous.as_ref().is_some_and(had_counter))
 }
 
-/// Describes how a statement converts or fills a latin1 column whose bytes are taken as UTF-8. The source treats these
+/// Describes how a statement converts or shortens a latin1 column whose bytes are taken as UTF-8. The source treats these
 /// bytes as latin1, so the same statement has another result on the target.
 fn find_reading_change(
     rules: &Rules,
@@ -125,34 +135,48 @@ fn find_reading_change(
     let values = rules.value_rules(table)?;
     let clauses = AlterClauses::parse(change.part.canonical());
 
-    let mut kept = Vec::new();
     for old in &before.columns {
         let new_name = clauses.as_ref().map_or(Some(old.name.as_str()), |all| all.new_name_of(&old.name));
         let Some(new) = new_name.and_then(|name| after.column(name)) else { continue };
-        kept.push(&new.name);
+        if !old.ty.kind.has_charset() || !new.ty.kind.has_charset() {
+            continue;
+        }
 
-        let is_text = old.ty.kind.has_charset() && new.ty.kind.has_charset();
-        if is_text && keeps_bytes(&values, old) != keeps_bytes(&values, new) {
-            let name = quote_identifier(&old.name);
+        let name = quote_identifier(&old.name);
+        if keeps_bytes(&values, old) != keeps_bytes(&values, new) {
             return Ok(Some(format!("it converts column {name}, whose latin1 bytes are taken as UTF-8")));
         }
+        // The source truncates a value to a number of bytes, and the target to a number of characters.
+        if keeps_bytes(&values, old) && change.strictness != Strictness::Strict && may_truncate(old, new) {
+            return Ok(Some(format!("it may truncate column {name}, whose latin1 bytes are taken as UTF-8")));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether the new type of a text column may be too short for its values.
+fn may_truncate(old: &Column, new: &Column) -> bool {
+    let has_length = |column: &Column| matches!(column.ty.kind, TypeKind::Char | TypeKind::VarChar);
+    if has_length(old) && has_length(new) {
+        return new.ty.length.unwrap_or(1) < old.ty.length.unwrap_or(1);
     }
 
-    let has_garbled_default = |new: &&Column| {
-        let is_ascii = new.default.as_deref().is_none_or(str::is_ascii);
-        !is_ascii && !kept.contains(&&new.name) && keeps_bytes(&values, new)
-    };
-    Ok(after.columns.iter().find(has_garbled_default).map(|new| {
-        let name = quote_identifier(&new.name);
-        format!(
-            "it fills column {name}, whose latin1 bytes are taken as UTF-8, with a default that is not ASCII"
-        )
-    }))
+    // The members of ENUM and SET are ASCII, so both servers truncate them alike.
+    old.ty.labels.is_empty() && !keeps_values(old, &Column { ty: new.ty.clone(), ..old.clone() })
+}
+
+/// Rejects a statement after which a latin1 column whose bytes are taken as UTF-8 has a default that is not ASCII.
+fn check_defaults(rules: &Rules, table: &TableName, change: &TableChange<'_>) -> Result<(), Failure> {
+    let Some(after) = &change.after else { return Ok(()) };
+    let values = rules.value_rules(table)?;
+    for column in &after.columns {
+        if !values.is_excluded(&column.name) && values.reading_of(column).garbles_default(column) {
+            return Err(garbled_default(rules, table, &column.name));
+        }
+    }
+    Ok(())
 }
 
 fn keeps_bytes(values: &ValueRules, column: &Column) -> bool {
-    let choice = values.readings.iter().find(|(name, _)| column.is_named(name));
-    let reading = choice.map_or(values.default_reading, |(_, reading)| *reading);
-    let is_excluded = values.excluded.iter().any(|name| column.is_named(name));
-    reading == TextReading::KeepBytes && column.charset.as_deref() == Some("latin1") && !is_excluded
+    values.reading_of(column) == TextReading::KeepBytes && !values.is_excluded(&column.name)
 }

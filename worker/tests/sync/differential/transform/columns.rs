@@ -20,6 +20,7 @@ pub(super) fn converted_collation(source: &str, named: Option<&str>) -> String {
     }
     match source.split_once('_') {
         Some(("utf8mb4" | "utf8mb3" | "ucs2" | "utf16" | "utf32", rules)) => format!("utf8mb4_{rules}"),
+        Some((_, "german2_ci")) => "utf8mb4_german2_ci".to_owned(),
         _ if is_binary(source) || source.ends_with("_cs") => "utf8mb4_bin".to_owned(),
         _ => DEFAULT_COLLATION.to_owned(),
     }
@@ -34,6 +35,11 @@ pub(super) fn holds_all_values(outer: &str, inner: &str) -> bool {
         }
         _ => outer == inner,
     }
+}
+
+/// Returns whether two types are of one family, such as the integers.
+pub(super) fn have_same_family(one: &str, other: &str) -> bool {
+    Capacity::of(one).zip(Capacity::of(other)).is_some_and(|(one, other)| one.family == other.family)
 }
 
 /// The limits of a type. They can be compared with those of the same family.

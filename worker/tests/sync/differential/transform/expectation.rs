@@ -1,4 +1,4 @@
-//! What a case with `transform` rules expects: the target's tables, and the stops that the source justifies.
+//! The expectations of a case with `transform` rules: the target's tables, and the stops that the source justifies.
 use std::{collections::BTreeMap, sync::Arc};
 
 use anyhow::Result;
@@ -52,9 +52,17 @@ impl Expectation {
         self.rules.add(line)
     }
 
-    /// Returns the `transform` block of the task file, if the case has rules.
-    pub(in crate::differential) fn task_line(&self) -> Option<String> {
-        (!self.rules.is_empty()).then(|| self.rules.to_task_line())
+    /// Returns the lines that the rules add to the task file. A case without rules has none.
+    pub(in crate::differential) fn task_lines(&self) -> Vec<String> {
+        if self.rules.is_empty() {
+            return Vec::new();
+        }
+
+        let mut lines = vec![self.rules.to_task_line()];
+        if self.rules.keeps_text_cascades() {
+            lines.push("ignore-checking-items: [text_cascades]".to_owned());
+        }
+        lines
     }
 
     pub(in crate::differential) fn accept_any_stop(&mut self) {

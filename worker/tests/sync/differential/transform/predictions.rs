@@ -2,7 +2,7 @@
 use dm_proto::error::Code;
 
 use super::{
-    columns::holds_all_values,
+    columns::{have_same_family, holds_all_values},
     rules::{RULED_DATABASE, Rules},
 };
 use crate::differential::snapshot::{Column, Definition, Property, Snapshot};
@@ -22,6 +22,8 @@ pub(super) enum Cause {
     Renamed,
     /// A table or a column that a rule names is missing, or has a type that the rule cannot widen.
     RuleOutdated,
+    /// A column and its rule have types of one family, and neither type holds the other.
+    TypeConflict,
     /// The rules give the two ends of a foreign key different types, or make a key with an action case-sensitive.
     ForeignKeyMismatch,
     /// A table with a condition has a foreign key action that the target could not repeat.
@@ -46,7 +48,7 @@ impl Cause {
             Self::InvalidUtf8 => &[Code::SuspectLatin1, Code::ValueNotRepresentable],
             Self::KeysCollide => &[Code::ConvertedKeysCollide],
             Self::Renamed => &[Code::TransformDdl],
-            Self::RuleOutdated => &[Code::TransformRefused, Code::TransformDdl],
+            Self::RuleOutdated | Self::TypeConflict => &[Code::TransformRefused, Code::TransformDdl],
             Self::HiddenCascade => &[Code::TransformRefused, Code::CascadeNotReplicated],
             Self::ResultRejected | Self::ForeignKeyMismatch => {
                 &[Code::TransformRefused, Code::TransformDdl, Code::DefinitionRejected]
@@ -74,13 +76,19 @@ pub(super) fn predict_from_definitions(
         let table = source.tables.get(&(RULED_DATABASE.to_owned(), name.clone()));
         let type_of = |column: &str| table?.definition.property(column, Property::Type);
         let lacks_column = table_rules.named_columns().any(|column| type_of(column).is_none());
-        let has_other_type = table_rules.types.iter().any(|(column, stated)| {
-            type_of(column)
-                .is_some_and(|own| !holds_all_values(own, stated) && !holds_all_values(stated, own))
-        });
-        if table.is_none() || lacks_column || has_other_type {
-            predictions
-                .push(Prediction { cause: Cause::RuleOutdated, subject: format!("{RULED_DATABASE}.{name}") });
+        let subject = format!("{RULED_DATABASE}.{name}");
+        if table.is_none() || lacks_column {
+            predictions.push(Prediction { cause: Cause::RuleOutdated, subject: subject.clone() });
+        }
+
+        for (column, stated) in &table_rules.types {
+            let Some(own) = type_of(column) else { continue };
+            if holds_all_values(own, stated) || holds_all_values(stated, own) {
+                continue;
+            }
+            // A type of another family may have outgrown the rule, as a long VARCHAR holds every integer.
+            let cause = if have_same_family(own, stated) { Cause::TypeConflict } else { Cause::RuleOutdated };
+            predictions.push(Prediction { cause, subject: subject.clone() });
         }
     }
 

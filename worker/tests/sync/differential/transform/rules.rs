@@ -95,6 +95,11 @@ impl Rules {
         });
         format!("transform: {block}")
     }
+
+    /// Returns whether a cascade on text finds all its rows. The grammar spells a parent's key in another case at most.
+    pub(super) fn keeps_text_cascades(&self) -> bool {
+        self.collation.as_ref().is_none_or(|name| name.ends_with("_ci"))
+    }
 }
 
 impl TableRules {

@@ -17,7 +17,7 @@ const DUPLICATE_ENTRY: u16 = 1062;
 /// The copy has this collation in place of a named one that the source lacks. Both treat the grammar's values alike.
 const SUBSTITUTE_COLLATION: &str = "utf8mb4_unicode_520_ci";
 
-/// What the rules make of one table.
+/// The result of the rules for one table.
 #[derive(Clone)]
 pub(super) enum RuleResult {
     Table(Table),
