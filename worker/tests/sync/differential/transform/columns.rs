@@ -123,6 +123,10 @@ impl PrintedColumn {
         self.charset = format!(" CHARACTER SET utf8mb4 COLLATE {collation}");
     }
 
+    pub(super) fn set_charset(&mut self, charset: &str) {
+        self.charset = format!(" CHARACTER SET {charset}");
+    }
+
     pub(super) fn to_modify_clause(&self) -> String {
         format!("MODIFY {} {}{}{}", self.name, self.column_type, self.charset, self.attributes)
     }

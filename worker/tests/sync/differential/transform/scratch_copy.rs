@@ -143,7 +143,13 @@ impl ScratchCopy<'_> {
                 clauses.push(printed.to_modify_clause());
             }
         }
-        clauses.extend(self.table_rules.indexes.iter().map(|index| index.clause.clone()));
+
+        // An added index is absent while the source lacks one of its columns.
+        for index in &self.table_rules.indexes {
+            if index.columns.iter().all(|column| type_of(column).is_some()) {
+                clauses.push(index.clause.clone());
+            }
+        }
         Ok(clauses)
     }
 
@@ -155,7 +161,7 @@ impl ScratchCopy<'_> {
         let copy = self.copy();
         let create = self.server.show_create(&copy).await?;
 
-        let mut with_members = Vec::new();
+        let mut preparation = Vec::new();
         let mut with_other_collation = Vec::new();
         for column in &self.source.columns {
             let Some(own) = self.source.property(&column.name, Property::Collation) else { continue };
@@ -165,7 +171,14 @@ impl ScratchCopy<'_> {
             if matches!(column.class.as_str(), "enum" | "set") {
                 let mut printed = PrintedColumn::find(&create, &column.name)?;
                 printed.set_utf8mb4_collation(&table_collation);
-                with_members.push(printed.to_modify_clause());
+                preparation.push(printed.to_modify_clause());
+            } else if own.starts_with("utf16") {
+                // CONVERT TO keeps the type, although two bytes of utf16 can become three. It enlarges a type in ucs2.
+                let mut printed = PrintedColumn::find(&create, &column.name)?;
+                if printed.column_type.ends_with("text") {
+                    printed.set_charset("ucs2");
+                    preparation.push(printed.to_modify_clause());
+                }
             }
             let collation = converted_collation(own, named);
             if collation != table_collation {
@@ -173,7 +186,7 @@ impl ScratchCopy<'_> {
             }
         }
 
-        self.alter(with_members).await?;
+        self.alter(preparation).await?;
         self.alter(vec![format!("CONVERT TO CHARACTER SET utf8mb4 COLLATE {table_collation}")]).await?;
 
         let create = self.server.show_create(&copy).await?;
