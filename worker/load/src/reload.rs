@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_proto::{error::Code, worker::DefinitionResponse};
 use dm_schema::TableName;
 use dm_table_state::{Consent, Obstacle, Permit, TableRecord, action::Empty};
-use dm_target::{Attachment, ResumeState};
+use dm_target::{Attachment, DdlDecision, ResumeState};
 use dm_worker_core::{
     context::{SubtaskContext, foreign_key_checks},
     rules::Rules,
     tables::{Provenance, read_history},
     target_server::TargetCatalog,
+    transaction::abbreviate_sql,
     verification,
 };
 use dm_worker_db::{
@@ -23,6 +24,7 @@ use futures::future::BoxFuture;
 use tracing::info;
 
 use crate::{
+    errors::target_error,
     history::{EarlierWrites, list_removed_sources},
     ledger::{
         Ledger,
@@ -191,6 +193,32 @@ impl Reload {
             }
             Ok(Self { tables: migrated, unmatched, empty, shared, earlier_writes, permits: BTreeMap::new() })
         })
+    }
+
+    /// Discards the record of a replicated DDL statement that the target has not executed, so that the stream runs the
+    /// statement again after the tables are emptied. The target accepts no TRUNCATE while such a record exists.
+    pub async fn discard_unexecuted_ddl(
+        context: &SubtaskContext,
+        attachment: &Attachment,
+        resume: &ResumeState,
+    ) -> Result<(), Failure> {
+        // The load discards the records of its own statements, which have no transaction.
+        let Some(record) = resume.unfinished_ddl.as_ref().filter(|record| record.txn.is_some()) else {
+            return Ok(());
+        };
+
+        let failed = |error| target_error(context, &error);
+        let decision = attachment.decide_ddl(record).await.map_err(failed)?;
+        if decision == Some(DdlDecision::Run) && !record.is_partly_executed() {
+            return attachment.forget_ddl(record).await.map_err(failed);
+        }
+
+        let sql = abbreviate_sql(&String::from_utf8_lossy(&record.sql));
+        let reason = format!("the outcome of this DDL statement is not recorded yet: {sql}");
+        Err(rejection(context, &reason).workaround(
+            "Let the task get past the statement, as `query-status` advises if it has stopped there. Then repeat \
+             the command.",
+        ))
     }
 
     /// Atomically adds the tables to the manifest. From then on the subtask is loading, on any worker.

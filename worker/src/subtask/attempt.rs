@@ -328,7 +328,10 @@ impl Attempt {
         reload: &Reload,
     ) -> Result<(), Failure> {
         let (attachment, resume) = self.take_over_main_stream(context).await?;
-        let recorded = reload.record(context, &attachment, &resume).await;
+        let mut recorded = Box::pin(Reload::discard_unexecuted_ddl(context, &attachment, &resume)).await;
+        if recorded.is_ok() {
+            recorded = reload.record(context, &attachment, &resume).await;
+        }
         if recorded.is_ok() {
             // The tables await a load, so even a paused subtask must not look synced.
             self.status.set_unit(Some(UnitKind::Load));

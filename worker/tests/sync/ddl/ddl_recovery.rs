@@ -1,11 +1,11 @@
 //! DDL whose outcome the definitions do not show runs exactly once, after a crash and after a rejection.
 use anyhow::Result;
-use dm_proto::worker::{MetaStage, OperatorKind};
+use dm_proto::worker::{DefinitionOp, DefinitionRequest, MetaStage, OperatorKind};
 use dm_tests::{Pair, pairs};
 
 use crate::{
     harness::{
-        fixture::{WorkerFixture, assert_same_rows},
+        fixture::{TASK, WorkerFixture, assert_same_rows},
         leader::Leader,
     },
     repair::operators::{binlog_operator, set_operator, wait_for_stop_point},
@@ -53,6 +53,19 @@ async fn crash_after_unchanged_definitions((source, target): Pair) -> Result<()>
     let rotation = "ALTER TABLE shop.t DROP yesterday, CHANGE today yesterday INT, ADD today INT";
     let leader = crash_after(&mut fixture, rotation, 4).await?;
     let at = wait_for_stop_point(&leader, 51011).await?;
+
+    // A reload could not empty the table before the statement is decided.
+    let reload = DefinitionRequest {
+        source_id: "s1".to_owned(),
+        task: TASK.to_owned(),
+        task_revision: 1,
+        op: DefinitionOp::DefinitionReload.into(),
+        tables: vec!["shop.t".to_owned()],
+        ..DefinitionRequest::default()
+    };
+    let refusal = leader.request_definition(&fixture.address, reload).await?.error.unwrap();
+    assert!(refusal.message.contains("is not recorded yet"), "{refusal:?}");
+
     set_operator(&leader, binlog_operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     fixture.wait_caught_up().await?;
     assert_eq!(
