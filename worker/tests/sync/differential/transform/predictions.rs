@@ -22,6 +22,8 @@ pub(super) enum Cause {
     Renamed,
     /// A table or a column that a rule names is missing, or has a type that the rule cannot widen.
     RuleOutdated,
+    /// A column is wider than its rule. The pre-check refuses that, but a task that is running must continue.
+    RuleOutgrown,
     /// A column and its rule have types of one family, and neither type holds the other.
     TypeConflict,
     /// The rules give the two ends of a foreign key different types, or make a key with an action case-sensitive.
@@ -35,7 +37,7 @@ pub(super) enum Cause {
 impl Cause {
     /// Returns whether a task that continues is at fault.
     pub(super) fn requires_stop(self) -> bool {
-        !matches!(self, Self::RuleOutdated | Self::HiddenCascade | Self::NeedsNewCopy)
+        !matches!(self, Self::RuleOutdated | Self::RuleOutgrown | Self::HiddenCascade | Self::NeedsNewCopy)
     }
 
     /// Returns the errors that report the cause.
@@ -47,6 +49,7 @@ impl Cause {
             // The pre-check finds a value in its sample, and the copy finds any other.
             Self::InvalidUtf8 => &[Code::SuspectLatin1, Code::ValueNotRepresentable],
             Self::KeysCollide => &[Code::ConvertedKeysCollide],
+            Self::RuleOutgrown => &[Code::TransformRefused],
             Self::Renamed => &[Code::TransformDdl],
             Self::RuleOutdated | Self::TypeConflict => &[Code::TransformRefused, Code::TransformDdl],
             Self::HiddenCascade => &[Code::TransformRefused, Code::CascadeNotReplicated],
@@ -83,7 +86,11 @@ pub(super) fn predict_from_definitions(
 
         for (column, stated) in &table_rules.types {
             let Some(own) = type_of(column) else { continue };
-            if holds_all_values(own, stated) || holds_all_values(stated, own) {
+            if holds_all_values(stated, own) {
+                continue;
+            }
+            if holds_all_values(own, stated) {
+                predictions.push(Prediction { cause: Cause::RuleOutgrown, subject: subject.clone() });
                 continue;
             }
             // A type of another family may have outgrown the rule, as a long VARCHAR holds every integer.

@@ -122,7 +122,7 @@ impl ScratchCopy<'_> {
 
         // Every target table is InnoDB, whose limits differ from those of the other engines.
         if !self.source.create.contains("ENGINE=InnoDB") {
-            clauses.push("ENGINE = InnoDB ROW_FORMAT = DYNAMIC".to_owned());
+            clauses.push("ENGINE = InnoDB ROW_FORMAT = DYNAMIC KEY_BLOCK_SIZE = 0".to_owned());
         }
 
         // DROP COLUMN alone would only remove the column from an index that has others.
@@ -172,8 +172,8 @@ impl ScratchCopy<'_> {
                 let mut printed = PrintedColumn::find(&create, &column.name)?;
                 printed.set_utf8mb4_collation(&table_collation);
                 preparation.push(printed.to_modify_clause());
-            } else if own.starts_with("utf16") {
-                // CONVERT TO keeps the type, although two bytes of utf16 can become three. It enlarges a type in ucs2.
+            } else if own.starts_with("utf16") || own.starts_with("gb18030") {
+                // CONVERT TO keeps the type, although two bytes of these can become three. It enlarges a type in ucs2.
                 let mut printed = PrintedColumn::find(&create, &column.name)?;
                 if printed.column_type.ends_with("text") {
                     printed.set_charset("ucs2");
