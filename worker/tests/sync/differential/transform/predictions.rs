@@ -137,10 +137,13 @@ pub(super) fn predict_from_change(rules: &Rules, before: &Snapshot, after: &Snap
         let table_rules = rules.for_table(&name.0, &name.1);
 
         let needs_new_copy = |column: &Column| {
+            let old_name =
+                previous_name(&previous.definition.columns, &table.definition.columns, &column.name);
+            let sides = [(previous, old_name), (table, column.name.as_str())];
             let [old_type, new_type] =
-                [previous, table].map(|side| side.definition.property(&column.name, Property::Type));
+                sides.map(|(side, name)| side.definition.property(name, Property::Type));
             let [old_collation, new_collation] =
-                [previous, table].map(|side| side.definition.property(&column.name, Property::Collation));
+                sides.map(|(side, name)| side.definition.property(name, Property::Collation));
             let (Some(old_type), Some(new_type)) = (old_type, new_type) else { return false };
 
             let is_named = table_rules.is_some_and(|own| own.names_column(&column.name));
@@ -159,6 +162,18 @@ pub(super) fn predict_from_change(rules: &Rules, before: &Snapshot, after: &Snap
         }
     }
     predictions
+}
+
+/// Returns the name that a column had before a statement. A new name in the position of one that has ended is a rename.
+fn previous_name<'t>(before: &'t [Column], after: &[Column], name: &'t str) -> &'t str {
+    let position_in = |columns: &[Column], name: &str| columns.iter().position(|column| column.name == name);
+    if position_in(before, name).is_some() {
+        return name;
+    }
+    match position_in(after, name).and_then(|position| before.get(position)) {
+        Some(old) if position_in(after, &old.name).is_none() => &old.name,
+        _ => name,
+    }
 }
 
 /// Counts the tables and the columns of `source` that a rule names.
